@@ -35,6 +35,7 @@ use crate::{
     disk_reserve::DiskStatus,
     error::Error,
     heartbeat::{Heartbeat, Heartbeats},
+    isolation::{Isolation, Promise},
     leadership::Leadership,
     link::Server,
     links::Links,
@@ -83,6 +84,7 @@ pub struct Inner {
     pub(crate) server: Arc<Server>,
     pub(crate) links: Arc<Links>,
     pub(crate) heartbeats: Heartbeats,
+    pub(crate) isolation: Mutex<Isolation>,
     /// The free space on this node's disk.
     pub(crate) disk_status: watch::Sender<DiskStatus>,
     /// The nodes whose disks have too little free space for more appends.
@@ -349,11 +351,13 @@ impl Cluster {
     }
 
     /// Returns the status that this node reports to its peers.
-    pub(crate) fn heartbeat(&self) -> Heartbeat {
+    pub(crate) fn heartbeat(&self, asker: Option<NodeId>, promise: Option<Promise>) -> Heartbeat {
+        let silent = asker.map(|asker| self.isolation.lock().on_request(asker, promise, self.now().steady));
         let leader = self.leadership.borrow().leader;
         let others = leader.filter(|leader| *leader != self.me());
         let since_leader_answer = others.and_then(|leader| self.heartbeats.since_answer(leader)).unwrap_or_default();
-        Heartbeat { wall: self.wall.wall(), leader, since_leader_answer, disk_low: self.disk_status.borrow().low }
+        let (wall, disk_low) = (self.wall.wall(), self.disk_status.borrow().low);
+        Heartbeat { wall, leader, since_leader_answer, disk_low, silent: silent.unwrap_or_default() }
     }
 }
 

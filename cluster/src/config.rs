@@ -79,14 +79,6 @@ impl Raft {
     pub const fn new(heartbeat: Duration, election: Duration) -> Self {
         Self { heartbeat, election_min: election, election_max: Duration::from_millis(election.as_millis() as u64 * 2) }
     }
-
-    /// Returns how long a voter waits for an answer of the leader before it asks whether the other voters have one: see
-    /// `crate::heartbeat`. A new leader must renew the sessions before their owners stop, which they do two thirds of a
-    /// lease after the last renewal.
-    #[must_use]
-    pub const fn no_answer_timeout(&self) -> Duration {
-        Duration::from_millis(self.election_min.as_millis() as u64 * 3 / 2)
-    }
 }
 
 impl Default for Raft {
@@ -160,6 +152,13 @@ impl Default for Checkpoint {
 }
 
 impl Config {
+    /// Returns after how long the session of a node ends that reaches no majority of the voters: see
+    /// `crate::isolation`. A quarter of this time has to be longer than the interval between heartbeats.
+    #[must_use]
+    pub fn isolation_timeout(&self) -> Duration {
+        (self.lease / 3).max(self.raft.heartbeat * 6)
+    }
+
     /// Returns the default configuration of a node with this name that listens at `listen`.
     #[must_use]
     pub fn new(name: impl Into<String>, listen: impl Into<String>) -> Self {

@@ -8,15 +8,16 @@
 //! election.
 //!
 //! ```text
-//!  0         1              9              17            21
-//!  +---------+--------------+--------------+-------------+----------+------ - -
-//!  | version | wall clock   | leader       | answer age  | disk low | later versions
-//!  +---------+--------------+--------------+-------------+----------+------ - -
-//!   u8        u64 LE         u64 LE, or 0   u32 LE        u8, 0 or 1; may be missing
+//!  0         1            9            17           21         22      24
+//!  +---------+------------+------------+------------+----------+-------+-----------------+------ - -
+//!  | version | wall clock | leader     | answer age | disk low | count | silent members  | later versions
+//!  +---------+------------+------------+------------+----------+-------+-----------------+------ - -
+//!   u8        u64          u64, or 0    u32          u8         u16     id u64, age u32
 //! ```
 //!
-//! The answer age is the time since the leader's last answer, in milliseconds. A decoder ignores bytes after the fields
-//! that it knows, so that later versions can add fields.
+//! Numbers are little-endian, and ages are in milliseconds. The answer age is the time since the leader's last answer.
+//! Older versions end after it, or after the next field. A decoder ignores bytes after the fields that it knows, so
+//! that later versions can add fields.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,7 +36,7 @@ const VERSION: u8 = 1;
 const HEARTBEAT_BYTES: usize = 21;
 
 /// The state that a node reports about itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Heartbeat {
     /// The node's wall clock.
     pub wall: Timestamp,
@@ -45,17 +46,25 @@ pub(crate) struct Heartbeat {
     pub since_leader_answer: Duration,
     /// Whether the node's disk has less free space than its reserve, see [`crate::disk_reserve`].
     pub disk_low: bool,
+    /// The members whose requests have stopped, with the age of the last one, see [`crate::isolation`].
+    pub silent: Vec<(NodeId, Duration)>,
 }
 
 impl Heartbeat {
     /// Encodes the heartbeat.
     pub(crate) fn encode(&self) -> Bytes {
-        let mut to = BytesMut::with_capacity(HEARTBEAT_BYTES + 1);
+        let mut to = BytesMut::with_capacity(HEARTBEAT_BYTES + 3);
         to.put_u8(VERSION);
         to.put_u64_le(self.wall.0);
         to.put_u64_le(self.leader.map_or(0, |leader| leader.0));
         to.put_u32_le(u32::try_from(self.since_leader_answer.as_millis()).unwrap_or(u32::MAX));
         to.put_u8(u8::from(self.disk_low));
+        let count = u16::try_from(self.silent.len()).unwrap_or(u16::MAX);
+        to.put_u16_le(count);
+        for (member, age) in self.silent.iter().take(count.into()) {
+            to.put_u64_le(member.0);
+            to.put_u32_le(u32::try_from(age.as_millis()).unwrap_or(u32::MAX));
+        }
         to.freeze()
     }
 
@@ -66,13 +75,17 @@ impl Heartbeat {
         }
         let (wall, leader) = (Timestamp(from.get_u64_le()), from.get_u64_le());
         let since_leader_answer = Duration::from_millis(u64::from(from.get_u32_le()));
-        let disk_low = from.first().is_some_and(|low| *low != 0);
-        Some(Self { wall, leader: (leader != 0).then_some(NodeId(leader)), since_leader_answer, disk_low })
+        let disk_low = from.try_get_u8().is_ok_and(|low| low != 0);
+        let silent = (0..from.try_get_u16_le().unwrap_or(0)).map(|_| {
+            Some((NodeId(from.try_get_u64_le().ok()?), Duration::from_millis(from.try_get_u32_le().ok()?.into())))
+        });
+        let silent = silent.collect::<Option<_>>()?;
+        Some(Self { wall, leader: (leader != 0).then_some(NodeId(leader)), since_leader_answer, disk_low, silent })
     }
 }
 
 /// The last answer of one member.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Answer {
     /// When the request was sent.
     pub sent: Instant,
@@ -172,15 +185,17 @@ mod tests {
     #[test]
     fn a_heartbeat_has_the_documented_layout_and_a_longer_one_can_be_decoded() {
         let since_leader_answer = Duration::from_millis(0x0405);
+        let silent = vec![(NodeId(6), Duration::from_millis(7))];
         let heartbeat =
-            Heartbeat { wall: Timestamp(0x0102), leader: Some(NodeId(3)), since_leader_answer, disk_low: true };
+            Heartbeat { wall: Timestamp(0x0102), leader: Some(NodeId(3)), since_leader_answer, disk_low: true, silent };
         let golden = [1, 2, 1, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 5, 4, 0, 0, 1];
+        let golden = [&golden[..], &[1, 0, 6, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0]].concat();
         assert_eq!(heartbeat.encode()[..], golden);
         let later: Vec<u8> = golden.iter().copied().chain([9, 9]).collect();
-        assert_eq!(Heartbeat::decode(&later), Some(heartbeat));
+        assert_eq!(Heartbeat::decode(&later), Some(heartbeat.clone()));
         assert_eq!(
             Heartbeat::decode(&golden[..HEARTBEAT_BYTES]),
-            Some(Heartbeat { disk_low: false, ..heartbeat }),
+            Some(Heartbeat { disk_low: false, silent: Vec::new(), ..heartbeat }),
             "a heartbeat of an older version"
         );
         for cut in 0..HEARTBEAT_BYTES {
@@ -201,8 +216,7 @@ mod tests {
         let now = awake + Duration::from_secs(60);
         let answer_of = |(member, age, since_leader_answer): &(u64, u64, u64)| {
             let since_leader_answer = Duration::from_millis(*since_leader_answer);
-            let heartbeat =
-                Heartbeat { wall: Timestamp(0), leader: Some(NodeId(1)), since_leader_answer, disk_low: false };
+            let heartbeat = Heartbeat { leader: Some(NodeId(1)), since_leader_answer, ..Heartbeat::default() };
             (NodeId(*member), Answer { sent: now - Duration::from_millis(*age), offset_ms: 0, heartbeat })
         };
         let heartbeats = Heartbeats(Mutex::new(answers.iter().map(answer_of).collect()));

@@ -2,12 +2,11 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use bytes::Bytes;
 use evener_core::id::NodeId;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use crate::{cluster::Cluster, heartbeat::Heartbeat, message::Kind};
+use crate::{cluster::Cluster, heartbeat::Heartbeat, isolation::Promise, message::Kind};
 
 /// Requests heartbeats from all members, one request at a time to each, until the node stops.
 pub(crate) async fn run(node: Cluster) {
@@ -15,6 +14,9 @@ pub(crate) async fn run(node: Cluster) {
     loop {
         let members: BTreeSet<NodeId> = node.applied_state.view.state().members.keys().copied().collect();
         node.heartbeats.retain(&members);
+        node.isolation.lock().retain(&members);
+        // Also without an answer: it may have become the only voter.
+        node.confirm_contact();
         for member in members.into_iter().filter(|member| *member != node.me()) {
             if !asking.lock().insert(member) {
                 continue;
@@ -30,9 +32,12 @@ pub(crate) async fn run(node: Cluster) {
 }
 
 async fn ask(node: &Cluster, member: NodeId) {
-    let (sent, wall, within) = (Instant::now(), node.wall.wall(), node.config.raft.election_max);
-    let answer = node.links.request_if_open(member, Kind::HEARTBEAT, Bytes::new(), within).await;
+    let (sent, wall, within) = (node.now(), node.wall.wall(), node.config.raft.election_max);
+    let promise = node.isolation.lock().promise().map(Promise::encode).unwrap_or_default();
+    let answer = node.links.request_if_open(member, Kind::HEARTBEAT, promise, within).await;
     if let Some(heartbeat) = answer.and_then(|answer| Heartbeat::decode(&answer)) {
-        node.heartbeats.record(member, heartbeat, sent, wall);
+        node.isolation.lock().on_answer(member, sent, &heartbeat.silent, node.now().steady);
+        node.heartbeats.record(member, heartbeat, sent.steady, wall);
+        node.confirm_contact();
     }
 }

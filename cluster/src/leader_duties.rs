@@ -28,28 +28,40 @@ pub(crate) async fn count_leases(node: Cluster) {
         node.leases.lock().begin_term(term);
         tracing::info!(%term, "this node is the leader");
         while node.leads_in(term) {
-            for (member, session) in expired(&node) {
-                let (name, lease) = (node.name_of(member), node.config.lease);
-                tracing::warn!(%session, "no renewal from {name} for {lease:?}; reassigning its segments");
+            for (member, session, why) in expired(&node) {
+                tracing::warn!(%session, "{why}; reassigning its segments");
                 // The command is validated at its place in the log. After a failure, the next round retries.
                 if let Err(error) = node.expire(member, session).await {
                     tracing::debug!(%error, "failed to expire a session");
                 }
             }
-            pause(&node, term, node.config.lease / 10).await;
+            pause(&node, term, node.config.lease / 50).await;
         }
         node.leases.lock().end_term();
     }
 }
 
-/// Returns the sessions whose leases are over. Without a majority no session can be ended and the leader renews none,
-/// not even its own; when there is a majority again, every session gets a full lease.
-fn expired(node: &Cluster) -> Vec<(NodeId, SessionId)> {
+/// Returns the sessions whose leases are over or whose nodes are isolated, each with the reason. Without a majority no
+/// session can be ended and the leader renews none, not even its own; when there is a majority again, every session
+/// gets a full lease.
+fn expired(node: &Cluster) -> Vec<(NodeId, SessionId, String)> {
     if node.cannot_decide() {
         return Vec::new();
     }
+    let (quorums, lease, now) = (node.consensus.status().quorums, node.config.lease, Instant::now());
+    let isolated = node.isolation.lock().isolated(&quorums, now);
     let state = node.applied_state.view.state();
-    node.leases.lock().expired(&state.sessions, node.config.lease, Instant::now())
+    let unrenewed = node.leases.lock().expired(&state.sessions, lease, now);
+    let ended = state.sessions.values().filter_map(|live| {
+        let promised =
+            isolated.iter().find(|(member, promise)| (*member, promise.session) == (live.node, live.session));
+        let (missing, time) = match promised {
+            Some((_, promise)) => ("heartbeat", promise.timeout),
+            None => unrenewed.contains(&(live.node, live.session)).then_some(("renewal", lease))?,
+        };
+        Some((live.node, live.session, format!("no {missing} from {} for {time:.1?}", state.name_of(live.node))))
+    });
+    ended.collect()
 }
 
 /// Waits until this node is the leader and has applied an entry of its own term, and thus knows every session.

@@ -6,7 +6,7 @@
 //!
 //! | what | when | why then |
 //! |---|---|---|
-//! | voters compare answers of the leader | 1.5 `election_min` | a successor must renew sessions in time |
+//! | voters compare answers of the leader | `election_min` | a successor must renew sessions in time |
 //! | the leader renews no session | no quorum for a third of `lease` | a successor may be counting leases already |
 //! | a voter does not answer | no answer for `election_max` | a slow machine answers by then |
 //! | the lack of a majority or a leader is lasting | missing for `election_max` | waiting requests fail |
@@ -220,7 +220,7 @@ fn steady(no_decision: NoDecision, before: Option<&NoDecision>) -> NoDecision {
 }
 
 /// Returns when more than half of the voters had last answered, from the times of the voters' last answers.
-fn last_agreed(answered: impl Iterator<Item = Instant>) -> Option<Instant> {
+pub(crate) fn last_agreed<T: Copy + Ord>(answered: impl Iterator<Item = T>) -> Option<T> {
     let mut answered: Vec<_> = answered.collect();
     answered.sort();
     answered.reverse();

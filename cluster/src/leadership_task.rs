@@ -102,7 +102,7 @@ struct Election {
 impl Election {
     /// Asks for votes if the leader does not answer a majority of the voters; one campaign at a time.
     fn replace_unresponsive_leader(&mut self, node: &Cluster, raft_status: &RaftStatus, now: Instant) {
-        let timeout_ = node.config.raft.no_answer_timeout();
+        let timeout_ = node.config.raft.election_min;
         if now.saturating_duration_since(mem::replace(&mut self.updated, now)) > timeout_ / 2 {
             self.awake = now;
         }

@@ -3,7 +3,7 @@
 //! Read the modules in this order; each depends only on those before it. The interfaces to the outside and the
 //! configuration (`transport`, `config`); communication between two nodes (`message`, `handshake`, `link`); the applied
 //! state and its recovery (`view`, `recovery`, `log_clock`); consensus (`raft`, the only module that uses openraft);
-//! what a node knows about leadership, members, sessions, disks and the other nodes (`leadership` to `heartbeat`); its
+//! what a node knows about leadership, members, sessions, disks and the other nodes (`leadership` to `isolation`); its
 //! connections to them (`links`); proposals (`proposal`, `proposer`). A [`Cluster`] combines all of these for one node.
 //! On top of it: the services for peers (`peer_service`), becoming a member (`join`), the tasks that run until the node
 //! stops (`session_task` to `repair`), and `start`, which starts them.
@@ -47,6 +47,7 @@ mod sessions;
 
 mod disk_reserve;
 mod heartbeat;
+mod isolation;
 pub mod status;
 
 mod links;

@@ -21,6 +21,7 @@ use crate::{
     error::{Class, Error, StartRefusal},
     founding::Founding,
     handshake::{PeerIdentity, Purpose, Reason, Refused},
+    isolation::Promise,
     link::{Code, Refusal, Service, StreamReceiver, StreamSender},
     log_copy,
     message::Kind,
@@ -104,7 +105,7 @@ impl Service for PeerService {
                 Kind::PROPOSE => node.proposer.serve(payload, node.append_refusal().as_deref()).await.map_err(refusal),
                 Kind::READ_INDEX => encode(&node.serve_read_index().await),
                 Kind::RENEW => encode(&node.serve_renew(read(&payload)?)),
-                Kind::HEARTBEAT => Ok(node.heartbeat().encode()),
+                Kind::HEARTBEAT => Ok(node.heartbeat(from.node(), Promise::decode(&payload)).encode()),
                 Kind::STATUS => status(&node).await,
                 Kind::LEAD => {
                     let TransferLeadership { to } = read(&payload)?;

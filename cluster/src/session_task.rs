@@ -132,6 +132,9 @@ async fn over(node: &Cluster, lease: Lease) -> &'static str {
                 false => "this machine was suspended for longer than two thirds of the lease",
             };
         }
+        if node.is_isolated(lease.session) {
+            return "this node was frozen, or has reached no majority of the voters";
+        }
         // Polled, because a timer does not fire for time during which the machine was suspended.
         sleep_until(lease.ends(length).min(now + length / 50)).await;
     }

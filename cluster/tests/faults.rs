@@ -49,6 +49,25 @@ async fn a_killed_follower_loses_its_session_at_once_and_nothing_else_happens() 
     assert_eq!((cluster.leader(), cluster.node(leader).status().leadership.term), (leader, term));
 }
 
+#[tokio::test(start_paused = true)]
+async fn p4_a_node_that_is_cut_off_stops_and_then_loses_its_session_within_two_seconds() {
+    for seed in 0..8 {
+        let cluster = SimCluster::three(seed).await;
+        sleep(Duration::from_millis(1_000 + 37 * seed)).await;
+        let cut = if seed % 2 == 0 { cluster.leader() } else { cluster.follower() };
+        let (one, other) = (1 + cut % 3, 1 + (cut + 1) % 3);
+        let mut sessions = cluster.node(one).state().sessions.clone();
+        let (session, start) = (sessions.remove(&NodeId(cut)).unwrap().session, Instant::now());
+        cluster.net.partition(&[&host(cut)], &[&host(one), &host(other)]);
+        cluster.until("it has stopped", |cluster| !cluster.node(cut).holds(session)).await;
+        assert_eq!(cluster.node(one).state().sessions.len(), 3, "seed {seed}: it stops first");
+        cluster.store(one, 1, 100).await;
+        assert!(start.elapsed() < Duration::from_millis(1_500), "seed {seed}: {:?}", start.elapsed());
+        cluster.until("only its session has ended", |cluster| cluster.node(one).state().sessions == sessions).await;
+        assert!(start.elapsed() < Duration::from_secs(2), "seed {seed}: {:?}", start.elapsed());
+    }
+}
+
 /// A process whose own threads are blocked looks active to its peers.
 #[tokio::test(start_paused = true)]
 async fn a_suspended_node_loses_leadership_and_session_and_comes_back() {

@@ -291,7 +291,7 @@ impl Metrics {
         all.register("handler_failures", tries, self.failures.clone());
         let lines = "log lines that this process dropped because stderr was not read fast enough";
         all.register("log_lines_dropped", lines, self.log_lines_dropped.clone());
-        let time = "time from the loss of a segment's owner (its socket closed, or one lease before its session ended) \
+        let time = "time from the loss of a segment's owner (its socket closed, or its heartbeats or renewals stopped) \
                     until this node has taken the segment over";
         all.register_with_unit("takeover", time, Unit::Seconds, self.takeover.clone());
         drop(registry);

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::Cluster;
 use crate::{
     error::Error,
+    isolation::Time,
     message::Kind,
     messages::{Renew, Renewed},
     proposal::Group,
@@ -29,7 +30,24 @@ impl Cluster {
     pub fn holds(&self, session: SessionId) -> bool {
         let lease = self.lease.lock().filter(|lease| lease.session == session);
         let over = |lease: Lease| lease.is_over(self.config.lease, Instant::now(), self.wall.boot());
-        *self.session.borrow() == Some(session) && lease.is_some_and(|lease| !over(lease))
+        *self.session.borrow() == Some(session) && lease.is_some_and(|lease| !over(lease)) && !self.is_isolated(session)
+    }
+
+    /// Returns whether this node has to give up this session, because it has reached no majority of the voters.
+    pub(crate) fn is_isolated(&self, session: SessionId) -> bool {
+        self.isolation.lock().has_lost(session, self.now())
+    }
+
+    /// Extends this node's session if a majority of the voters answers its heartbeat requests.
+    pub(crate) fn confirm_contact(&self) {
+        let Some(session) = *self.session.borrow() else { return };
+        let quorums = self.consensus.status().quorums;
+        self.isolation.lock().confirm(session, &quorums, self.now());
+    }
+
+    /// Reads both monotonic clocks.
+    pub(crate) fn now(&self) -> Time {
+        Time { steady: Instant::now(), boot: self.wall.boot() }
     }
 
     /// Renews this node's session at the leader.
@@ -131,11 +149,12 @@ impl Cluster {
     }
 
     /// Returns since when a member whose session has just ended was unreachable, as far as this node knows: since the
-    /// socket to it closed, or for a whole lease if the socket did not close.
+    /// socket to it closed or its heartbeat requests stopped, and otherwise for a whole lease.
     #[must_use]
     pub fn unreachable_since(&self, member: NodeId) -> Instant {
         let lease = self.config.lease;
         let now = Instant::now();
-        self.links.disconnected_since(member, lease).unwrap_or_else(|| now.checked_sub(lease).unwrap_or(now))
+        let silent = self.isolation.lock().silent_since(member, now);
+        self.links.disconnected_since(member, lease).or(silent).unwrap_or_else(|| now.checked_sub(lease).unwrap_or(now))
     }
 }

@@ -7,9 +7,13 @@ use std::{pin::pin, time::Duration};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Client;
+use crate::engine::{Effect, Verb};
 
 /// The liveness of a server is checked after this time without an answer.
 pub(super) const CHECK_AFTER: Duration = Duration::from_secs(2);
+/// Like [`CHECK_AFTER`] for an append, which then reaches the next server by the time that a frozen leader has a
+/// successor. It applies only while no other server is unresponsive: all of them may just be slow.
+const APPEND_CHECK_AFTER: Duration = Duration::from_millis(700);
 /// Like [`CHECK_AFTER`] for a tail, whose server sends a comment every few seconds if there is no event.
 pub(super) const TAIL_CHECK_AFTER: Duration = Duration::from_secs(7);
 /// A live server answers within this time: it needs neither the disk nor other nodes for it.
@@ -29,11 +33,14 @@ impl Client {
         &self,
         server: &str,
         until: Option<Instant>,
+        verb: Verb,
         work: impl Future<Output = T>,
     ) -> Result<T, NoAnswer> {
         let begun = Instant::now();
-        let Some(until) = until else { return self.answer_of(server, CHECK_AFTER, work).await };
-        let check_after = CHECK_AFTER.min(until.saturating_duration_since(begun) / 4);
+        let is_urgent = verb.entry().effect == Effect::Appends && !self.servers.has_unresponsive();
+        let check_after = if is_urgent { APPEND_CHECK_AFTER } else { CHECK_AFTER };
+        let Some(until) = until else { return self.answer_of(server, check_after, work).await };
+        let check_after = check_after.min(until.saturating_duration_since(begun) / 4);
         let answer = timeout_at(until, self.answer_of(server, check_after, work)).await;
         answer.unwrap_or_else(|_| Err(NoAnswer(begun.elapsed())))
     }

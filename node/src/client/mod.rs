@@ -189,7 +189,7 @@ impl Client {
             let server = self.servers.current();
             let until = retries.until();
             let error = match self.open(&server, until, verb, call).await {
-                Ok(response) => match self.answer_until(&server, until, response.bytes()).await {
+                Ok(response) => match self.answer_until(&server, until, verb, response.bytes()).await {
                     Ok(Ok(body)) => {
                         return decode(verb, &body).map(|reply| Answer { reply, server, unknown: retries.unknown() });
                     }
@@ -221,7 +221,7 @@ impl Client {
         if matches!(verb, Verb::Read | Verb::ReadBy | Verb::Tail) {
             request = request.header("accept", reads::CONTENT_TYPE);
         }
-        let response = match self.answer_until(server, until, request.send()).await {
+        let response = match self.answer_until(server, until, verb, request.send()).await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => return Err(self.send_error(server, verb, &error).await),
             Err(no_answer) => return Err(self.no_answer(server, verb, &no_answer)),

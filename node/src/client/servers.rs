@@ -101,6 +101,11 @@ impl Servers {
         self.0.lock().mark(url, Some(Instant::now()));
     }
 
+    /// Returns whether a server has recently left a request without an answer.
+    pub(super) fn has_unresponsive(&self) -> bool {
+        self.0.lock().servers.iter().any(Server::is_skipped)
+    }
+
     /// Records that this server has answered.
     pub(super) fn mark_answered(&self, url: &str) {
         let mut list = self.0.lock();

@@ -138,13 +138,13 @@ settings! {
         "the data directory contains it";
     "cluster.lease" lease: Duration = "5s", "lease",
         "Lease of a node's session: the cluster reassigns the node's segments if it does not renew the session for \
-         this time. The exit of a process is detected immediately",
+         this time, or reaches no majority for a third of it. The exit of a process is detected immediately",
         "longer than pauses of a loaded machine, short enough for a quick takeover";
     "cluster.heartbeat" heartbeat: Duration = "250ms", "heartbeat",
         "Interval between the leader's heartbeats",
         "a quarter of the shortest election time";
     "cluster.election" election: Duration = "1s", "election",
-        "Election timeout without the leader's heartbeat: 1.5 times this if a majority misses it, else up to 4 times \
+        "Election timeout without the leader's heartbeat: this time if a majority misses it, else up to 4 times \
          this. A closed connection is detected immediately",
         "four missed heartbeats";
     "store.chunk_bytes" chunk_bytes: Option<Size> = "", "chunk-bytes",

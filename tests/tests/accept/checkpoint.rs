@@ -19,7 +19,7 @@ const STREAMS: u64 = 40;
 const DELAY: &str = "2000";
 
 /// A frozen node loses its session soon, and the other nodes keep theirs.
-const TIMES: [&str; 6] = ["--heartbeat", "100ms", "--election", "300ms", "--lease", "4s"];
+const TIMES: [&str; 6] = ["--heartbeat", "100ms", "--election", "450ms", "--lease", "4s"];
 const FREEZE: Duration = Duration::from_secs(6);
 
 /// The database of the nodes.

@@ -16,7 +16,7 @@ const STREAMS: u64 = 100;
 /// Changes for each run.
 const CHANGES: u64 = 16;
 /// A frozen node loses its session soon, and the other nodes keep theirs.
-const TIMES: [&str; 6] = ["--heartbeat", "100ms", "--election", "300ms", "--lease", "2s"];
+const TIMES: [&str; 6] = ["--heartbeat", "100ms", "--election", "450ms", "--lease", "2s"];
 
 /// Returns a number of the environment, for longer runs.
 fn number(name: &str, default: u64) -> u64 {

@@ -9,7 +9,7 @@ use evener_tests::test_cluster::{TestCluster, balanced_over};
 use super::{EVENER, RECORD};
 
 /// Elections are much shorter than a lease, so that the other nodes keep their sessions.
-const TIMES: [&str; 6] = ["--heartbeat", "100ms", "--election", "300ms", "--lease", "4s"];
+const TIMES: [&str; 6] = ["--heartbeat", "100ms", "--election", "450ms", "--lease", "4s"];
 
 const LEASE: Duration = Duration::from_secs(4);
 
@@ -48,8 +48,8 @@ async fn p4_p7_a_thawed_leader_takes_no_segments_from_the_other_nodes() {
     }
     assert!(took.1 >= 5.0, "its segments were taken over: {took:?}");
     assert!(
-        took.0 / took.1 >= LEASE.as_secs_f64(),
-        "its socket never closed, so the takeover waited for a lease: {took:?}"
+        took.0 / took.1 >= LEASE.as_secs_f64() / 4.0,
+        "its socket never closed, so the takeover waited until it had to stop its handlers: {took:?}"
     );
 }
 

@@ -20,7 +20,7 @@ use super::EVENER;
 
 const KEYS: u64 = 20;
 /// A frozen node loses its segments soon, and its connections stay open for longer.
-const TIMES: [&str; 6] = ["--heartbeat", "100ms", "--election", "300ms", "--lease", "2s"];
+const TIMES: [&str; 6] = ["--heartbeat", "100ms", "--election", "450ms", "--lease", "2s"];
 
 #[derive(Event, Serialize, Deserialize)]
 #[event(name = "account.credited.v1", key = account)]

@@ -18,9 +18,9 @@ async fn a_node_that_was_suspended_begins_a_new_session() {
         let before = sessions(&cluster);
         let session = before[&sleeper].unwrap();
         assert!(cluster.nodes[&sleeper].holds(session));
-        cluster.clocks[&sleeper].suspend(Duration::from_secs(2));
+        cluster.clocks[&sleeper].suspend(Duration::from_millis(500));
         pass(Duration::from_secs(1)).await;
-        assert_eq!(sessions(&cluster), before, "the suspend was shorter than a lease");
+        assert_eq!(sessions(&cluster), before, "the suspend was short");
 
         cluster.clocks[&sleeper].suspend(Duration::from_secs(10));
         assert!(!cluster.nodes[&sleeper].holds(session), "the node must handle no events from now on");
