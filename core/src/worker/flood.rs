@@ -32,9 +32,11 @@ impl Flood {
     /// Counts a sequence with an event for the handler.
     pub(super) fn saw(&mut self, now: Moment, hash: u64) {
         self.turn(now);
-        if self.seen.len() < Self::SEQUENCES_MAX {
-            self.seen.insert(hash);
+        // Both counts begin again: otherwise further failures would be compared with too few sequences.
+        if self.seen.len() >= Self::SEQUENCES_MAX {
+            *self = Self::new(now);
         }
+        self.seen.insert(hash);
     }
 
     /// Counts a sequence for which the handler failed.
@@ -58,5 +60,25 @@ impl Flood {
 
     pub(super) fn is_one(&self) -> bool {
         self.failed.len() >= FLOOD_SEQUENCES_MIN && self.failed.len() * 10 > self.seen.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p6_the_share_of_failures_decides_however_many_sequences_there_are() {
+        for (every, is_flood) in [(5, true), (12, false), (100, false)] {
+            let mut flood = Flood::new(Moment(0));
+            let found = (0..100_000).any(|hash| {
+                flood.saw(Moment(0), hash);
+                if hash % every == 0 {
+                    flood.failed(Moment(0), hash);
+                }
+                flood.is_one()
+            });
+            assert_eq!(found, is_flood, "one of {every} fails");
+        }
     }
 }
