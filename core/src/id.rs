@@ -118,8 +118,11 @@ impl FeatureLevel {
     pub const BOUNDS: Self = Self(9);
     /// From this level on commands and webhooks can handle several events of a segment at the same time.
     pub const CONCURRENCY: Self = Self(10);
+    /// From this level on more than 65,536 sequences can be set aside, and a letter that is queued behind others does
+    /// not count as a change of its processor.
+    pub const MANY_SEQUENCES: Self = Self(11);
     /// The level of this build.
-    pub const CURRENT: Self = Self::CONCURRENCY;
+    pub const CURRENT: Self = Self::MANY_SEQUENCES;
 }
 
 /// A cluster, chosen once when it is created.

@@ -108,7 +108,7 @@ limits! {
     /// Bytes of the command of a processor's program: a longer script belongs in a file.
     17 ExecBytes exec_bytes_max = 16_384 in 64..=65_536;
     /// Sequences set aside per processor; then its segments stall (P6 names this exception).
-    18 Sequences sequences_max = 1_024 in 1..=65_536;
+    18 Sequences sequences_max = 1_024 in 1..=131_072;
     /// Letters of one sequence that are listed. Of the others only the place in the log is kept.
     19 Letters letters_max = 1_048_576 if not stored 1_024 in 1..=16_777_216;
     /// Bytes of a cause that are kept.

@@ -9,6 +9,7 @@
 
 mod flood;
 mod message;
+mod sequences;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -24,9 +25,10 @@ use self::flood::Flood;
 pub use self::{
     flood::{FLOOD_REST, FLOOD_SEQUENCES_MIN, FLOOD_WINDOW},
     message::{
-        Effect, Emitted, EmittedFor, EventNames, FLOODED, Fault, FaultKind, Input, Report, SetAsideSequence, Settings,
-        Stalled, Status, TRY_LETTERS_MAX, Work,
+        Effect, Emitted, EmittedFor, EventNames, FLOODED, Fault, FaultKind, Input, Report, Settings, Stalled, Status,
+        TRY_LETTERS_MAX, Work,
     },
+    sequences::{SetAsideSequence, SetAsideSequences},
 };
 use crate::{
     command::LetterMove,
@@ -80,11 +82,11 @@ pub struct Worker<T> {
     phase: Phase<T>,
     queue: VecDeque<Work<T>>,
     /// What the log says is set aside.
-    set_aside: BTreeMap<SequenceKey, SetAsideSequence>,
+    set_aside: SetAsideSequences,
     /// Sequences reported as set aside, or as queued behind, in a report that the log has not processed yet.
     unprocessed: BTreeMap<SequenceKey, u64>,
     tries: BTreeMap<SequenceKey, Try>,
-    /// The hashes of all sequences in the three maps above, and perhaps of some that have left them: an event with
+    /// The hashes of all sequences in the two maps above, and perhaps of some that have left them: an event with
     /// another hash needs no look into the maps.
     unusual: BTreeSet<u64>,
     flood: Flood,
@@ -128,7 +130,7 @@ impl<T: EventNames + Clone> Worker<T> {
             component: (component, sequencing.clone()),
             phase: Phase::Idle,
             queue: VecDeque::new(),
-            set_aside: BTreeMap::new(),
+            set_aside: SetAsideSequences::default(),
             unprocessed: BTreeMap::new(),
             tries: BTreeMap::new(),
             unusual: BTreeSet::new(),
@@ -160,7 +162,7 @@ impl<T: EventNames + Clone> Worker<T> {
                 self.unprocessed.retain(|_, report| *report > settled);
                 self.tries.retain(|_, tried| !matches!(tried, Try::Reported(report) if *report <= settled));
                 self.set_aside = sequences;
-                let sequences = self.set_aside.keys().chain(self.unprocessed.keys()).chain(self.tries.keys());
+                let sequences = self.unprocessed.keys().chain(self.tries.keys());
                 self.unusual = sequences.map(|sequence| sequence.hash()).collect();
             }
             Input::Available => {
@@ -215,7 +217,7 @@ impl<T: EventNames + Clone> Worker<T> {
             }
             Phase::Idle if self.set_aside.is_empty() => ("idle", 0, None, None),
             Phase::Idle => {
-                let due = self.set_aside.values().filter_map(|waits| waits.due).min();
+                let due = self.set_aside.schedule().next().map(|(due, _)| due);
                 ("waiting", 0, due, None)
             }
         };
@@ -223,7 +225,7 @@ impl<T: EventNames + Clone> Worker<T> {
     }
 
     fn is_set_aside(&self, sequence: &SequenceKey) -> bool {
-        self.set_aside.contains_key(sequence) || self.unprocessed.contains_key(sequence)
+        self.set_aside.contains(sequence) || self.unprocessed.contains_key(sequence)
     }
 
     /// Returns the sequence of an event.
@@ -254,7 +256,8 @@ impl<T: EventNames + Clone> Worker<T> {
             && works.len() < self.run_events_max.min(self.settings.batch_events_max)
         {
             let (position, stalled) = (work.position, self.settings.stalled);
-            let sequence = self.unusual.contains(&work.hash).then(|| self.sequence_of(work));
+            let is_unusual = self.unusual.contains(&work.hash) || self.set_aside.contains_hash(work.hash);
+            let sequence = is_unusual.then(|| self.sequence_of(work));
             let is_set_aside = sequence.as_ref().is_some_and(|sequence| self.is_set_aside(sequence));
             // Its letters were dropped while one of them is being tried: later events wait until that try ends.
             let tried = sequence.as_ref().and_then(|sequence| self.tries.get(sequence));
@@ -460,26 +463,23 @@ impl<T: EventNames + Clone> Worker<T> {
             return;
         }
         let mut running = self.tries.values().filter(|tried| tried.runs()).count();
-        let mut next = None;
-        for (sequence, waits) in &self.set_aside {
-            let (Some(due), Some(right)) = (waits.due, waits.right) else { continue };
-            if self.tries.contains_key(sequence) {
-                continue;
-            }
+        for (due, (sequence, waits)) in self.set_aside.schedule() {
+            let Some(right) = waits.right.filter(|_| !self.tries.contains_key(sequence)) else { continue };
             if due > now {
-                next = Some(next.map_or(due, |next: Moment| next.min(due)));
-            } else if running < TRIES_MAX {
-                running += 1;
-                self.tries.insert(sequence.clone(), Try::Running(*waits));
-                let SetAsideSequence { position, attempts, mask, replaying, .. } = *waits;
-                let (sequence, attempt) = (sequence.clone(), attempts + 1);
-                effects.push(match waits.unlisted {
-                    Some(last) => Effect::List { sequence, from: position, last },
-                    None => Effect::Try { sequence, position, attempt, right, mask, replaying },
-                });
+                return effects.push(Effect::WakeAt(due));
             }
+            if running >= TRIES_MAX {
+                return;
+            }
+            running += 1;
+            self.tries.insert(sequence.clone(), Try::Running(*waits));
+            let SetAsideSequence { position, attempts, mask, replaying, .. } = *waits;
+            let (sequence, attempt) = (sequence.clone(), attempts + 1);
+            effects.push(match waits.unlisted {
+                Some(last) => Effect::List { sequence, from: position, last },
+                None => Effect::Try { sequence, position, attempt, right, mask, replaying },
+            });
         }
-        effects.extend(next.map(Effect::WakeAt));
     }
 
     fn tried(&mut self, sequence: &SequenceKey, positions: &[Position], fault: Option<Fault>, mut emitted: EmittedFor) {

@@ -86,6 +86,9 @@ impl Command {
             }
             Self::Operate(Operate { change: Change::EditLetter(..), .. }) => FeatureLevel::PROCESSING,
             // Older members refuse so many.
+            Self::Operate(Operate { change: Change::SetLimits(limits), .. }) if limits.sequences_max > 65_536 => {
+                FeatureLevel::MANY_SEQUENCES
+            }
             Self::Operate(Operate { change: Change::SetLimits(limits), .. }) if limits.letters_max > 65_536 => {
                 FeatureLevel::VERSIONS
             }

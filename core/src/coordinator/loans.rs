@@ -1,14 +1,14 @@
 //! Letters lent to this node: sequences of other nodes' segments that failed there are retried here by one worker,
 //! under the right that each loan gives.
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::vec::Vec;
 
 use super::{Bounds, Effect, ProcessorView, WorkerId, outbox::Outbox};
 use crate::{
     command::{LetterMove, Right},
     letter::SequenceKey,
     time::Moment,
-    worker::{Report, SetAsideSequence},
+    worker::{Report, SetAsideSequences},
 };
 
 /// The worker for letters lent to this node.
@@ -20,7 +20,7 @@ pub(super) struct Loans {
     /// What the worker reported and the log has not acknowledged.
     pub outbox: Outbox,
     /// What the worker knows to be lent, and the last report that it knows to be settled.
-    set_aside: (u64, BTreeMap<SequenceKey, SetAsideSequence>),
+    set_aside: (u64, SetAsideSequences),
     /// Whether the worker was asked to end, because the node leaves or an operator edited the processor.
     drain_requested: bool,
     /// Whether it has ended after that.
@@ -31,7 +31,7 @@ impl Loans {
     /// Informs the worker of what is lent now; starts it, or stops it.
     pub(super) fn inform_worker<T>(
         &mut self,
-        lent: BTreeMap<SequenceKey, SetAsideSequence>,
+        lent: SetAsideSequences,
         view: &ProcessorView,
         bounds: Bounds,
         workers_started: &mut u64,

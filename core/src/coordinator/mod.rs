@@ -53,7 +53,7 @@ use crate::{
     letter::SequenceKey,
     segment::SegmentSet,
     time::Moment,
-    worker::{EventNames, Report, SetAsideSequence, Settings, Work},
+    worker::{EventNames, Report, SetAsideSequence, SetAsideSequences, Settings, Work},
 };
 
 /// The bounds of one coordinator, each with its reason.
@@ -184,7 +184,7 @@ pub enum Effect<T> {
     /// Feed events to a worker.
     Feed(WorkerId, Vec<Work<T>>),
     /// Inform a worker of what is set aside.
-    UpdateSetAside(WorkerId, u64, BTreeMap<SequenceKey, SetAsideSequence>),
+    UpdateSetAside(WorkerId, u64, SetAsideSequences),
     /// Inform a worker that the processor is paused, or resumed.
     SetPaused(WorkerId, bool),
     /// Ask a worker to end.
@@ -242,6 +242,8 @@ pub struct Coordinator {
     first_unsent: Option<SegmentId>,
     /// When each sequence that is set aside is due, kept as long as the log says the same about it.
     due: BTreeMap<SequenceKey, (SequenceView, Option<Moment>)>,
+    /// The same sequences for the worker of each segment, and under `None` those that are lent to this node.
+    set_aside: BTreeMap<Option<SegmentId>, SetAsideSequences>,
     hook: HookRun,
     throttle: Throttle,
 }
@@ -263,6 +265,7 @@ impl Coordinator {
             foreign_since: None,
             first_unsent: None,
             due: BTreeMap::new(),
+            set_aside: BTreeMap::new(),
             hook: HookRun::None,
             throttle: Throttle::default(),
         }
@@ -362,6 +365,7 @@ impl Coordinator {
         }
         self.hook.update(view.hook.as_ref(), effects);
         self.update_due(now, &view);
+        self.divide_set_aside();
         for (id, segment) in &view.segments {
             match self.segments.entry(*id) {
                 btree_map::Entry::Vacant(place) => {
@@ -382,39 +386,46 @@ impl Coordinator {
     /// Remembers when each sequence that is set aside is due. That is computed once, when the log first says so, and
     /// measured on this node's own clock from then on: the same information again does not change it.
     fn update_due(&mut self, now: Moment, view: &ProcessorView) {
-        let mut due = BTreeMap::new();
-        for (sequence, set_aside) in &view.set_aside {
-            let known = self.due.remove(sequence).filter(|(known, _)| known.same_try(set_aside));
-            let at = known.map_or_else(|| set_aside.remaining.map(|wait| now.after(wait)), |(_, at)| at);
-            due.insert(sequence.clone(), (*set_aside, at));
+        let due = view.set_aside.iter().map(|(sequence, set_aside)| {
+            let known = self.due.get(sequence).filter(|(known, _)| known.same_try(set_aside));
+            let at = known.map_or_else(|| set_aside.remaining.map(|wait| now.after(wait)), |(_, at)| *at);
+            (sequence.clone(), (*set_aside, at))
+        });
+        self.due = due.collect();
+    }
+
+    /// Divides the sequences that are set aside among the workers.
+    fn divide_set_aside(&mut self) {
+        let mut sets = BTreeMap::<_, Vec<_>>::new();
+        for (sequence, &(set_aside, due)) in &self.due {
+            let SequenceView { position, attempts, mask, revision, wait, replaying, unlisted, .. } = set_aside;
+            let waits =
+                |right| SetAsideSequence { position, attempts, due, right, mask, revision, wait, replaying, unlisted };
+            if let Some(right) = set_aside.loan_right {
+                sets.entry(None).or_default().push((sequence.clone(), waits(Some(right))));
+            }
+            if set_aside.is_owned {
+                sets.entry(Some(set_aside.segment)).or_default().push((sequence.clone(), waits(set_aside.own_right)));
+            }
         }
-        self.due = due;
+        self.set_aside = sets.into_iter().map(|(worker, set)| (worker, set.into_iter().collect())).collect();
     }
 
     /// Informs every worker of what is set aside in its segment; starts workers that only letters need.
     fn inform_workers<T>(&mut self, now: Moment, effects: &mut Vec<Effect<T>>) {
         let Some(view) = &self.view else { return };
-        let mut sets = BTreeMap::<SegmentId, BTreeMap<SequenceKey, SetAsideSequence>>::new();
-        let mut lent = BTreeMap::new();
-        for (sequence, (set_aside, due)) in &self.due {
-            let SequenceView { position, attempts, mask, revision, wait, replaying, unlisted, .. } = *set_aside;
-            let waits = |right| {
-                let due = *due;
-                SetAsideSequence { position, attempts, due, right, mask, revision, wait, replaying, unlisted }
-            };
-            if let Some(right) = set_aside.loan_right {
-                lent.insert(sequence.clone(), waits(Some(right)));
-            }
-            if set_aside.is_owned {
-                sets.entry(set_aside.segment).or_default().insert(sequence.clone(), waits(set_aside.own_right));
-            }
-        }
         for (id, owned) in &mut self.segments {
-            let mut set = sets.remove(id).unwrap_or_default();
+            let mut set = self.set_aside.get(&Some(*id)).cloned().unwrap_or_default();
+            let mut refused = BTreeMap::new();
             for (sequence, position) in owned.outbox.refused_sequences() {
-                set.entry(sequence).or_insert(SetAsideSequence::untried(position));
+                refused.entry(sequence).or_insert(SetAsideSequence::untried(position));
+            }
+            if !refused.is_empty() {
+                set = refused.into_iter().chain(set.iter().cloned()).collect();
             }
             if set == owned.set_aside && owned.outbox.settled() == owned.known_settled {
+                // The next comparison is then one of clones.
+                owned.set_aside = set;
                 continue;
             }
             if owned.worker.is_none() && !set.is_empty() && owned.phase == Phase::Owned {
@@ -427,6 +438,7 @@ impl Coordinator {
                 owned.set_aside = set;
             }
         }
+        let lent = self.set_aside.get(&None).cloned().unwrap_or_default();
         self.loans.inform_worker(lent, view, self.bounds, &mut self.workers_started, effects);
     }
 

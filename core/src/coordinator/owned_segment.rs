@@ -1,11 +1,6 @@
 //! One of the node's segments, as its coordinator sees it.
 
-use alloc::{
-    boxed::Box,
-    collections::{BTreeMap, VecDeque},
-    string::String,
-    vec::Vec,
-};
+use alloc::{boxed::Box, collections::VecDeque, string::String, vec::Vec};
 
 use super::{Bounds, Effect, ProcessorView, Room, SegmentView, WorkerId, outbox::Outbox};
 use core::time::Duration;
@@ -19,7 +14,7 @@ use crate::{
     segment::Segment,
     time::Moment,
     token::Token,
-    worker::{EventNames, Report, SetAsideSequence, Work},
+    worker::{EventNames, Report, SetAsideSequences, Work},
 };
 
 /// One of the node's segments.
@@ -56,7 +51,7 @@ pub(super) struct OwnedSegment {
     /// The last report that the worker knows to be settled.
     pub(super) known_settled: u64,
     /// What the worker knows to be set aside.
-    pub(super) set_aside: BTreeMap<SequenceKey, SetAsideSequence>,
+    pub(super) set_aside: SetAsideSequences,
 }
 
 /// The wait before a hand-over that may not have been processed is sent again.
@@ -144,7 +139,7 @@ impl OwnedSegment {
             hand_over_after: Moment(0),
             stall_after: Moment(0),
             known_settled: 0,
-            set_aside: BTreeMap::new(),
+            set_aside: SetAsideSequences::default(),
         }
     }
 
@@ -180,7 +175,7 @@ impl OwnedSegment {
         (self.worker, self.is_paused) = (Some(worker), false);
         self.outbox.restart();
         self.known_settled = 0;
-        self.set_aside.clear();
+        self.set_aside = SetAsideSequences::default();
         let stalled = view.segments.get(&self.segment.name()).and_then(|segment_view| segment_view.stalled);
         let stalled = stalled.map(|(position, attempts, wait)| (position, attempts, wait, now));
         let settings = view.settings(Some((self.segment, self.epoch)), stalled, bounds);
@@ -285,7 +280,7 @@ impl OwnedSegment {
         self.from = self.done_until();
         self.unfinished.clear();
         self.unfinished_bytes = 0;
-        self.set_aside.clear();
+        self.set_aside = SetAsideSequences::default();
     }
 
     /// Returns whether none of its handlers runs, and everything reported is acknowledged.

@@ -81,7 +81,7 @@ impl State {
         let now = self.recorded;
         let bounds = Bounds { limits: self.limits, is_listed: self.level < FeatureLevel::BOUNDS };
         let processor = self.processors.get_mut(&id).ok_or(RefusalReason::Fenced)?;
-        processor.changed = index;
+        let changed = core::mem::replace(&mut processor.changed, index);
         match letter {
             LetterMove::SetAside { segment, epoch, sequence, position, kind, failure } => {
                 let share = processor.held_by(node, *segment, *epoch, Some(sequence))?;
@@ -110,7 +110,12 @@ impl State {
                     let replaying = processor.replays(share, sequence, *position);
                     let (kind, position) = (kind.as_str().into(), *position);
                     let letter = Letter { position, kind, attempts: 0, replaying, edited: None };
+                    // A change makes coordinators read all sequences again, and they need only the first letter of each.
+                    let is_behind = processor.set_aside.get(sequence).is_some_and(|it| it.letters.to_list().is_none());
                     processor.enqueue(&bounds, sequence, letter, now)?;
+                    if is_behind && self.level >= FeatureLevel::MANY_SEQUENCES {
+                        processor.changed = changed;
+                    }
                 }
                 Ok(())
             }

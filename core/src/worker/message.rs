@@ -1,8 +1,9 @@
 //! The settings, inputs, effects, reports and status of a worker.
 
-use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
+use alloc::{string::String, sync::Arc, vec::Vec};
 use core::time::Duration;
 
+use super::sequences::SetAsideSequences;
 use crate::{
     backoff::Backoff,
     command::{LetterMove, Right},
@@ -93,38 +94,6 @@ pub struct Stalled {
     pub due: Moment,
 }
 
-/// A sequence set aside, as the log knows it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SetAsideSequence {
-    /// The position of its first letter.
-    pub position: Position,
-    /// How often the first letter was tried.
-    pub attempts: u32,
-    /// When the first letter is tried next; `None` if it waits for an operator.
-    pub due: Option<Moment>,
-    /// The right by which this worker may try it; `None` while it is lent to another node.
-    pub right: Option<Right>,
-    /// The mask of its segment, from the same state as the right.
-    pub mask: u32,
-    /// The revision of the sequence in that state: it is reported with the result of a try.
-    pub revision: u32,
-    /// The wait before the next try.
-    pub wait: Duration,
-    /// Whether its first letter is a replay.
-    pub replaying: bool,
-    /// If its first letter is not listed, the position up to which the log has to be read for it, from `position` on.
-    pub unlisted: Option<Position>,
-}
-
-impl SetAsideSequence {
-    /// Returns a sequence that no worker tries: the log has had no room for it yet.
-    #[must_use]
-    pub const fn untried(position: Position) -> Self {
-        let (wait, unlisted) = (Duration::ZERO, None);
-        Self { position, attempts: 0, due: None, right: None, mask: 0, revision: 0, wait, replaying: false, unlisted }
-    }
-}
-
 /// A failure, as the handler describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
@@ -212,7 +181,7 @@ pub enum Input<T> {
         /// The last of its reports that the log has processed.
         settled: u64,
         /// All sequences that are set aside.
-        sequences: BTreeMap<SequenceKey, SetAsideSequence>,
+        sequences: SetAsideSequences,
     },
     /// The handler can be called again: an event that has waited for that is tried now.
     Available,

@@ -127,11 +127,11 @@ fn a_reported_sequence_stays_set_aside_until_the_log_has_processed_the_report() 
     worker.step(T0, Input::Feed(vec![work(0, "a")]));
     let number = report(&worker.step(T0, ran(0, fault()))).number;
     // An older state of the log does not include it yet.
-    worker.step(T0, Input::SetAside { settled: number - 1, sequences: BTreeMap::new() });
+    worker.step(T0, Input::SetAside { settled: number - 1, sequences: [].into() });
     let effects = worker.step(T0, Input::Feed(vec![work(1, "a")]));
     assert_eq!((runs(&effects), describe(&report(&effects))), (vec![], vec![String::from("queue 1")]));
     // It was reported, tried and done: the sequence is like any other.
-    worker.step(T0, Input::SetAside { settled: report(&effects).number, sequences: BTreeMap::new() });
+    worker.step(T0, Input::SetAside { settled: report(&effects).number, sequences: [].into() });
     assert_eq!(runs(&worker.step(T0, Input::Feed(vec![work(2, "a")]))), [(vec![2], 1)]);
 }
 
@@ -322,7 +322,7 @@ fn p5_events_behind_a_dropped_letter_wait_for_the_end_of_its_try() {
     let waits = SetAsideSequence { attempts: 1, due: Some(T0), right, ..SetAsideSequence::untried(Position(0)) };
     worker.step(T0, Input::SetAside { settled: 0, sequences: [(key("a"), waits)].into() });
     // An operator drops it, while the handler has it.
-    worker.step(T0, Input::SetAside { settled: 0, sequences: BTreeMap::new() });
+    worker.step(T0, Input::SetAside { settled: 0, sequences: [].into() });
     assert_eq!(runs(&worker.step(T0, Input::Feed(vec![work(1, "b"), work(2, "a")]))), [(vec![1], 1)]);
     assert_eq!(runs(&worker.step(T0, ran(1, None))), []);
     let effects = worker.step(T0, tried("a", [0], None));
