@@ -3,6 +3,7 @@
 
 mod change_log;
 mod edit;
+mod limit;
 mod members;
 mod position_at;
 mod promote;
@@ -114,6 +115,7 @@ async fn make(engine: &Engine, change: &Change) -> Result<Done, ApiError> {
             To::MergeContexts(name, sources)
         }
         What::DeleteContext(name) => To::DeleteContext(name),
+        What::SetLimit(name, value) => return limit::set_limit(engine, &name, value, change).await,
         What::Join(peer) => To::Expect(peer),
         What::Leave(node) => return members::leave(engine, &node, change).await,
         What::Transfer(node) => return members::transfer(engine, node.as_deref(), change).await,

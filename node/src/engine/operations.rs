@@ -146,7 +146,6 @@ pub fn kinds() -> Vec<&'static str> {
     let mut kinds: Vec<ChangeKind> = TABLE.iter().filter_map(|row| row.verb.kind()).collect();
     kinds.sort_unstable();
     kinds.dedup();
-    kinds.push(ChangeKind::SetLimits);
     let mut words: Vec<&str> = Vec::new();
     for word in kinds.into_iter().map(kind_word) {
         if !words.contains(&word) {

@@ -233,6 +233,11 @@ macro_rules! verbs {
                     takes: { node: Option<String> = "string" },
                     kind: Lead, counts: "member";
                 };
+                SetLimit: Changes POST "/cluster/limits", "cluster set-limit", "change a limit of the cluster" {
+                    /// Changes the limit of this name on all nodes. The status of the cluster lists the limits.
+                    takes: { limit: String = "string", value: u32 = "integer" },
+                    kind: SetLimits, counts: "limit";
+                };
             }
             operations {
                 Operations: Reads GET "/operations", "operations",
@@ -369,6 +374,8 @@ impl Argument for Selection {
 impl Argument for Position {}
 
 impl Argument for Vec<String> {}
+
+impl Argument for u32 {}
 
 impl Argument for Option<u32> {}
 

@@ -99,6 +99,7 @@ fn samples() -> Vec<Request> {
         What::Join("127.0.0.1:4751".into()),
         What::Leave("node-2".into()),
         What::Transfer(None),
+        What::SetLimit("sequences_max".into(), 7),
     ];
     let mut requests = vec![
         Request::Append(append()),

@@ -20,6 +20,7 @@ mod full_disks;
 mod idle;
 mod joining;
 mod kills;
+mod limits;
 mod load;
 mod logs;
 mod members;

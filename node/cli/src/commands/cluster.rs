@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use evener_core::limits::Limits;
 
 use super::{
     Server,
@@ -56,6 +57,20 @@ pub(super) enum Command {
         #[command(flatten)]
         changing: ChangeArgs,
     },
+    /// List the limits that apply on all nodes
+    Limits(Server),
+    /// Change a limit on all nodes
+    ///
+    /// What is stored already is kept if a limit is lowered. Change one limit at a time: of two changes at the same
+    /// moment, one may undo the other.
+    SetLimit {
+        /// Name of the limit, such as `sequences_max`
+        limit: String,
+        /// Its new value
+        value: u32,
+        #[command(flatten)]
+        changing: ChangeArgs,
+    },
 }
 
 impl Command {
@@ -67,23 +82,39 @@ impl Command {
             Self::Join { peer, changing } => changing.change(&format!("join {peer}"), What::Join(peer.to_string())),
             Self::Leave { node, giving_up } => giving_up.change(&format!("leave {node}"), What::Leave(node)),
             Self::Transfer { node, changing } => changing.change("transfer", What::Transfer(node)),
+            Self::Limits(server) => limits(&server),
+            Self::SetLimit { limit, value, changing } => {
+                changing.change(&format!("set {limit}"), What::SetLimit(limit, value))
+            }
         }
     }
 }
 
-fn status(server: &Server) -> Result<(), ApiError> {
+fn read_status(server: &Server) -> Result<Cluster, ApiError> {
     let Reply::Cluster(cluster) = server.ask("failed to read the status of the cluster", Request::ClusterStatus)?
     else {
         unreachable!("a cluster status request is answered with the cluster status");
     };
+    Ok(*cluster)
+}
+
+fn status(server: &Server) -> Result<(), ApiError> {
+    let cluster = read_status(server)?;
     server.format().show(&cluster, || text(&cluster))
 }
 
+fn limits(server: &Server) -> Result<(), ApiError> {
+    let limits = read_status(server)?.limits;
+    server.format().show(&limits, || {
+        let rows = limits.rows().zip(Limits::DEFAULT.rows()).map(|((limit, value, least, most), (_, default, ..))| {
+            [limit.name().to_owned(), value.to_string(), default.to_string(), format!("{least} to {most}")]
+        });
+        table(["limit", "value", "default", "allowed"], rows)
+    })
+}
+
 fn verify(server: &Server) -> Result<(), ApiError> {
-    let Reply::Cluster(cluster) = server.ask("failed to read the members of the cluster", Request::ClusterStatus)?
-    else {
-        unreachable!("a cluster status request is answered with the cluster status");
-    };
+    let cluster = read_status(server)?;
     let clients = cluster.members.iter().map(|member| Ok((member.name.clone(), Client::connect(&member.http)?)));
     let clients = clients.collect::<Result<Vec<_>, ApiError>>()?;
     let nodes: Vec<_> = clients.iter().map(|(name, client)| (name.clone(), client as &dyn Answers)).collect();

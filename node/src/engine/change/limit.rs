@@ -1,0 +1,33 @@
+//! The change of one replicated limit.
+
+use evener_core::{command, limits::Limits};
+
+use super::{Done, perform};
+use crate::{
+    codes,
+    engine::{Change, local::Engine},
+    error::ApiError,
+    settings::nearest,
+};
+
+/// Changes one limit. The command has all limits, so of two changes at the same moment the later one undoes the other.
+pub(super) async fn set_limit(engine: &Engine, name: &str, value: u32, change: &Change) -> Result<Done, ApiError> {
+    // This node may not have applied the last change of another limit yet.
+    engine.cluster().barrier().await.map_err(|error| engine.api_error(error))?;
+    let mut limits = engine.cluster().state().limits;
+    let (limit, before, ..) = limits.rows().find(|(limit, ..)| limit.name() == name).ok_or_else(|| unknown(name))?;
+    limits.set(limit.number(), value);
+    let done = perform(engine, command::Change::SetLimits(limits), change).await?;
+    let why = match change.dry_run {
+        true => format!("{name} would change from {before} to {value}; nothing was changed"),
+        false => format!("{name} is {value}"),
+    };
+    Ok(Done { why: Some(why), ..done })
+}
+
+fn unknown(name: &str) -> ApiError {
+    let names = Limits::DEFAULT.rows().map(|(limit, ..)| limit.name().to_owned());
+    let near = nearest(name, names).map(|near| format!("did you mean {near}? ")).unwrap_or_default();
+    ApiError::new(&codes::INVALID_CHANGE, format!("there is no limit {name}"))
+        .hint(format!("{near}`evener cluster limits` lists the limits"))
+}
