@@ -5,6 +5,7 @@ mod appends;
 mod backup;
 mod bad_changes;
 mod bad_input;
+mod benchmarks;
 mod checkpoint;
 mod commands;
 mod conditions;

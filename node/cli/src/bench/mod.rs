@@ -17,9 +17,12 @@ mod growth;
 mod process;
 mod programs;
 mod read;
+mod set_aside;
 mod takeover;
+mod timed_load;
 
 use std::{
+    ffi::OsString,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -36,7 +39,9 @@ pub(crate) use growth::{GrowthLoad, GrowthResults, GrowthRow, run_growth};
 pub(crate) use process::{Load as ProcessLoad, ProcessRow, Work, processors};
 pub(crate) use programs::answer_events;
 pub(crate) use read::{ReadRow, run_read};
-pub(crate) use takeover::{Scenario, TakeoverResults, timed_processor};
+pub(crate) use set_aside::{SetAsideResults, set_aside_processors};
+pub(crate) use takeover::{Scenario, TakeoverResults};
+pub(crate) use timed_load::timed_processor;
 
 /// The hidden subcommand that runs a node with a processor of a benchmark.
 const NODE_COMMAND: &str = "bench-node";
@@ -146,26 +151,16 @@ pub(crate) async fn run_process(
     program: &Path,
     mut report: impl FnMut(f64, Option<&ProcessRow>),
 ) -> Result<Option<ProcessResults>, String> {
-    let mut interrupt = Interrupt::listen();
     let decoding = process::decoding_rate(load)?;
     report(decoding, None);
     let mut results = ProcessResults { decoding_per_s: decoding.round(), rows: Vec::new() };
     for count in counts {
-        let folder = tempfile::Builder::new().prefix("evener-bench-").tempdir().map_err(|error| error.to_string())?;
-        let mut nodes = Nodes::with_command(program, folder.path(), *count, vec![NODE_COMMAND.into()])?;
-        let mut add = |row: ProcessRow| {
+        let add = |row: ProcessRow| {
             report(decoding, Some(&row));
             results.rows.push(row);
         };
-        let measured = tokio::select! {
-            measured = async {
-                nodes.start().await?;
-                process::measure(load, &nodes, program, (*count, decoding), &mut add).await.map(Some)
-            } => measured,
-            () = interrupt.next() => Ok(None),
-        };
-        nodes.stop().await;
-        if measured?.is_none() {
+        let measure = async |nodes: &mut Nodes| process::measure(load, nodes, program, (*count, decoding), add).await;
+        if with_nodes(program, *count, &[], measure).await?.is_none() {
             return Ok(None);
         }
     }
@@ -183,19 +178,47 @@ pub(crate) async fn run_takeover(
     scenarios: &[Scenario],
     rounds: usize,
 ) -> Result<Option<TakeoverResults>, String> {
-    let mut interrupt = Interrupt::listen();
-    let folder = tempfile::Builder::new().prefix("evener-bench-").tempdir().map_err(|error| error.to_string())?;
-    let records = folder.path().join("records");
-    std::fs::create_dir(&records).map_err(|error| error.to_string())?;
-    let command = vec![NODE_COMMAND.into(), "--records".into(), records.clone().into()];
-    let mut nodes = Nodes::with_command(program, folder.path(), 3, command)?;
+    let records = temporary_folder()?;
+    let flags = ["--records".into(), records.path().into()];
+    with_nodes(program, 3, &flags, async |nodes| takeover::measure(nodes, records.path(), scenarios, rounds).await)
+        .await
+}
+
+/// Measures what a healthy event costs while sequences are set aside. Returns `None` if interrupted.
+///
+/// # Errors
+///
+/// If the run fails.
+pub(crate) async fn run_set_aside(
+    program: &Path,
+    sequences: u64,
+    events: u64,
+) -> Result<Option<SetAsideResults>, String> {
+    with_nodes(program, 3, &["--failing".into()], async |nodes| set_aside::measure(nodes, sequences, events).await)
+        .await
+}
+
+/// Starts nodes with the processors that `flags` select, measures, and stops them. Returns `None` if interrupted.
+async fn with_nodes<T>(
+    program: &Path,
+    count: usize,
+    flags: &[OsString],
+    measure: impl AsyncFnOnce(&mut Nodes) -> Result<T, String>,
+) -> Result<Option<T>, String> {
+    let (mut interrupt, folder) = (Interrupt::listen(), temporary_folder()?);
+    let mut nodes = Nodes::with_command(program, folder.path(), count, [&[NODE_COMMAND.into()], flags].concat())?;
     let measured = tokio::select! {
         measured = async {
             nodes.start().await?;
-            takeover::measure(&mut nodes, &records, scenarios, rounds).await.map(Some)
+            measure(&mut nodes).await.map(Some)
         } => measured,
         () = interrupt.next() => Ok(None),
     };
     nodes.stop().await;
     measured
+}
+
+fn temporary_folder() -> Result<tempfile::TempDir, String> {
+    let folder = tempfile::Builder::new().prefix("evener-bench-").tempdir();
+    folder.map_err(|error| format!("failed to create a directory for the data: {error}"))
 }

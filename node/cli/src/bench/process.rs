@@ -270,7 +270,8 @@ fn event(load: &Load, nth: u64) -> Result<evener::RawEvent, String> {
     encode(&credited, Uuid::new_v4(), "/evener/bench", Some(&credited.account)).map_err(|error| error.to_string())
 }
 
-async fn change(client: &Client, what: What) -> Result<(), String> {
+/// Makes a change.
+pub(super) async fn change(client: &Client, what: What) -> Result<(), String> {
     client.ask(&Request::Change(Change::new(what))).await.map(drop).map_err(|error| error.to_string())
 }
 

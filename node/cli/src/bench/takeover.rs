@@ -1,54 +1,39 @@
 //! How long events wait for their handler while the owners of their segments change: three nodes handle 1,000 events a
-//! second, and owners are killed, stopped or relieved of a segment. The handler records when it is called for each
-//! event; its latency counts from the moment at which the event was due to be appended.
+//! second, and owners are killed, frozen, stopped or relieved of a segment.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::{File, OpenOptions},
-    io::Write,
     path::Path,
-    sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 use evener::{
     SegmentId,
     client::Client,
-    engine::{Change, Reply, Request, Segment, What},
-    handler::encode,
-    prelude::{Claim, Event, Processor, Result as HandlerResult, State},
+    engine::{Reply, Request, Segment, What},
 };
-use evener_core::append;
-use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use tokio::{task::JoinHandle, time::Instant};
-use uuid::Uuid;
+use rustix::process::Signal;
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
 
+use super::{
+    process::change,
+    timed_load::{Acknowledged, PROCESSOR, Record, TimedLoad, now_us, read},
+};
 use crate::harness::{IdleTime, Nodes};
 
-/// The processor.
-const PROCESSOR: &str = "timed";
-/// The interval between two events.
-const INTERVAL: Duration = Duration::from_millis(1);
-/// The number of keys.
-const KEYS: u64 = 1_000;
-/// How long events are watched after each change.
-const AFTERMATH: Duration = Duration::from_secs(2);
-/// The pause before each change. Events that are due in its second half count for the change: the node that is killed
-/// may have handled them just now.
-const PAUSE: Duration = Duration::from_millis(500);
+/// How long the load runs before the first round, and how long the nodes may take for its last events.
+const SETTLE: Duration = Duration::from_secs(2);
+/// How long before and after a change events count for it: a node that is killed may have handled them just now.
+const MARGIN: Duration = Duration::from_millis(150);
+/// The pause between two questions about the owners.
+const POLL: Duration = Duration::from_millis(100);
+/// The length of a round without a change.
+const UNDISTURBED: Duration = Duration::from_secs(1);
+/// The length of a round on a busy machine.
+const BUSY: Duration = Duration::from_secs(5);
 /// How long the cluster may take to distribute its segments evenly.
 const EVEN_MAX: Duration = Duration::from_secs(30);
-
-/// An event of the benchmark.
-#[derive(Event, Serialize, Deserialize)]
-#[event(name = "bench.timed.v1", key = key)]
-struct Timed {
-    number: u64,
-    key: u64,
-    /// When it was due to be appended, in microseconds since 1970.
-    due_us: u64,
-}
 
 /// What happens to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
@@ -61,20 +46,34 @@ pub(crate) enum Scenario {
     /// The events of all other segments during these moves.
     #[value(skip)]
     OtherSegments,
-    /// A node is stopped by SIGTERM, and started again.
-    NodeRestarted,
+    /// One node after the other is stopped by SIGTERM, and started again.
+    RollingRestart,
     /// An owner that does not lead is killed.
     OwnerKilled,
     /// The leader is killed, which owns segments too.
     LeaderKilled,
+    /// An owner that does not lead is frozen by SIGSTOP: its sockets stay open, as if its link were cut.
+    OwnerFrozen,
+    /// The leader is frozen.
+    LeaderFrozen,
+    /// Other threads use all processor time for five seconds. No segment should change its owner.
+    MachineBusy,
 }
 
 impl Scenario {
     /// Planned changes of owners, and failures.
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Undisturbed, Self::SegmentMoved, Self::NodeRestarted, Self::OwnerKilled, Self::LeaderKilled];
+    pub(crate) const ALL: [Self; 8] = [
+        Self::Undisturbed,
+        Self::SegmentMoved,
+        Self::RollingRestart,
+        Self::OwnerKilled,
+        Self::LeaderKilled,
+        Self::OwnerFrozen,
+        Self::LeaderFrozen,
+        Self::MachineBusy,
+    ];
     /// Planned changes of owners.
-    pub(crate) const PLANNED: [Self; 3] = [Self::Undisturbed, Self::SegmentMoved, Self::NodeRestarted];
+    pub(crate) const PLANNED: [Self; 3] = [Self::Undisturbed, Self::SegmentMoved, Self::RollingRestart];
 }
 
 /// The measurements of one scenario.
@@ -86,12 +85,18 @@ pub(crate) struct TakeoverRow {
     pub rounds: usize,
     /// The median latency of all events in these rounds, in milliseconds.
     pub p50_ms: f64,
+    /// The latency that only 1 % of these events exceed.
+    pub p99_ms: f64,
     /// The median over the rounds of the slowest event.
     pub slowest_p50_ms: f64,
     /// The slowest event of the round that only 1 % of the rounds exceed.
     pub slowest_p99_ms: f64,
     /// The slowest event of all rounds.
     pub slowest_ms: f64,
+    /// The longest time until an append was acknowledged.
+    pub slowest_append_ms: f64,
+    /// Segments whose claim has changed in a round, of all rounds together.
+    pub claims_changed: usize,
     /// Events that were handled more than once.
     pub handled_again: usize,
 }
@@ -105,35 +110,15 @@ pub(crate) struct TakeoverResults {
     pub idle_share: f64,
 }
 
-/// Returns the processor that each node embeds. It writes a line for each event into a file of its own in `folder`.
-pub(crate) fn timed_processor(folder: &Path) -> std::io::Result<Processor> {
-    async fn record(event: Timed, claim: Claim, State(file): State<Arc<Mutex<File>>>) -> HandlerResult {
-        let line = format!("{} {} {} {}\n", event.number, event.due_us, now_us(), claim.segment);
-        // One write per line, so that a kill can cut off only the last line.
-        Ok(file.lock().write_all(line.as_bytes())?)
-    }
-    let path = folder.join(format!("{}.txt", std::process::id()));
-    let file = OpenOptions::new().create(true).append(true).open(path)?;
-    Ok(Processor::new(PROCESSOR).on(record).with_state(Arc::new(Mutex::new(file))))
-}
-
-/// An event as the handlers have recorded it.
-struct Record {
-    /// When it was due to be appended.
-    due: u64,
-    /// The segment in which it was handled first.
-    segment: u32,
-    /// Its latencies: more than one if it was handled again.
-    latencies: Vec<u64>,
-}
-
-/// The time after a change, in microseconds since 1970.
+/// The time around a change, in microseconds since 1970.
 struct Window {
     scenario: Scenario,
     begin: u64,
     end: u64,
     /// The segment that was moved, if one was.
     moved: Option<u32>,
+    /// The segments whose claims have changed.
+    changed: Vec<u32>,
 }
 
 /// Runs each of these scenarios `rounds` times on running nodes, whose handlers write into `records`.
@@ -143,28 +128,43 @@ pub(super) async fn measure(
     scenarios: &[Scenario],
     rounds: usize,
 ) -> Result<TakeoverResults, String> {
-    let client = Client::connect(&nodes.urls()).map_err(|error| error.to_string())?;
-    wait_even(&client).await?;
-    let (load, idle) = (start_load(client.clone()), IdleTime::start());
-    tokio::time::sleep(AFTERMATH).await;
+    let client = connect(nodes, None)?;
+    let mut before = wait_even(&client, 3).await?;
+    let (load, idle) = (TimedLoad::start(connect(nodes, None)?), IdleTime::start());
+    sleep(SETTLE).await;
     let mut windows = Vec::new();
-    for _ in 0..rounds {
-        for scenario in scenarios.iter().copied() {
-            tokio::time::sleep(PAUSE / 2).await;
-            let begin = now_us();
-            tokio::time::sleep(PAUSE / 2).await;
-            let (down, moved) = disturb(nodes, &client, scenario).await?;
-            tokio::time::sleep(AFTERMATH).await;
-            windows.push(Window { scenario, begin, end: now_us(), moved });
-            if let Some(down) = down {
-                nodes.restart(&down).await?;
-            }
-            wait_even(&client).await?;
+    for scenario in (0..rounds).flat_map(|_| scenarios.iter().copied()) {
+        let (leader, begin) = (leader(&client).await?, now_us());
+        sleep(MARGIN).await;
+        let (down, moved) = disturb(nodes, &client, scenario, leader, &before).await?;
+        sleep(MARGIN).await;
+        let after = wait_even(&connect(nodes, down.as_deref())?, if down.is_some() { 2 } else { 3 }).await?;
+        sleep(MARGIN).await;
+        let changed = before.iter().zip(&after).filter(|(was, is)| was.epoch != is.epoch).map(|(was, _)| was.id);
+        windows.push(Window { scenario, begin, end: now_us(), moved, changed: changed.collect() });
+        before = after;
+        if let Some(down) = down {
+            nodes.signal(&down, Signal::CONT);
+            nodes.restart(&down).await?;
+            before = wait_even(&connect(nodes, Some(&down))?, 3).await?;
+            wait_caught_up(&client).await?;
         }
     }
-    load.abort();
-    tokio::time::sleep(AFTERMATH).await;
-    Ok(TakeoverResults { rows: rows(&windows, &read(records)?), idle_share: idle.fraction() })
+    sleep(SETTLE).await;
+    let (acknowledged, idle_share) = (load.stop(), idle.fraction());
+    sleep(SETTLE).await;
+    wait_caught_up(&client).await?;
+    let events = join(acknowledged, read(records)?)?;
+    let others = scenarios.contains(&Scenario::SegmentMoved).then_some(Scenario::OtherSegments);
+    let scenarios: BTreeSet<_> = scenarios.iter().copied().chain(others).collect();
+    let rows = scenarios.into_iter().map(|scenario| row(scenario, &windows, &events)).collect();
+    Ok(TakeoverResults { rows, idle_share })
+}
+
+/// Returns a client of all nodes but one that is down.
+fn connect(nodes: &Nodes, down: Option<&str>) -> Result<Client, String> {
+    let urls = nodes.each_url().into_iter().filter(|(name, _)| Some(name.as_str()) != down).map(|(_, url)| url);
+    Client::connect(&urls.collect::<Vec<_>>().join(",")).map_err(|error| error.to_string())
 }
 
 /// Changes the cluster; returns the node that is down then, or the segment that was moved.
@@ -172,106 +172,119 @@ async fn disturb(
     nodes: &mut Nodes,
     client: &Client,
     scenario: Scenario,
+    leader: String,
+    segments: &[Segment],
 ) -> Result<(Option<String>, Option<u32>), String> {
-    let leader = leader(client).await?;
-    let segments = segments(client).await?;
     let other = segments.iter().filter_map(|segment| segment.owner.clone()).find(|owner| *owner != leader);
     let other = other.ok_or("one node owns all segments")?;
     match scenario {
-        Scenario::Undisturbed | Scenario::OtherSegments => Ok((None, None)),
-        Scenario::SegmentMoved => {
-            let moved = segments.iter().find(|segment| segment.owner.as_ref() == Some(&leader));
-            let moved = SegmentId(moved.ok_or("the leader owns no segment")?.id);
-            change(client, What::Move(PROCESSOR.into(), moved, other)).await?;
-            change(client, What::Unpin(PROCESSOR.into(), moved)).await?;
-            Ok((None, Some(moved.0)))
+        Scenario::Undisturbed | Scenario::OtherSegments => sleep(UNDISTURBED).await,
+        Scenario::MachineBusy => use_all_processors().await,
+        Scenario::SegmentMoved => return Ok((None, Some(move_segment(client, segments).await?))),
+        Scenario::RollingRestart => {
+            for (name, _) in nodes.each_url() {
+                nodes.stop_node(&name).await;
+                nodes.restart(&name).await?;
+                wait_even(&connect(nodes, Some(&name))?, 3).await?;
+            }
         }
-        Scenario::NodeRestarted => {
-            nodes.stop_node(&other).await;
-            nodes.restart(&other).await.map(|()| (None, None))
+        Scenario::OwnerKilled | Scenario::LeaderKilled => {
+            let down = if scenario == Scenario::LeaderKilled { leader } else { other };
+            nodes.kill(&down);
+            return Ok((Some(down), None));
         }
-        Scenario::OwnerKilled => {
-            nodes.kill(&other);
-            Ok((Some(other), None))
-        }
-        Scenario::LeaderKilled => {
-            nodes.kill(&leader);
-            Ok((Some(leader), None))
-        }
-    }
-}
-
-/// Appends an event each millisecond, whether or not earlier ones were acknowledged.
-fn start_load(client: Client) -> JoinHandle<()> {
-    tokio::spawn(async move {
-        let (start, begun) = (Instant::now(), now_us());
-        for number in 0_u64.. {
-            let due = INTERVAL.mul_f64(number as f64);
-            tokio::time::sleep_until(start + due).await;
-            let due_us = begun + u64::try_from(due.as_micros()).unwrap_or(u64::MAX);
-            let client = client.clone();
-            tokio::spawn(async move {
-                let event = Timed { number, key: number % KEYS, due_us };
-                let stream = format!("key-{}", event.key);
-                let event = encode(&event, Uuid::new_v4(), "/evener/bench", Some(&stream)).expect("it is plain JSON");
-                let events = vec![event];
-                let request = append::Request { request: Uuid::new_v4(), events, ..append::Request::default() };
-                // The same append is repeated until its outcome is known.
-                while client.append(&request).await.is_err() {}
-            });
-        }
-    })
-}
-
-/// Returns the records by the numbers of the events.
-fn read(folder: &Path) -> Result<BTreeMap<u64, Record>, String> {
-    let mut events = BTreeMap::<u64, Record>::new();
-    for file in std::fs::read_dir(folder).map_err(|error| error.to_string())?.flatten() {
-        let text = std::fs::read_to_string(file.path()).map_err(|error| error.to_string())?;
-        for line in text.split_inclusive('\n').filter(|line| line.ends_with('\n')) {
-            let numbers: Vec<u64> = line.split_whitespace().filter_map(|number| number.parse().ok()).collect();
-            let [number, due, at, segment] = numbers[..] else { return Err(format!("a malformed record: {line}")) };
-            let segment = u32::try_from(segment).map_err(|_| format!("a malformed record: {line}"))?;
-            let record = events.entry(number).or_insert(Record { due, segment, latencies: Vec::new() });
-            record.latencies.push(at.saturating_sub(due));
+        Scenario::OwnerFrozen | Scenario::LeaderFrozen => {
+            let down = if scenario == Scenario::LeaderFrozen { leader } else { other };
+            nodes.signal(&down, Signal::STOP);
+            return Ok((Some(down), None));
         }
     }
-    Ok(events)
+    Ok((None, None))
 }
 
-fn rows(windows: &[Window], events: &BTreeMap<u64, Record>) -> Vec<TakeoverRow> {
-    let row = |scenario: Scenario| {
-        let others = scenario == Scenario::OtherSegments;
-        let of = if others { Scenario::SegmentMoved } else { scenario };
-        let (mut all, mut slowest, mut again) = (Vec::new(), Vec::new(), 0);
-        for Window { begin, end, moved, .. } in windows.iter().filter(|window| window.scenario == of) {
-            let is_part = |record: &&Record| moved.is_none_or(|moved| (record.segment == moved) != others);
-            let within = events.values().filter(|record| (*begin..*end).contains(&record.due)).filter(is_part);
-            let first: Vec<u64> = within.clone().filter_map(|record| record.latencies.iter().min().copied()).collect();
-            again += within.filter(|record| record.latencies.len() > 1).count();
-            slowest.extend(first.iter().max());
-            all.extend(first);
-        }
-        all.sort_unstable();
-        slowest.sort_unstable();
-        let ms = |us: Option<&u64>| us.map_or(0.0, |us| (*us as f64 / 100.0).round() / 10.0);
-        TakeoverRow {
-            scenario,
-            rounds: slowest.len(),
-            p50_ms: ms(all.get(all.len() / 2)),
-            slowest_p50_ms: ms(slowest.get(slowest.len() / 2)),
-            slowest_p99_ms: ms(slowest.get((slowest.len() * 99).div_ceil(100).saturating_sub(1))),
-            slowest_ms: ms(slowest.last()),
-            handled_again: again,
-        }
+/// Moves a segment from the node with the most to one with the fewest, so that the balancer moves no other one.
+async fn move_segment(client: &Client, segments: &[Segment]) -> Result<u32, String> {
+    let share = |of: &&Segment| segments.iter().filter(|segment| segment.owner == of.owner).count();
+    let moved = segments.iter().max_by_key(share).ok_or("there is no segment")?.id;
+    let to = segments.iter().min_by_key(share).and_then(|segment| segment.owner.clone()).ok_or("there is no owner")?;
+    change(client, What::Move(PROCESSOR.into(), SegmentId(moved), to)).await?;
+    change(client, What::Unpin(PROCESSOR.into(), SegmentId(moved))).await?;
+    Ok(moved)
+}
+
+async fn use_all_processors() {
+    let until = Instant::now() + BUSY;
+    for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+        std::thread::spawn(move || while Instant::now() < until {});
+    }
+    sleep(BUSY).await;
+}
+
+/// Returns each append with the record of its event, in the order in which they were due.
+fn join(
+    mut appends: Vec<Acknowledged>,
+    mut records: BTreeMap<u64, Record>,
+) -> Result<Vec<(Acknowledged, Record)>, String> {
+    appends.sort_unstable_by_key(|append| append.due);
+    let with_record = |append: Acknowledged| match records.remove(&append.number) {
+        Some(record) => Ok((append, record)),
+        None => Err(format!("event {} was acknowledged, but not handled", append.number)),
     };
-    let scenarios: BTreeSet<Scenario> = windows.iter().map(|window| window.scenario).collect();
-    let others = scenarios.contains(&Scenario::SegmentMoved).then_some(Scenario::OtherSegments);
-    scenarios.into_iter().chain(others).collect::<BTreeSet<_>>().into_iter().map(row).collect()
+    appends.into_iter().map(with_record).collect()
 }
 
-/// Waits until every segment is owned and the nodes' numbers of segments differ by at most one.
-async fn wait_even(client: &Client) -> Result<(), String> {
+fn row(scenario: Scenario, windows: &[Window], events: &[(Acknowledged, Record)]) -> TakeoverRow {
+    let others = scenario == Scenario::OtherSegments;
+    let of = if others { Scenario::SegmentMoved } else { scenario };
+    let (mut all, mut slowest, mut appends) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut handled_again, mut claims_changed) = (0, 0);
+    for Window { begin, end, moved, changed, .. } in windows.iter().filter(|window| window.scenario == of) {
+        let is_part = |segment: u32| moved.is_none_or(|moved| (segment == moved) != others);
+        let [begin, end] = [begin, end].map(|time| events.partition_point(|(append, _)| append.due < *time));
+        let within = events[begin..end].iter().filter(|(_, record)| is_part(record.segment));
+        let first = within.clone().filter_map(|(_, record)| record.latencies.iter().min().copied());
+        slowest.extend(first.clone().max());
+        all.extend(first);
+        appends.extend(within.clone().map(|(append, _)| append.latency).max());
+        handled_again += within.filter(|(_, record)| record.latencies.len() > 1).count();
+        claims_changed += changed.iter().filter(|segment| is_part(**segment)).count();
+    }
+    TakeoverRow {
+        scenario,
+        rounds: slowest.len(),
+        p50_ms: percentile_ms(&mut all, 50),
+        p99_ms: percentile_ms(&mut all, 99),
+        slowest_p50_ms: percentile_ms(&mut slowest, 50),
+        slowest_p99_ms: percentile_ms(&mut slowest, 99),
+        slowest_ms: percentile_ms(&mut slowest, 100),
+        slowest_append_ms: percentile_ms(&mut appends, 100),
+        claims_changed,
+        handled_again,
+    }
+}
+
+/// Returns a percentile of microseconds in milliseconds, by the nearest rank.
+fn percentile_ms(times: &mut [u64], percent: usize) -> f64 {
+    times.sort_unstable();
+    let time = times.get((times.len() * percent).div_ceil(100).saturating_sub(1));
+    time.map_or(0.0, |time| (*time as f64 / 10.0).round() / 100.0)
+}
+
+/// Waits until all events are handled that are stored now.
+async fn wait_caught_up(client: &Client) -> Result<(), String> {
+    let head = client.head(Default::default(), Default::default()).await.map_err(|error| error.to_string())?;
+    let begun = Instant::now();
+    while segments(client).await?.iter().any(|segment| segment.token < head.0) {
+        if begun.elapsed() > EVEN_MAX {
+            return Err(format!("the events were not handled within {EVEN_MAX:?}"));
+        }
+        sleep(POLL).await;
+    }
+    Ok(())
+}
+
+/// Waits until this many nodes own all segments and their numbers differ by at most one; returns the segments.
+async fn wait_even(client: &Client, nodes: usize) -> Result<Vec<Segment>, String> {
     let begun = Instant::now();
     loop {
         let mut counts = BTreeMap::<String, usize>::new();
@@ -282,14 +295,14 @@ async fn wait_even(client: &Client) -> Result<(), String> {
             .filter_map(|segment| segment.owner.clone())
             .for_each(|owner| *counts.entry(owner).or_default() += 1);
         let (most, fewest) = (counts.values().max().copied(), counts.values().min().copied());
-        let even = counts.len() == 3 && most.zip(fewest).is_some_and(|(most, fewest)| most - fewest <= 1);
+        let even = counts.len() == nodes && most.zip(fewest).is_some_and(|(most, fewest)| most - fewest <= 1);
         if even && !states.contains("moving") && !states.contains("unowned") {
-            return Ok(());
+            return Ok(segments);
         }
         if begun.elapsed() > EVEN_MAX {
             return Err(format!("the segments were not evenly distributed within {EVEN_MAX:?}: {counts:?}"));
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        sleep(POLL).await;
     }
 }
 
@@ -305,13 +318,4 @@ async fn leader(client: &Client) -> Result<String, String> {
         Reply::Cluster(cluster) => cluster.leader.ok_or_else(|| "the cluster has no leader".into()),
         _ => Err("the answer does not match the request".into()),
     }
-}
-
-async fn change(client: &Client, what: What) -> Result<(), String> {
-    client.ask(&Request::Change(Change::new(what))).await.map(drop).map_err(|error| error.to_string())
-}
-
-fn now_us() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_micros()).unwrap_or(u64::MAX)
 }

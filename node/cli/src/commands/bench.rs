@@ -13,8 +13,8 @@ use super::{
 };
 use crate::bench::{
     ConditionRow, GrowthLoad, GrowthResults, GrowthRow, Options, ProcessLoad, ProcessRow, ReadRow, ResultLine,
-    Scenario, TakeoverResults, Work, answer_events, compare, processors, run, run_condition, run_growth, run_process,
-    run_read, run_takeover, timed_processor,
+    Scenario, SetAsideResults, TakeoverResults, Work, answer_events, compare, processors, run, run_condition,
+    run_growth, run_process, run_read, run_set_aside, run_takeover, set_aside_processors, timed_processor,
 };
 use evener::{codes, error::ApiError};
 
@@ -30,10 +30,12 @@ pub(super) enum Command {
     Replay(ProcessArgs),
     /// Benchmark how fast a processor emits an event for each event, exactly once
     Emit(ProcessArgs),
-    /// Benchmark how long events wait for their handler while the owners of segments are killed, stopped or changed
+    /// Benchmark how long events wait for their handler while the owners of segments are killed, frozen or changed
     Takeover(TakeoverArgs),
     /// Benchmark how long events wait for their handler while segments are handed over as planned
     Handover(TakeoverArgs),
+    /// Benchmark what a healthy event costs while many sequences are set aside, against a processor without failures
+    SetAside(SetAsideArgs),
     /// Benchmark appends, queries, memory and the start of a node as its log grows
     Growth(GrowthArgs),
     /// Benchmark appends with conditions, and the latency of other appends meanwhile
@@ -112,12 +114,26 @@ pub(super) struct ProcessArgs {
 /// The arguments of `bench takeover` and `handover`.
 #[derive(Debug, clap::Args)]
 pub(super) struct TakeoverArgs {
-    /// Number of rounds; each scenario takes 3 to 5 s
+    /// Number of rounds; each scenario takes 1 to 5 s
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = bounded::<1_000>)]
     rounds: usize,
     /// What happens in each round, if not everything
     #[arg(long = "scenario", value_name = "SCENARIO,…", value_delimiter = ',')]
     scenarios: Vec<Scenario>,
+    /// Output format
+    #[arg(short, long, value_name = "FORMAT")]
+    output: Option<Format>,
+}
+
+/// The arguments of `bench set-aside`.
+#[derive(Debug, clap::Args)]
+pub(super) struct SetAsideArgs {
+    /// Number of sequences to set aside
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = bounded::<131_072>)]
+    sequences: usize,
+    /// Number of events in each of three rounds; one in a hundred belongs to these sequences
+    #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = bounded::<100_000_000>)]
+    events: usize,
     /// Output format
     #[arg(short, long, value_name = "FORMAT")]
     output: Option<Format>,
@@ -180,6 +196,9 @@ pub(super) struct NodeArgs {
     /// The folder for the records of `bench takeover`; selects the handler of that benchmark
     #[arg(long)]
     records: Option<PathBuf>,
+    /// Selects the handlers of `bench set-aside`
+    #[arg(long)]
+    failing: bool,
     #[command(flatten)]
     serve: serve::Args,
 }
@@ -191,6 +210,7 @@ impl NodeArgs {
             Some(folder) => {
                 vec![timed_processor(folder).map_err(|error| ApiError::new(&codes::FILE, error.to_string()))?]
             }
+            None if self.failing => set_aside_processors(),
             None => processors(),
         };
         self.serve.run_with(processors)
@@ -212,6 +232,7 @@ impl Command {
             Self::Emit(args) => args.run(Some(Work::Emit)),
             Self::Takeover(args) => args.run(&Scenario::ALL),
             Self::Handover(args) => args.run(&Scenario::PLANNED),
+            Self::SetAside(args) => args.run(),
             Self::Growth(args) => args.run(),
             Self::Condition(args) => args.run(),
             Self::Read(args) => args.run(),
@@ -256,9 +277,25 @@ fn rounded(number: f64) -> String {
 impl TakeoverArgs {
     fn run(self, all: &[Scenario]) -> Result<(), ApiError> {
         let scenarios = if self.scenarios.is_empty() { all } else { &self.scenarios };
-        let results = runtime()?.block_on(run_takeover(&program()?, scenarios, self.rounds));
+        // On one thread: the load should leave the processors to the nodes.
+        let results = block_on(async { Ok(run_takeover(&program()?, scenarios, self.rounds).await) })?;
         let results = results.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)?;
         self.output.unwrap_or(Format::Table).show(&results, || takeover_text(&results))
+    }
+}
+
+impl SetAsideArgs {
+    fn run(self) -> Result<(), ApiError> {
+        let results = runtime()?.block_on(run_set_aside(&program()?, self.sequences as u64, self.events as u64));
+        let results = results.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)?;
+        self.output.unwrap_or(Format::Table).show(&results, || {
+            let SetAsideResults { sequences, baseline_ns, set_aside_ns, idle_share } = results;
+            let row = |(sequences, time)| [count(sequences), rounded(time), format!("{idle_share:.2}")];
+            table(
+                ["SEQUENCES SET ASIDE", "CPU NS PER EVENT", "IDLE"],
+                [(0, baseline_ns), (sequences, set_aside_ns)].map(row),
+            )
+        })
     }
 }
 
@@ -352,20 +389,25 @@ fn growth_text(row: &GrowthRow, with_heads: bool) -> String {
 }
 
 fn takeover_text(TakeoverResults { rows, idle_share }: &TakeoverResults) -> String {
-    let heads = ["SCENARIO", "ROUNDS", "P50 MS", "SLOWEST EVENT MS (MEDIAN)", "(P99)", "(MAX)", "HANDLED AGAIN"];
+    let heads = ["SCENARIO", "ROUNDS", "P50", "P99", "SLOWEST: P50", "P99", "MAX", "APPEND", "CLAIMS", "AGAIN"];
     let rows = rows.iter().map(|row| {
         let scenario = serde_json::to_value(row.scenario).unwrap_or_default();
         [
             scenario.as_str().unwrap_or_default().to_owned(),
             row.rounds.to_string(),
             row.p50_ms.to_string(),
+            row.p99_ms.to_string(),
             row.slowest_p50_ms.to_string(),
             row.slowest_p99_ms.to_string(),
             row.slowest_ms.to_string(),
+            row.slowest_append_ms.to_string(),
+            row.claims_changed.to_string(),
             row.handled_again.to_string(),
         ]
     });
-    format!("{}\nThe machine was idle for {:.0} % of the time.\n", table(heads, rows), idle_share * 100.0)
+    let legend = "Milliseconds from append to handler, of all events and of the slowest one of each round; the\n\
+                  slowest append; claims that changed; events that were handled again.";
+    format!("{}\n{legend}\nThe machine was idle for {:.0} % of the time.\n", table(heads, rows), idle_share * 100.0)
 }
 
 impl ProcessArgs {

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use rustix::process::Signal;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, ChildStdin, Command},
@@ -123,6 +124,11 @@ impl Nodes {
         }
     }
 
+    /// Sends a signal to a node, if it runs.
+    pub(crate) fn signal(&self, name: &str, signal: Signal) {
+        self.nodes.iter().filter(|node| node.name == name).for_each(|node| node.signal(signal));
+    }
+
     /// Sends SIGTERM to a node, and waits until it has handed its segments over and ended.
     pub(crate) async fn stop_node(&mut self, name: &str) {
         if let Some(node) = self.nodes.iter_mut().find(|node| node.name == name) {
@@ -209,11 +215,16 @@ impl Nodes {
 }
 
 impl Node {
-    /// Sends SIGTERM.
+    /// Sends SIGTERM, and lets a frozen process receive it.
     fn terminate(&self) {
+        self.signal(Signal::TERM);
+        self.signal(Signal::CONT);
+    }
+
+    fn signal(&self, signal: Signal) {
         let id = self.child.as_ref().and_then(Child::id);
         if let Some(pid) = id.and_then(|id| rustix::process::Pid::from_raw(id as i32)) {
-            let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
+            let _ = rustix::process::kill_process(pid, signal);
         }
     }
 
