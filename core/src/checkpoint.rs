@@ -23,9 +23,10 @@
 //! event is passed over, unless the database has its effects: `next` is no longer what that transaction expects.
 //!
 //! **Letters that are not [listed](crate::letter::Unlisted)** may lack a record although `next` has passed them. They
-//! get one once they are listed: nothing handles them before. There is one exception. If a replay is cancelled, letters
-//! that it has not reached are set aside again. The last events that it handled, which the log does not know yet, can
-//! be among them. They are handled once more if they are not listed.
+//! get one once they are listed: nothing handles them before. A replay does handle them, and if it is cancelled before
+//! the log learns of that, they are set aside again. So a replay writes a record for each of them that it handles.
+//! This covers a processor's own letters. A version that is promoted while it is behind also inherits letters, which
+//! its earlier claims do not know: if its replay is cancelled, it may handle the last of them again.
 //!
 //! **Other logs.** The database may outlive the log. Rows of a deleted processor do not apply to a new one with the
 //! same name. After a [restore](Restored) from a backup, the database can have the effects of events that the log no
@@ -37,7 +38,7 @@ use alloc::{
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
 };
-use core::fmt;
+use core::{fmt, ops::RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -175,6 +176,8 @@ pub struct Checkpoint {
     passed_over_before: usize,
     /// The events of a transaction that may still be committed, with the hashes of their sequences.
     unresolved: Vec<(u64, Position)>,
+    /// The parts of the log in which a handled event needs a record, by the hash of its sequence.
+    once_unlisted: BTreeMap<u64, Vec<RangeInclusive<Position>>>,
 }
 
 impl Checkpoint {
@@ -190,6 +193,7 @@ impl Checkpoint {
             passed_over: BTreeMap::new(),
             passed_over_before: 0,
             unresolved: Vec::new(),
+            once_unlisted: BTreeMap::new(),
         }
     }
 
@@ -270,6 +274,7 @@ impl Checkpoint {
         self.rows.clear();
         cut(self.segment, (self.cluster, self.epoch), &valid, &mut self.rows);
         self.records = records.iter().map(|record| (record.position, record.handled)).collect();
+        self.once_unlisted = once_unlisted(processor, self.segment);
         let mut set_aside: BTreeMap<u32, Vec<&SetAside>> = BTreeMap::new();
         for (sequence, letters) in processor.set_aside_in(self.segment) {
             set_aside.entry(sequence.hash() as u32).or_default().push(letters);
@@ -325,6 +330,7 @@ impl Checkpoint {
         };
         let events: Vec<_> = self.unresolved.iter().filter(is_ahead).copied().collect();
         let Save { parts, mut records, .. } = self.save(&events);
+        records.retain(|record| !record.handled);
         let unhandled =
             |(hash, position): &(u64, Position)| Record { position: *position, hash: *hash as u32, handled: false };
         records.extend(events.iter().map(unhandled));
@@ -350,11 +356,10 @@ impl Checkpoint {
         for (hash, position) in events {
             let Some(row) = self.row_of(*hash) else { continue };
             let next = parts.entry(row.part).or_insert(row.next);
-            if *position >= *next {
-                *next = position.next();
-            } else {
+            if *position < *next || self.was_unlisted(*hash, *position) {
                 records.push(Record { position: *position, hash: *hash as u32, handled: true });
             }
+            *next = position.next().max(*next);
         }
         for (position, hash) in &self.passed_over {
             let row = self.row_of(*hash).filter(|row| *position >= row.next);
@@ -407,6 +412,10 @@ impl Checkpoint {
         self.passed_over.retain(|position, hash| next(*hash).is_none_or(|next| *position >= next));
     }
 
+    fn was_unlisted(&self, hash: u64, position: Position) -> bool {
+        self.once_unlisted.get(&hash).is_some_and(|parts| parts.iter().any(|part| part.contains(&position)))
+    }
+
     fn row_of(&self, hash: u64) -> Option<&Row> {
         self.rows.iter().find(|row| row.part.holds(hash))
     }
@@ -418,6 +427,20 @@ impl Checkpoint {
         let (hash, position) = (u64::from(record.hash), record.position);
         self.row_of(hash).is_some_and(|row| position < row.next) && is_passed(processor, hash, position)
     }
+}
+
+/// Returns the parts of the log with letters of a segment that are or were not listed, by the hash of their sequence.
+fn once_unlisted(processor: &Processor, segment: Segment) -> BTreeMap<u64, Vec<RangeInclusive<Position>>> {
+    let dropped = processor.replay.iter().flat_map(|replay| &replay.dropped);
+    // A handler of a replay may claim the segment after the replay was cancelled.
+    let set_aside = processor.set_aside.iter().map(|(sequence, set_aside)| (sequence, &set_aside.letters));
+    let mut parts: BTreeMap<u64, Vec<_>> = BTreeMap::new();
+    for (sequence, letters) in dropped.chain(set_aside) {
+        for part in letters.once_unlisted().filter(|_| segment.holds(sequence.hash())) {
+            parts.entry(sequence.hash()).or_default().push(part);
+        }
+    }
+    parts
 }
 
 /// Returns whether the token has passed an event, so that it is not delivered again unless it has a letter.

@@ -100,13 +100,8 @@ proptest! {
         sequencing in sequencing(),
         limits in prop_oneof![2 => limits(), 1 => few_sequences()],
         faults in faults(),
-        mut actions in collection::vec(action_or_reset(), 0..600),
+        actions in collection::vec(action_or_reset(), 0..600),
     ) {
-        if limits.letters_max < Limits::DEFAULT.letters_max {
-            // The log may not know which letters of a sequence the replay has handled; those that are not listed are
-            // then handled again.
-            actions.retain(|action| !matches!(action, Action::Reset(ResetTo::ReplayEnd)));
-        }
         let skips = on_error == OnError::Skip || !faults.skip.is_empty();
         let mut cluster = TestCluster::with_checkpoints(sequencing, on_error, limits, faults);
         let skips = run(&mut cluster, actions) || skips;

@@ -3,6 +3,7 @@
 //! listed, once the sequence has come to them.
 
 use alloc::{string::String, vec::Vec};
+use core::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
@@ -162,6 +163,12 @@ impl Letters {
     #[must_use]
     pub fn is_unlisted(&self, position: Position) -> bool {
         self.unlisted.iter().any(|part| part.contains(position))
+    }
+
+    /// Returns the parts of the log whose letters are not listed, or were not at first.
+    pub(crate) fn once_unlisted(&self) -> impl Iterator<Item = RangeInclusive<Position>> {
+        let found = self.found.iter().map(|(first, last)| *first..=*last);
+        found.chain(self.unlisted.iter().map(|part| part.from..=part.last))
     }
 
     /// Returns those that are listed now and were not at first, in order.

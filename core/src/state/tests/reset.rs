@@ -7,12 +7,14 @@ use super::{
     letters::{key, place, send, set_up},
 };
 use crate::{
+    checkpoint::{Checkpoint, Origin, Row},
     command::{Change, Command, LetterMove, Outcome, RefusalReason, TokenMove},
     id::{Epoch, FeatureLevel, Generation, Position, SegmentId},
-    letter::Failure,
+    letter::{Failure, Letters},
     processor::Handler,
     reason::{Invalid, NotFound},
     replay::{HookDone, ReplayPhase, ResetTo},
+    segment::Segment,
 };
 
 const EVENTS: u64 = 12;
@@ -176,6 +178,37 @@ fn p6_a_replay_that_is_ended_gives_back_the_letters_that_it_has_not_reached() {
     assert_eq!((left, log.processor().letters), (vec![key("s11")], 1));
     assert_eq!(log.processor().set_aside[&key("s11")].first().position, Position(EVENTS - 1));
     assert!(log.processor().replay.as_ref().is_some_and(|replay| replay.dropped.is_empty()));
+}
+
+fn first_letters(log: &mut Log) -> &mut Letters {
+    let id = log.processor().id;
+    &mut log.state.processors.get_mut(&id).unwrap().set_aside.get_mut(&key("s0")).unwrap().letters
+}
+
+#[test]
+fn p5_an_unlisted_letter_that_a_cancelled_replay_has_handled_stays_handled() {
+    let (mut log, hash, positions) = (passed(), key("s0").hash(), [0, 1, 2].map(Position));
+    assert!(positions[1..].iter().all(|position| first_letters(&mut log).push_unlisted(*position, false)));
+    reset(&mut log, ResetTo::Beginning);
+    hook_done(&mut log, 1, ReplayPhase::Preparing);
+    let (replaying, epoch) = (log.processor().clone(), log.state.issued.epoch);
+    reset(&mut log, ResetTo::ReplayEnd);
+    let cancelled = log.processor().clone();
+    first_letters(&mut log).list(Position(3), &positions.map(|position| (position, "t".into())));
+    let origin = Origin { cluster: log.state.cluster, restores: &[] };
+    // The log never learns of the replay's transaction, whichever of these states its claim has seen.
+    for seen in [&replaying, &cancelled, log.processor()] {
+        let mut replay = Checkpoint::new(Segment::ROOT, epoch);
+        let row = replay.claim(seen, origin, &[], &[]).unwrap().inserted[0];
+        let save = replay.save(&[(hash, positions[0]), (hash, positions[1])]);
+        let mut retry = Checkpoint::new(Segment::ROOT, log.state.issued.epoch);
+        retry.claim(log.processor(), origin, &[Row { next: positions[2], ..row }], &save.records).unwrap();
+        assert_eq!(positions.map(|position| retry.has_handled(hash, position)), [true, true, false]);
+
+        replay.forget(&[(hash, positions[1])]);
+        let records = replay.claim(seen, origin, &[row], &[]).unwrap().passed_over;
+        assert!(records.iter().all(|record| !record.handled), "the transaction was not committed");
+    }
 }
 
 #[test]
