@@ -31,6 +31,7 @@ use crate::{
 
 mod limits;
 mod load;
+mod pace;
 mod place;
 mod targets;
 #[cfg(test)]

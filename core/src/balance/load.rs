@@ -1,13 +1,19 @@
 //! Balancing by load: a node that falls behind while others keep up with the same processor gets fewer segments, and
 //! its full share again once it has kept up for long. The segments that are behind leave it first, see [`Leaves`].
+//!
+//! Lag says whether a node is behind, and rates say what follows: it keeps its share if it will catch up soon, and
+//! otherwise loses a part that is in proportion to its deficit.
 
 use alloc::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     vec::Vec,
 };
 use core::time::Duration;
 
-use super::BalanceView;
+use super::{
+    BalanceView,
+    pace::{Checks, Pace},
+};
 use crate::{
     claim::Motion,
     id::{NodeId, Position, ProcessorId, SegmentId},
@@ -18,9 +24,7 @@ use crate::{
 
 /// How often the leader compares the nodes.
 pub const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// A node is behind with a processor if it has not passed an event that was stored this long ago.
-const BEHIND: Duration = Duration::from_secs(10);
-/// How long a node must be behind, and others not, before its share is reduced by one part.
+/// How long a node must be behind, and others not, before its share is reduced.
 const REDUCE_AFTER: Duration = Duration::from_secs(30);
 /// How long a node must keep up before it gets a part back. Doubled, up to [`RESTORE_AFTER_MAX`], whenever that part
 /// is taken again.
@@ -45,8 +49,7 @@ pub struct Passed {
 /// What the leader remembers of the nodes' loads. A new leader starts without it: every node has its full share.
 #[derive(Clone, Debug, Default)]
 pub struct Loads {
-    /// The heads of each processor at the last checks, the oldest first.
-    heads: BTreeMap<ProcessorId, VecDeque<(Moment, Position)>>,
+    checks: BTreeMap<ProcessorId, Checks>,
     /// The segments that were behind in the last minutes.
     late: BTreeMap<(ProcessorId, SegmentId), Late>,
     leaves: BTreeMap<ProcessorId, BTreeMap<SegmentId, Leaves>>,
@@ -106,37 +109,42 @@ impl Loads {
     /// Takes what the leader sees, every [`CHECK_EVERY`], and the nodes that have a session. Returns the nodes whose
     /// shares change, with their parts of [`PARTS`].
     pub fn step(&mut self, now: Moment, seen: &[Passed], live: &BTreeSet<NodeId>) -> Vec<(NodeId, u32)> {
-        self.heads.retain(|id, _| seen.iter().any(|passed| passed.processor == *id));
+        self.checks.retain(|id, _| seen.iter().any(|passed| passed.processor == *id));
         self.leaves.clear();
         self.late.retain(|_, late| now.since(late.at) < RESTORE_AFTER);
-        // Whether each node is behind alone with any processor.
-        let mut behind: BTreeMap<NodeId, bool> = BTreeMap::new();
-        for passed in seen {
-            let heads = self.heads.entry(passed.processor).or_default();
-            heads.push_back((now, passed.head));
-            while heads.get(1).is_some_and(|(then, _)| now.since(*then) >= BEHIND) {
-                heads.pop_front();
-            }
-            let before = heads.front().filter(|(then, _)| now.since(*then) >= BEHIND).map(|(_, head)| *head);
-            let is_behind = |low: Position| before.is_some_and(|before| low < before);
-            let mut nodes: BTreeMap<NodeId, Vec<(Position, SegmentId)>> = BTreeMap::new();
-            for (segment, (node, low)) in &passed.segments {
-                let late = nodes.entry(*node).or_default();
-                late.extend(is_behind(*low).then_some((*low, *segment)));
-            }
-            let others_keep_up = nodes.values().any(Vec::is_empty);
-            for (node, late) in nodes {
-                *behind.entry(node).or_default() |= others_keep_up && !late.is_empty();
-                self.order(now, passed.processor, node, &late);
-            }
+        // The worst pace of each node with any processor.
+        let mut paces: BTreeMap<NodeId, Pace> = BTreeMap::new();
+        for (node, pace) in seen.iter().flat_map(|passed| self.check(now, passed)) {
+            let worst = paces.entry(node).or_default();
+            *worst = pace.max(*worst);
         }
         // A node without a segment that can progress is neither behind nor not.
         self.nodes.retain(|node, _| live.contains(node));
-        let changed = behind.into_iter().filter_map(|(node, behind)| {
+        let changed = paces.into_iter().filter_map(|(node, pace)| {
             let load = self.nodes.entry(node).or_default();
-            load.step(now, behind).then_some((node, PARTS - load.taken))
+            load.step(now, pace).then_some((node, PARTS - load.taken))
         });
         changed.collect()
+    }
+
+    /// Returns the pace of each node with a processor. If all of them are behind, that counts against none.
+    fn check(&mut self, now: Moment, passed: &Passed) -> Vec<(NodeId, Pace)> {
+        self.checks.entry(passed.processor).or_default().push(now, passed);
+        let mut nodes: BTreeMap<NodeId, Vec<SegmentId>> = BTreeMap::new();
+        for (segment, (node, _)) in &passed.segments {
+            nodes.entry(*node).or_default().push(*segment);
+        }
+        let mut paces = Vec::new();
+        for (node, segments) in nodes {
+            let checks = &self.checks[&passed.processor];
+            paces.push((node, checks.pace(&segments)));
+            let late: Vec<_> = segments.iter().filter_map(|id| Some((checks.behind_at(*id)?, *id))).collect();
+            self.order(now, passed.processor, node, &late);
+        }
+        if paces.iter().all(|(_, pace)| *pace != Pace::KeepsUp) {
+            paces.iter_mut().for_each(|(_, pace)| *pace = Pace::KeepsUp);
+        }
+        paces
     }
 
     /// Decides in which order segments leave a node, on which some of them are behind. These leave first, since idle
@@ -180,15 +188,17 @@ impl Loads {
 
 impl Load {
     /// Returns whether its share changes.
-    fn step(&mut self, now: Moment, behind: bool) -> bool {
+    fn step(&mut self, now: Moment, pace: Pace) -> bool {
+        let behind = pace != Pace::KeepsUp;
         let since = |holds: bool, since: Option<Moment>| holds.then(|| since.unwrap_or(now));
         self.behind_since = since(behind, self.behind_since);
         self.keeps_up_since = since(!behind, self.keeps_up_since);
         let has_lasted = |since: Option<Moment>, wait| since.is_some_and(|since| now.since(since) >= wait);
-        if self.taken < PARTS - PARTS_MIN && has_lasted(self.behind_since, REDUCE_AFTER) {
-            self.behind_since = None;
-            self.taken += 1;
-            self.taken_again += u32::from(core::mem::take(&mut self.has_got_back));
+        if let Pace::Lags { deficit_percent } = pace
+            && self.taken < PARTS - PARTS_MIN
+            && has_lasted(self.behind_since, REDUCE_AFTER)
+        {
+            self.reduce(deficit_percent);
             return true;
         }
         let restore_after = RESTORE_AFTER.saturating_mul(1 << self.taken_again.min(16)).min(RESTORE_AFTER_MAX);
@@ -198,6 +208,15 @@ impl Load {
             return true;
         }
         false
+    }
+
+    /// Takes at least one part, and at most half of them: a node may only have stood still for a while, and parts come
+    /// back slowly.
+    fn reduce(&mut self, deficit_percent: u32) {
+        let parts = PARTS - self.taken;
+        self.taken += ((parts * deficit_percent + 50) / 100).clamp(1, parts / 2);
+        self.taken_again += u32::from(core::mem::take(&mut self.has_got_back));
+        self.behind_since = None;
     }
 }
 
@@ -323,6 +342,29 @@ mod tests {
         cluster.speeds[0] = 40.0;
         cluster.run(200 * MINUTE);
         assert_eq!(cluster.counts(), [16, 16, 16]);
+    }
+
+    #[test]
+    fn a_node_that_is_behind_keeps_its_share_only_if_it_will_catch_up_soon() {
+        for (speed, keeps) in [(32.0, true), (17.0, false)] {
+            let mut cluster = Cluster::new([speed, 40.0, 40.0]);
+            cluster.run(5 * MINUTE);
+            cluster.waiting = cluster.owners().iter().map(|owner| if *owner == 0 { 100.0 } else { 0.0 }).collect();
+            assert!(cluster.run(5 * MINUTE) < 10.0, "{speed}: {:?}", cluster.waiting);
+            assert_eq!(cluster.moves.iter().all(|moves| *moves == 0), keeps, "{speed}");
+        }
+    }
+
+    #[test]
+    fn a_node_loses_parts_in_proportion_to_its_deficit_and_at_most_half_at_once() {
+        let first_taken = |speed| {
+            let mut cluster = Cluster::new([speed, 40.0, 40.0]);
+            (0..200).find_map(|_| {
+                cluster.run(CHECK_EVERY);
+                cluster.loads.has_reduced().then(|| cluster.loads.nodes[&NodeId(0)].taken)
+            })
+        };
+        assert_eq!([15.5, 12.0, 10.0, 8.0, 0.0].map(first_taken), [1, 2, 3, 4, 4].map(Some));
     }
 
     #[test]
