@@ -338,6 +338,7 @@ impl<T: EventNames + Clone> Worker<T> {
         if let Some(fault) = fault
             && let Some(work) = rest.next()
         {
+            self.flood.next_run();
             let mut last = work.position;
             let mut is_done = self.failed(now, work, if handled == 0 { attempt } else { 1 }, fault);
             // What follows an event that blocks the segment is handled again after it: events are done in order.

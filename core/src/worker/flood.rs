@@ -1,8 +1,11 @@
 //! The flood breaker: when too many sequences of a segment fail at once, the sequences are not the cause, and setting
 //! all of them aside would only fill the limits. The segment is paused instead (P6 names this exception).
+//!
+//! A program that is lost fails all its unanswered events at once, and that is one failure. So the run in which the
+//! most sequences failed counts as one sequence: a flood has to show in other runs, too.
 
 use alloc::collections::BTreeSet;
-use core::time::Duration;
+use core::{mem::take, time::Duration};
 
 use crate::time::Moment;
 
@@ -19,6 +22,10 @@ pub(super) struct Flood {
     since: Moment,
     seen: BTreeSet<u64>,
     failed: BTreeSet<u64>,
+    /// The sequences of `failed` that failed in the last run, ...
+    last_run: BTreeSet<u64>,
+    /// ... and in the earlier run with the most failures.
+    worst_run: BTreeSet<u64>,
 }
 
 impl Flood {
@@ -26,7 +33,21 @@ impl Flood {
     const SEQUENCES_MAX: usize = 4_096;
 
     pub(super) const fn new(since: Moment) -> Self {
-        Self { since, seen: BTreeSet::new(), failed: BTreeSet::new() }
+        Self {
+            since,
+            seen: BTreeSet::new(),
+            failed: BTreeSet::new(),
+            last_run: BTreeSet::new(),
+            worst_run: BTreeSet::new(),
+        }
+    }
+
+    /// Begins to count the failures of another run.
+    pub(super) fn next_run(&mut self) {
+        let last_run = take(&mut self.last_run);
+        if last_run.len() > self.worst_run.len() {
+            self.worst_run = last_run;
+        }
     }
 
     /// Counts a sequence with an event for the handler.
@@ -42,14 +63,16 @@ impl Flood {
     /// Counts a sequence for which the handler failed.
     pub(super) fn failed(&mut self, now: Moment, hash: u64) {
         self.turn(now);
-        if self.failed.len() < Self::SEQUENCES_MAX {
-            self.failed.insert(hash);
+        if self.failed.len() < Self::SEQUENCES_MAX && self.failed.insert(hash) {
+            self.last_run.insert(hash);
         }
     }
 
     /// Counts a failed sequence no longer: its event was handled in a later try.
     pub(super) fn recovered(&mut self, hash: u64) {
         self.failed.remove(&hash);
+        self.last_run.remove(&hash);
+        self.worst_run.remove(&hash);
     }
 
     fn turn(&mut self, now: Moment) {
@@ -59,7 +82,9 @@ impl Flood {
     }
 
     pub(super) fn is_one(&self) -> bool {
-        self.failed.len() >= FLOOD_SEQUENCES_MIN && self.failed.len() * 10 > self.seen.len()
+        let together = self.last_run.len().max(self.worst_run.len());
+        let failed = self.failed.len() - together.saturating_sub(1);
+        failed >= FLOOD_SEQUENCES_MIN && failed * 10 > self.seen.len()
     }
 }
 

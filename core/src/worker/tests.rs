@@ -415,6 +415,20 @@ fn p6_a_flood_pauses_the_segment_and_is_reported() {
 }
 
 #[test]
+fn p6_a_lost_program_is_one_failure_however_many_events_it_had() {
+    let mut worker = worker(OnError::SetAside);
+    let mut floods = |positions: core::ops::Range<u64>| {
+        let works: Vec<_> = positions.map(|nth| work(nth, &format!("s{nth}"))).collect();
+        let later = vec![fault(); works.len() - 1];
+        worker.step(T0, Input::Feed(works));
+        worker.step(T0, Input::Ran { handled: 0, fault: fault(), later, emitted: vec![] });
+        worker.status().phase == FLOODED
+    };
+    assert_eq!([0..1, 1..60, 60..61].map(&mut floods), [false; 3]);
+    assert!(floods(61..90), "many sequences fail again");
+}
+
+#[test]
 fn p6_sequences_that_recover_are_no_flood() {
     let mut worker = worker(OnError::SetAside);
     let right = Some(Right::Claim(SegmentId(0), Epoch(7)));
@@ -435,7 +449,10 @@ fn p6_sequences_that_recover_are_no_flood() {
 fn a_tenth_that_fails_or_failures_over_many_minutes_are_no_flood() {
     let mut flood = Flood::new(T0);
     (0..1_000).for_each(|hash| flood.saw(T0, hash));
-    (0..100).for_each(|hash| flood.failed(T0, hash));
+    for hash in 0..100 {
+        flood.failed(T0, hash);
+        flood.next_run();
+    }
     assert!(!flood.is_one(), "a tenth is not more than a tenth");
     flood.failed(T0, 100);
     assert!(flood.is_one());
@@ -444,6 +461,7 @@ fn a_tenth_that_fails_or_failures_over_many_minutes_are_no_flood() {
         let now = T0.after(Duration::from_secs(hash * 10));
         slow.saw(now, hash);
         slow.failed(now, hash);
+        slow.next_run();
         assert!(!slow.is_one());
     }
 }
