@@ -99,6 +99,7 @@ mod tests {
             let found = (0..100_000).any(|hash| {
                 flood.saw(Moment(0), hash);
                 if hash % every == 0 {
+                    flood.next_run();
                     flood.failed(Moment(0), hash);
                 }
                 flood.is_one()
