@@ -386,9 +386,12 @@ impl Coordinator {
     /// Remembers when each sequence that is set aside is due. That is computed once, when the log first says so, and
     /// measured on this node's own clock from then on: the same information again does not change it.
     fn update_due(&mut self, now: Moment, view: &ProcessorView) {
+        // Both maps are in the order of their keys.
+        let mut before = self.due.iter().peekable();
         let due = view.set_aside.iter().map(|(sequence, set_aside)| {
-            let known = self.due.get(sequence).filter(|(known, _)| known.same_try(set_aside));
-            let at = known.map_or_else(|| set_aside.remaining.map(|wait| now.after(wait)), |(_, at)| *at);
+            while before.next_if(|(key, _)| *key < sequence).is_some() {}
+            let known = before.next_if(|(key, _)| *key == sequence).filter(|(_, (known, _))| known.same_try(set_aside));
+            let at = known.map_or_else(|| set_aside.remaining.map(|wait| now.after(wait)), |(_, (_, at))| *at);
             (sequence.clone(), (*set_aside, at))
         });
         self.due = due.collect();

@@ -1,6 +1,6 @@
 //! The replicated state of a processor, as seen from one node.
 
-use alloc::{collections::BTreeMap, string::String};
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::time::Duration;
 
 use super::{Bounds, Hook};
@@ -211,7 +211,7 @@ fn set_aside_sequences(
     segments: &BTreeMap<SegmentId, SegmentView>,
     now: Timestamp,
 ) -> BTreeMap<SequenceKey, SequenceView> {
-    let mut sequences = BTreeMap::new();
+    let mut sequences = Vec::new();
     for (sequence, set_aside) in &processor.set_aside {
         let hash = sequence.hash();
         let Some((segment, share)) = processor.share_of(hash) else { continue };
@@ -243,7 +243,7 @@ fn set_aside_sequences(
             recorded: set_aside.recorded,
             remaining: (set_aside.waits_for == WaitsFor::NextTry).then_some(remaining),
         };
-        sequences.insert(sequence.clone(), set_aside);
+        sequences.push((sequence.clone(), set_aside));
     }
-    sequences
+    sequences.into_iter().collect()
 }

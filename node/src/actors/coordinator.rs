@@ -48,6 +48,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const READ_AGAIN: Duration = Duration::from_secs(1);
 /// The maximum delay before refused progress is sent again: it is unlikely to be accepted soon.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+/// How long progress is collected after a change of the processor, for each sequence that is set aside here. Every
+/// change makes all of them be read again, so that changes have to be rarer the more there are.
+const TICK_PER_SEQUENCE: Duration = Duration::from_micros(8);
 /// The longest time that a hook waits for a program on one node.
 const HOOK_WAIT_MAX: Duration = Duration::from_secs(300);
 
@@ -81,6 +84,8 @@ pub(super) struct State {
     owners: KnownOwners,
     definition: Option<Arc<Definition>>,
     ticking: bool,
+    /// The wait before the next tick.
+    tick: Duration,
     /// Why the log refuses the progress, and the number of refusals.
     refusal: Option<(String, u32)>,
     /// Why nothing can name the sequences of the events that were read last, if it was logged.
@@ -120,6 +125,7 @@ impl Actor for CoordinatorActor {
             owners: KnownOwners::default(),
             definition: None,
             ticking: false,
+            tick: TICK,
             refusal: None,
             unnamed: None,
             limits: super::limits::LimitWatch::default(),
@@ -252,6 +258,7 @@ impl State {
             }
             self.replay_context = table.replay_context.as_deref().map(Arc::from);
             self.generation = table.generation;
+            self.tick = TICK.max(TICK_PER_SEQUENCE.mul_f64(table.set_aside.len() as f64));
             self.step(me, Input::ProcessorView(table)).await;
         }
         for owner in lost {
@@ -325,7 +332,7 @@ impl State {
             Effect::RequestTick if self.ticking => {}
             Effect::RequestTick => {
                 self.ticking = true;
-                me.send_after(TICK, || CoordinatorMessage::Input(Input::Tick));
+                me.send_after(std::mem::replace(&mut self.tick, TICK), || CoordinatorMessage::Input(Input::Tick));
             }
             Effect::SendProgress { as_of, progress, emissions } => {
                 let pending = PendingProgress { as_of, progress, emissions, from: me.clone() };
