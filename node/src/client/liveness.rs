@@ -12,7 +12,7 @@ use crate::engine::{Effect, Verb};
 /// The liveness of a server is checked after this time without an answer.
 pub(super) const CHECK_AFTER: Duration = Duration::from_secs(2);
 /// Like [`CHECK_AFTER`] for an append, which then reaches the next server by the time that a frozen leader has a
-/// successor. It applies only while no other server is unresponsive: all of them may just be slow.
+/// successor. The next server gets the usual time: all of them may just be slow.
 const APPEND_CHECK_AFTER: Duration = Duration::from_millis(700);
 /// Like [`CHECK_AFTER`] for a tail, whose server sends a comment every few seconds if there is no event.
 pub(super) const TAIL_CHECK_AFTER: Duration = Duration::from_secs(7);
@@ -37,7 +37,7 @@ impl Client {
         work: impl Future<Output = T>,
     ) -> Result<T, NoAnswer> {
         let begun = Instant::now();
-        let is_urgent = verb.entry().effect == Effect::Appends && !self.servers.has_unresponsive();
+        let is_urgent = verb.entry().effect == Effect::Appends && !self.servers.has_unresponsive(CHECK_TIMEOUT);
         let check_after = if is_urgent { APPEND_CHECK_AFTER } else { CHECK_AFTER };
         let Some(until) = until else { return self.answer_of(server, check_after, work).await };
         let check_after = check_after.min(until.saturating_duration_since(begun) / 4);

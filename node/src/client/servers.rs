@@ -101,9 +101,14 @@ impl Servers {
         self.0.lock().mark(url, Some(Instant::now()));
     }
 
-    /// Returns whether a server has recently left a request without an answer.
-    pub(super) fn has_unresponsive(&self) -> bool {
-        self.0.lock().servers.iter().any(Server::is_skipped)
+    /// Returns whether a server has left a request without an answer within this time.
+    pub(super) fn has_unresponsive(&self, within: Duration) -> bool {
+        self.0
+            .lock()
+            .servers
+            .iter()
+            .filter_map(|server| server.unresponsive_since)
+            .any(|since| since.elapsed() < within)
     }
 
     /// Records that this server has answered.
