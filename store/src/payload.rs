@@ -173,39 +173,39 @@ impl EncodedCommand {
 /// Joins commands into the payload of one entry.
 #[derive(Debug, Default)]
 pub struct EntryBuilder {
-    rows: Vec<(u16, u32)>,
-    bodies: Vec<u8>,
+    commands: Vec<EncodedCommand>,
+    /// The bytes of all commands.
+    bytes: usize,
 }
 
 impl EntryBuilder {
     /// Adds an encoded command.
     pub fn push(&mut self, command: &EncodedCommand) {
-        self.bodies.extend_from_slice(&command.body);
-        self.row(command.kind);
+        self.bytes += command.bytes();
+        self.commands.push(command.clone());
     }
 
     /// Encodes and adds a command.
     pub fn push_command(&mut self, command: &Command) {
-        let kind = put_command(&mut self.bodies, command);
-        self.row(kind);
+        self.push(&EncodedCommand::new(command));
     }
 
     /// Returns the number of commands.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.rows.len()
+        self.commands.len()
     }
 
     /// Returns whether there are no commands.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.commands.is_empty()
     }
 
     /// Returns the bytes of the payload so far.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        ENTRY_HEAD + self.rows.len() * ENTRY_ROW + self.bodies.len()
+        ENTRY_HEAD + self.bytes
     }
 
     /// Returns the payload.
@@ -214,17 +214,15 @@ impl EntryBuilder {
         let mut out = Vec::with_capacity(self.bytes());
         out.extend_from_slice(&proposed.0.to_le_bytes());
         out.extend_from_slice(&context.0.to_le_bytes());
-        out.extend_from_slice(&count32(self.rows.len()).to_le_bytes());
-        for (kind, end) in &self.rows {
+        out.extend_from_slice(&count32(self.len()).to_le_bytes());
+        let mut end = 0;
+        for EncodedCommand { kind, body } in &self.commands {
+            end += body.len();
             out.extend_from_slice(&kind.to_le_bytes());
-            out.extend_from_slice(&end.to_le_bytes());
+            out.extend_from_slice(&count32(end).to_le_bytes());
         }
-        out.extend_from_slice(&self.bodies);
+        self.commands.iter().for_each(|command| out.extend_from_slice(&command.body));
         out.into()
-    }
-
-    fn row(&mut self, kind: u16) {
-        self.rows.push((kind, count32(self.bodies.len())));
     }
 }
 
@@ -424,8 +422,12 @@ fn take_append<'p, E: From<EncodedEvent<'p>>>(body: &'p [u8], fields: &[u8]) -> 
     let AppendBody { request, checked_to, preconditions, events } = AppendBody::parse(body)?;
     let (conditions, expect) =
         if preconditions.is_empty() { Preconditions::default() } else { take(PRECONDITIONS, preconditions)? };
-    let events = (0..events.len()).map(|nth| events.read(nth).map(E::from)).collect::<Result<_, _>>()?;
-    Ok(Append { request, checked_to, conditions, expect, events, tracking: take_tracking(fields)? })
+    // The count is not verified yet, so it reserves no more than a few times the bytes that are there.
+    let mut read = Vec::with_capacity(events.len().min(4 * body.len() / size_of::<E>().max(1)));
+    for nth in 0..events.len() {
+        read.push(E::from(events.read(nth)?));
+    }
+    Ok(Append { request, checked_to, conditions, expect, events: read, tracking: take_tracking(fields)? })
 }
 
 /// Checks that [`take_append`] can read `body`, without keeping its events, of which there may be many.

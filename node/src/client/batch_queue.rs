@@ -3,6 +3,7 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use evener_core::append::{self, Appended};
 use tokio::{
     sync::{Semaphore, mpsc, oneshot},
@@ -37,7 +38,7 @@ pub(super) struct BatchQueue(mpsc::Sender<PendingAppend>);
 
 #[derive(Debug)]
 struct PendingAppend {
-    message: Vec<u8>,
+    message: Bytes,
     answer: oneshot::Sender<Result<Appended, ApiError>>,
 }
 
@@ -52,7 +53,7 @@ impl BatchQueue {
     /// Appends with the next batch, and retries as long as that may help.
     pub(super) async fn append(&self, request: &append::Request, retry_time: Duration) -> Result<Appended, ApiError> {
         let (begun, mut unknown) = (Instant::now(), UnknownOutcome::default());
-        let message = appends::write(request);
+        let message = Bytes::from(appends::write(request));
         loop {
             let (answer, answered) = oneshot::channel();
             let sent = self.0.send(PendingAppend { message: message.clone(), answer }).await;
@@ -114,7 +115,7 @@ fn next_batch(backlog: &mut VecDeque<PendingAppend>, free: usize) -> Vec<Pending
 }
 
 async fn send(client: &Client, batch: Vec<PendingAppend>) {
-    let body = batch.iter().map(|waiting| waiting.message.as_slice()).collect::<Vec<_>>().concat();
+    let body = batch.iter().map(|waiting| &waiting.message[..]).collect::<Vec<_>>().concat();
     let call = Call { body, content_type: Some(appends::CONTENT_TYPE), ..Call::default() };
     match client.request(Verb::AppendMany, &call).await {
         Ok(Answer { reply: Reply::Many(answers), server, unknown }) if answers.len() == batch.len() => {
@@ -147,7 +148,7 @@ mod tests {
     use super::*;
 
     fn waiting(bytes: usize) -> PendingAppend {
-        PendingAppend { message: vec![0; bytes], answer: oneshot::channel().0 }
+        PendingAppend { message: vec![0; bytes].into(), answer: oneshot::channel().0 }
     }
 
     #[test]

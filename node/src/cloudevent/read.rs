@@ -170,7 +170,7 @@ pub(super) fn text(name: &str, raw: &RawValue) -> Result<Option<String>, Error> 
 pub(crate) fn given(name: &str, text: Option<String>) -> Result<Option<String>, Error> {
     match text.as_deref() {
         Some("") => Err(Error::wrong(name, EMPTY)),
-        Some(text) if text.bytes().any(|byte| byte.is_ascii_control()) => {
+        Some(text) if !super::strings::is_plain(text) && text.bytes().any(|byte| byte.is_ascii_control()) => {
             Err(Error::wrong(name, "contains a control character, which CloudEvents forbids"))
         }
         _ => Ok(text),

@@ -58,7 +58,7 @@ fn allowed(name: &str, text: &str) -> Result<(), Error> {
 }
 
 /// Returns whether the text consists only of printable ASCII characters, as most do. Checks eight bytes at a time.
-fn is_plain(text: &str) -> bool {
+pub(super) fn is_plain(text: &str) -> bool {
     let (words, rest) = text.as_bytes().as_chunks::<8>();
     let mut last = [b' '; 8];
     last[..rest.len()].copy_from_slice(rest);
