@@ -3,7 +3,6 @@
 use axum::{
     extract::{MatchedPath, Request, State},
     http::{HeaderMap, StatusCode, header::ACCEPT},
-    middleware::Next,
     response::Response,
 };
 use tokio::time::Instant;
@@ -14,16 +13,16 @@ use crate::{
     metrics::{Form, LimitLabels, Metrics, ProcessorLabels, RequestLabels, RouteLabels, SegmentLabels},
 };
 
-/// Counts a request.
-pub(super) async fn count(State(api): State<SharedApi>, request: Request, next: Next) -> Response {
+/// Begins to time a request; returns the function that counts it once it is answered.
+pub(super) fn count<'m>(metrics: &'m Metrics, request: &Request) -> impl FnOnce(&Response) + use<'m> {
     let route = request.extensions().get::<MatchedPath>().map_or_else(|| "other".into(), |path| path.as_str().into());
     let begun = Instant::now();
-    let response = next.run(request).await;
-    let of_route = RouteLabels { route };
-    api.metrics.request_time.get_or_create(&of_route).observe(begun.elapsed().as_secs_f64());
-    let of_request = RequestLabels { route: of_route.route, status: response.status().as_u16() };
-    api.metrics.requests.get_or_create(&of_request).inc();
-    response
+    move |response| {
+        let of_route = RouteLabels { route };
+        metrics.request_time.get_or_create(&of_route).observe(begun.elapsed().as_secs_f64());
+        let of_request = RequestLabels { route: of_route.route, status: response.status().as_u16() };
+        metrics.requests.get_or_create(&of_request).inc();
+    }
 }
 
 /// Serves the metrics; those of the state are measured on request.

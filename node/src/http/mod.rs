@@ -97,10 +97,7 @@ impl Api {
             .merge(grpc::routes(&api))
             .fallback(no_such_route)
             .method_not_allowed_fallback(no_such_method)
-            .layer(axum::middleware::from_fn_with_state(api.clone(), own_site))
-            .layer(axum::middleware::from_fn_with_state(api.clone(), counted))
-            .layer(axum::middleware::from_fn_with_state(api.clone(), metrics::count))
-            .layer(axum::middleware::from_fn(requester::identify))
+            .layer(axum::middleware::from_fn_with_state(api.clone(), around_routes))
             .with_state(api)
     }
 }
@@ -177,14 +174,19 @@ async fn no_such_method(method: Method, uri: Uri) -> Response {
     failed(&ApiError::new(&codes::NO_SUCH_METHOD, format!("{} does not support {method}", uri.path())))
 }
 
-/// Counts the answer against the budget of all answers until the client has read it.
-async fn counted(State(api): State<SharedApi>, request: Request, next: axum::middleware::Next) -> Response {
-    api.budget.counted(next.run(request).await).await
+/// Does what all routes have in common. It is one layer, since each layer clones all those below it for every request.
+async fn around_routes(State(api): State<SharedApi>, mut request: Request, next: axum::middleware::Next) -> Response {
+    request.extensions_mut().get_or_insert_default::<Requester>();
+    let count = metrics::count(&api.metrics, &request);
+    // The answer counts against the budget of all answers until the client has read it.
+    let response = api.budget.counted(own_site(&api, request, next).await).await;
+    count(&response);
+    response
 }
 
 /// Refuses requests of another site's page in a browser on this machine: there is no other protection yet. Such a page
 /// has its own `Origin`, or makes its own host name resolve to this machine (DNS rebinding).
-async fn own_site(State(api): State<SharedApi>, request: Request, next: axum::middleware::Next) -> Response {
+async fn own_site(api: &Api, request: Request, next: axum::middleware::Next) -> Response {
     if let Some(host) = api.hosts.foreign(request.uri(), request.headers()) {
         let message = format!("the request is addressed to {host:?}, which is not a name of this node");
         return refused(request.headers(), &ApiError::new(&codes::OTHER_HOST, message));

@@ -1,20 +1,11 @@
 //! The sender of a request. Requests are not authenticated yet, so it is unknown; an authentication layer will run
 //! before the routes and set [`Requester`], and operations are then stored with that name.
 
-use axum::{extract::Request, middleware::Next, response::Response};
 use evener_core::principal::Principal;
 
 /// The sender of a request, if known: an extension of every request that reaches a route.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Requester(pub Option<Principal>);
-
-/// Sets an unknown requester on a request without one.
-pub(super) async fn identify(mut request: Request, next: Next) -> Response {
-    if request.extensions().get::<Requester>().is_none() {
-        request.extensions_mut().insert(Requester::default());
-    }
-    next.run(request).await
-}
 
 #[cfg(test)]
 mod tests {
