@@ -165,7 +165,7 @@ impl Processor {
     }
 
     /// Returns the letters that a reset dropped and whose events were not passed since.
-    fn still_dropped(&self) -> Dropped {
+    pub(super) fn still_dropped(&self) -> Dropped {
         let mut dropped = self.replay.as_ref().map(|replay| replay.dropped.clone()).unwrap_or_default();
         for (sequence, letters) in &mut dropped {
             let hash = sequence.hash();

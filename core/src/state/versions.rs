@@ -161,7 +161,7 @@ impl State {
                 continue;
             }
             let leaves = self.promotions.get(&id).is_none_or(|promotion| promotion.leave_letters);
-            if letters > 0 && !leaves {
+            if !leaves && (letters > 0 || self.replays_unhandled(present)) {
                 if role == Role::Leaving {
                     self.keep_present(index, present);
                 }
@@ -177,6 +177,14 @@ impl State {
                 self.replace(index, present, id);
             }
         }
+    }
+
+    /// Returns whether the replay of a version has not yet reached events that were set aside before its reset.
+    fn replays_unhandled(&self, id: ProcessorId) -> bool {
+        let is_replaying = |replay: &Replay| replay.phase != ReplayPhase::Ended;
+        let processor = self.processors.get(&id).filter(|processor| processor.replay.iter().any(is_replaying));
+        let dropped = processor.filter(|_| self.level >= FeatureLevel::MANY_SEQUENCES).map(Processor::still_dropped);
+        dropped.unwrap_or_default().into_values().any(|letters| !letters.unhandled().is_empty())
     }
 
     /// Returns whether a version has passed what the present one had passed a moment ago. One that was in place before
@@ -215,7 +223,7 @@ impl State {
                 share.token.replay_passed(&previous.passed(share.segment, next.fingerprint), items_max);
             }
             if self.level >= FeatureLevel::PROGRAMS {
-                next.expect_unhandled(previous, now);
+                next.expect_unhandled(previous, self.level, now);
             }
             for share in previous.segments.values_mut().filter(|share| share.claim.owner.is_some()) {
                 share.claim.give(None, self.issued.next_epoch(), index);
@@ -235,17 +243,19 @@ impl State {
 
 impl Processor {
     /// Records which events `previous` has passed without handling them, if both have the same sequences.
-    fn expect_unhandled(&mut self, previous: &Self, now: Timestamp) {
+    fn expect_unhandled(&mut self, previous: &Self, level: FeatureLevel, now: Timestamp) {
         if previous.fingerprint != self.fingerprint {
             return;
         }
         let mut unhandled = BTreeMap::<SequenceKey, Letters>::new();
-        for (sequence, waits) in &previous.set_aside {
+        let dropped = if level >= FeatureLevel::MANY_SEQUENCES { previous.still_dropped() } else { BTreeMap::new() };
+        let set_aside = previous.set_aside.iter().map(|(sequence, waits)| (sequence, &waits.letters));
+        for (sequence, letters) in set_aside.chain(&dropped) {
             let hash = sequence.hash();
             let Some(next) = self.share_of(hash).and_then(|(_, share)| share.token.next(hash)) else { continue };
-            let letters = waits.letters.clone().split_off(next).unhandled();
+            let letters = letters.clone().split_off(next).unhandled();
             if !letters.is_empty() {
-                unhandled.insert(sequence.clone(), letters);
+                unhandled.entry(sequence.clone()).and_modify(|known| known.merge(&letters)).or_insert(letters);
             }
         }
         if unhandled.is_empty() {

@@ -16,6 +16,7 @@ use crate::{
     id::{FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId},
     processor::{Definition, Handler, Start},
     reason::{Existing, Invalid, NotFound},
+    replay::ResetTo,
     sequence::Sequencing,
     version::{Promote, Role, full_name, split},
 };
@@ -206,6 +207,37 @@ fn an_event_that_the_replaced_version_has_set_aside_is_new_for_the_other_one() {
     assign(&mut log);
     pass(&mut log, "p", 3, vec![]);
     assert!(log.state.processor("p").unwrap().replay.as_ref().unwrap().dropped.is_empty());
+}
+
+/// Returns version 2 in place, reset while the second of three events was set aside, and version 3 behind it.
+fn reset_with_a_letter() -> Log {
+    let mut log = set_up(OnError::SetAside, 3);
+    create(&mut log, 2);
+    promote(&mut log, 2);
+    release(&mut log, "p", |_| 0);
+    create(&mut log, 3);
+    assign(&mut log);
+    let letter = set_aside(&log, "s1", 1, 1);
+    pass(&mut log, "p", 3, vec![letter]);
+    assert_eq!(log.change(Change::Reset("p".into(), ResetTo::Beginning, None)), Outcome::Changed(3));
+    log
+}
+
+#[test]
+fn p5_a_promotion_waits_for_an_event_whose_letter_a_reset_has_dropped() {
+    let mut log = reset_with_a_letter();
+    assert_eq!(promote(&mut log, 1), Outcome::Changed(1));
+    assert_eq!(meant(&log, "p").unwrap().1, Role::Present, "no version has handled the event");
+    pass(&mut log, "p", 2, vec![]);
+    assert_eq!(meant(&log, "p").unwrap().1, Role::Leaving);
+}
+
+#[test]
+fn p5_an_event_whose_letter_a_reset_has_dropped_is_new_after_a_forced_promotion() {
+    let mut log = reset_with_a_letter();
+    log.change(Change::Promote("p".into(), Promote { force: true, ..Promote::default() }));
+    assert_eq!(meant(&log, "p"), Some(("p@3".into(), Role::Present)));
+    assert_eq!([replays(&log, "s0", 0), replays(&log, "s1", 1)], [Some(true), Some(false)]);
 }
 
 #[test]
