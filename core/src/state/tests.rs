@@ -12,6 +12,7 @@ mod members;
 mod operations;
 mod programs;
 mod reset;
+mod reshape;
 mod restore;
 mod versions;
 
