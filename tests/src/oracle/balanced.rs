@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::{id::NodeId, state::State};
+use evener_core::{id::NodeId, state::State, version::Role};
 
 use super::Violation;
 
@@ -12,7 +12,8 @@ use super::Violation;
 #[must_use]
 pub fn check(state: &State) -> Vec<Violation> {
     let mut found = Vec::new();
-    for processor in state.processors.values() {
+    // A version that was replaced has no owners.
+    for processor in state.processors.values().filter(|processor| processor.role != Role::Previous) {
         let name = &processor.definition.name;
         let mut owned: BTreeMap<NodeId, usize> =
             state.sessions.keys().filter(|node| state.can_run(**node, processor)).map(|node| (*node, 0)).collect();

@@ -2,7 +2,7 @@
 
 use evener_core::{
     append::{Appended, Refusal, Request},
-    id::{Epoch, NodeId, Position, SegmentId},
+    id::{Epoch, Generation, NodeId, Position, SegmentId},
 };
 
 /// The number of earlier observations. A call precedes another one if it returned before the other was invoked; no wall
@@ -18,6 +18,10 @@ pub struct History {
     pub reads: Vec<Read>,
     /// The finished deliveries to handlers.
     pub handlings: Vec<Handling>,
+    /// The resets of operators, in the order of the log.
+    pub resets: Vec<Reset>,
+    /// The progress that operators saw.
+    pub progress: Vec<Progress>,
     now: LogicalTime,
 }
 
@@ -75,6 +79,30 @@ pub struct Handling {
     pub position: Position,
     /// Whether the handler succeeded.
     pub done: bool,
+    /// The number of resets of the processor before this delivery.
+    pub generation: Generation,
+    /// Whether the event was marked as a replay.
+    pub replaying: bool,
+}
+
+/// One reset that took effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reset {
+    /// The processor, with its version.
+    pub processor: String,
+    /// The first position to handle again.
+    pub from: Position,
+}
+
+/// The progress of the version that was in place, as the log had recorded it at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Progress {
+    /// The processor, without a version.
+    pub processor: String,
+    /// The position before which all events were handled.
+    pub next: Position,
+    /// The latest epoch of the cluster.
+    pub epoch: Epoch,
 }
 
 impl History {
@@ -95,6 +123,11 @@ impl History {
     pub fn returned(&mut self, call: usize, answer: Answer) {
         let time = self.tick();
         self.calls[call].answers.push((time, answer));
+    }
+
+    /// Returns the positions to which a processor was reset, in order.
+    pub fn resets_of(&self, processor: &str) -> impl Iterator<Item = Position> {
+        self.resets.iter().filter(move |reset| reset.processor == processor).map(|reset| reset.from)
     }
 
     /// Returns the number of acknowledged appends.

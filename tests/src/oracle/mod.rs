@@ -13,6 +13,7 @@ pub mod durable;
 pub mod handled;
 pub mod history;
 pub mod idempotent;
+pub mod marked;
 pub mod ordered;
 pub mod owner;
 pub mod replicas;
@@ -20,7 +21,7 @@ pub mod replicas;
 #[cfg(test)]
 pub(crate) mod samples;
 
-pub use history::{Answer, Call, Handling, History, Read};
+pub use history::{Answer, Call, Handling, History, Progress, Read, Reset};
 
 /// An event as read from a node at the end of the run.
 #[derive(Clone, Debug, PartialEq, Eq)]

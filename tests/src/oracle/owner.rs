@@ -26,23 +26,14 @@ pub fn check(history: &History) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::id::{Epoch, NodeId, Position, SegmentId};
+    use evener_core::id::{Epoch, NodeId};
 
     use super::*;
-    use crate::oracle::Handling;
+    use crate::oracle::{Handling, samples};
 
     #[test]
     fn two_owners_under_one_epoch_are_found() {
-        let handling = |node, epoch| Handling {
-            time: 0,
-            node: NodeId(node),
-            processor: "p".into(),
-            segment: SegmentId(3),
-            epoch: Epoch(epoch),
-            lent: false,
-            position: Position(0),
-            done: true,
-        };
+        let handling = |node, epoch| Handling { node: NodeId(node), epoch: Epoch(epoch), ..samples::handling(0) };
         let mut history = History::default();
         history.handlings = vec![handling(1, 1), handling(2, 2)];
         assert_eq!(check(&history), []);

@@ -3,11 +3,11 @@
 use evener_core::{
     append::{Appended, Request},
     event::Event,
-    id::{Position, Revision},
+    id::{Epoch, Generation, NodeId, Position, Revision, SegmentId},
 };
 use uuid::Uuid;
 
-use super::{Answer, History, LogEvent, Read};
+use super::{Answer, Handling, History, LogEvent, Read};
 
 /// A history, and the log of a node.
 pub(crate) struct Sample {
@@ -29,6 +29,22 @@ pub(crate) fn event(n: u128, stream: &str) -> Event {
 /// Returns the acknowledgement of an append.
 pub(crate) fn stored(first: u64, next: u64) -> Answer {
     Answer::Stored(Appended { first: Position(first), next: Position(next), repeated: false })
+}
+
+/// Returns the successful first delivery of an event to the processor `p`.
+pub(crate) fn handling(position: u64) -> Handling {
+    Handling {
+        time: 0,
+        node: NodeId(1),
+        processor: "p".into(),
+        segment: SegmentId(0),
+        epoch: Epoch(1),
+        lent: false,
+        position: Position(position),
+        done: true,
+        generation: Generation(0),
+        replaying: false,
+    }
 }
 
 impl Sample {

@@ -31,7 +31,9 @@ const FAILS_ONE_IN: u64 = 150;
 const LONG_ONE_IN: u64 = 1_500;
 
 /// The names of all processors of a run.
-pub const PROCESSOR_NAMES: [&str; 4] = ["aside", "stops", TEMPORARY, NEXT_VERSION];
+pub const PROCESSOR_NAMES: [&str; 5] = [VERSIONS[0], VERSIONS[1], "stops", TEMPORARY, NEXT_VERSION];
+/// The versions of a permanent processor. Operators create the second one, and promote them in turn.
+pub const VERSIONS: [&str; 2] = ["aside", "aside@2"];
 /// The processor that operators create and delete.
 pub const TEMPORARY: &str = "brief";
 /// Another version of it, which operators create and promote.
@@ -153,8 +155,8 @@ impl Runner for Recorder {
 
 impl Recorder {
     fn record(&self, delivery: &Delivery, fault: Option<&str>) {
-        let Delivery { processor, segment, epoch, lent, attempt, stored, .. } = delivery;
-        let how = fault.unwrap_or("handled");
+        let Delivery { processor, segment, epoch, lent, attempt, stored, generation, replaying, .. } = delivery;
+        let how = fault.unwrap_or(if *replaying { "replayed" } else { "handled" });
         let (node, position) = (self.node, stored.position);
         self.handler_context.trace.record(format_args!(
             "{processor}/{segment} at {position} on {node}, epoch {epoch}, attempt {attempt}: {how}"
@@ -170,6 +172,8 @@ impl Recorder {
             lent: *lent,
             position,
             done: fault.is_none(),
+            generation: *generation,
+            replaying: *replaying,
         });
     }
 }

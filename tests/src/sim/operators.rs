@@ -1,6 +1,6 @@
 //! Operators: during the faults they pause, resume, edit, throttle, scale and reset processors, release, claim, split,
-//! merge and move segments, and retry events that are set aside. They create a temporary processor and a second version
-//! of it, promote one or the other, and delete both at the end.
+//! merge and move segments, retry events that are set aside, and promote the versions of a permanent processor in turn.
+//! Changes that give up events are made to a temporary processor with two versions, which they delete at the end.
 
 use std::time::Duration;
 
@@ -10,38 +10,30 @@ use evener_core::{
     processor::{DefinitionEdit, Processor},
     replay::ResetTo,
     scale::Scale,
-    version::Promote,
+    state::State,
+    version::{Promote, split},
 };
 use tokio::time::sleep;
 
 use super::{client::RunContext, handlers, sim_rng::SimRng};
+use crate::oracle::{History, Progress, Reset};
 
 /// Events before a processor's lowest token that a reset replays, at most.
 const REPLAY_EVENTS_MAX: u64 = 20;
 
 /// Makes random changes until the run stops, then resumes all processors and deletes the temporary one.
 pub async fn run(context: RunContext, mut rng: SimRng) {
+    let second = Change::Create(Box::new(handlers::definition(handlers::VERSIONS[1])));
+    propose(&context, &mut rng, second, u64::MAX).await;
     while !context.stop.is_cancelled() {
-        let pause = rng.time(Duration::from_millis(200), Duration::from_secs(2));
+        let pause = rng.time(Duration::from_millis(200), Duration::from_secs(1));
         sleep(pause).await;
-        let Some(process) = rng.pick(&context.machines).process() else { continue };
-        let name = rng.pick(&handlers::PROCESSOR_NAMES);
-        let change = {
-            let state = process.cluster.state();
-            let segments: Vec<SegmentId> =
-                state.processor(name).map(|processor| processor.segments.keys().copied().collect()).unwrap_or_default();
-            let nodes: Vec<NodeId> = state.sessions.keys().copied().collect();
-            let low = state.processor(name).and_then(Processor::low).unwrap_or_default();
-            change(&mut rng, name, low, &segments, &nodes)
-        };
-        propose(&context, &mut rng, change, 1).await;
+        operate(&context, &mut rng).await;
     }
-    for change in handlers::PROCESSOR_NAMES.map(|name| Change::Pause(name.into(), false)) {
-        propose(&context, &mut rng, change, u64::MAX).await;
-    }
-    // No limit on the rate remains: the run waits until all events are handled.
-    for change in handlers::PROCESSOR_NAMES.map(|name| Change::Throttle(name.into(), None)) {
-        propose(&context, &mut rng, change, u64::MAX).await;
+    // No pause and no limit on the rate remains: the run waits until all events are handled.
+    for name in handlers::PROCESSOR_NAMES {
+        propose(&context, &mut rng, Change::Pause(address(name), false), u64::MAX).await;
+        propose(&context, &mut rng, Change::Throttle(address(name), None), u64::MAX).await;
     }
     // The version in place is deleted last.
     for name in ["brief@2", "brief@1", "brief@2", "brief"] {
@@ -49,22 +41,73 @@ pub async fn run(context: RunContext, mut rng: SimRng) {
     }
 }
 
-fn change(rng: &mut SimRng, name: &str, low: Position, segments: &[SegmentId], nodes: &[NodeId]) -> Change {
-    let name_owned = name.to_owned();
-    if segments.is_empty() || nodes.is_empty() {
-        return Change::Create(Box::new(handlers::definition(name)));
+/// Returns the position before which a processor has handled all events.
+pub(super) fn handled_until(processor: &Processor) -> Position {
+    let letters = processor.set_aside.values().map(|set_aside| set_aside.first().position);
+    letters.chain(processor.low()).min().unwrap_or_default()
+}
+
+/// Returns the name that means this version, whichever is in place.
+fn address(name: &str) -> String {
+    let (base, version) = split(name);
+    format!("{base}@{version}")
+}
+
+/// Makes one random change, based on the state of a random node.
+async fn operate(context: &RunContext, rng: &mut SimRng) {
+    let Some(process) = rng.pick(&context.machines).process() else { return };
+    let name = rng.pick(&handlers::PROCESSOR_NAMES);
+    let change = {
+        let (state, mut history) = (process.cluster.state(), context.history.lock());
+        record_progress(&state, &mut history);
+        // A node that has missed a reset has later tokens: a reset to those would skip events.
+        let resets = history.resets_of(name).count() as u64;
+        if state.defined(name).is_some_and(|processor| processor.generation.0 < resets) {
+            return;
+        }
+        change(rng, name, &state)
+    };
+    let Change::Reset(_, ResetTo::At(from), _) = change else {
+        propose(context, rng, change, 1).await;
+        return;
+    };
+    // The oracle has to know whether a reset took effect.
+    if let Some(Outcome::Changed(_)) = propose(context, rng, change, u64::MAX).await {
+        context.history.lock().resets.push(Reset { processor: name.into(), from });
     }
-    let segment = rng.pick(segments);
-    match rng.between(1, 14) {
+}
+
+fn record_progress(state: &State, history: &mut History) {
+    for definition in handlers::definitions() {
+        let next = state.processor(&definition.name).map(handled_until).unwrap_or_default();
+        history.progress.push(Progress { processor: definition.name, next, epoch: state.issued.epoch });
+    }
+}
+
+/// Returns the promotion of the permanent version that is not in place.
+fn promotion(state: &State) -> Change {
+    let name = handlers::VERSIONS[0];
+    let is_first = state.processor(name).is_some_and(|present| present.definition.name == name);
+    Change::Promote(name.into(), Promote { version: Some(if is_first { 2 } else { 1 }), ..Promote::default() })
+}
+
+fn change(rng: &mut SimRng, name: &str, state: &State) -> Change {
+    let nodes: Vec<NodeId> = state.sessions.keys().copied().collect();
+    let Some(processor) = state.defined(name).filter(|_| !nodes.is_empty()) else {
+        return Change::Create(Box::new(handlers::definition(name)));
+    };
+    let segments: Vec<SegmentId> = processor.segments.keys().copied().collect();
+    let (name_owned, segment, low) = (address(name), rng.pick(&segments), processor.low().unwrap_or_default());
+    match rng.between(1, 19) {
         1 => Change::Pause(name_owned, true),
         2 => Change::Pause(name_owned, false),
         3 => Change::Release(name_owned, segment),
-        4 => Change::Claim(name_owned, segment, rng.pick(nodes)),
+        4 => Change::Claim(name_owned, segment, rng.pick(&nodes)),
         5 => Change::Split(name_owned, None),
         6 => Change::Merge(name_owned, None),
-        7 => Change::Move(name_owned, segment, rng.pick(nodes)),
+        7 => Change::Move(name_owned, segment, rng.pick(&nodes)),
         // Back only, and not far: what a reset skips is never handled, and a replay must end before the run does.
-        8 => {
+        8 | 15 | 16 => {
             let back = rng.between(0, REPLAY_EVENTS_MAX);
             Change::Reset(name_owned, ResetTo::At(Position(low.0.saturating_sub(back))), Some("{}".into()))
         }
@@ -82,6 +125,7 @@ fn change(rng: &mut SimRng, name: &str, low: Position, segments: &[SegmentId], n
             let version = rng.pick(&[None, Some(1), Some(2)]);
             Change::Promote(handlers::TEMPORARY.into(), Promote { version, force: true, leave_letters: true })
         }
+        17..=19 => promotion(state),
         // Skipped and dropped events are never handled, so only the temporary processor, which no oracle checks, may
         // have any.
         _ if name.starts_with(handlers::TEMPORARY) => {

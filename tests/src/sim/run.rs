@@ -16,6 +16,7 @@ use evener_core::{
     criteria::Criteria,
     id::{ContextId, LogIndex, Position},
     processor::{Definition, Processor},
+    version::Role,
 };
 use evener_store::{codec, events::Query};
 use parking_lot::Mutex;
@@ -223,13 +224,14 @@ impl Run {
             let slowest = members.iter().map(|(_, process)| process.cluster.log_time()).min().unwrap_or_default();
             let caught_up = process.cluster.with_state(|state, _| {
                 let head = state.head(ContextId::DEFAULT);
-                let all = state.processors.values();
+                let all = state.processors.values().filter(|p| p.role != Role::Previous);
                 let is_scaled = |p: &Processor| {
                     p.scale.is_none_or(|scale| (scale.min..=scale.max).contains(&(p.segments.len() as u32)))
                 };
                 let mut done = all.map(|p| p.low() == Some(head) && p.set_aside.is_empty() && is_scaled(p));
                 let barred = state.balance_view(slowest).next_bar_end().is_some();
-                done.all(|done| done) && !barred && oracle::balanced::check(state).is_empty()
+                let is_pending = barred || !state.promotions.is_empty();
+                done.all(|done| done) && !is_pending && oracle::balanced::check(state).is_empty()
             });
             if caught_up {
                 return;
@@ -279,6 +281,22 @@ impl Run {
         })
     }
 
+    /// Checks P5 for all versions of the permanent processors.
+    fn check_handlings(&self, history: &History, log: &[LogEvent]) -> Vec<Violation> {
+        let members = self.members();
+        let state = members[0].1.cluster.state();
+        let mut versions = handlers::definitions();
+        let mut violations: Vec<_> =
+            versions.iter().flat_map(|first| oracle::marked::check(history, log, &first.name)).collect();
+        versions.extend(self.plan.meddled.then(|| handlers::definition(handlers::VERSIONS[1])));
+        for Definition { name, sequencing, .. } in &versions {
+            let replaced = state.defined(name).filter(|version| version.role == Role::Previous);
+            let until = replaced.map_or(Position(log.len() as u64), operators::handled_until);
+            violations.extend(oracle::handled::check(history, log, name, sequencing, until));
+        }
+        violations
+    }
+
     fn check(self, mut violations: Vec<Violation>) -> Report {
         let mut replicas = Vec::new();
         for (machine, process) in self.members() {
@@ -295,10 +313,7 @@ impl Run {
         if let Some(first) = replicas.first() {
             violations.extend(oracle::check_appends_and_reads(&history, &first.log));
             violations.extend(oracle::owner::check(&history));
-            for definition in handlers::definitions() {
-                let Definition { name, sequencing, .. } = &definition;
-                violations.extend(oracle::handled::check(&history, &first.log, name, sequencing));
-            }
+            violations.extend(self.check_handlings(&history, &first.log));
         }
         violations.extend(oracle::replicas::check(&replicas));
         violations.sort();
