@@ -275,6 +275,19 @@ impl TestCluster {
         format!("http://{}", self.nodes[name].http)
     }
 
+    /// Returns the body of a node's answer to `GET path`.
+    pub async fn get(&self, name: &str, path: &str) -> String {
+        let answer = reqwest::get(format!("{}{path}", self.url(name))).await.expect("the node answers");
+        answer.text().await.expect("the body is text")
+    }
+
+    /// Returns the value of a node's gauge for a processor.
+    pub async fn gauge(&self, name: &str, gauge: &str, processor: &str) -> usize {
+        let (metrics, series) = (self.get(name, "/metrics").await, format!("{gauge}{{processor=\"{processor}\"}} "));
+        let value = metrics.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok());
+        value.unwrap_or_else(|| panic!("{series}is not in {metrics}"))
+    }
+
     /// Returns the peer address of a node.
     #[must_use]
     pub fn peer(&self, name: &str) -> String {

@@ -50,15 +50,11 @@ async fn append(cluster: &TestCluster, node: &str, nth: usize) -> (u16, Value) {
     (status, serde_json::from_str(&answer.text().await.expect("a body")).expect("it is JSON"))
 }
 
-async fn text(cluster: &TestCluster, node: &str, path: &str) -> String {
-    reqwest::get(format!("{}{path}", cluster.url(node))).await.unwrap().text().await.unwrap()
-}
-
 /// Returns whether each node reports that appends are refused, in its health report and its metrics.
 async fn all_refuse(cluster: &TestCluster) -> bool {
     for name in NODES {
-        let health = text(cluster, name, "/healthz?verbose").await;
-        let metrics = text(cluster, name, "/metrics").await;
+        let health = cluster.get(name, "/healthz?verbose").await;
+        let metrics = cluster.get(name, "/metrics").await;
         let refused = health.contains("WARN disk: appends are refused");
         if !refused || !metrics.contains("evener_disk_appends_refused 1") {
             return false;

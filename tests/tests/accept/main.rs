@@ -38,6 +38,7 @@ mod reshape;
 mod scripts;
 mod snapshots;
 mod typescript;
+mod unowned;
 mod versions;
 mod webhooks;
 mod wrong_handlers;
