@@ -3,7 +3,8 @@
 //!
 //! An event is an amount for the account that is its stream. Some events fail once or more after they were written, and
 //! each takes the time of `LEDGER_DELAY`, in microseconds. With `LEDGER_BATCHES=yes`, events are written in batches.
-//! With a database `LEDGER_DATABASE_2`, the processor has a second version that writes there.
+//! With a database `LEDGER_DATABASE_2`, the processor has a second version that writes there, and a processor
+//! `billing`, also in two versions, emits an invoice for each order.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,18 +21,35 @@ use sqlx::{PgPool, Postgres, QueryBuilder, Sqlite, sqlite::SqlitePoolOptions};
 #[serde(transparent)]
 struct Amount(i64);
 
+/// An order with its number.
+#[derive(Event, Serialize, Deserialize)]
+#[event(name = "order")]
+#[serde(transparent)]
+struct Order(u64);
+
+/// The invoice for the order with this number.
+#[derive(Event, Serialize, Deserialize)]
+#[event(name = "invoice")]
+#[serde(transparent)]
+struct Invoice(u64);
+
 /// Returns whether a batch with this event has to fail: the first time in this process, if at all.
 fn fails_first(position: u64) -> bool {
     static FAILED: Mutex<BTreeSet<u64>> = Mutex::new(BTreeSet::new());
     position % 997 == 7 && FAILED.lock().is_ok_and(|mut failed| failed.insert(position))
 }
 
-/// The tables of this program.
+/// The tables of this program. Entries that a replay replaces are kept as `cleared`. `node` is a process id, and
+/// handlers of batches do not know their `attempt`.
 const TABLES: [&str; 2] = [
     "CREATE TABLE IF NOT EXISTS accounts (name TEXT PRIMARY KEY, total BIGINT NOT NULL)",
     "CREATE TABLE IF NOT EXISTS entries (position BIGINT NOT NULL, account TEXT NOT NULL, amount BIGINT NOT NULL,
-        epoch BIGINT)",
+        epoch BIGINT NOT NULL, node BIGINT NOT NULL, lent BOOLEAN NOT NULL, replaying BOOLEAN NOT NULL, attempt BIGINT,
+        cleared BOOLEAN NOT NULL DEFAULT FALSE)",
 ];
+
+/// The start of the statement that adds entries.
+const INSERT: &str = "INSERT INTO entries (position, account, amount, epoch, node, lent, replaying, attempt) ";
 
 /// Returns how often the event at this position fails before it succeeds.
 const fn failures(position: u64) -> u32 {
@@ -55,6 +73,7 @@ macro_rules! ledger {
                 event: Raw,
                 Position(position): Position,
                 Attempt(attempt): Attempt,
+                Replaying(replaying): Replaying,
                 claim: Claim,
                 mut database: Checkpoint<$database>,
             ) -> Result {
@@ -69,11 +88,13 @@ macro_rules! ledger {
                 .execute(&mut *database)
                 .await?;
                 tokio::time::sleep(delay()).await;
-                sqlx::query("INSERT INTO entries (position, account, amount, epoch) VALUES ($1, $2, $3, $4)")
-                    .bind(position.cast_signed())
-                    .bind(&account)
-                    .bind(amount)
-                    .bind(claim.epoch.0.cast_signed())
+                QueryBuilder::<$database>::new(INSERT)
+                    .push_values([account], |mut row, account| {
+                        row.push_bind(position.cast_signed()).push_bind(account).push_bind(amount);
+                        row.push_bind(claim.epoch.0.cast_signed()).push(std::process::id()).push(claim.lent);
+                        row.push_bind(replaying).push_bind(i64::from(attempt));
+                    })
+                    .build()
                     .execute(&mut *database)
                     .await?;
                 if attempt <= failures(position) { Err(Error::retry("planned")) } else { Ok(()) }
@@ -93,10 +114,12 @@ macro_rules! ledger {
                     .build()
                     .execute(&mut *database)
                     .await?;
-                QueryBuilder::<$database>::new("INSERT INTO entries (position, account, amount) ")
+                let (claim, node) = (batch.claim(), std::process::id());
+                QueryBuilder::<$database>::new(INSERT)
                     .push_values(batch.iter(), |mut row, added| {
                         row.push_bind(added.position.0.cast_signed()).push_bind(account(&added.meta));
-                        row.push_bind(added.event.0);
+                        row.push_bind(added.event.0).push_bind(claim.epoch.0.cast_signed());
+                        row.push(node).push(claim.lent).push_bind(added.replaying).push("NULL");
                     })
                     .build()
                     .execute(&mut *database)
@@ -107,9 +130,11 @@ macro_rules! ledger {
 
             async fn clear(reset: Reset, mut database: Checkpoint<$database>) -> Result {
                 let from = reset.from().cast_signed();
-                sqlx::query("DELETE FROM entries WHERE position >= $1").bind(from).execute(&mut *database).await?;
-                let totals = "UPDATE accounts SET total =
-                    (SELECT CAST(COALESCE(SUM(amount), 0) AS BIGINT) FROM entries WHERE account = name)";
+                let entries = "UPDATE entries SET cleared = TRUE WHERE position >= $1 AND NOT cleared";
+                sqlx::query(entries).bind(from).execute(&mut *database).await?;
+                sqlx::query("DELETE FROM accounts").execute(&mut *database).await?;
+                let totals = "INSERT INTO accounts (name, total)
+                    SELECT account, CAST(SUM(amount) AS BIGINT) FROM entries WHERE NOT cleared GROUP BY account";
                 sqlx::query(totals).execute(&mut *database).await?;
                 Ok(())
             }
@@ -118,7 +143,7 @@ macro_rules! ledger {
             let ledger = retry(Processor::new("ledger").version(version)).before_replay(clear);
             let ledger = match std::env::var_os("LEDGER_BATCHES") {
                 Some(_) => ledger.on_batch(add_all),
-                None => ledger.on_any(add),
+                None => ledger.on_any(add).types(["t"]),
             };
             ledger.with_state(pool)
         }
@@ -144,11 +169,22 @@ async fn ledger(url: &str, version: u32) -> Result<Processor> {
     Ok(in_sqlite(pool, version))
 }
 
+/// Makes a version of the processor that emits.
+fn billing(version: u32) -> Processor {
+    async fn bill(Order(number): Order, meta: Meta, Attempt(attempt): Attempt, emit: Emit) -> Result {
+        emit.append(format!("invoices-{}", meta.stream().unwrap_or_default()), [Invoice(number)])?;
+        // Orders take long enough that changes happen while they are handled.
+        tokio::time::sleep(10.millis()).await;
+        if attempt <= failures(number) { Err(Error::retry("planned")) } else { Ok(()) }
+    }
+    Processor::new("billing").version(version).retry(50.millis(), 100.millis(), 10).on(bill)
+}
+
 #[tokio::main]
 async fn main() -> Result {
     let mut node = Node::from_env()?.processor(ledger(&std::env::var("LEDGER_DATABASE")?, 1).await?);
     if let Ok(second) = std::env::var("LEDGER_DATABASE_2") {
-        node = node.processor(ledger(&second, 2).await?);
+        node = node.processor(ledger(&second, 2).await?).processor(billing(1)).processor(billing(2));
     }
     let node = node.start().await?;
     println!("{}", node.ready_line().unwrap_or_default());

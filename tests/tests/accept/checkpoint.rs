@@ -31,7 +31,7 @@ enum Database {
 impl Database {
     /// Returns the position and the account of each entry, in the order of the positions.
     async fn entries(&self) -> Vec<(i64, String)> {
-        let entries = "SELECT position, account FROM entries ORDER BY position";
+        let entries = "SELECT position, account FROM entries WHERE NOT cleared ORDER BY position";
         match self {
             Self::Postgres(pool) => sqlx::query_as(entries).fetch_all(pool).await.unwrap_or_default(),
             Self::Sqlite(pool) => sqlx::query_as(entries).fetch_all(pool).await.unwrap_or_default(),
@@ -177,6 +177,13 @@ async fn a_database_that_is_ahead_of_a_restored_backup_is_reported_until_a_reset
     let processor = restored.wait_for("ledger", "reported", is_reported).await;
     let reason = reason(&processor).unwrap();
     assert!(reason.contains(" > 100: ") && reason.contains("reset ledger --to head --tokens-beyond-head"), "{reason}");
+    let health = restored.get("r1", "/healthz?verbose").await;
+    assert!(health.contains("WARN processors: ledger/") && health.contains("token beyond head: 1"), "{health}");
+    // Segments stall one after the other.
+    let stalled = |processor: &Processor| processor.segments.iter().filter(|it| it.state == "stalled").count();
+    let measured = restored.gauge("r1", "evener_segments_stalled", "ledger").await;
+    let shown = stalled(&processor).max(1)..=stalled(&restored.processor("ledger").await);
+    assert!(shown.contains(&measured), "{measured} stalled segments in the metric, {shown:?} in the status");
     let pool = Database::Sqlite(SqlitePool::connect(&url).await.unwrap());
     assert!(pool.entries().await.iter().filter(|(position, _)| *position >= 100).count() <= 50, "nothing is mixed");
 
@@ -185,6 +192,8 @@ async fn a_database_that_is_ahead_of_a_restored_backup_is_reported_until_a_reset
     assert!(tried.contains("stalled segment"), "{tried}");
     restored.run_ok(&[&reset[..], &["--yes"]].concat()).await;
     wait_done(&restored).await;
+    assert_eq!(restored.gauge("r1", "evener_segments_stalled", "ledger").await, 0);
+    assert!(restored.get("r1", "/healthz?verbose").await.contains("ok   processors"));
     let positions: Vec<_> = pool.entries().await.into_iter().map(|(position, _)| position).collect();
     let mut both: Vec<_> = (0..150).chain(100..200).collect();
     both.sort_unstable();

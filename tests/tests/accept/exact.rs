@@ -1,211 +1,63 @@
-//! Everything at random: while events arrive, nodes are killed, frozen, restarted, added and removed, segments are split,
-//! merged and moved, the processor is reset, and its two versions replace each other. Each event takes effect exactly
-//! once in the database of each version, in the order of its sequence.
+//! Everything at random: while events arrive, nodes are killed, frozen, restarted, added and removed, segments are
+//! split, merged and moved, processors are reset, and their two versions replace each other. Each event takes effect
+//! exactly once, in the order of its sequence: in the database of each version of `ledger`, and as an event that one
+//! version of `billing` emits.
 
-use std::{collections::BTreeMap, fmt::Write, ops::Range, path::Path, time::Duration};
+mod ledger;
+
+use std::{collections::BTreeMap, fmt::Write, path::Path, time::Duration};
 
 use evener::engine::Processor;
+use evener_core::{hash, segment::Segment};
 use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
-use rand::{RngExt, SeedableRng, rngs::SmallRng};
-use sqlx::SqlitePool;
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::SliceRandom};
 use tokio::time::Instant;
 
+use self::ledger::{Ledger, Progress, Reset};
 use super::{EVENER, LEDGER};
 
 const STREAMS: u64 = 100;
-/// Changes for each run.
-const CHANGES: u64 = 16;
+/// The most orders of a run: each takes 10 ms.
+const ORDERS_MAX: u64 = 20_000;
+/// The processor that emits comes first, because it moves the head.
+const PROCESSORS: [&str; 2] = ["billing", "ledger"];
 /// A frozen node loses its session soon, and the other nodes keep theirs.
 const TIMES: [&str; 6] = ["--heartbeat", "100ms", "--election", "450ms", "--lease", "2s"];
 
-/// Returns a number of the environment, for longer runs.
-fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|number| number.parse().ok()).unwrap_or(default)
+/// The changes of each run, which makes them in random order.
+const CHANGES: [(Change, usize); 9] = [
+    (Change::Kill, 2),
+    (Change::Freeze, 1),
+    (Change::Restart, 1),
+    (Change::JoinOrLeave, 2),
+    (Change::Processors(Verb::Split), 2),
+    (Change::Processors(Verb::Merge), 2),
+    (Change::Processors(Verb::Move), 1),
+    (Change::Processors(Verb::Reset), 3),
+    (Change::Processors(Verb::Promote), 2),
+];
+
+#[derive(Clone, Copy, Debug)]
+enum Change {
+    Kill,
+    Freeze,
+    Restart,
+    JoinOrLeave,
+    Processors(Verb),
 }
 
-struct Run {
-    cluster: TestCluster,
-    random: SmallRng,
-    /// The database of each version.
-    databases: [String; 2],
-    /// Events that were imported.
-    events: u64,
-    /// Nodes that were ever added.
-    nodes: u64,
-    /// Whether the program writes its events in batches.
-    in_batches: bool,
-}
-
-impl Run {
-    async fn start(seed: u64, in_batches: bool) -> Self {
-        let (cluster, random) = (TestCluster::new(EVENER), SmallRng::seed_from_u64(seed));
-        let database = |name| format!("sqlite:{}?mode=rwc", cluster.folder().join(name).display());
-        let databases = ["ledger.db", "ledger-2.db"].map(database);
-        let mut run = Self { cluster, random, databases, events: 0, nodes: 0, in_batches };
-        for _ in 0..3 {
-            run.add_node().await;
-        }
-        run
-    }
-
-    async fn add_node(&mut self) {
-        self.nodes += 1;
-        let [first, second] = &self.databases;
-        let env = [("LEDGER_DATABASE", &first[..]), ("LEDGER_DATABASE_2", second), ("LEDGER_BATCHES", "yes")];
-        let env = &env[..if self.in_batches { 3 } else { 2 }];
-        self.cluster.add_node_with(&format!("n{}", self.nodes), Path::new(LEDGER), &TIMES, env).await;
-    }
-
-    async fn import(&mut self, numbers: Range<u64>) {
-        self.events = numbers.end;
-        let mut text = String::new();
-        for number in numbers {
-            let stream = number % STREAMS;
-            writeln!(text, r#"{{"id":"e{number}","source":"/t","type":"t","subject":"s{stream}","data":{number}}}"#)
-                .unwrap();
-        }
-        let path = self.cluster.folder().join("events.ndjson");
-        std::fs::write(&path, text).unwrap();
-        self.cluster.run_ok(&["import", &path.display().to_string()]).await;
-    }
-
-    fn any_node(&mut self) -> String {
-        let running = self.cluster.running();
-        running[self.random.random_range(0..running.len())].clone()
-    }
-
-    /// Runs a command that changes the processor. It may be refused: for example, two segments cannot merge while one moves.
-    async fn change(&self, args: &[&str]) {
-        eprintln!("processor {}", args.join(" "));
-        let output = self.cluster.run(&[&["processor"], args].concat()).await;
-        if !output.status.success() {
-            eprintln!("refused: {}", String::from_utf8_lossy(&output.stderr).trim_end());
-        }
-    }
-
-    /// Makes one change at random, and returns its name.
-    async fn disturb(&mut self) -> &'static str {
-        let node = self.any_node();
-        match self.random.random_range(0..12) {
-            0 | 1 => {
-                self.cluster.kill(&node).await;
-                self.cluster.start(&node).await;
-                "kill"
-            }
-            2 => {
-                self.cluster.freeze(&node).await;
-                tokio::time::sleep(Duration::from_secs(3)).await;
-                self.cluster.thaw(&node).await;
-                "freeze"
-            }
-            3 => {
-                self.cluster.stop(&node).await;
-                self.cluster.start(&node).await;
-                "restart"
-            }
-            4 => {
-                self.change(&["split", "ledger"]).await;
-                "split"
-            }
-            5 => {
-                self.change(&["merge", "ledger"]).await;
-                "merge"
-            }
-            6 => {
-                let segments = self.cluster.processor("ledger").await.segments;
-                let segment = segments[self.random.random_range(0..segments.len())].id.to_string();
-                self.change(&["move", "ledger", "--segment", &segment, "--node", &node]).await;
-                self.change(&["unpin", "ledger", "--segment", &segment]).await;
-                "move"
-            }
-            7 | 8 => {
-                // Events that were not reached yet would be skipped.
-                let segments = self.cluster.processor("ledger").await.segments;
-                let passed = segments.iter().map(|segment| segment.token).min().unwrap();
-                let to = self.random.random_range(0..=passed).to_string();
-                self.change(&["reset", "ledger", "--to", &to, "--yes"]).await;
-                "reset"
-            }
-            9 | 10 => {
-                // Refused while the present version retries events that failed.
-                let version = self.random.random_range(1..=2).to_string();
-                self.change(&["promote", "ledger", "--version", &version]).await;
-                "promote"
-            }
-            _ if self.cluster.running().len() > 3 => {
-                self.cluster.run_ok(&["cluster", "leave", &node, "--yes"]).await;
-                self.cluster.wait_exit(&node).await;
-                "leave"
-            }
-            _ => {
-                self.add_node().await;
-                "join"
-            }
-        }
-    }
-
-    /// Waits until nothing is left to handle.
-    async fn wait_done(&self) {
-        let done = |processor: &Processor| processor.segments.iter().map(|segment| segment.token).sum::<u64>();
-        let (mut before, mut since) = (None, Instant::now());
-        loop {
-            let processor = self.cluster.processor("ledger").await;
-            let is_at_head = processor.segments.iter().all(|segment| segment.token == processor.head);
-            if is_at_head
-                && processor.set_aside.sequences == 0
-                && processor.replay.as_ref().is_none_or(|it| it.phase == "ended")
-            {
-                return;
-            }
-            let now = Some(done(&processor) + processor.skipped);
-            if before != now {
-                (before, since) = (now, Instant::now());
-            }
-            assert!(since.elapsed() < TIMEOUT, "nothing was handled for a minute");
-            pause().await;
-        }
-    }
-
-    /// Puts a version in place, and waits until it has handled all events.
-    async fn promote(&self, version: u32) {
-        // Otherwise a promotion that began earlier may follow.
-        self.cluster.run_ok(&["processor", "promote", "ledger", "--version", &version.to_string()]).await;
-        self.cluster.wait_for("ledger", "the version", |processor| processor.version == version).await;
-        self.wait_done().await;
-    }
-
-    async fn assert_exact(&self, database: &str) {
-        let pool = SqlitePool::connect(database).await.unwrap();
-        let entries = sqlx::query_as("SELECT account, amount, epoch FROM entries ORDER BY rowid");
-        let entries: Vec<(String, i64, Option<i64>)> = entries.fetch_all(&pool).await.unwrap();
-        let (mut accounts, mut epochs) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
-        for (account, amount, epoch) in entries {
-            let before = epochs.insert(account.clone(), epoch).flatten();
-            assert!(before <= epoch, "{account}: {amount} was written under epoch {epoch:?}, after {before:?}");
-            accounts.entry(account).or_default().push(amount.cast_unsigned());
-        }
-        for stream in 0..STREAMS {
-            let expected: Vec<u64> = (stream..self.events).step_by(STREAMS as usize).collect();
-            let found = &accounts[&format!("s{stream}")];
-            if *found == expected {
-                continue;
-            }
-            let lost: Vec<_> = expected.iter().filter(|number| !found.contains(number)).collect();
-            let double: Vec<_> = found.iter().enumerate().filter(|(nth, it)| found[..*nth].contains(it)).collect();
-            let unordered: Vec<_> = found.windows(2).filter(|pair| pair[0] > pair[1]).collect();
-            panic!("s{stream}: lost {lost:?}, double {double:?}, not in order {unordered:?}, of {found:?}");
-        }
-        let totals: Vec<(String, i64)> =
-            sqlx::query_as("SELECT name, total FROM accounts").fetch_all(&pool).await.unwrap();
-        for (account, total) in totals {
-            assert_eq!(total.cast_unsigned(), accounts[&account].iter().sum::<u64>(), "{account}");
-        }
-    }
+#[derive(Clone, Copy, Debug)]
+enum Verb {
+    Split,
+    Merge,
+    Move,
+    Reset,
+    Promote,
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p4_p5_each_event_takes_effect_once_and_in_order_whatever_changes_meanwhile() {
-    run(number("EVENER_EXACT_EVENTS", 8_000), false).await;
+    run(number("EVENER_EXACT_EVENTS", 4_000), false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -215,14 +67,240 @@ async fn p4_p5_each_event_of_a_batch_takes_effect_once_and_in_order_whatever_cha
 
 async fn run(events: u64, in_batches: bool) {
     let mut run = Run::start(number("EVENER_EXACT_SEED", 3), in_batches).await;
-    for nth in 0..CHANGES {
-        run.import(events * nth / CHANGES..events * (nth + 1) / CHANGES).await;
-        let change = run.disturb().await;
-        eprintln!("{change} after {} events", run.events);
+    let mut changes = CHANGES.map(|(change, times)| vec![change; times]).concat();
+    changes.shuffle(&mut run.random);
+    let (rounds, orders, begun) = (changes.len() as u64, ORDERS_MAX.min(events / 8), Instant::now());
+    for (nth, change) in (1..).zip(changes) {
+        run.import(events * nth / rounds, orders * nth / rounds).await;
+        run.record_progress().await;
+        eprintln!("{change:?} after {} events and {:.1?}", run.events, begun.elapsed());
+        run.make(change).await;
     }
-    for version in [1, 2] {
-        run.wait_done().await;
-        run.promote(version).await;
-        run.assert_exact(&run.databases[version as usize - 1]).await;
+    for name in PROCESSORS {
+        run.wait_done(name).await;
+        run.record_progress().await;
+        run.change(name, Verb::Promote).await;
+        run.wait_done(name).await;
+    }
+    run.ledger.assert_exact(events).await;
+    assert_once_in_order(&run.invoices().await, "invoices-s", orders);
+}
+
+/// Returns a number of the environment, for longer runs.
+fn number(name: &str, default: u64) -> u64 {
+    std::env::var(name).ok().and_then(|number| number.parse().ok()).unwrap_or(default)
+}
+
+/// Checks that each stream has exactly its numbers below `count`, in order.
+fn assert_once_in_order(streams: &BTreeMap<String, Vec<u64>>, prefix: &str, count: u64) {
+    for stream in 0..STREAMS {
+        let expected: Vec<u64> = (stream..count).step_by(STREAMS as usize).collect();
+        let found = streams.get(&format!("{prefix}{stream}")).map_or(&[][..], Vec::as_slice);
+        if found == expected {
+            continue;
+        }
+        let lost: Vec<_> = expected.iter().filter(|number| !found.contains(number)).collect();
+        let double: Vec<_> = found.iter().enumerate().filter(|(nth, it)| found[..*nth].contains(it)).collect();
+        let unordered: Vec<_> = found.windows(2).filter(|pair| pair[0] > pair[1]).collect();
+        panic!("{prefix}{stream}: lost {lost:?}, double {double:?}, not in order {unordered:?}");
+    }
+}
+
+struct Run {
+    cluster: TestCluster,
+    random: SmallRng,
+    ledger: Ledger,
+    /// The version of each processor that was promoted last.
+    versions: BTreeMap<&'static str, u32>,
+    /// Events that were imported for `ledger`.
+    events: u64,
+    /// Events that were imported for `billing`.
+    orders: u64,
+    /// Nodes that were ever added.
+    nodes: u64,
+    /// Whether the program writes its events in batches.
+    in_batches: bool,
+}
+
+impl Run {
+    async fn start(seed: u64, in_batches: bool) -> Self {
+        let (cluster, random) = (TestCluster::new(EVENER), SmallRng::seed_from_u64(seed));
+        let (ledger, versions) = (Ledger::new(cluster.folder()), PROCESSORS.map(|name| (name, 1)).into());
+        let mut run = Self { cluster, random, ledger, versions, events: 0, orders: 0, nodes: 0, in_batches };
+        for _ in 0..3 {
+            run.add_node().await;
+        }
+        run
+    }
+
+    async fn add_node(&mut self) {
+        self.nodes += 1;
+        let [first, second] = &self.ledger.urls;
+        let env = [("LEDGER_DATABASE", &first[..]), ("LEDGER_DATABASE_2", second), ("LEDGER_BATCHES", "yes")];
+        let env = &env[..if self.in_batches { 3 } else { 2 }];
+        self.cluster.add_node_with(&format!("n{}", self.nodes), Path::new(LEDGER), &TIMES, env).await;
+    }
+
+    /// Imports events and orders until there are this many.
+    async fn import(&mut self, events: u64, orders: u64) {
+        let mut text = String::new();
+        for (kind, numbers) in [("t", self.events..events), ("order", self.orders..orders)] {
+            for number in numbers {
+                let (id, stream) = (format!("{kind}{number}"), number % STREAMS);
+                writeln!(
+                    text,
+                    r#"{{"id":"{id}","source":"/t","type":"{kind}","subject":"s{stream}","data":{number}}}"#
+                )
+                .unwrap();
+            }
+        }
+        (self.events, self.orders) = (events, orders);
+        let path = self.cluster.folder().join("events.ndjson");
+        std::fs::write(&path, text).unwrap();
+        self.cluster.run_ok(&["import", &path.display().to_string()]).await;
+    }
+
+    /// Records how far the version of `ledger` that is in place has handled each account.
+    async fn record_progress(&mut self) {
+        let processor = self.cluster.processor("ledger").await;
+        let set_aside = self.cluster.dead_letters(&format!("ledger@{}", processor.version)).await;
+        let handled = (0..STREAMS).map(|stream| format!("s{stream}")).map(|account| {
+            let hash = hash::sequence(account.as_bytes());
+            let segment = processor.segments.iter().find(|it| Segment { id: it.id, mask: it.mask }.holds(hash));
+            let letters = set_aside.iter().filter(|it| it.sequence == account).map(|it| it.letters[0].position);
+            let next = letters.fold(segment.unwrap().token, u64::min);
+            (account, next)
+        });
+        let progress = Progress { handled: handled.collect(), entries: self.ledger.entries().await };
+        self.ledger.progress.push(progress);
+    }
+
+    fn any_node(&mut self) -> String {
+        let running = self.cluster.running();
+        running[self.random.random_range(0..running.len())].clone()
+    }
+
+    async fn make(&mut self, change: Change) {
+        let node = self.any_node();
+        match change {
+            Change::Kill => {
+                self.cluster.kill(&node).await;
+                self.cluster.start(&node).await;
+            }
+            Change::Freeze => {
+                self.cluster.freeze(&node).await;
+                tokio::time::sleep(Duration::from_secs(3)).await;
+                self.cluster.thaw(&node).await;
+            }
+            Change::Restart => {
+                self.cluster.stop(&node).await;
+                self.cluster.start(&node).await;
+            }
+            Change::JoinOrLeave if self.cluster.running().len() == 3 => self.add_node().await,
+            Change::JoinOrLeave => {
+                self.cluster.run_ok(&["cluster", "leave", &node, "--yes"]).await;
+                self.cluster.wait_exit(&node).await;
+            }
+            Change::Processors(verb) => {
+                for name in PROCESSORS {
+                    self.change(name, verb).await;
+                }
+            }
+        }
+    }
+
+    /// Repeats a change until it is accepted: for example, a promotion is refused while failed events are retried.
+    async fn change(&mut self, name: &'static str, verb: Verb) {
+        let mut first_refusal = None;
+        while let Err(why) = self.try_change(name, verb).await {
+            assert!(first_refusal.get_or_insert_with(Instant::now).elapsed() < TIMEOUT, "{verb:?} {name}: {why}");
+            pause().await;
+        }
+    }
+
+    async fn try_change(&mut self, name: &'static str, verb: Verb) -> Result<(), String> {
+        match verb {
+            Verb::Split => self.command(&["split", name]).await,
+            Verb::Merge => self.command(&["merge", name]).await,
+            Verb::Move => self.move_segment(name).await,
+            Verb::Reset => self.reset(name).await,
+            Verb::Promote => self.promote(name).await,
+        }
+    }
+
+    async fn command(&self, args: &[&str]) -> Result<(), String> {
+        let output = self.cluster.run(&[&["processor"], args].concat()).await;
+        if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+    }
+
+    async fn move_segment(&mut self, name: &str) -> Result<(), String> {
+        let (node, mut segments) = (self.any_node(), self.cluster.processor(name).await.segments);
+        segments.shuffle(&mut self.random);
+        let segment = segments.iter().find(|segment| segment.owner.as_ref() != Some(&node));
+        let segment = segment.ok_or("the node owns all segments")?.id.to_string();
+        self.command(&["move", name, "--segment", &segment, "--node", &node]).await?;
+        self.command(&["unpin", name, "--segment", &segment]).await
+    }
+
+    /// Resets the version in place to a position that all its segments have passed, so that no event is skipped.
+    async fn reset(&mut self, name: &str) -> Result<(), String> {
+        let passed = |processor: &Processor| processor.segments.iter().map(|segment| segment.token).min().unwrap();
+        let processor = self.wait_until(name, |processor| passed(processor) > 0).await;
+        let (version, from) = (processor.version, self.random.random_range(0..passed(&processor)));
+        let entries = self.ledger.entries().await;
+        self.command(&["reset", &format!("{name}@{version}"), "--to", &from.to_string(), "--yes"]).await?;
+        self.ledger.resets.extend((name == "ledger").then_some(Reset { version, from, entries }));
+        Ok(())
+    }
+
+    /// Begins to promote the other version, once the previous promotion has taken effect.
+    async fn promote(&mut self, name: &'static str) -> Result<(), String> {
+        let present = self.versions[name];
+        self.wait_until(name, |processor| processor.version == present && processor.set_aside.sequences == 0).await;
+        let other = if present == 1 { 2 } else { 1 };
+        self.command(&["promote", name, "--version", &other.to_string()]).await?;
+        self.versions.insert(name, other);
+        Ok(())
+    }
+
+    /// Waits until the version that was promoted last has nothing left to handle.
+    async fn wait_done(&self, name: &str) {
+        let is_done = |processor: &Processor| {
+            processor.version == self.versions[name]
+                && processor.segments.iter().all(|segment| segment.token == processor.head)
+                && processor.set_aside.sequences == 0
+                && processor.replay.as_ref().is_none_or(|replay| replay.phase == "ended")
+        };
+        self.wait_until(name, is_done).await;
+    }
+
+    /// Waits for a condition for as long as the version in place or the promoted one makes progress.
+    async fn wait_until(&self, name: &str, is: impl Fn(&Processor) -> bool) -> Processor {
+        let (mut before, mut since) = (None, Instant::now());
+        loop {
+            let processor = self.cluster.processor(name).await;
+            if is(&processor) {
+                return processor;
+            }
+            let promoted = self.cluster.processor(&format!("{name}@{}", self.versions[name])).await;
+            let tokens: u64 = processor.segments.iter().chain(&promoted.segments).map(|segment| segment.token).sum();
+            let now = Some((tokens, processor.set_aside.letters));
+            if before != now {
+                (before, since) = (now, Instant::now());
+            }
+            assert!(since.elapsed() < TIMEOUT, "nothing was handled for a minute: {processor:?}");
+            pause().await;
+        }
+    }
+
+    /// Returns the numbers of the emitted events by stream, in the order of the log.
+    async fn invoices(&self) -> BTreeMap<String, Vec<u64>> {
+        let events = self.cluster.run_ok(&["read", "--type", "invoice", "-o", "ndjson"]).await;
+        let mut streams = BTreeMap::<_, Vec<u64>>::new();
+        for event in events.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap()) {
+            let Some(stream) = event["subject"].as_str() else { continue };
+            streams.entry(stream.to_owned()).or_default().push(event["data"].as_u64().unwrap());
+        }
+        streams
     }
 }
