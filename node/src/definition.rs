@@ -7,7 +7,7 @@ use evener_core::{
     context,
     criteria::{Criteria, Criterion},
     id::ContextId,
-    processor::{self, Definition, Handler, OnError},
+    processor::{self, Definition, DefinitionEdit, Handler, OnError},
     sequence::{Sequencing, component},
     version,
 };
@@ -200,6 +200,20 @@ pub(crate) fn differs_for_programs(known: &serde_json::Value, own: &Definition) 
         () if !is_same => Some("has another sequencing policy, or other components"),
         () => None,
     }
+}
+
+/// Returns the edit that gives an existing processor, whose definition is in JSON, the `retry` and `on_error` of `own`;
+/// `None` if it has them.
+pub(crate) fn failure_policy_edit(known: &serde_json::Value, own: &Definition) -> Option<DefinitionEdit> {
+    let wanted = serde_json::to_value(Fields::from(own)).expect("fields are plain values");
+    let Backoff { first_ms, max_ms, attempts } = own.backoff;
+    ["on_error", "retry"].into_iter().any(|name| known[name] != wanted[name]).then(|| DefinitionEdit {
+        on_error: Some(own.on_error),
+        first_ms: Some(first_ms),
+        max_ms: Some(max_ms),
+        attempts: Some(attempts),
+        ..DefinitionEdit::default()
+    })
 }
 
 impl From<&Definition> for Fields {

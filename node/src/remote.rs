@@ -10,6 +10,7 @@
 //! what is written, as for its own handlers, and the program only does it: see [`checkpoint`].
 
 mod answers;
+mod batch;
 mod checkpoint;
 mod hook;
 mod names;
@@ -78,6 +79,13 @@ struct Pool {
     hook: Arc<Semaphore>,
 }
 
+impl Pool {
+    fn permits_of(&self, segment: SegmentId) -> Arc<Semaphore> {
+        let all = || Arc::new(Semaphore::new(SEGMENT_PERMITS as usize));
+        self.segments.lock().entry(segment).or_insert_with(all).clone()
+    }
+}
+
 impl Default for Pool {
     fn default() -> Self {
         let (programs, hook) = (watch::Sender::default(), Arc::new(Semaphore::new(1)));
@@ -120,6 +128,8 @@ struct Unanswered {
 struct Guard {
     permits: OwnedSemaphorePermit,
     _sequence: SequenceGuard,
+    /// The other sequences of a batch.
+    _others: Vec<SequenceGuard>,
 }
 
 /// Why a program has not answered.
@@ -316,7 +326,7 @@ impl Remote {
         };
         if program.abilities.checkpoint {
             return match self.guards(&[&delivery], &program).await {
-                Ok(mut guards) => self.run_with_checkpoint(delivery, component, guards.pop().flatten()).await,
+                Ok(mut guards) => self.run_with_checkpoint(vec![delivery], component, guards.pop().flatten()).await,
                 Err(no_answer) => verdict(Err(no_answer)),
             };
         }
@@ -346,8 +356,7 @@ impl Remote {
         let Some(first) = deliveries.first().filter(|delivery| !delivery.is_set_aside) else {
             return Ok(deliveries.iter().map(|_| None).collect());
         };
-        let all = || Arc::new(Semaphore::new(SEGMENT_PERMITS as usize));
-        let segment = self.pool.segments.lock().entry(first.segment).or_insert_with(all).clone();
+        let segment = self.pool.permits_of(first.segment);
         let guards = async {
             let each = program.permits();
             let mut permits = segment.acquire_many_owned(each * deliveries.len() as u32).await.ok();
@@ -361,10 +370,15 @@ impl Remote {
                     }
                 };
                 let permits = permits.as_mut().and_then(|permits| permits.split(each as usize));
-                guards.push(permits.map(|permits| Guard { permits, _sequence: sequence.clone() }));
+                guards.push(permits.map(|permits| Guard { permits, _sequence: sequence.clone(), _others: Vec::new() }));
             }
             guards
         };
+        self.after_earlier_events(guards).await
+    }
+
+    /// Waits for guards that unanswered events hold, as long as an answer may take.
+    async fn after_earlier_events<T>(&self, guards: impl Future<Output = T>) -> Result<T, NoAnswer> {
         let late = |_| NoAnswer::Unable("a program still handles an earlier event of this segment".to_owned());
         timeout(self.answer_wait, guards).await.map_err(late)
     }
@@ -396,12 +410,7 @@ impl Remote {
     async fn give(&self, mut tasks: Vec<Task>, mut guards: Vec<Option<Guard>>) -> Result<Arc<Answers>, NoAnswer> {
         loop {
             let program = self.connected(tasks[0].needed()).await?;
-            if let Some(needed) = tasks[0].checkpoint()
-                && needed != program.abilities.checkpoint
-            {
-                let cause = "connected programs differ in whether their handlers take a `Checkpoint`";
-                return Err(NoAnswer::Unable(cause.to_owned()));
-            }
+            program.abilities.check(&tasks[0]).map_err(|cause| NoAnswer::Unable(cause.to_owned()))?;
             let mut credits = None;
             if tasks[0].delivery().is_some() {
                 // Another program may take fewer than the one that was connected before.
@@ -501,6 +510,16 @@ impl Runner for RemoteRunner {
     fn concurrency(&self) -> usize {
         let programs = self.remote.pool.programs.borrow();
         programs.iter().map(|program| program.concurrency()).min().unwrap_or(1) as usize
+    }
+
+    fn batch_events_max(&self) -> usize {
+        let programs = self.remote.pool.programs.borrow();
+        programs.iter().map(|program| program.abilities.batch_events_max(&self.component)).min().unwrap_or(1)
+    }
+
+    fn run_batch(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {
+        let Self { remote, component } = self.clone();
+        Box::pin(async move { remote.run_batch(deliveries, component).await })
     }
 
     fn row_max(&self) -> usize {

@@ -214,14 +214,18 @@ impl Runner for FunctionRunner {
         if let Some(unknown) = deliveries.iter().find(|delivery| !self.knows(&delivery.stored)) {
             return not_known(unknown);
         }
+        let progress = deliveries.first().map(|first| first.checkpoint.clone()).unwrap_or_default();
         deliveries.retain(|delivery| !(*no_replay && delivery.replaying));
-        if deliveries.is_empty() {
+        // A node expects a connected program to commit the progress that it was given, even without a call.
+        if deliveries.is_empty() && !progress.is_given() {
             return Box::pin(std::future::ready(Verdict::Handled));
         }
         let (call, decide) = (call.clone(), self.decide.clone());
-        let progress = deliveries.first().map(|first| first.checkpoint.clone()).unwrap_or_default();
         let call = move |deliveries: Vec<Delivery>| -> BoxFuture<'static, Result> {
             Box::pin(async move {
+                if deliveries.is_empty() {
+                    return Ok(());
+                }
                 let called = caught("handler", async { call(&deliveries, &()).await }).await;
                 match &deliveries[..] {
                     [only] => called.map_err(decided(&decide, only)),

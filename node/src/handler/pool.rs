@@ -67,6 +67,12 @@ impl Handlers {
         Running(self.spawn(processor, segment, |timer| async move { timer.handle(&runner, delivery).await }))
     }
 
+    /// Handles events together, as [`run`](Self::run) does with one. There is at least one.
+    pub(crate) fn run_batch(&self, runner: Arc<dyn Runner>, batch: Vec<Delivery>) -> Running {
+        let (processor, segment) = (batch[0].processor.clone(), batch[0].segment);
+        Running(self.spawn(processor, segment, |timer| async move { timer.handle_batch(&runner, batch).await }))
+    }
+
     /// Starts a task that calls handlers of this segment, one after the other. Dropping the returned value cancels the
     /// task at its next `.await`.
     pub(crate) fn spawn<F>(

@@ -2,7 +2,10 @@
 
 use std::{mem, time::Duration};
 
-use evener_core::processor::Handler;
+use evener_core::{
+    processor::{Definition, Handler},
+    version,
+};
 use futures::future::try_join_all;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -10,11 +13,11 @@ use tokio_util::sync::CancellationToken;
 use super::{Node, operate::Manner, stop_signal};
 use crate::{
     codes,
-    definition::differs_for_programs,
+    definition::{differs_for_programs, failure_policy_edit},
     engine::{self, Reply, Request, What},
     error::ApiError,
     handler::{self, Processor, Ready},
-    http::grpc::program::{Work, handle_events},
+    http::grpc::program::{Work, batches, handle_events},
     sequencing::functions,
 };
 
@@ -30,6 +33,9 @@ impl Node {
     /// segment are handled by a program that is connected to its owner, so name all nodes when you
     /// [connect](Self::connect); a segment on a node without a program moves. Several programs share the events of a
     /// node, and a program that is lost has failed at its unanswered events.
+    ///
+    /// As in a node, the [`retry`](Processor::retry) and [`on_error`](Processor::on_error) of the program that has
+    /// started last replace those of an existing processor.
     ///
     /// What handlers write by a `Checkpoint` takes effect exactly once here, too: even if the program is killed after
     /// it has committed and before a node learns of it, or is cut off and commits later. A hook of a replay runs in one
@@ -78,16 +84,14 @@ impl Node {
         let (mut request, runner) = processor.into_parts().map_err(|error| refused(error.to_string()))?;
         let name = request.definition.name.clone();
         let functions = functions(&request.definition.sequencing);
-        let work = Work { processor: name.as_str().into(), runner, functions, emits };
+        let batches = batches(&*runner, &request.definition.sequencing);
+        let work = Work { processor: name.as_str().into(), runner, functions, batches, emits };
         let Some(known) = stop.run_until_cancelled(self.known_processor(&name)).await else { return Ok(()) };
         let known = known?;
         // The cluster refuses programs for other processors.
-        if let Some(known) = known.as_ref().filter(|known| known.definition["remote"] == true)
-            && let Some(differs) = differs_for_programs(&known.definition, &request.definition)
-        {
-            let hint = "change the handlers, or the processor with `evener processor edit` once no earlier program is \
-                        connected; or give the processor of this program another version";
-            return Err(ApiError::new(&codes::EXISTS, format!("processor {name} {differs}")).hint(hint));
+        if let Some(known) = known.as_ref().filter(|known| known.definition["remote"] == true) {
+            check_compatible(known, &request.definition)?;
+            stop.run_until_cancelled(self.apply_failure_policy(known, &request.definition)).await.transpose()?;
         }
         if known.is_none() {
             for (name, merges) in contexts {
@@ -108,6 +112,28 @@ impl Node {
         let servers = client.servers();
         let handling = servers.iter().map(|server| handle_events(server, work.clone(), stop.clone()));
         try_join_all(handling).await.map(drop)
+    }
+
+    /// Gives an existing processor the `retry` and `on_error` of this program. Waits for a majority without a timeout.
+    async fn apply_failure_policy(&self, known: &engine::Processor, own: &Definition) -> Result<(), ApiError> {
+        // A name without a number stands for the present version, which may be that of a later program.
+        let is_own = known.version == version::split(&own.name).1;
+        let Some(edit) = failure_policy_edit(&known.definition, own).filter(|_| is_own) else { return Ok(()) };
+        let processor = own.name.as_str();
+        let handle = self.processor(processor).because("a program that handles its events has started");
+        loop {
+            match handle.edit(edit.clone()).await {
+                Ok(done) => {
+                    tracing::warn!(processor, differences = done.why, "this program changes a processor's definition");
+                    return Ok(());
+                }
+                Err(error) if error.may_repeat() => {
+                    tracing::warn!(processor, "waiting for a majority of the cluster: {error}");
+                    sleep(SERVER_WAIT).await;
+                }
+                Err(error) => return Err(error.doing(format!("failed to edit processor {processor}"))),
+            }
+        }
     }
 
     /// Returns a processor, if it exists. Waits for the first node that can be reached: this program may have been
@@ -133,4 +159,12 @@ impl Node {
             }
         }
     }
+}
+
+/// Checks that a program with the definition `own` can handle the events of an existing processor.
+fn check_compatible(known: &engine::Processor, own: &Definition) -> Result<(), ApiError> {
+    let Some(differs) = differs_for_programs(&known.definition, own) else { return Ok(()) };
+    let hint = "change the handlers, or the processor with `evener processor edit` once no earlier program is \
+                connected; or give the processor of this program another version";
+    Err(ApiError::new(&codes::EXISTS, format!("processor {} {differs}", own.name)).hint(hint))
 }

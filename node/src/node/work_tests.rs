@@ -1,7 +1,8 @@
 //! Handlers in a program that is not a node, connected to one over a wire that can be cut.
 
+mod batch_tests;
+
 use std::{
-    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
@@ -488,7 +489,8 @@ async fn a_function_of_programs_names_sequences_and_events_wait_while_none_is_co
 
     // A program of an earlier version offers no functions.
     let (url, runner) = (served.node.url().unwrap().to_owned(), processor().into_parts().unwrap().1);
-    let earlier = Work { processor: "accounts".into(), runner, functions: BTreeMap::new(), emits: false };
+    let (functions, batches) = Default::default();
+    let earlier = Work { processor: "accounts".into(), runner, functions, batches, emits: false };
     let earlier = tokio::spawn(async move { handle_events(&url, earlier, CancellationToken::new()).await });
     served.append(6..8).await;
     let waits = async || {
@@ -509,6 +511,34 @@ async fn a_function_of_programs_names_sequences_and_events_wait_while_none_is_co
     handled.sort_by_key(|account| account % 2);
     assert_eq!(handled, [0, 2, 4, 6, 1, 3, 5, 7], "each once, in order");
     earlier.abort();
+    stop.cancel();
+    working.await.unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_applies_its_failure_policy_to_an_existing_processor() {
+    async fn fail(_: Credited, State(calls): State<Arc<AtomicUsize>>) -> Result {
+        calls.fetch_add(1, SeqCst);
+        Err(Error::retry("planned"))
+    }
+    let served = Served::start().await;
+    let (proxy, calls) = (served.proxy().await, Arc::<AtomicUsize>::default());
+    let processor = || Processor::new("accounts").on(fail).segments(1).with_state(calls.clone());
+    let (working, stop) = proxy.work(processor());
+    served.created("accounts").await;
+    stop.cancel();
+    working.await.unwrap().unwrap();
+
+    let (working, stop) = proxy.work(processor().on_error(OnError::Skip).retry(10.millis(), 20.millis(), 1));
+    let accounts = served.node.processor("accounts");
+    while accounts.status().await.unwrap().definition["on_error"] != "skip" {
+        sleep(PAUSE).await;
+    }
+    served.append(0..1).await;
+    served.settled("accounts").await;
+    let status = accounts.status().await.unwrap();
+    assert_eq!(status.definition["retry"], serde_json::json!({"first": "10ms", "max": "20ms", "attempts": 1}));
+    assert_eq!((status.skipped, calls.load(SeqCst)), (1, 1));
     stop.cancel();
     working.await.unwrap().unwrap();
 }

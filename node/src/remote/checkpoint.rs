@@ -23,18 +23,18 @@ const CLAIM_TRIES: usize = 10;
 impl Remote {
     pub(super) async fn run_with_checkpoint(
         &self,
-        delivery: Delivery,
+        deliveries: Vec<Delivery>,
         component: Arc<str>,
         guard: Option<Guard>,
     ) -> Verdict {
-        let checkpoint = delivery.checkpoint.clone();
-        let transact = |mut deliveries: Vec<Delivery>, save: Save| -> BoxFuture<'_, Result<(), Failure>> {
-            let task = Task::Handle(deliveries.swap_remove(0), component, Some(save), 0);
+        let checkpoint = deliveries[0].checkpoint.clone();
+        let transact = |deliveries: Vec<Delivery>, save: Save| -> BoxFuture<'_, Result<(), Failure>> {
+            let task = Task::handle(deliveries, component, Some(save));
             // If this is cancelled, the program may still commit.
             checkpoint.commits();
             Box::pin(self.transact(task, guard))
         };
-        checkpoint.handle_by(self, vec![delivery], transact).await
+        checkpoint.handle_by(self, deliveries, transact).await
     }
 
     /// Gives a program a task with a transaction.

@@ -17,7 +17,7 @@ impl Remote {
         }
         // One whose node has lost the segment meanwhile may still run.
         let permits = self.pool.hook.clone().acquire_owned().await.ok();
-        let guard = permits.map(|permits| Guard { permits, _sequence: SequenceGuard::default() });
+        let guard = permits.map(|permits| Guard { permits, _sequence: SequenceGuard::default(), _others: Vec::new() });
         let from = hook.from;
         let transact = |save: Option<Save>| -> BoxFuture<'_, Result<(), Failure>> {
             Box::pin(self.transact(Task::Hook(hook, save), guard))

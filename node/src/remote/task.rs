@@ -11,7 +11,7 @@ use evener_core::{
 
 use crate::{
     event::LogEvent,
-    handler::{Delivery, Verdict},
+    handler::{BATCH_EVENTS_MAX, Delivery, Verdict},
 };
 
 /// Maximum number of rows that a node keeps of the incomplete answers of one program: four times the events that may be
@@ -33,6 +33,28 @@ pub(crate) struct Abilities {
     pub checks_after: bool,
     /// The functions with which it names sequences: see [`functions`](crate::sequencing::functions).
     pub functions: BTreeMap<String, String>,
+    /// The most events of a batch, for each component that takes batches.
+    pub batches: BTreeMap<String, u32>,
+}
+
+impl Abilities {
+    /// Returns how many events a component of the program handles together.
+    pub(super) fn batch_events_max(&self, component: &str) -> usize {
+        self.batches.get(component).map_or(1, |events| (*events as usize).clamp(1, BATCH_EVENTS_MAX))
+    }
+
+    /// Checks that the program can do a task, which may have been made for one that was connected before.
+    pub(super) fn check(&self, task: &Task) -> Result<(), &'static str> {
+        match task {
+            _ if task.checkpoint().is_some_and(|needed| needed != self.checkpoint) => {
+                Err("connected programs differ in whether their handlers take a `Checkpoint`")
+            }
+            Task::Batch { following, component, .. } if following.len() >= self.batch_events_max(component) => {
+                Err("connected programs differ in the size of their batches")
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 /// The program that a task needs.
@@ -52,6 +74,8 @@ pub(crate) enum Task {
     /// Handle an event in the component of this name, if the processor has components. The number is that of the event
     /// before it in its sequence, if they are in the same row, and else 0.
     Handle(Delivery, Arc<str>, Option<Save>, u64),
+    /// Handle consecutive events of a segment together: all or none.
+    Batch { first: Delivery, following: Vec<Arc<LogEvent>>, component: Arc<str>, save: Option<Save> },
     /// Run a hook of a replay.
     Hook(Hook, Option<Save>),
     /// Return the tables of checkpoints, as far as they concern a segment, or
@@ -96,25 +120,35 @@ pub(crate) struct CheckpointTables {
 }
 
 impl Task {
+    /// Returns the task to handle these events together. There is at least one.
+    pub(super) fn handle(mut deliveries: Vec<Delivery>, component: Arc<str>, save: Option<Save>) -> Self {
+        let following: Vec<_> = deliveries.drain(1..).map(|delivery| delivery.stored).collect();
+        let first = deliveries.swap_remove(0);
+        if following.is_empty() {
+            return Self::Handle(first, component, save, 0);
+        }
+        Self::Batch { first, following, component, save }
+    }
+
     /// Returns which program can do it.
     pub(super) fn needed(&self) -> Needed<'_> {
         match self {
-            Self::Handle(delivery, ..) => Needed::OfSegment(delivery.segment),
+            Self::Handle(delivery, ..) | Self::Batch { first: delivery, .. } => Needed::OfSegment(delivery.segment),
             Self::Hook(hook, _) => Needed::WithHooks(hook.segment),
             Self::Claim(segment, _) => Needed::OfSegment(segment.name()),
             Self::Name { component, function, .. } => Needed::WithFunction(component, function),
         }
     }
 
-    /// Returns the event to handle.
+    /// Returns the event to handle, or the first one of a batch.
     pub(super) const fn delivery(&self) -> Option<&Delivery> {
-        if let Self::Handle(delivery, ..) = self { Some(delivery) } else { None }
+        if let Self::Handle(delivery, ..) | Self::Batch { first: delivery, .. } = self { Some(delivery) } else { None }
     }
 
     /// Returns whether it is for programs with a database of their own; `None` if for all.
-    pub(super) const fn checkpoint(&self) -> Option<bool> {
+    const fn checkpoint(&self) -> Option<bool> {
         match self {
-            Self::Handle(_, _, save, _) => Some(save.is_some()),
+            Self::Handle(_, _, save, _) | Self::Batch { save, .. } => Some(save.is_some()),
             Self::Claim(..) => Some(true),
             Self::Hook(..) | Self::Name { .. } => None,
         }

@@ -12,6 +12,7 @@ use evener_core::{
     coordinator::Hook,
     id::{Epoch, Generation, Position, SegmentId},
     replay::ReplayPhase,
+    sequence::Sequencing,
 };
 use futures::{SinkExt, channel::mpsc};
 use hyper_util::{
@@ -60,8 +61,38 @@ pub(crate) struct Work {
     pub runner: Arc<dyn Runner>,
     /// See [`functions`](crate::sequencing::functions).
     pub functions: BTreeMap<String, String>,
+    /// See [`batches`].
+    pub batches: BTreeMap<String, u32>,
     /// Whether a handler can emit events.
     pub emits: bool,
+}
+
+impl Work {
+    fn offer(&self) -> Offer {
+        Offer {
+            processor: self.processor.to_string(),
+            credits: CREDITS_MAX,
+            checkpoint: self.runner.store().is_some(),
+            hooks: self.runner.has_hooks(),
+            concurrency: u32::try_from(self.runner.concurrency()).unwrap_or(u32::MAX),
+            functions: self.functions.clone(),
+            in_order: self.runner.concurrency() == 1,
+            // The node may refuse what a handler emits: the program does not know then that the event has failed.
+            checks_after: !self.emits,
+            batches: self.batches.clone(),
+        }
+    }
+}
+
+/// Returns the most events of a batch for each component that takes batches. The name is empty if the processor has no
+/// components.
+pub(crate) fn batches(runner: &dyn Runner, sequencing: &Sequencing) -> BTreeMap<String, u32> {
+    let names = sequencing.components().map(|(id, _)| sequencing.component_name(id).unwrap_or_default());
+    let with_size = |name: &str| {
+        let events = runner.component(name).as_deref().unwrap_or(runner).batch_events_max();
+        (events > 1).then(|| (name.to_owned(), u32::try_from(events).unwrap_or(u32::MAX)))
+    };
+    names.filter_map(with_size).collect()
 }
 
 /// Handles the events of a processor on one server until `stop` is cancelled and everything is answered. Connects again
@@ -126,18 +157,7 @@ impl Program {
         // One place for each answer, the offer and the stop.
         let (mut requests, outgoing) = mpsc::channel(CREDITS_MAX as usize + 2);
         let request = |request| WorkRequest { request: Some(request) };
-        let Work { processor, runner, functions, emits } = self.work.clone();
-        let offer = Offer {
-            processor: processor.to_string(),
-            credits: CREDITS_MAX,
-            checkpoint: runner.store().is_some(),
-            hooks: runner.has_hooks(),
-            concurrency: u32::try_from(runner.concurrency()).unwrap_or(u32::MAX),
-            functions,
-            in_order: runner.concurrency() == 1,
-            // The node may refuse what a handler emits: the program does not know then that the event has failed.
-            checks_after: !emits,
-        };
+        let (Work { processor, runner, .. }, offer) = (self.work.clone(), self.work.offer());
         let in_order = offer.in_order;
         let needed = (offer.checkpoint, offer.hooks);
         let _ = requests.send(request(Request::Offer(offer))).await;
@@ -173,7 +193,7 @@ impl Program {
                             let mut unhandled = Unhandled::default();
                             while let Some(delivery) = waiting.recv().await {
                                 let timer = timer.clone();
-                                let run = |runner, delivery| async move { timer.handle(&runner, delivery).await };
+                                let run = |runner, batch| async move { timer.handle_batch(&runner, batch).await };
                                 let answer = match unhandled.leaves(&delivery) {
                                     Some(answer) => answer,
                                     None => program.handle(delivery, run).await,
@@ -189,7 +209,7 @@ impl Program {
                 }
                 Some(Some(Response::Delivery(delivery))) => {
                     let handlers = self.handlers.clone();
-                    let answer = self.handle(delivery, move |runner, delivery| handlers.run(&runner, delivery));
+                    let answer = self.handle(delivery, move |runner, batch| handlers.run_batch(runner, batch));
                     running.spawn(async move { drop(requests.send(request(Request::Answer(answer.await))).await) });
                 }
                 Some(Some(Response::Hook(hook))) => {
@@ -224,17 +244,18 @@ impl Program {
         }
     }
 
-    /// Handles an event by calling its runner with `run`, and returns the answer.
+    /// Handles an event or a batch by calling its runner with `run`, and returns the answer.
     fn handle<R, F>(&self, delivery: evener::Delivery, run: R) -> impl Future<Output = Answer> + Send + use<R, F>
     where
-        R: FnOnce(Arc<dyn Runner>, Delivery) -> F,
+        R: FnOnce(Arc<dyn Runner>, Vec<Delivery>) -> F,
         F: Future<Output = Verdict> + Send,
     {
         let number = delivery.delivery;
         let runner = self.runner_of(&delivery.component);
-        let handling = self.delivery(delivery).map(|delivery| {
-            let (knows, progress) = (runner.knows(&delivery.stored), delivery.checkpoint.clone());
-            (knows.then(|| run(runner, delivery)), progress)
+        let handling = self.batch(delivery).map(|batch| {
+            let knows = batch.iter().all(|delivery| runner.knows(&delivery.stored));
+            let progress = batch[0].checkpoint.clone();
+            (knows.then(|| run(runner, batch)), progress)
         });
         async move {
             let (verdict, progress) = match handling {
@@ -278,6 +299,16 @@ impl Program {
             let ran = handlers.run_hook(runner, phase, Reset::new(processor, &own, progress.clone())).await;
             answer(hook.number, ran.map_or_else(Verdict::from, |()| Verdict::Handled), &progress)
         }
+    }
+
+    /// Returns a delivery for each event of the message: at least one.
+    fn batch(&self, mut delivery: evener::Delivery) -> Result<Vec<Delivery>, ApiError> {
+        let following = std::mem::take(&mut delivery.following);
+        let mut batch = vec![self.delivery(delivery)?];
+        for event in following {
+            batch.push(Delivery { stored: Arc::new(stored(event)?.into()), ..batch[0].clone() });
+        }
+        Ok(batch)
     }
 
     fn delivery(&self, delivery: evener::Delivery) -> Result<Delivery, ApiError> {

@@ -63,7 +63,8 @@ impl Service {
         let Some(work_request::Request::Offer(offer)) = first else {
             return Err(ApiError::new(&codes::BAD_BODY, "the first message of `Work` must be an offer"));
         };
-        let Offer { processor, credits, checkpoint, hooks, concurrency, functions, in_order, checks_after } = offer;
+        let Offer { processor, credits, checkpoint, hooks, concurrency, functions, in_order, checks_after, batches } =
+            offer;
         let ask = || self.0.answers.call(Asked::Processor(processor.clone()));
         let found = match ask().await {
             // A node that is behind does not know the latest processors. It can tell once a leader has confirmed its
@@ -80,7 +81,7 @@ impl Service {
             return Err(ApiError::new(&codes::INVALID_CHANGE, message)
                 .hint("create one with `evener processor create NAME --remote`"));
         }
-        let abilities = Abilities { checkpoint, hooks, concurrency, functions, in_order, checks_after };
+        let abilities = Abilities { checkpoint, hooks, concurrency, functions, in_order, checks_after, batches };
         self.0.remote.connect(&processor, credits, abilities).ok_or_else(|| {
             let message = format!("{PROGRAMS_MAX} programs of processor {processor} are connected already");
             ApiError::new(&codes::OVERLOADED, message).retry_after(Duration::from_secs(1))
@@ -190,6 +191,11 @@ fn response((number, task): (u64, Task)) -> WorkResponse {
             let delivery = self::delivery(number, delivery, save);
             work_response::Response::Delivery(evener::Delivery { component: component.to_string(), after, ..delivery })
         }
+        Task::Batch { first, following, component, save } => work_response::Response::Delivery(evener::Delivery {
+            component: component.to_string(),
+            following: following.iter().map(|event| Stored::clone(event).into()).collect(),
+            ..delivery(number, first, save)
+        }),
         Task::Hook(hook, save) => work_response::Response::Hook(evener::Hook {
             number,
             after: hook.phase == ReplayPhase::Ending,
@@ -229,5 +235,6 @@ fn delivery(number: u64, delivery: Delivery, save: Option<Save>) -> evener::Deli
         save: save.as_ref().map(Into::into),
         component: String::new(),
         after: 0,
+        following: Vec::new(),
     }
 }

@@ -506,6 +506,13 @@ pub struct Offer {
     /// With `in_order`: the program checks `after` in each delivery. Then those 64 events can be of the same sequence.
     #[prost(bool, tag = "8")]
     pub checks_after: bool,
+    /// The most events that the program handles together, all or none: for each component that takes batches, or for the
+    /// component "". The node allows at most 256. See `following` in `Delivery`.
+    #[prost(btree_map = "string, uint32", tag = "9")]
+    pub batches: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u32,
+    >,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
@@ -668,6 +675,10 @@ pub struct Delivery {
     /// one must not be handled: the answer is `VERDICT_LEFT`.
     #[prost(uint64, tag = "14")]
     pub after: u64,
+    /// The further events of a batch, in order; only if the offer has `batches`. The other fields and the one answer apply
+    /// to all events, and they take one credit. A batch that fails or emits is halved until that event is alone.
+    #[prost(message, repeated, tag = "15")]
+    pub following: ::prost::alloc::vec::Vec<StoredEvent>,
 }
 /// A hook of a replay to run. It is answered like an event, with `VERDICT_HANDLED` or `VERDICT_RETRY`.
 #[derive(Clone, PartialEq, ::prost::Message)]
