@@ -525,6 +525,8 @@ mod dead_letter_tests;
 #[cfg(test)]
 mod emit_tests;
 #[cfg(test)]
+mod lag_tests;
+#[cfg(test)]
 #[cfg(feature = "sqlite")]
 mod long_sequence_tests;
 #[cfg(test)]

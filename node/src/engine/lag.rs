@@ -1,26 +1,25 @@
 //! Processors and their segments as the API shows them, each with its lag: the number of events that it still has to
 //! handle, not the number that it still has to read.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
-};
+mod counter;
+mod estimate;
+mod pending;
 
-use evener_cluster::SearchPhase;
+use std::collections::BTreeSet;
+
 use evener_core::{
     claim::Motion,
-    id::{NodeId, Position, SegmentId},
+    id::{NodeId, Position},
     limits::Limits,
     processor::{self, Definition, LimitUsage, OnError, Reshape, Share, UsageLevel},
     scale::Scale,
     state::State,
     time::Timestamp,
-    version::{self, Role},
+    version,
 };
-use evener_store::{EventReader, events::Query};
 use serde_json::Value;
-use tokio::time::timeout;
 
+pub(super) use self::counter::LagCounter;
 use super::{
     Processor, Room, Segment, SetAside, Used, WantedBy, letters,
     local::{Engine, Now, OfProcessors},
@@ -36,25 +35,12 @@ use crate::{
     status::{SegmentsWanted, Standstill},
 };
 
-/// Maximum number of events that are read to count the lag of a processor. Of the rest, each segment is assumed to
-/// have an equal share.
-pub(super) const LAG_EVENTS_MAX: usize = 4_096;
-const PAGE: usize = 512;
-
-/// How long the lag of one processor is counted. The rest is estimated.
-const LAG_TIME_MAX: Duration = Duration::from_millis(20);
-/// How long a search for that may wait for its turn.
-const SEARCH_WAIT: Duration = Duration::from_millis(200);
-/// The positions of a merged context that are read at a time.
-const MERGED_STEP: u64 = 4_096;
-/// Maximum bytes of the events that are read at a time for that.
-const PAGE_BYTES: usize = 256 << 10;
-
 /// Measures the processors until the node stops.
 pub(crate) async fn measure_paces(engine: Engine) {
     loop {
         tokio::time::sleep(pace::INTERVAL).await;
         engine.paces().measure(tokio::time::Instant::now(), &engine.cluster().state());
+        engine.lag_counter().forget_unused();
     }
 }
 
@@ -116,17 +102,11 @@ pub(super) async fn processor(
     let (known, set_aside, room) = known;
     let definition = definition_shown(engine, &known.definition);
     let name = known.definition.name.as_str();
-    // Counting may read from disk. If this node has too many searches, everything is estimated.
-    let (counted, context) = (known.clone(), known.definition.context);
-    let is_merged = engine.cluster().state().contexts.get(&context).is_some_and(|known| !known.merges.is_empty());
-    let counting = move |events: &EventReader| lags(Some(events), &counted, is_merged, head);
-    let lags = timeout(SEARCH_WAIT, engine.cluster().search(SearchPhase::Start, counting)).await;
-    let lags = lags.ok().and_then(Result::ok);
-    let (lags, is_estimated) = lags.unwrap_or_else(|| self::lags(None, &known, is_merged, head));
+    let lags = engine.lag_counter().count(engine.cluster(), &known, head).await;
     let pace = engine.paces().of(known.id);
     let now = now.log;
-    for (segment, id) in segments.iter_mut().zip(known.segments.keys()) {
-        let lag = lags.get(id).copied().unwrap_or_default();
+    for (segment, share) in segments.iter_mut().zip(known.segments.values()) {
+        let lag = lags.of(share);
         segment.lag_events = lag.events;
         let oldest = lag.oldest.map(|oldest| now.since(oldest).as_secs_f64());
         segment.lag_seconds = oldest.unwrap_or(0.0);
@@ -158,7 +138,7 @@ pub(super) async fn processor(
         note,
         skipped: known.skipped,
         replay: replay::status(&known, now, pace),
-        lag_is_estimated: is_estimated,
+        lag_is_estimated: lags.is_estimated,
         eta_seconds: pace.and_then(|pace| eta(&known, head, pace)),
         room,
         segments_wanted: wanted_by(name, reported),
@@ -362,93 +342,6 @@ fn show_standstill(segment: &mut Segment, still: &Standstill) {
         false => String::new(),
     };
     segment.reason = Some(format!("{}{see}", still.reason));
-}
-
-/// The lag of a segment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Lag {
-    events: u64,
-    oldest: Option<Timestamp>,
-}
-
-/// Counts the events that segments have not passed, by segment. Returns whether some of them are estimated.
-fn lags(
-    events: Option<&EventReader>,
-    processor: &processor::Processor,
-    is_merged: bool,
-    head: Position,
-) -> (BTreeMap<SegmentId, Lag>, bool) {
-    let mut lags: BTreeMap<SegmentId, Lag> = BTreeMap::new();
-    if processor.role == Role::Previous {
-        // It handles nothing any more.
-        return (lags, false);
-    }
-    let started = Instant::now();
-    let definition = &processor.definition;
-    let begun = processor.low().unwrap_or(head);
-    let mut from = begun;
-    // Only the program that has it can apply a policy that is a function: then the lag is estimated.
-    let counts = !definition.sequencing.needs_program();
-    // Without an index, as in merged contexts, each event is read to find those that match.
-    let step = if is_merged { MERGED_STEP } else { u64::MAX };
-    let (mut looked, mut latest) = (0, None);
-    while let Some(events) = events
-        && from < head
-        && looked < LAG_EVENTS_MAX
-        && started.elapsed() < LAG_TIME_MAX
-    {
-        let query = Query {
-            context: definition.context,
-            from,
-            to: Some(head.min(Position(from.0.saturating_add(step)))),
-            limit: if counts { PAGE } else { 1 },
-            criteria: &definition.criteria,
-            stream: None,
-            backwards: false,
-        };
-        // The handlers report unreadable events; here they only count as not examined.
-        let Ok(page) = events.read_within(&query, PAGE_BYTES) else { break };
-        if !counts {
-            latest = page.events.first().map(|stored| stored.recorded);
-            break;
-        }
-        for stored in &page.events {
-            for (component, policy) in definition.sequencing.components() {
-                let hash = component.hash(&policy.name(&stored.event));
-                let Some((id, share)) = processor.share_of(hash) else { continue };
-                if share.token.wants(hash, stored.position) {
-                    let lag = lags.entry(*id).or_default();
-                    lag.events += 1;
-                    lag.oldest.get_or_insert(stored.recorded);
-                }
-            }
-        }
-        latest = page.events.last().map(|stored| stored.recorded).or(latest);
-        looked += page.events.len();
-        from = page.next;
-    }
-    if from < head {
-        // The rest is estimated: its events are distributed like those that were counted, or evenly if none were.
-        let counted: u64 = lags.values().map(|lag| lag.events).sum();
-        let positions = from.0.saturating_sub(begun.0).max(1);
-        // Of a segment that is further ahead, nothing was counted.
-        let seen = looked as u64;
-        for (id, share) in &processor.segments {
-            let left = head.0 - from.max(share.token.low()).0;
-            let (component, _) = definition.sequencing.component_of(share.segment);
-            let segments = u64::from(share.segment.mask >> component.part().mask.count_ones()) + 1;
-            let lag = lags.entry(*id).or_default();
-            lag.events += match counted {
-                _ if share.token.low() >= from && seen > 0 => {
-                    (u128::from(left) * u128::from(seen)).div_ceil(u128::from(positions * segments)) as u64
-                }
-                0 => left.div_ceil(segments),
-                _ => (u128::from(left) * u128::from(lag.events)).div_ceil(u128::from(positions)) as u64,
-            };
-            lag.oldest = lag.oldest.or(latest.filter(|_| lag.events > 0));
-        }
-    }
-    (lags, from < head)
 }
 
 /// Returns the time, in seconds, after which a processor will have caught up with the log, if it gets nearer to it.

@@ -18,7 +18,7 @@ use evener_core::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::{Status, pace::Paces, peers::Peers};
+use super::{Status, lag::LagCounter, pace::Paces, peers::Peers};
 use crate::{
     cloudevent, codes,
     describe::time_text,
@@ -51,6 +51,7 @@ struct Inner {
     peers: Peers,
     permissions: Permissions,
     paces: Paces,
+    lag_counter: LagCounter,
     begun: Instant,
 }
 
@@ -82,8 +83,8 @@ impl Engine {
     /// Returns the engine of this member.
     #[must_use]
     pub fn new(cluster: Cluster, board: StatusBoard, metrics: Metrics, permissions: Permissions) -> Self {
-        let (peers, paces) = (Peers::default(), Paces::default());
-        Self(Arc::new(Inner { cluster, board, metrics, peers, permissions, paces, begun: Instant::now() }))
+        let (peers, paces, lag_counter) = (Peers::default(), Paces::default(), LagCounter::default());
+        Self(Arc::new(Inner { cluster, board, metrics, peers, permissions, paces, lag_counter, begun: Instant::now() }))
     }
 
     /// Waits until this node is asked to leave the cluster. The caller then drains the node and leaves.
@@ -116,6 +117,10 @@ impl Engine {
 
     pub(super) fn paces(&self) -> &Paces {
         &self.0.paces
+    }
+
+    pub(super) fn lag_counter(&self) -> &LagCounter {
+        &self.0.lag_counter
     }
 
     pub(super) fn board(&self) -> &StatusBoard {

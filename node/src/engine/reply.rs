@@ -149,7 +149,8 @@ pub struct Processor {
     /// Its latest replay, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replay: Option<Replay>,
-    /// Whether the lag of its segments is estimated: only the first few thousand events are counted.
+    /// Whether the lag of its segments is estimated from samples. Each request counts further, until the lag is exact
+    /// or about a million events are counted. It is always estimated if a function names the sequences.
     #[serde(default)]
     pub lag_is_estimated: bool,
     /// The estimated time until it has caught up, in seconds, if it is behind and gets nearer to the head.
