@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use evener_core::{
+    criteria::Criteria,
     id::{Position, ProcessorId},
     letter::{Found, SequenceKey},
+    processor::Definition,
     segment::Segment,
+    sequence::Sequencing,
     worker::EventNames as _,
 };
-use evener_store::events::BLOCK_BYTES_MAX;
+use evener_store::events::{BLOCK_BYTES_MAX, Query};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -16,12 +19,14 @@ use super::{
     routing::{Unrouted, route},
     services::error_chain,
 };
-use crate::handler::Runner;
+use crate::handler::{MissingComponent, Runner};
 
 /// How long the log is read for letters of a sequence before what was found is reported.
 const LIST_TIME_MAX: Duration = Duration::from_millis(100);
 /// The positions of one block of such a read.
 const LIST_BLOCK: usize = 4_096;
+/// The events of one page of such a read, if the index finds them.
+const LIST_PAGE: usize = 256;
 /// The wait after a read that failed.
 const RETRY_WAIT: Duration = Duration::from_secs(1);
 
@@ -37,32 +42,126 @@ pub(super) async fn list(
     let mut found = Found::default();
     let definition = services.look(|state, _| state.processors.get(&processor).map(|known| known.definition.clone()));
     let Some(definition) = definition else { return (from, found) };
-    let segments = [Segment { id: sequence.hash() as u32, mask: u32::MAX }].into_iter().collect();
+    let is_merged =
+        services.look(|state, _| state.contexts.get(&definition.context).is_some_and(|known| !known.merges.is_empty()));
     let policy = definition.sequencing.of_component(sequence.component);
+    // A merged context has no index.
+    let lookup = Lookup::of(policy, &sequence.name, &definition.criteria).filter(|_| !is_merged);
+    let search = Search { services, definition: &definition, runner, sequence, policy, last };
     let (mut next, begun) = (from, Instant::now());
     while next <= last && begun.elapsed() < LIST_TIME_MAX {
-        let events_max = LIST_BLOCK.min(usize::try_from(last.0 - next.0).unwrap_or(usize::MAX).saturating_add(1));
-        let block = services.block(definition.context, next, events_max, BLOCK_BYTES_MAX).await;
-        let read = async {
-            let block = block.map_err(|error| error_chain(&error))?;
-            Ok((block.next(), route(&definition, runner, &segments, next, &block).await?))
+        let read = match &lookup {
+            Some(lookup) => search.in_index(lookup, next),
+            None => search.in_block(next).await,
         };
-        let (to, works) = match read.await {
+        let (to, letters) = match read {
             Ok(read) => read,
-            Err(unrouted) => {
-                let (Unrouted::Unreadable(error) | Unrouted::Unnamed(_, error)) = unrouted;
+            Err(Unrouted::Unreadable(error) | Unrouted::Unnamed(_, error)) => {
                 tracing::warn!(error, position = next.0, "failed to read events that are set aside; retrying");
                 sleep(RETRY_WAIT).await;
                 break;
             }
         };
-        for work in works.iter().filter(|work| work.event.sequence(policy) == sequence.name) {
-            if !found.push(work.position, work.event.kind()) {
-                return (work.position, found);
+        for (position, kind) in letters {
+            if !found.push(position, kind) {
+                return (position, found);
             }
         }
         next = to;
         tokio::task::yield_now().await;
     }
     (next, found)
+}
+
+/// The search for the events of a sequence, up to and including `last`.
+struct Search<'s> {
+    services: &'s NodeServices,
+    definition: &'s Definition,
+    runner: &'s dyn Runner,
+    sequence: &'s SequenceKey,
+    policy: &'s Sequencing,
+    last: Position,
+}
+
+/// The position at which a search continues, and the positions and types of the events that it found before that.
+type Step = (Position, Vec<(Position, String)>);
+
+impl Search<'_> {
+    /// Reads only the events that the index selects.
+    fn in_index(&self, lookup: &Lookup<'_>, from: Position) -> Result<Step, Unrouted> {
+        let name = self.definition.sequencing.component_name(self.sequence.component);
+        let component = name.map(|name| self.runner.component(name).ok_or_else(|| MissingComponent::CAUSE.to_owned()));
+        let component = component.transpose()?;
+        let query = Query {
+            context: self.definition.context,
+            from,
+            to: Some(self.last.next()),
+            limit: LIST_PAGE,
+            criteria: &lookup.criteria,
+            stream: lookup.stream,
+            backwards: false,
+        };
+        let page = self.services.cluster().events().read_within(&query, BLOCK_BYTES_MAX);
+        let mut page = page.map_err(|error| error_chain(&error))?;
+        // Of several tags with the same name, only the first one names the sequence.
+        page.events.retain(|stored| self.policy.name(&stored.event) == self.sequence.name);
+        page.events.retain(|stored| component.as_ref().is_none_or(|runner| runner.handles(&stored.event.kind)));
+        Ok((page.next, page.events.into_iter().map(|stored| (stored.position, stored.event.kind)).collect()))
+    }
+
+    /// Reads all events of a block.
+    async fn in_block(&self, from: Position) -> Result<Step, Unrouted> {
+        let events_max = (self.last.next().0 - from.0).min(LIST_BLOCK as u64) as usize;
+        let block = self.services.block(self.definition.context, from, events_max, BLOCK_BYTES_MAX).await;
+        let block = block.map_err(|error| error_chain(&error))?;
+        let segments = [Segment { id: self.sequence.hash() as u32, mask: u32::MAX }].into_iter().collect();
+        let works = route(self.definition, self.runner, &segments, from, &block).await?;
+        let own = works.iter().filter(|work| work.event.sequence(self.policy) == self.sequence.name);
+        Ok((block.next(), own.map(|work| (work.position, work.event.kind())).collect()))
+    }
+}
+
+/// What selects the events of a sequence in the index.
+#[derive(Debug, PartialEq)]
+struct Lookup<'l> {
+    criteria: Criteria,
+    stream: Option<&'l str>,
+}
+
+impl<'l> Lookup<'l> {
+    /// Returns `None` if the index cannot find the sequence: it has only streams and tags, and not their absence.
+    fn of(policy: &Sequencing, name: &'l str, criteria: &Criteria) -> Option<Self> {
+        match policy {
+            _ if name.is_empty() => None,
+            Sequencing::Stream => Some(Self { criteria: criteria.clone(), stream: Some(name) }),
+            Sequencing::Tag(tag) => Some(Self { criteria: with_tag(criteria, format!("{tag}={name}")), stream: None }),
+            _ => None,
+        }
+    }
+}
+
+/// Returns the criteria of events that match and also have this tag.
+fn with_tag(criteria: &Criteria, tag: String) -> Criteria {
+    if criteria.is_any() {
+        return Criteria::tags([tag]);
+    }
+    let mut criteria = criteria.clone();
+    criteria.0.iter_mut().filter(|item| !item.tags.contains(&tag)).for_each(|item| item.tags.push(tag.clone()));
+    criteria
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_index_finds_sequences_that_a_stream_or_a_tag_names() {
+        let (by_tag, blue) = (Sequencing::Tag("case".into()), Criteria::tags(["blue"]));
+        let lookup = |criteria, stream| Some(Lookup { criteria, stream });
+        assert_eq!(Lookup::of(&Sequencing::Stream, "7", &blue), lookup(blue.clone(), Some("7")));
+        assert_eq!(Lookup::of(&by_tag, "7", &blue), lookup(Criteria::tags(["blue", "case=7"]), None));
+        assert_eq!(Lookup::of(&by_tag, "7", &Criteria::ANY), lookup(Criteria::tags(["case=7"]), None));
+        assert_eq!(Lookup::of(&by_tag, "", &blue), None);
+        assert_eq!(Lookup::of(&Sequencing::KeyElseStream, "7", &blue), None);
+    }
 }

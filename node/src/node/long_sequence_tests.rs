@@ -70,6 +70,19 @@ fn account(event: &LogEvent) -> Option<String> {
     event.event.key.clone()
 }
 
+/// Appends events with their account as the stream and as the first tag, and then one of another type.
+async fn append(node: &Node, events: impl Iterator<Item = Credited>) {
+    let mut events = node.append("a", events).into_request().unwrap().events;
+    for event in &mut events {
+        event.stream = event.key.clone();
+        let tags: &[&str] = if event.key.as_deref() == Some("0") { &["0"] } else { &["1", "0"] };
+        event.tags = tags.iter().map(|account| format!("account={account}")).collect();
+    }
+    let other = crate::RawEvent { id: Uuid::new_v4(), kind: "account.viewed.v1".into(), ..events[0].clone() };
+    node.append_raw(events).await.unwrap();
+    node.append_raw([other]).await.unwrap();
+}
+
 async fn until_waiting(node: &Node, events: u64) {
     loop {
         let letters = node.dead_letters("bank").list().await.unwrap();
@@ -83,12 +96,16 @@ async fn until_waiting(node: &Node, events: u64) {
 #[tokio::test]
 async fn p6_a_sequence_of_any_length_waits_without_stalling_its_segment() {
     let processor = || Processor::new("bank").segments(1);
-    let (ledger, mails) = (Component::new("ledger").on(credit), Component::new("mails").on_any(async |_: Raw| {}));
+    let ledger = || Component::new("ledger").on(credit);
+    let mails = || Component::new("mails").on_any(async |_: Raw| {});
     let processors = [
         processor().on(credit),
         processor().on(credit).sequence_by("account", account),
-        processor().segments(2).component(ledger).component(mails),
+        processor().segments(2).component(ledger()).component(mails()),
         processor().on(store),
+        processor().on(credit).sequencing(Sequencing::Stream),
+        processor().on(credit).sequencing(Sequencing::Tag("account".into())),
+        processor().segments(2).component(ledger().sequencing(Sequencing::Stream)).component(mails()),
     ];
     for processor in processors {
         let pool = SqlitePoolOptions::new().max_connections(1).connect("sqlite::memory:").await.unwrap();
@@ -102,7 +119,7 @@ async fn p6_a_sequence_of_any_length_waits_without_stalling_its_segment() {
 
         for cents in (0..EVENTS).step_by(500) {
             let events = (cents..cents + 500).flat_map(|cents| [0, 1].map(|account| Credited { account, cents }));
-            node.append("a", events).await.unwrap();
+            append(&node, events).await;
         }
         node.caught_up("bank").await.unwrap();
         until_waiting(&node, EVENTS as u64).await;
