@@ -162,3 +162,65 @@ fn no_replay_needs_a_handler_before_it() {
     let error = Processor::<Story>::new("p").no_replay().on(mail).with_state(Story::default()).into_parts().err();
     assert!(error.unwrap().to_string().contains("before its first handler"));
 }
+
+/// Returns the batches that a processor gets if three replayed events and two new ones are ready together.
+async fn batches_across_the_end_of_a_replay(adapt: fn(Processor<Story>) -> Processor<Story>) -> Vec<String> {
+    async fn record(batch: Batch<Paid>, State(story): State<Story>) {
+        let events: Vec<_> = batch.iter().map(|paid| format!("{} {}", paid.event.order, paid.replaying)).collect();
+        story.push(events.join(", "));
+    }
+    let story = Story::default();
+    let processor = adapt(Processor::new("totals").segments(1).on_batch(record)).with_state(story.clone());
+    let node = Node::ephemeral().processor(processor).start().await.unwrap();
+    node.append("a", (1..4).map(|order| Paid { order })).await.unwrap();
+    node.caught_up("totals").await.unwrap();
+    assert_eq!(story.take(), ["1 false, 2 false, 3 false"]);
+    let totals = node.processor("totals");
+    totals.pause().await.unwrap();
+    node.append("a", (4..6).map(|order| Paid { order })).await.unwrap();
+    totals.reset(ResetRequest::to(ResetAt::Beginning)).await.unwrap();
+    totals.resume().await.unwrap();
+    node.caught_up("totals").await.unwrap();
+    story.take()
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_event_of_a_batch_says_whether_it_is_replayed() {
+    let batches = batches_across_the_end_of_a_replay(|processor| processor).await;
+    assert_eq!(batches, ["1 true, 2 true, 3 true", "4 false, 5 false"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_without_replays_resume_with_the_first_new_event() {
+    assert_eq!(batches_across_the_end_of_a_replay(Processor::no_replay).await, ["4 false, 5 false"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_context_of_a_replay_survives_a_split_and_a_merge() {
+    let story = Story::default();
+    let slow = async |_: Paid| tokio::time::sleep(100.millis()).await;
+    let processor = Processor::new("totals").segments(1).on(slow).on(count).with_state(story.clone());
+    let node = Node::ephemeral().processor(processor).start().await.unwrap();
+    node.append("a", (100..300).map(|order| Paid { order })).await.unwrap();
+    node.caught_up("totals").await.unwrap();
+    story.take();
+    let (totals, mut lines) = (node.processor("totals"), Vec::new());
+    let mut replays_with = async |segments: usize| {
+        tokio::time::sleep(1_000.millis()).await;
+        let (status, new) = (totals.status().await.unwrap(), story.take());
+        assert_eq!((&*status.state, status.segments.len(), new.is_empty()), ("replaying", segments, false));
+        lines.extend(new);
+    };
+    totals.reset(ResetRequest::to(ResetAt::Beginning).with_context(serde_json::json!({"why": "bug"}))).await.unwrap();
+    node.append("a", (300..310).map(|order| Paid { order })).await.unwrap();
+    replays_with(1).await;
+    totals.split(None).await.unwrap();
+    replays_with(2).await;
+    totals.merge(None).await.unwrap();
+    replays_with(1).await;
+    node.caught_up("totals").await.unwrap();
+    lines.extend(story.take());
+    lines.sort();
+    let line = |order| format!("count {order} {} {:?}", order < 300, (order < 300).then_some("bug"));
+    assert_eq!(lines, (100..310).map(line).collect::<Vec<_>>());
+}
