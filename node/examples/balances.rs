@@ -33,3 +33,11 @@ async fn main() -> Result {
     println!("account 7 holds {} cents", balances.lock().unwrap()["7"]);
     node.run().await // Ctrl-C or SIGTERM: drain, hand over, stop
 }
+
+#[cfg(test)]
+mod tests;
+
+#[test]
+fn prints_the_balance() -> Result {
+    tests::assert_prints(main, &["account 7 holds 100 cents"])
+}
