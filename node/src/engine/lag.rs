@@ -5,11 +5,12 @@ mod counter;
 mod estimate;
 mod pending;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use evener_core::{
     claim::Motion,
-    id::{NodeId, Position},
+    id::{NodeId, Position, SegmentId},
+    letter::{self, SequenceKey},
     limits::Limits,
     processor::{self, Definition, LimitUsage, OnError, Reshape, Share, UsageLevel},
     scale::Scale,
@@ -80,7 +81,11 @@ pub(super) async fn processor(
         let state = engine.cluster().state();
         let Some(known) = state.processor(name) else { return Err(unknown(name)) };
         let full = state.full_nodes();
-        let segments = known.segments.values().map(|share| segment(&state, known, share, &full, now));
+        let mut set_aside = set_aside_by_segment(known);
+        let segments = known.segments.iter().map(|(id, share)| {
+            let set_aside = set_aside.remove(id).unwrap_or_default();
+            segment(&state, known, share, &set_aside, &full, now)
+        });
         let segments = segments.collect::<Vec<_>>();
         let light = known.without_letters();
         let aside =
@@ -197,11 +202,26 @@ fn without_leader(segment: &mut Segment) {
     }
 }
 
+/// A sequence that is set aside.
+type Sequence<'p> = (&'p SequenceKey, &'p letter::SetAside);
+
+/// Returns the set-aside sequences of each segment, in one pass: no entry of the log is applied meanwhile.
+fn set_aside_by_segment(processor: &processor::Processor) -> BTreeMap<SegmentId, Vec<Sequence<'_>>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for (key, aside) in &processor.set_aside {
+        if let Some((id, _)) = processor.share_of(key.hash()) {
+            all.entry(*id).or_default().push((key, aside));
+        }
+    }
+    all
+}
+
 /// Returns a segment without its lag; its state is left empty if the lag decides it.
 fn segment(
     state: &State,
     processor: &processor::Processor,
     share: &Share,
+    set_aside: &[Sequence<'_>],
     full: &BTreeSet<NodeId>,
     now: Now,
 ) -> Segment {
@@ -217,7 +237,7 @@ fn segment(
         ..Segment::default()
     };
     show_pin(&mut segment, state, processor, share);
-    show_set_aside(&mut segment, state, processor, share, now);
+    show_set_aside(&mut segment, state, processor, set_aside, now);
     if let Some(stall) = &share.stalled {
         segment.state = "stalled".to_owned();
         segment.attempt = Some(stall.failure.attempt);
@@ -273,9 +293,15 @@ fn show_pin(segment: &mut Segment, state: &State, processor: &processor::Process
 }
 
 /// Shows the set-aside sequences of a segment, the cause of the one that is tried next, and any limit that is near.
-fn show_set_aside(segment: &mut Segment, state: &State, processor: &processor::Processor, share: &Share, now: Now) {
+fn show_set_aside(
+    segment: &mut Segment,
+    state: &State,
+    processor: &processor::Processor,
+    set_aside: &[Sequence<'_>],
+    now: Now,
+) {
     let mut next = None;
-    for (key, aside) in processor.set_aside_in(share.segment) {
+    for &(key, aside) in set_aside {
         segment.set_aside.sequences += 1;
         segment.set_aside.letters += aside.letters.len() as u64;
         segment.set_aside.dead += u64::from(aside.due().is_none());
