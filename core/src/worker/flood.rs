@@ -21,6 +21,8 @@ pub const FLOOD_REST: Duration = Duration::from_secs(30);
 pub(super) struct Flood {
     since: Moment,
     seen: BTreeSet<u64>,
+    /// The least number of sequences that failures are compared with: as many as were seen before counting began again.
+    seen_min: usize,
     failed: BTreeSet<u64>,
     /// The sequences of `failed` that failed in the last run, ...
     last_run: BTreeSet<u64>,
@@ -36,6 +38,7 @@ impl Flood {
         Self {
             since,
             seen: BTreeSet::new(),
+            seen_min: 0,
             failed: BTreeSet::new(),
             last_run: BTreeSet::new(),
             worst_run: BTreeSet::new(),
@@ -55,7 +58,7 @@ impl Flood {
         self.turn(now);
         // Both counts begin again: otherwise further failures would be compared with too few sequences.
         if self.seen.len() >= Self::SEQUENCES_MAX {
-            *self = Self::new(now);
+            *self = Self { seen_min: Self::SEQUENCES_MAX, ..Self::new(now) };
         }
         self.seen.insert(hash);
     }
@@ -84,13 +87,26 @@ impl Flood {
     pub(super) fn is_one(&self) -> bool {
         let together = self.last_run.len().max(self.worst_run.len());
         let failed = self.failed.len() - together.saturating_sub(1);
-        failed >= FLOOD_SEQUENCES_MIN && failed * 10 > self.seen.len()
+        failed >= FLOOD_SEQUENCES_MIN && failed * 10 > self.seen.len().max(self.seen_min)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn p6_after_many_healthy_sequences_a_burst_is_no_flood_and_an_outage_is() {
+        let mut flood = Flood::new(Moment(0));
+        (0..4_100).for_each(|hash| flood.saw(Moment(0), hash));
+        let failures = (4_100..10_000).position(|hash| {
+            flood.saw(Moment(0), hash);
+            flood.next_run();
+            flood.failed(Moment(0), hash);
+            flood.is_one()
+        });
+        assert_eq!(failures, Some(Flood::SEQUENCES_MAX / 10));
+    }
 
     #[test]
     fn p6_the_share_of_failures_decides_however_many_sequences_there_are() {

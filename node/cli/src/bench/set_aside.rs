@@ -21,7 +21,7 @@ use crate::harness::{IdleTime, Nodes, cpu_seconds};
 /// The processor without failures, and the one with them.
 const PROCESSORS: [&str; 2] = ["healthy", "failing"];
 /// While sequences are set aside, one of this many keys fails: more would be a flood.
-const SPREAD: u64 = 12;
+const SPREAD: u64 = 20;
 /// In a measurement, one of this many events is queued in a sequence that is set aside.
 const QUEUED: u64 = 100;
 /// The healthy keys of a measurement.
@@ -33,7 +33,7 @@ const APPENDS: usize = 8;
 /// Measurements of each processor; the median counts.
 const ROUNDS: usize = 3;
 /// The nodes are idle if they use less than a fifth of a core for this time.
-const IDLE: Duration = Duration::from_millis(250);
+const IDLE: Duration = Duration::from_millis(500);
 /// How long the nodes may take to handle all events.
 const CATCH_UP_MAX: Duration = Duration::from_secs(600);
 
