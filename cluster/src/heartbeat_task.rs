@@ -15,7 +15,7 @@ pub(crate) async fn run(node: Cluster) {
         let members: BTreeSet<NodeId> = node.applied_state.view.state().members.keys().copied().collect();
         node.heartbeats.retain(&members);
         node.isolation.lock().retain(&members);
-        // Also without an answer: it may have become the only voter.
+        // Also without an answer: the voters may have changed.
         node.confirm_contact();
         for member in members.into_iter().filter(|member| *member != node.me()) {
             if !asking.lock().insert(member) {

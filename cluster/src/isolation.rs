@@ -132,8 +132,8 @@ impl Isolation {
         if self.has_lost(session, now) {
             return;
         }
-        if quorums.iter().flatten().all(|voter| *voter == self.me) {
-            // No other node could end its session.
+        if quorums.iter().all(|quorum| quorum.len() <= 2 && quorum.contains(&self.me)) {
+            // There is no majority without this node.
             self.contact = None;
             return;
         }
@@ -253,11 +253,11 @@ mod tests {
     }
 
     #[test]
-    fn a_suspend_isolates_a_node_unless_it_is_the_only_voter() {
-        for count in [1, 3] {
+    fn a_suspend_isolates_a_node_unless_every_majority_needs_it() {
+        for count in [1, 2, 3] {
             let voters = Voters::new(count);
             let resumed = Time { boot: voters.now.boot + TIMEOUT, ..voters.now };
-            assert_eq!(voters.nodes[0].has_lost(SESSION, resumed), count > 1);
+            assert_eq!(voters.nodes[0].has_lost(SESSION, resumed), count > 2);
         }
     }
 
