@@ -12,7 +12,13 @@ async fn p10_a_limit_is_changed_on_any_node_and_a_wrong_change_is_refused() {
     cluster.run_ok(&["cluster", "set-limit", "event_tags_max", "1", "--server", &urls[2]]).await;
     let dry = cluster.run_ok(&["cluster", "set-limit", "sequences_max", "5", "--dry-run"]).await;
     assert!(dry.contains("from 100000 to 5"), "{dry}");
-    for (limit, value, hint) in [("sequence_max", "5", "did you mean sequences_max"), ("sequences_max", "0", "131")] {
+    let wrong = [
+        ("name_bytes_max", "64", "only be raised"),
+        ("processors_max", "1", "only be raised"),
+        ("sequence_max", "5", "did you mean sequences_max"),
+        ("sequences_max", "0", "131"),
+    ];
+    for (limit, value, hint) in wrong {
         let (_, error) = cluster.run_err(&["cluster", "set-limit", limit, value]).await;
         assert!(error.contains(hint), "{error}");
     }

@@ -1,6 +1,9 @@
 //! The change of one replicated limit.
 
-use evener_core::{command, limits::Limits};
+use evener_core::{
+    command,
+    limits::{LimitName, Limits},
+};
 
 use super::{Done, perform};
 use crate::{
@@ -16,6 +19,11 @@ pub(super) async fn set_limit(engine: &Engine, name: &str, value: u32, change: &
     engine.cluster().barrier().await.map_err(|error| engine.api_error(error))?;
     let mut limits = engine.cluster().state().limits;
     let (limit, before, ..) = limits.rows().find(|(limit, ..)| limit.name() == name).ok_or_else(|| unknown(name))?;
+    // A node that exceeds one of these gets no session, and without a majority the limit could not be raised again.
+    if value < before && matches!(limit, LimitName::NameBytes | LimitName::Processors) {
+        let why = format!("{name} is {before} and can only be raised: nodes that exceed it could not start any more");
+        return Err(ApiError::new(&codes::INVALID_CHANGE, why));
+    }
     limits.set(limit.number(), value);
     let done = perform(engine, command::Change::SetLimits(limits), change).await?;
     let why = match change.dry_run {
