@@ -180,7 +180,8 @@ impl State {
     }
 
     /// Returns whether the replay of a version has not yet reached events that were set aside before its reset.
-    fn replays_unhandled(&self, id: ProcessorId) -> bool {
+    #[must_use]
+    pub fn replays_unhandled(&self, id: ProcessorId) -> bool {
         let is_replaying = |replay: &Replay| replay.phase != ReplayPhase::Ended;
         let processor = self.processors.get(&id).filter(|processor| processor.replay.iter().any(is_replaying));
         let dropped = processor.filter(|_| self.level >= FeatureLevel::MANY_SEQUENCES).map(Processor::still_dropped);

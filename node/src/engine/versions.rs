@@ -39,6 +39,9 @@ pub(super) fn waits_for(state: &State, id: ProcessorId) -> Option<String> {
              --leave-letters"
         ));
     }
+    if state.replays_unhandled(present.id) && state.promotions.get(&id).is_some_and(|it| !it.leave_letters) {
+        return Some(format!("the replay of {other} first handles the events that were set aside before its reset"));
+    }
     let (at, needed) = (next.low().unwrap_or_default(), present.low().unwrap_or_default());
     let ahead = next.high().filter(|high| at >= needed && *high > needed);
     Some(match ahead {
