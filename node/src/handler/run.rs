@@ -88,7 +88,7 @@ pub(crate) struct Run<H, D> {
     pub processor: u64,
     /// What is done if an event fails for the last time.
     pub on_error: OnError,
-    /// The length of the next row, kept from run to run.
+    /// The length of the next row or of a halved batch, kept from run to run.
     pub row_length: Arc<AtomicUsize>,
     /// Set to end the run after the event that is being handled.
     pub stop: Arc<AtomicBool>,
@@ -277,7 +277,8 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         emitted: &mut Emitted,
     ) -> Ran {
         let (begun, events_max) = (Instant::now(), self.runner.batch_events_max());
-        let (mut handled, mut size) = (0, events_max);
+        let halved = self.row_length.load(Relaxed);
+        let (mut handled, mut size) = (0, if halved > 0 { halved.min(events_max) } else { events_max });
         while handled < works.len() && !self.stop.load(Relaxed) && (handled == 0 || begun.elapsed() <= RUN_MAX) {
             let next = &works[handled..works.len().min(handled + size)];
             // A request says once for all of its events whether they are replays.
@@ -293,9 +294,17 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
                 None => {
                     batch[1..].iter().for_each(|work| drop(accept(work, Verdict::Handled)));
                     (handled, attempt) = (handled + batch.len(), 1);
+                    if batch.len() == size {
+                        self.row_length.store(0, Relaxed);
+                    }
                     size = (2 * size).min(events_max);
                 }
-                Some(fault) if batch.len() == 1 || fault.kind.is_unable() => return Ran::until(handled, Some(fault)),
+                // A program that hangs or has ended cannot take the half now: a later run continues to halve.
+                Some(fault) if fault.kind.is_unable() => {
+                    self.row_length.store(size, Relaxed);
+                    return Ran::until(handled, Some(fault));
+                }
+                Some(fault) if batch.len() == 1 => return Ran::until(handled, Some(fault)),
                 // The handler asks to be left alone for a while, and it is not known which event failed.
                 Some(fault) if fault.after.is_some() => {
                     return Ran::until(handled, Some(Fault { kind: FaultKind::Unable, ..fault }));
@@ -394,6 +403,11 @@ mod tests {
 
     /// Returns the result of a run of eight events of this many sequences.
     async fn run_by(runner: Arc<dyn Runner>, sequences: u64) -> Ran {
+        run_after(Arc::default(), runner, sequences).await
+    }
+
+    /// Does the same after a run that has left this length.
+    async fn run_after(row_length: Arc<AtomicUsize>, runner: Arc<dyn Runner>, sequences: u64) -> Ran {
         let work = move |nth| {
             let event = delivery(0, nth).stored;
             Work { position: Position(nth), hash: nth % sequences, replaying: false, event }
@@ -405,7 +419,7 @@ mod tests {
             locks: handlers.sequence_locks().clone(),
             processor: 0,
             on_error: OnError::SetAside,
-            row_length: Arc::default(),
+            row_length,
             stop: Arc::default(),
             deliver: |stored, _, _, guard| Delivery { stored, guard, ..delivery(0, 0) },
         };
@@ -425,6 +439,17 @@ mod tests {
         assert_eq!(run(later).await, (vec![8], 0, Some(FaultKind::Unable)));
         let (sizes, handled, fault) = run(|size| if size > 3 { Verdict::retry("no") } else { Verdict::Handled }).await;
         assert_eq!((&sizes[..3], handled, fault), (&[8, 4, 2][..], 8, None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn p6_halving_continues_after_a_batch_has_ended_its_program() {
+        let (sizes, length) = (Arc::default(), Arc::default());
+        let ends = |size| if size == 8 { Verdict::retry("lost") } else { Verdict::unable("no program") };
+        run_after(Arc::clone(&length), Arc::new(Receiver(ends, Arc::clone(&sizes))), 8).await;
+        for _ in 0..2 {
+            run_after(Arc::clone(&length), Arc::new(Receiver(|_| Verdict::Handled, Arc::clone(&sizes))), 8).await;
+        }
+        assert_eq!(*sizes.lock(), [8, 4, 4, 4, 8]);
     }
 
     /// Takes rows of up to eight events, and records them. Fails for these, and answers no more than three. May take
