@@ -96,3 +96,34 @@ impl<const N: usize> From<[(SequenceKey, SetAsideSequence); N]> for SetAsideSequ
         sequences.into_iter().collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::ToString;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn key(name: u8) -> SequenceKey {
+        SequenceKey { component: Default::default(), name: name.to_string() }
+    }
+
+    proptest! {
+        #[test]
+        fn it_finds_what_a_plain_map_has(dues in prop::collection::vec((0..20_u8, any::<Option<u8>>()), 0..30)) {
+            let entries = dues.iter().map(|(name, due)| {
+                let due = due.map(|due| Moment(due.into()));
+                (key(*name), SetAsideSequence { due, ..SetAsideSequence::untried(Position(0)) })
+            });
+            let (indexed, plain): (SetAsideSequences, BTreeMap<_, _>) = (entries.clone().collect(), entries.collect());
+            for key in (0..20).map(key) {
+                let found = [indexed.contains(&key), indexed.contains_hash(key.hash())];
+                prop_assert_eq!(found, [plain.contains_key(&key); 2]);
+            }
+            let mut schedule: Vec<_> = plain.iter().filter_map(|(key, waits)| Some((waits.due?, key))).collect();
+            schedule.sort_unstable();
+            prop_assert!(indexed.schedule().map(|(due, (key, _))| (due, key)).eq(schedule));
+        }
+    }
+}

@@ -520,3 +520,21 @@ fn an_operator_skips_only_the_event_with_which_a_segment_waits() {
     let again = log.change(skip(segment, 0));
     assert!(matches!(&again, Outcome::Refused(why) if format!("{why:?}").contains("waits_with: None")), "{again:?}");
 }
+
+#[test]
+fn p6_a_letter_behind_others_does_not_make_coordinators_read_all_sequences() {
+    for (level, name, is_change) in [
+        (FeatureLevel::CURRENT, "s0", false),
+        (FeatureLevel::CURRENT, "s1", true),
+        (FeatureLevel::CONCURRENCY, "s0", true),
+    ] {
+        let mut log = set_up(OnError::SetAside, 4);
+        log.state.level = level;
+        let first = set_aside(&log, "s0", 0, 1);
+        send(&mut log, 1, vec![first], vec![]);
+        let ((segment, epoch), before) = (place(&log, name), log.processor().changed);
+        let next = LetterMove::Queue { segment, epoch, sequence: key(name), position: Position(2), kind: "t".into() };
+        send(&mut log, 1, vec![next], vec![]);
+        assert_eq!((log.processor().letters, log.processor().changed > before), (2, is_change), "{level}, {name}");
+    }
+}
