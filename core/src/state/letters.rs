@@ -110,7 +110,7 @@ impl State {
                     let replaying = processor.replays(share, sequence, *position);
                     let (kind, position) = (kind.as_str().into(), *position);
                     let letter = Letter { position, kind, attempts: 0, replaying, edited: None };
-                    // A change makes coordinators read all sequences again, and they need only the first letter of each.
+                    // A change makes coordinators read all sequences again; they need only first letters.
                     let is_behind = processor.set_aside.get(sequence).is_some_and(|it| it.letters.to_list().is_none());
                     processor.enqueue(&bounds, sequence, letter, now)?;
                     if is_behind && self.level >= FeatureLevel::MANY_SEQUENCES {
