@@ -38,7 +38,8 @@ mod targets;
 mod tests;
 mod unowned;
 
-pub use load::{CHECK_EVERY, Leaves, Loads, PARTS, Passed};
+pub use load::{CHECK_EVERY, Leaves, Loads, PARTS};
+pub use pace::Passed;
 pub use unowned::{UnownedReason, UnownedSegment, unowned_segments};
 
 /// Everything from which a plan is made.

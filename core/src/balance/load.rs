@@ -12,7 +12,7 @@ use core::time::Duration;
 
 use super::{
     BalanceView,
-    pace::{Checks, Pace},
+    pace::{Checks, Pace, Passed},
 };
 use crate::{
     claim::Motion,
@@ -34,17 +34,6 @@ const RESTORE_AFTER_MAX: Duration = Duration::from_secs(86_400);
 pub const PARTS: u32 = 8;
 /// The parts that a node keeps in any case.
 const PARTS_MIN: u32 = 2;
-
-/// How far the nodes have come with one processor.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Passed {
-    /// The processor.
-    pub processor: ProcessorId,
-    /// The position after the last event that it can handle.
-    pub head: Position,
-    /// The owner of each segment that is free to progress, and the next position that it handles.
-    pub segments: BTreeMap<SegmentId, (NodeId, Position)>,
-}
 
 /// What the leader remembers of the nodes' loads. A new leader starts without it: every node has its full share.
 #[derive(Clone, Debug, Default)]

@@ -4,9 +4,8 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
 
-use super::load::Passed;
 use crate::{
-    id::{NodeId, Position, SegmentId},
+    id::{NodeId, Position, ProcessorId, SegmentId},
     time::Moment,
 };
 
@@ -16,6 +15,17 @@ const BEHIND: Duration = Duration::from_secs(10);
 const RATE_WINDOW: Duration = Duration::from_secs(30);
 /// A segment that reaches the head within this time at its present rate needs no relief.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(120);
+
+/// How far the nodes have come with one processor.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Passed {
+    /// The processor.
+    pub processor: ProcessorId,
+    /// The position after the last event that it can handle.
+    pub head: Position,
+    /// The owner of each segment that is free to progress, and the next position that it handles.
+    pub segments: BTreeMap<SegmentId, (NodeId, Position)>,
+}
 
 /// How a node does with its share, from the best to the worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,10 +1,6 @@
 //! Processors and their segments as the API shows them, each with its lag: the number of events that it still has to
 //! handle, not the number that it still has to read.
 
-mod counter;
-mod estimate;
-mod pending;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use evener_core::{
@@ -20,7 +16,6 @@ use evener_core::{
 };
 use serde_json::Value;
 
-pub(super) use self::counter::LagCounter;
 use super::{
     Processor, Room, Segment, SetAside, Used, WantedBy, letters,
     local::{Engine, Now, OfProcessors},

@@ -18,7 +18,7 @@ use evener_core::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::{Status, lag::LagCounter, pace::Paces, peers::Peers};
+use super::{Status, lag_counter::LagCounter, pace::Paces, peers::Peers};
 use crate::{
     cloudevent, codes,
     describe::time_text,

@@ -6,6 +6,7 @@ mod request;
 mod verbs;
 
 mod engine_cell;
+mod lag_counter;
 mod local;
 
 mod answers;

@@ -1,6 +1,9 @@
 //! Counting lag. A request reads a bounded part of the log, from where the previous one stopped, and estimates the
 //! rest. So a lag becomes exact after some requests, and from then on only new events are read.
 
+mod estimate;
+mod pending;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_cluster::{Cluster, SearchPhase};
@@ -15,7 +18,7 @@ use evener_store::EventReader;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::{
+use self::{
     estimate::estimate,
     pending::{Budget, Log, Pending},
 };
@@ -35,7 +38,7 @@ const COUNT_WAIT: Duration = Duration::from_millis(500);
 
 /// The counts of the processors whose lag was requested recently.
 #[derive(Default)]
-pub(in crate::engine) struct LagCounter(Mutex<BTreeMap<ProcessorId, Count>>);
+pub(super) struct LagCounter(Mutex<BTreeMap<ProcessorId, Count>>);
 
 #[derive(Default)]
 struct Count {

@@ -12,7 +12,7 @@ use evener_core::{
 };
 
 use super::{
-    counter::Lag,
+    Lag,
     pending::{Log, token_items},
 };
 

@@ -20,7 +20,7 @@ use evener_store::{
     events::{Page, Query},
 };
 
-use super::counter::Lag;
+use super::Lag;
 
 /// The events that are read at a time.
 const PAGE_EVENTS_MAX: usize = 512;
