@@ -148,7 +148,7 @@ pub(crate) const fn kind_word(kind: ChangeKind) -> &'static str {
         ChangeKind::Retry => "retry",
         ChangeKind::Skip => "skip",
         ChangeKind::Drop => "drop",
-        ChangeKind::SetLimits => "set-limits",
+        ChangeKind::SetLimits => "set-limit",
         ChangeKind::Expect => "join",
         ChangeKind::Leave => "leave",
         ChangeKind::Lead => "transfer",
