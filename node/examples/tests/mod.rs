@@ -25,7 +25,7 @@ pub(crate) fn assert_prints(main: fn() -> Result, expected: &[&str]) -> Result {
         .env_clear()
         .env("TMPDIR", folder.path())
         .envs([(CHILD, "1"), ("RUST_TEST_NOCAPTURE", "1")])
-        .envs([("EVENER_LISTEN", "127.0.0.1:0"), ("EVENER_PEER_LISTEN", &peer)])
+        .envs([("EVENER_NODE__LISTEN", "127.0.0.1:0"), ("EVENER_NODE__PEER_LISTEN", &peer)])
         .stdout(Stdio::piped())
         .spawn()?;
     let mut lines = BufReader::new(child.stdout.take().expect("it is piped")).lines().map_while(|line| line.ok());
