@@ -133,7 +133,7 @@ async fn over(node: &Cluster, lease: Lease) -> &'static str {
             };
         }
         if node.is_isolated(lease.session) {
-            return "this node was frozen, or has reached no majority of the voters";
+            return "this node was frozen, or too few voters answered its heartbeats";
         }
         // Polled, because a timer does not fire for time during which the machine was suspended.
         sleep_until(lease.ends(length).min(now + length / 50)).await;
