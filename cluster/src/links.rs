@@ -394,13 +394,16 @@ impl Links {
 
     /// Keeps a connection to one member, and emits its changes.
     async fn watch_peer(&self, node: NodeId) {
-        let mut broken = 0;
+        let (mut broken, mut watched) = (0, None);
         loop {
             let session = self.session_of(node);
             let since = Instant::now();
+            // Raft's attempts may always come just before these, which then get their errors.
+            watched.take_if(|(known, _)| *known != session);
+            let (_, watched_since) = *watched.get_or_insert((session, since));
             match self.link(node, ConnectionClass::Urgent).await {
                 Ok(link) => {
-                    broken = 0;
+                    (broken, watched) = (0, None);
                     self.exited.send_if_modified(|exited| exited.remove(&node));
                     self.closed.lock().entry(node).and_modify(|(_, reached)| *reached = true);
                     self.emit(PeerEvent::Connected(node)).await;
@@ -420,7 +423,7 @@ impl Links {
                 }
                 Err(error) => {
                     // What other nodes found earlier does not apply to a process that has started since.
-                    let exited = error.refused && error.when >= since;
+                    let exited = error.refused && error.when >= watched_since;
                     if exited {
                         self.exited.send_if_modified(|exited| exited.insert(node));
                     }

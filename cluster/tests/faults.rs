@@ -68,6 +68,19 @@ async fn p4_a_node_that_is_cut_off_stops_and_then_loses_its_session_within_two_s
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_killed_just_after_it_joined_loses_its_session_soon() {
+    for seed in 0..12 {
+        let mut cluster = SimCluster::three(seed).await;
+        sleep(Duration::from_millis(23 * seed)).await;
+        cluster.join(4).await;
+        cluster.until("it has a session", |cluster| cluster.node(1).state().sessions.len() == 4).await;
+        cluster.kill(4).await;
+        let took = cluster.until("its session has ended", |cluster| cluster.node(1).state().sessions.len() == 3).await;
+        assert!(took < Duration::from_secs(1), "seed {seed}: {took:?}");
+    }
+}
+
 /// A process whose own threads are blocked looks active to its peers.
 #[tokio::test(start_paused = true)]
 async fn a_suspended_node_loses_leadership_and_session_and_comes_back() {
