@@ -46,14 +46,14 @@ async fn leave(injector: &FaultInjector, machine: &Arc<Machine>) {
     machine.kill();
 }
 
-/// Wipes the disk of a node. The cluster must refuse the node under its name until the old member is removed.
+/// Wipes the disk of a node. It may come back under its name once its session has ended, but only as a new member.
 async fn wipe(injector: &FaultInjector, machine: &Arc<Machine>) {
     machine.set_leaving(true);
     let number = node_id_of(injector, machine).await;
     injector.trace.record(format_args!("{} loses its disk", machine.name));
     machine.wipe();
     let _ = timeout(REFUSED_WAIT, machine.start(injector.config.clone(), &injector.handler_context)).await;
-    if machine.process().is_some() {
+    if machine.process().is_some_and(|process| process.cluster.me() == number) {
         injector.failures.lock().push(format!("{} was admitted under its old identity without its data", machine.name));
     }
     while !is_removed(injector, machine, number) {
