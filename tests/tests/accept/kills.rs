@@ -24,7 +24,7 @@ fn rounds() -> u32 {
 }
 
 /// The handling time of an event, in microseconds, so that the processing is under way when nodes are killed.
-const HANDLING_US: &str = "15000";
+const HANDLING_US: &str = "22000";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p1_p3_p5_p7_kills_under_load_lose_nothing_and_store_nothing_twice() {
