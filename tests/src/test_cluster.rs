@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeMap,
     fs::File,
-    net::TcpListener,
     path::{Path, PathBuf},
     process::{Output, Stdio},
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -13,6 +12,7 @@ use evener::{
     client::Client,
     engine::{Cluster, DeadLetter, Processor, Reply, Request},
 };
+use evener_cli::ReservedPort;
 use tempfile::TempDir;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
@@ -30,6 +30,7 @@ pub struct TestCluster {
     folder: TempDir,
     program: PathBuf,
     nodes: BTreeMap<String, NodeProcess>,
+    ports: Vec<ReservedPort>,
 }
 
 struct NodeProcess {
@@ -76,7 +77,7 @@ impl TestCluster {
         let keep = std::env::var_os("EVENER_KEEP").is_some();
         let mut folder = tempfile::Builder::new();
         let folder = folder.prefix("evener-test-").disable_cleanup(keep).tempdir().expect("a folder can be made");
-        Self { folder, program: program.into(), nodes: BTreeMap::new() }
+        Self { folder, program: program.into(), nodes: BTreeMap::new(), ports: Vec::new() }
     }
 
     /// Returns the folder of all files.
@@ -101,7 +102,9 @@ impl TestCluster {
 
     /// Adds a node as [`add_node`](Self::add_node) does, run by a given program, which takes the flags of `serve`.
     pub async fn add_node_with(&mut self, name: &str, program: &Path, args: &[&str], env: &[(&str, &str)]) {
-        let [http, peer] = free_addresses();
+        let ports = [(); 2].map(|()| ReservedPort::new().expect("a port is free"));
+        let [http, peer] = ports.each_ref().map(ReservedPort::address);
+        self.ports.extend(ports);
         let mut all = vec!["--allow-exec".to_owned(), "--data".into(), self.folder().join(name).display().to_string()];
         if program == self.program {
             all.insert(0, "serve".into());
@@ -455,11 +458,6 @@ pub async fn signal(child: &Child, which: &str) {
     let pid = child.id().expect("the child runs").to_string();
     let sent = Command::new("kill").args([which, &pid]).status().await;
     assert!(sent.is_ok_and(|status| status.success()), "{which} can be sent");
-}
-
-fn free_addresses() -> [String; 2] {
-    let sockets = [0, 0].map(|port| TcpListener::bind(("127.0.0.1", port)).expect("a free port"));
-    sockets.map(|socket| socket.local_addr().expect("it is bound").to_string())
 }
 
 fn tail_of(path: &Path) -> String {

@@ -2,6 +2,8 @@
 //! node do not compile it.
 
 pub use commands::main;
+#[doc(hidden)]
+pub use harness::ReservedPort;
 
 mod commands;
 

@@ -4,7 +4,9 @@ mod interrupt;
 mod machine;
 mod nodes;
 pub(crate) mod parent_watch;
+mod port;
 
 pub(crate) use interrupt::Interrupt;
 pub(crate) use machine::{IdleTime, cpu_seconds};
 pub(crate) use nodes::Nodes;
+pub use port::ReservedPort;

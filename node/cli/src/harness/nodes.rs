@@ -3,7 +3,6 @@
 use std::{
     ffi::OsString,
     fs::File,
-    net::TcpListener,
     path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
@@ -16,7 +15,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::parent_watch;
+use super::{parent_watch, port::ReservedPort};
 
 /// How long a node may take to be ready.
 const READY_MAX: Duration = Duration::from_secs(30);
@@ -30,6 +29,7 @@ pub(crate) struct Nodes {
     command: Vec<OsString>,
     folder: PathBuf,
     nodes: Vec<Node>,
+    _ports: Vec<ReservedPort>,
 }
 
 struct Node {
@@ -62,15 +62,16 @@ impl Nodes {
         count: usize,
         command: Vec<OsString>,
     ) -> Result<Self, String> {
-        let ports = free_ports(2 * count)?;
+        let ports: Result<Vec<_>, _> = (0..2 * count).map(|_| ReservedPort::new()).collect();
+        let ports = ports.map_err(|error| format!("no free port: {error}"))?;
         let nodes = (0..count).map(|nth| Node {
             name: format!("n{}", nth + 1),
-            http: format!("127.0.0.1:{}", ports[nth]),
-            peer: format!("127.0.0.1:{}", ports[nth + count]),
+            http: ports[nth].address(),
+            peer: ports[nth + count].address(),
             child: None,
             stdin: None,
         });
-        Ok(Self { program: program.into(), command, folder: folder.into(), nodes: nodes.collect() })
+        Ok(Self { program: program.into(), command, folder: folder.into(), nodes: nodes.collect(), _ports: ports })
     }
 
     /// Starts every node that does not run: the first bootstraps the cluster, the others join it. If this fails or is
@@ -236,13 +237,6 @@ impl Node {
             let _ = child.kill().await;
         }
     }
-}
-
-/// Returns ports that are free now.
-fn free_ports(count: usize) -> Result<Vec<u16>, String> {
-    let bound: Result<Vec<_>, _> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
-    let bound = bound.map_err(|error| format!("no free port: {error}"))?;
-    bound.iter().map(|socket| Ok(socket.local_addr().map_err(|error| error.to_string())?.port())).collect()
 }
 
 fn last_lines(path: &Path) -> String {
