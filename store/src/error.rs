@@ -71,6 +71,12 @@ pub struct Damage {
 }
 
 impl Damage {
+    /// Returns the damage that an error reports, if it reports any.
+    #[must_use]
+    pub fn of(error: &io::Error) -> Option<&Self> {
+        error.get_ref()?.downcast_ref()
+    }
+
     pub(crate) fn new(file: impl Into<String>, offset: u64, found: impl Into<String>) -> Self {
         Self { file: file.into(), offset, frame: None, found: found.into() }
     }

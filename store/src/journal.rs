@@ -7,6 +7,7 @@
 mod damage;
 mod part;
 mod read;
+mod small_files;
 
 use std::{
     collections::BTreeSet,
@@ -64,7 +65,7 @@ struct Inner {
     writer: Mutex<Writer>,
     /// The verdicts of the sealed chunk that was read last, by its first index.
     footer: Mutex<Option<(LogIndex, Arc<Vec<Verdict>>)>>,
-    /// The sealed chunks in which a read has found damage.
+    /// The chunks in which a read has found damage.
     damaged: Mutex<BTreeSet<LogIndex>>,
     on_damage: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// A checkpoint is being saved. All are written to the same temporary file.
@@ -253,14 +254,21 @@ impl Journal {
         false
     }
 
-    /// Seals the full chunks, the oldest first. Reads each of them; the disk thread writes the footers.
+    /// Seals the full chunks, the oldest first. Reads each of them; the disk thread writes the footers. A damaged
+    /// chunk and those after it stay open until it is repaired.
     pub fn seal_full_chunks(&self) {
         let _in_order = self.inner.sealing.lock();
         loop {
-            let sealing = begin_sealing(&mut self.inner.writer.lock(), self.inner.chunk_bytes);
+            let damaged = self.damaged_chunks();
+            let sealing = begin_sealing(&mut self.inner.writer.lock(), self.inner.chunk_bytes, &damaged);
             let Some(sealing) = sealing else { return };
-            let input = match self.inner.footer_of(&sealing) {
+            let input = match self.inner.noting_damage(sealing.first, self.inner.footer_of(&sealing)) {
                 Ok((footer, hash)) => Input::Seal { chunk: sealing.first, footer, hash },
+                Err(error) if Damage::of(&error).is_some() => {
+                    let mut writer = self.inner.writer.lock();
+                    writer.log.chunk_mut(sealing.first).expect("a chunk being sealed stays").phase = Phase::Open;
+                    return;
+                }
                 Err(error) => Input::Failed(format!("failed to seal {}: {error}", chunk_file(sealing.first))),
             };
             self.step(input);
@@ -409,8 +417,8 @@ fn full_chunk(writer: &Writer, chunk_bytes: u64) -> Option<usize> {
     full.find(|(_, chunk)| chunk.phase != Phase::Sealing).map(|(at, _)| at)
 }
 
-fn begin_sealing(writer: &mut Writer, chunk_bytes: u64) -> Option<SealInput> {
-    let at = full_chunk(writer, chunk_bytes)?;
+fn begin_sealing(writer: &mut Writer, chunk_bytes: u64, damaged: &BTreeSet<LogIndex>) -> Option<SealInput> {
+    let at = full_chunk(writer, chunk_bytes).filter(|at| !damaged.contains(&writer.log.chunks[*at].first))?;
     let Writer { log, verdicts, .. } = writer;
     let chunk = &mut log.chunks[at];
     chunk.phase = Phase::Sealing;
@@ -515,16 +523,22 @@ impl Inner {
 
     /// Reads a chunk, checks each frame, and encodes its footer.
     fn footer_of(&self, sealing: &SealInput) -> io::Result<(Vec<u8>, u128)> {
-        let end = u64::from(*sealing.ends.last().expect("a full chunk has a frame"));
-        let file = chunk_file(sealing.first);
+        let hash = self.hash_frames(sealing.first, &sealing.ends)?;
+        footer::encode(sealing.first, &sealing.ends, &sealing.terms, &sealing.verdicts, hash).map_err(io::Error::other)
+    }
+
+    /// Reads and checks the header of a chunk and the frames that end at these offsets, and returns their hash.
+    fn hash_frames(&self, first: LogIndex, ends: &[u32]) -> io::Result<Xxh3> {
+        let file = chunk_file(first);
         let header = self.read_bytes(&file, 0, CHUNK_HEADER_BYTES)?;
-        crate::chunk::decode_header(sealing.first, &header)?;
+        crate::chunk::decode_header(first, &header)?;
         let mut hash = Xxh3::new();
         hash.update(&header);
-        let mut scan = Scan::new(&*self.disk, sealing.first, end);
-        for frame_end in &sealing.ends {
+        let end = u64::from(ends.last().copied().unwrap_or(0)).min(self.disk.len(&file)?.unwrap_or(0));
+        let mut scan = Scan::new(&*self.disk, first, end);
+        for frame_end in ends {
             let (location, index) = (scan.location, scan.next);
-            let damage = |error| Err(damaged_frame(sealing.first, location.offset, index, &error).into());
+            let damage = |error| Err(damaged_frame(first, location.offset, index, &error).into());
             match scan.step()? {
                 ScanStep::Frame(_, bytes) => hash.update(&bytes),
                 ScanStep::Invalid(error) => return damage(error),
@@ -535,6 +549,6 @@ impl Inner {
                 return Err(Damage::new(file, location.offset, found).with_frame(index).into());
             }
         }
-        footer::encode(sealing.first, &sealing.ends, &sealing.terms, &sealing.verdicts, hash).map_err(io::Error::other)
+        Ok(hash)
     }
 }

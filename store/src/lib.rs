@@ -18,12 +18,14 @@ pub mod verdict;
 
 pub mod checkpoint;
 pub mod identity;
+pub mod rejoin;
 mod small;
 pub mod vote;
 mod watermark;
 
 pub mod journal;
 mod log;
+pub mod patch;
 pub mod recovery;
 pub mod repair;
 mod scan;

@@ -14,7 +14,7 @@ use crate::{
     verify::verify_chunk_in,
 };
 
-fn copy_file(chunk: LogIndex) -> String {
+pub(crate) fn copy_file(chunk: LogIndex) -> String {
     chunk_file(chunk) + UNFINISHED
 }
 

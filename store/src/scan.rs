@@ -22,7 +22,8 @@ pub(crate) struct Scan<'a> {
     pub location: FrameLocation,
     /// The expected index of the next frame.
     pub next: LogIndex,
-    len: u64,
+    /// The length of the file.
+    pub len: u64,
     window: Bytes,
     window_at: u64,
 }

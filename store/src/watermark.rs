@@ -57,6 +57,11 @@ impl Watermark {
         ]
     }
 
+    /// Returns the operations that replace a damaged file, whatever its length is.
+    pub(crate) fn replace(&self) -> Vec<Op> {
+        FILE.replace(&self.encode())
+    }
+
     fn encode(&self) -> Vec<u8> {
         let mut body = Vec::new();
         put_optional(self.base.map(|index| index.0), &mut body);

@@ -263,6 +263,40 @@ impl Index {
         }
     }
 
+    /// Checks the next pages of the files, from `offset` on as if all were one file, and builds a damaged file again.
+    /// Returns the number of bytes that were checked: 0 after the last file.
+    ///
+    /// # Errors
+    ///
+    /// The disk fails, or the log cannot be read.
+    pub fn scrub(&self, mut offset: u64) -> io::Result<u64> {
+        use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+        use pages::{CONTENT_BYTES, PAGE_BYTES, PageFile};
+
+        let complete = self.0.parts.read().complete.clone();
+        for part in complete.iter() {
+            let (Some(files), CompletePart::File(part)) = (&self.0.files, part) else { break };
+            if offset >= part.bytes() {
+                offset -= part.bytes();
+                continue;
+            }
+            let FileRange { first, next, .. } = part.contents;
+            let (file, page) = (super::file::file_name(first, next), PAGE_BYTES as u64);
+            let bytes = (part.bytes() - offset).min(READ_BYTES as u64);
+            let content = |bytes: u64| bytes / page * CONTENT_BYTES as u64;
+            let opened = PageFile::open(files.disk.clone(), file.clone());
+            match opened.and_then(|pages| pages.read(content(offset), content(bytes) as usize)) {
+                Err(error) if matches!(error.kind(), InvalidData | NotFound | UnexpectedEof) => {
+                    tracing::warn!(file, "an index file is damaged; building it again from the log");
+                    self.rebuild((first, next))?;
+                }
+                read => drop(read?),
+            }
+            return Ok(bytes);
+        }
+        Ok(0)
+    }
+
     /// Builds the file of these entries again.
     fn rebuild(&self, range: (LogIndex, LogIndex)) -> io::Result<()> {
         let Some(files) = &self.0.files else { return Ok(()) };
@@ -279,7 +313,9 @@ impl Index {
         let complete = self.0.parts.read().complete.clone();
         let found = file_of(&complete);
         // Another query may have found the same damage, or the file was merged meanwhile.
-        let Some((nth, damaged)) = found.filter(|(_, part)| part.verify().is_err()) else { return Ok(()) };
+        let len = files.disk.len(&super::file::file_name(range.0, range.1))?;
+        let found = found.filter(|(_, part)| len != Some(part.bytes()) || part.verify().is_err());
+        let Some((nth, damaged)) = found else { return Ok(()) };
         let (first, next) = range;
         let heads = damaged.contexts.iter().map(|context| (context.contents.context, context.contents.first));
         let recent = MemoryPart::starting_at(first);

@@ -1,44 +1,89 @@
-//! Damage of sealed chunks: found by reads, recorded, and repaired with a copy from another node (P8).
+//! Damage of chunks: found by reads, recorded, and repaired with a copy from another node (P8).
 
-use std::{collections::BTreeSet, io};
+use std::{collections::BTreeSet, io, sync::Arc};
 
 use evener_core::id::LogIndex;
 
 use super::{Inner, Journal};
 use crate::{
     chunk::chunk_file,
+    disk::{Done, Op},
     error::Damage,
-    log::{Chunk, Phase},
+    frame::Frame,
+    log::Phase,
+    patch::Patch,
     repair,
+    writer::Input,
 };
 
 impl Journal {
-    /// Calls `on_damage` whenever a read finds damage in a sealed chunk, from the thread of the read. The first call
-    /// sets it.
+    /// Calls `on_damage` when a read finds that a chunk is damaged, from the thread of the read. The first call sets
+    /// it.
     pub fn set_damage_listener(&self, on_damage: Box<dyn Fn() + Send + Sync>) {
         let _ = self.inner.on_damage.set(on_damage);
     }
 
-    /// Returns the sealed chunks in which a read has found damage, and which were not repaired since.
+    /// Returns the chunks in which a read has found damage, and which were not repaired since.
     #[must_use]
     pub fn damaged_chunks(&self) -> BTreeSet<LogIndex> {
         self.inner.damaged.lock().clone()
     }
 
-    /// Reads and checks every byte of a sealed chunk; nothing if the chunk is not sealed.
+    /// Reads every synced byte of a chunk from the disk, and records whether the chunk is damaged.
     ///
     /// # Errors
     ///
-    /// It is damaged, or the disk fails.
+    /// The first damage in it, or the disk fails.
     pub fn verify_chunk(&self, first: LogIndex) -> io::Result<()> {
-        let found = self.inner.writer.lock().log.chunk_mut(first).cloned();
-        match found {
-            Some(chunk @ Chunk { phase: Phase::Sealed { bytes, .. }, .. }) => {
-                let verified = self.inner.verify_sealed(chunk, bytes);
-                self.inner.noting_damage(first, verified)
+        loop {
+            let truncations = self.inner.writer.lock().log.truncations;
+            let verified = self.inner.verify_synced(first);
+            if verified.is_ok() {
+                self.inner.damaged.lock().remove(&first);
             }
-            _ => Ok(()),
+            // A concurrent truncation may have changed the bytes that were read: then the check is repeated.
+            if verified.is_ok() || self.inner.writer.lock().log.truncations == truncations {
+                return self.inner.noting_damage(first, verified);
+            }
         }
+    }
+
+    /// Returns the last frame that is both committed and synced: its bytes in the file never change again.
+    #[must_use]
+    pub fn last_final(&self) -> Option<LogIndex> {
+        let writer = self.inner.writer.lock();
+        let sealed_next = writer.log.chunks.iter().rfind(|chunk| chunk.is_sealed()).map(|chunk| chunk.next());
+        let applied = writer.applied_next.max(sealed_next).and_then(|next| next.0.checked_sub(1)).map(LogIndex);
+        applied.max(writer.committed()).min(writer.log.durable)
+    }
+
+    /// Returns a frame if it is in memory.
+    #[must_use]
+    pub fn get_recent(&self, index: LogIndex) -> Option<Frame> {
+        self.read_recent(index, index.next(), 0)?.pop()
+    }
+
+    /// Overwrites the invalid frames of a chunk, up to [`Journal::last_final`], with those in memory or in the copy
+    /// written by [`repair::write_copy`], as far as these have them. Blocks while it reads the chunk.
+    pub fn patch_chunk(&self, first: LogIndex, done: Done) {
+        let Inner { disk, chunk_bytes, .. } = &*self.inner;
+        let Some(last) = self.last_final() else { return done(Ok(())) };
+        match Patch::find(&**disk, first, *chunk_bytes, last, |index| self.get_recent(index)) {
+            Ok(patch) => self.submit_repair(patch.into_ops(), done),
+            Err(error) => done(Err(error)),
+        }
+    }
+
+    /// Submits operations on files of the writer. A failure stops the journal, as that of any other write does.
+    pub(super) fn submit_repair(&self, ops: Vec<Op>, done: Done) {
+        let journal = Arc::downgrade(&self.inner);
+        let report = move |result: io::Result<()>| {
+            if let (Err(error), Some(journal)) = (&result, journal.upgrade()) {
+                Inner::step(journal, Input::Failed(error.to_string()));
+            }
+            done(result);
+        };
+        self.inner.disk.submit(ops, Box::new(report));
     }
 
     /// Puts the copy of a sealed chunk, written by [`repair::write_copy`], in the place of the chunk.
@@ -61,17 +106,25 @@ impl Journal {
 }
 
 impl Inner {
-    /// Records damage in a sealed chunk. That of another chunk stops the node: a start repairs it.
+    /// Records the damage that a read of a chunk has found, if any.
     pub(super) fn noting_damage<T>(&self, chunk: LogIndex, read: io::Result<T>) -> io::Result<T> {
-        let is_damage = |error: &io::Error| error.get_ref().is_some_and(|inner| inner.is::<Damage>());
-        if read.as_ref().is_err_and(is_damage)
-            && self.writer.lock().log.chunk_mut(chunk).is_some_and(|chunk| chunk.is_sealed())
-        {
-            self.damaged.lock().insert(chunk);
-            if let Some(on_damage) = self.on_damage.get() {
-                on_damage();
-            }
+        let is_damaged = read.as_ref().is_err_and(|error| Damage::of(error).is_some());
+        let is_new = is_damaged && self.damaged.lock().insert(chunk);
+        if is_new && let Some(on_damage) = self.on_damage.get() {
+            on_damage();
         }
         read
+    }
+
+    fn verify_synced(&self, first: LogIndex) -> io::Result<()> {
+        let (chunk, durable) = {
+            let log = &mut self.writer.lock().log;
+            (log.chunk_mut(first).cloned(), log.durable.filter(|durable| *durable >= first))
+        };
+        let (Some(chunk), Some(durable)) = (chunk, durable) else { return Ok(()) };
+        let synced = &chunk.ends[..(durable.next().min(chunk.next()).0 - first.0) as usize];
+        let Phase::Sealed { bytes, .. } = chunk.phase else { return self.hash_frames(first, synced).map(drop) };
+        // The footer is checked first, but nodes compare the damage that comes first in the file.
+        self.verify_sealed(chunk.clone(), bytes).or_else(|error| self.hash_frames(first, synced).and(Err(error)))
     }
 }

@@ -1,0 +1,109 @@
+//! Repair of single frames in their place (P8), for a chunk that no copy can replace: it still grows, or every copy is
+//! damaged somewhere. A committed frame has the same bytes at the same offset on every node.
+//!
+//! Only invalid frames are overwritten, and only with valid ones, so an interrupted patch loses nothing.
+
+use std::io;
+
+use bytes::Bytes;
+use evener_core::id::LogIndex;
+
+use crate::{
+    chunk::{CHUNK_HEADER_BYTES, chunk_file, create, encode_header, is_full},
+    disk::{Disk, Op},
+    frame::{Frame, FrameLocation},
+    repair::copy_file,
+    scan::{Scan, ScanStep},
+    watermark::Watermark,
+};
+
+/// Returns the last frame that is both committed and synced according to the watermark, if that can be read.
+#[must_use]
+pub fn last_committed(disk: &dyn Disk) -> Option<LogIndex> {
+    let Watermark { end, committed, .. } = Watermark::read(disk).ok()??;
+    Some(committed?.min(LogIndex(end?.1.0.checked_sub(1)?)))
+}
+
+/// Repairs a chunk of a log that is not open from its copy, up to frame `last`, which is at most [`last_committed`].
+/// Returns whether anything was repaired.
+///
+/// Damage that no intact frame follows is left: it may extend over acknowledged frames beyond the watermark, and a
+/// start would no longer notice that they are missing.
+///
+/// # Errors
+///
+/// The disk fails.
+pub fn patch_at_rest(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64, last: LogIndex) -> io::Result<bool> {
+    let mut patch = Patch::find(disk, chunk, chunk_bytes, last, |_| None)?;
+    patch.writes.truncate(patch.before_intact);
+    let repairs = !patch.writes.is_empty();
+    disk.perform(patch.into_ops())?;
+    Ok(repairs)
+}
+
+/// The writes that repair a chunk.
+pub(crate) struct Patch {
+    chunk: LogIndex,
+    chunk_bytes: u64,
+    writes: Vec<Op>,
+    /// The number of writes that precede the last intact frame.
+    before_intact: usize,
+}
+
+impl Patch {
+    /// Finds the invalid frames up to `last`, which must be committed, and takes each from memory or from the copy of
+    /// the chunk. Ends at the first one that neither has.
+    pub(crate) fn find(
+        disk: &dyn Disk,
+        chunk: LogIndex,
+        chunk_bytes: u64,
+        last: LogIndex,
+        in_memory: impl Fn(LogIndex) -> Option<Frame>,
+    ) -> io::Result<Self> {
+        let file = chunk_file(chunk);
+        let len = disk.len(&file)?.ok_or(io::ErrorKind::NotFound)?;
+        let mut own = Scan::new(disk, chunk, len);
+        let mut copy = Scan::of_file(disk, copy_file(chunk), chunk, disk.len(&copy_file(chunk))?.unwrap_or(0));
+        let (mut writes, mut before_intact) = (Vec::new(), 0);
+        let header = encode_header(chunk, chunk_bytes);
+        if chunk <= last && disk.read(&file, 0, CHUNK_HEADER_BYTES.min(len as usize))? != header {
+            writes.push(Op::Write { file: file.clone(), offset: 0, bytes: Bytes::copy_from_slice(&header) });
+        }
+        let (mut offset, mut index) = (CHUNK_HEADER_BYTES as u64, chunk);
+        while index <= last && !is_full(offset, chunk_bytes) {
+            let frame = if let Some(frame) = frame_at(&mut own, offset, index)? {
+                before_intact = writes.len();
+                frame
+            } else {
+                let Some(frame) = frame_at(&mut copy, offset, index)?.or_else(|| in_memory(index)) else { break };
+                let mut bytes = Vec::new();
+                frame.encode(FrameLocation { chunk, offset }, &mut bytes);
+                writes.push(Op::Write { file: file.clone(), offset, bytes: bytes.into() });
+                frame
+            };
+            (offset, index) = (offset + frame.bytes() as u64, index.next());
+        }
+        Ok(Self { chunk, chunk_bytes, writes, before_intact })
+    }
+
+    /// Returns the operations that remove the copy and apply the patch.
+    pub(crate) fn into_ops(self) -> Vec<Op> {
+        let mut ops = vec![Op::Remove { file: copy_file(self.chunk) }];
+        if !self.writes.is_empty() {
+            // A truncated file gets its space back.
+            ops.push(create(self.chunk, self.chunk_bytes));
+            ops.extend(self.writes);
+            ops.push(Op::SyncData { file: chunk_file(self.chunk) });
+        }
+        ops
+    }
+}
+
+/// Returns the frame at an offset, if it is valid and has this index.
+fn frame_at(scan: &mut Scan<'_>, offset: u64, index: LogIndex) -> io::Result<Option<Frame>> {
+    if offset >= scan.len {
+        return Ok(None);
+    }
+    scan.skip_to(offset, index);
+    Ok(if let ScanStep::Frame(frame, _) = scan.step()? { Some(frame) } else { None })
+}
