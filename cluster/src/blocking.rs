@@ -1,7 +1,11 @@
 //! Work that blocks its thread for long, such as reading a whole chunk or merging files.
 
+use std::io;
+
+use evener_store::Done;
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
+    sync::oneshot,
     task::{JoinHandle, spawn_blocking},
 };
 
@@ -12,4 +16,16 @@ pub(crate) fn start<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static
         return tokio::spawn(std::future::ready(work()));
     }
     spawn_blocking(work)
+}
+
+/// Runs work on a thread for blocking work, and returns its result.
+pub(crate) async fn run<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    start(work).await.map_err(io::Error::other)?
+}
+
+/// Runs work that submits writes to the disk, and waits until these are done.
+pub(crate) async fn write(work: impl FnOnce(Done) + Send + 'static) -> io::Result<()> {
+    let (done, written) = oneshot::channel();
+    start(move || work(Box::new(move |result| drop(done.send(result))))).await.map_err(io::Error::other)?;
+    written.await.map_err(io::Error::other)?
 }

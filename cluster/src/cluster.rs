@@ -89,6 +89,8 @@ pub struct Inner {
     pub(crate) disk_status: watch::Sender<DiskStatus>,
     /// The nodes whose disks have too little free space for more appends.
     pub(crate) blocking_disks: watch::Sender<BTreeSet<NodeId>>,
+    /// The description of damage in the log that the last repair has left.
+    pub(crate) unrepaired: Mutex<Option<String>>,
     /// The log's clock.
     pub(crate) clock: Arc<LogClock>,
     /// How many milliseconds this machine's wall clock is ahead of the majority's, if known.
@@ -287,6 +289,17 @@ impl Cluster {
             append_refusal: self.append_refusal(),
             stopped,
         }
+    }
+
+    /// Describes damage in the log that no member could repair so far: where it is, on which nodes, and what to do.
+    #[must_use]
+    pub fn unrepaired_damage(&self) -> Option<String> {
+        self.unrepaired.lock().clone()
+    }
+
+    /// Returns the addresses of the other members.
+    pub(crate) fn other_peers(&self) -> BTreeSet<String> {
+        self.state().members.values().map(|member| member.peer.clone()).filter(|at| *at != self.peer).collect()
     }
 
     /// Returns how many entries of the log this node has still to apply since its start; 0 from the moment on at which

@@ -54,7 +54,7 @@ pub struct Config {
     /// The number of free bytes below which appends are refused. `None` means the largest of 16 MiB, three chunks, and
     /// a hundredth of the file system, the last at most 4 GiB; 0 refuses no append.
     pub disk_reserve: Option<u64>,
-    /// The bytes of sealed chunks that are read and checked per second, to find damage early; 0 checks none.
+    /// The bytes of its files that are read and checked per second, to find damage early; 0 checks none.
     pub scrub_bytes_per_second: u64,
     /// The settings of the log's files.
     pub journal: evener_store::JournalSettings,

@@ -52,11 +52,16 @@ struct Answer {
 impl Founding {
     /// Returns the answer of a node with this identity in its directory. `founder` is this node as the first member of
     /// the cluster that it will create if there is none.
-    pub(crate) fn new(config: &Config, identity: Option<&Identity>, founder: Option<Member>) -> Self {
+    pub(crate) fn new(
+        config: &Config,
+        identity: Option<&Identity>,
+        incarnation: Incarnation,
+        founder: Option<Member>,
+    ) -> Self {
         let contacts = if founder.is_some() { config.join.iter().cloned().collect() } else { BTreeSet::new() };
         let info = NodeInfo {
             cluster: identity.map(|known| known.cluster),
-            node: identity.map(|known| known.node),
+            node: identity.filter(|known| known.incarnation == incarnation).map(|known| known.node),
             name: config.name.clone(),
             leader: None,
             members: founder.into_iter().collect(),
@@ -218,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_new_node_tells_who_has_asked_it_up_to_a_limit() {
-        let founding = Founding::new(&Config::new("n1", "n1:1"), None, None);
+        let founding = Founding::new(&Config::new("n1", "n1:1"), None, Incarnation::default(), None);
         let told = |asker: String| founding.answer(Some(asker)).unwrap().members;
         assert_eq!(told("n2:1".into()), []);
         assert_eq!(told("n".repeat(ADDRESS_BYTES_MAX + 1)), [contact("n2:1".into())]);

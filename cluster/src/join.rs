@@ -15,6 +15,7 @@ use evener_store::{
     disk::Op,
     error::OpenError,
     identity::NODE_NAME_BYTES_MAX,
+    rejoin::Rejoin,
 };
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
@@ -48,7 +49,7 @@ const START_BYTES: usize = 64 << 10;
 /// an interrupted join can be resumed.
 pub(crate) fn incarnation(config: &Config, disk: &dyn Disk) -> Result<Incarnation, StartError> {
     if let Some(identity) = Identity::read(disk)? {
-        return Ok(identity.incarnation);
+        return Ok(Rejoin::read(disk)?.map_or(identity.incarnation, |rejoin| rejoin.incarnation));
     }
     let failed = || OpenError::io(format!("write the incarnation into {}", disk.name()));
     if disk.len(INCARNATION_FILE).map_err(failed())? == Some(16) {
@@ -125,7 +126,7 @@ pub(crate) async fn become_member(
         let origin = if identity.name.is_empty() { Origin::Restored } else { Origin::Known };
         let identity = check_identity(config, identity)?;
         check_join_addresses(config, &disk.name(), links, peer, &identity).await?;
-        return Ok((identity, origin));
+        return Ok((rejoin_if_marked(config, disk, links, peer, identity).await?, origin));
     }
     check_name(&config.name)?;
     let identity = match (config.bootstrap, config.join.is_empty()) {
@@ -154,6 +155,25 @@ pub(crate) async fn become_member(
         }
     };
     Ok((identity, Origin::New))
+}
+
+/// Joins as a new member if the directory is marked as having lost entries, and returns the identity to start with. As
+/// with an emptied directory, the node is a learner until it has the log, and then takes the place of its former self.
+async fn rejoin_if_marked(
+    config: &Config,
+    disk: &dyn Disk,
+    links: &Links,
+    peer: &str,
+    former: Identity,
+) -> Result<Identity, StartError> {
+    let Some(Rejoin { incarnation, peers }) = Rejoin::read(disk)? else { return Ok(former) };
+    tracing::warn!(former = %former.node, "this node has lost acknowledged entries; joining again as a new member");
+    let config = Config { cluster: Some(former.cluster), ..config.clone() };
+    // After an interruption, the same incarnation gets the same number again.
+    let identity = join(&config, links, peer, incarnation, [peers, config.join.clone()].concat()).await?;
+    identity.replace(disk)?;
+    Rejoin::remove(disk)?;
+    Ok(identity)
 }
 
 /// Checks that a directory without an identity has no log either: an interrupted restore or join has left it, and a new

@@ -6,7 +6,7 @@
 //! what a node knows about leadership, members, sessions, disks and the other nodes (`leadership` to `isolation`); its
 //! connections to them (`links`); proposals (`proposal`, `proposer`). A [`Cluster`] combines all of these for one node.
 //! On top of it: the services for peers (`peer_service`), becoming a member (`join`), the tasks that run until the node
-//! stops (`session_task` to `repair`), and `start`, which starts them.
+//! stops (`session_task` to `scrub_task`), and `start`, which starts them.
 //!
 //! Apart from all that: verification of the directory of a stopped node ([`verify`]) and the restore of a copied log
 //! ([`restore`]), which apply the log without a node (`replay`).
@@ -61,6 +61,7 @@ mod cluster;
 
 mod background;
 mod blocking;
+mod damage_survey;
 mod join;
 mod log_copy;
 mod peer_service;
@@ -74,6 +75,8 @@ mod session_task;
 
 mod clock_watch;
 mod repair;
+mod repair_task;
+mod scrub_task;
 
 mod start;
 

@@ -78,6 +78,8 @@ kinds! {
     HEARTBEAT = 13 "pulse",
     /// From a member that may not have its log yet: returns a part of a chunk of the log.
     READ_LOG = 14 "read-log",
+    /// From a member that cannot repair its log: returns whether this node is damaged at the same place.
+    DAMAGE = 15 "damage",
 }
 
 /// The role of a message in its exchange. One side opens a link and sends requests; the other serves them.

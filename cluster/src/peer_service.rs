@@ -13,11 +13,13 @@ use evener_core::{
 };
 use evener_store::codec::{self, decode_message, encode_message};
 use futures::{StreamExt, future::BoxFuture};
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     admission,
     cluster::{Cluster, WeakCluster},
+    damage_survey::{self, DamagedStart},
     error::{Class, Error, StartRefusal},
     founding::Founding,
     handshake::{PeerIdentity, Purpose, Reason, Refused},
@@ -39,6 +41,8 @@ pub(crate) struct PeerService {
     node: OnceLock<WeakCluster>,
     /// What its directory says, before the node is set.
     founding: OnceLock<Arc<Founding>>,
+    /// The damage for whose repair the start waits.
+    pub damaged_start: Arc<Mutex<Option<DamagedStart>>>,
 }
 
 impl PeerService {
@@ -78,7 +82,12 @@ impl Service for PeerService {
     ) -> BoxFuture<'static, Result<Bytes, Refusal>> {
         let node = self.node();
         let founding = self.founding.get().filter(|_| self.node.get().is_none()).cloned();
+        let damaged_start = (kind == Kind::DAMAGE && node.is_none()).then(|| self.damaged_start.clone());
         Box::pin(async move {
+            if let Some(start) = damaged_start {
+                let question = read(&payload)?;
+                return encode(&start.lock().as_mut().and_then(|start| start.answer(question)).ok_or_else(not_ready)?);
+            }
             match founding {
                 Some(founding) if kind == Kind::NODE_INFO => {
                     let asker = if payload.is_empty() { None } else { Some(read(&payload)?) };
@@ -98,6 +107,10 @@ impl Service for PeerService {
                     log_copy::check_reader(&node, &from)?;
                     let part = log_copy::read_part(&node, read(&payload)?).await.map_err(refusal)?;
                     Ok(part.encode())
+                }
+                Kind::DAMAGE => {
+                    log_copy::check_reader(&node, &from)?;
+                    encode(&damage_survey::answer(&node, read(&payload)?).await)
                 }
                 _ if from.purpose == Purpose::Inquiry => {
                     Err(Refusal::new(Code::Failed, format!("only members may send {kind}; join first")))

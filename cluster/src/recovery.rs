@@ -18,6 +18,7 @@ use evener_core::{
 };
 use evener_store::{
     Checkpoint, Disk, Identity, Journal, OpenError, Recovered, Verdict, index::Index, recovery::UnusableCheckpoint,
+    verify::verify_checkpoints,
 };
 use tokio::{
     sync::{Mutex, oneshot},
@@ -187,6 +188,25 @@ impl AppliedState {
     /// Writes a checkpoint of the current state.
     pub(crate) async fn checkpoint(&self) -> io::Result<()> {
         let _one = self.pace.checkpoint.lock().await;
+        self.write_checkpoint().await
+    }
+
+    /// Checks the files of the checkpoints, and replaces them if one is damaged. Returns the bytes of the intact ones.
+    pub(crate) async fn scrub_checkpoints(&self, disk: Arc<dyn Disk>) -> io::Result<u64> {
+        let _one = self.pace.checkpoint.lock().await;
+        let (intact, damaged) = blocking::run(move || Ok(verify_checkpoints(&*disk))).await?;
+        let bytes = intact.into_iter().map(|(_, checkpoint)| checkpoint.image.len() as u64).sum();
+        if let Some(damage) = damaged.first() {
+            tracing::warn!(file = damage.file, found = damage.found, "a checkpoint is damaged; writing a new one");
+            // Twice, because each checkpoint keeps the one before it.
+            self.write_checkpoint().await?;
+            self.write_checkpoint().await?;
+        }
+        Ok(bytes)
+    }
+
+    /// Writes a checkpoint; the caller holds the lock for that.
+    async fn write_checkpoint(&self) -> io::Result<()> {
         // Before the image is taken, so that the checkpoint covers the part.
         let has_part = self.index.complete_recent_part(self.pace.settings.index_events);
         let (Some(journal), Some((index, encode))) = (&self.journal, self.view.image()) else { return Ok(()) };

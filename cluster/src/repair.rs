@@ -1,24 +1,23 @@
-//! The log of this node, copied from other members: the whole log for a new node, and what is damaged (P8), before a
-//! start and while the node runs.
+//! The log of this node, copied from other members before a start: the whole log for a new node, and what is damaged
+//! (P8).
 
-use std::{collections::BTreeSet, io, pin::pin, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
 use evener_core::id::LogIndex;
 use evener_store::{
     Damage, Disk, Identity, JournalSettings, OpenError,
+    chunk::chunk_file,
+    patch,
     recovery::{adopt_chunks, prepare_copy},
     repair, verify,
 };
 use futures::{StreamExt, stream::FuturesUnordered};
-use tokio::{
-    sync::Notify,
-    time::{sleep, timeout},
-};
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
 
 use crate::{
-    blocking,
-    cluster::Cluster,
     config::Config,
+    damage_survey::{DamagedStart, Finding, survey},
     error::{StartError, StartRefusal},
     founding::{self, RETRY_DELAY},
     join::{self, JOIN_TIMEOUT},
@@ -32,8 +31,6 @@ use crate::{
 
 /// How long a start waits for the answer whether this node has missed much of the log.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
-/// The delay before a repair that has failed is tried again.
-const REPAIR_PAUSE: Duration = Duration::from_secs(5);
 
 /// A member that does not take part in its cluster yet.
 pub(crate) struct StartingNode<'n> {
@@ -43,6 +40,8 @@ pub(crate) struct StartingNode<'n> {
     pub links: &'n Links,
     /// Its own address for peers.
     pub peer: &'n str,
+    /// What it answers to other damaged members.
+    pub damaged: &'n Mutex<Option<DamagedStart>>,
 }
 
 impl StartingNode<'_> {
@@ -131,20 +130,33 @@ impl StartingNode<'_> {
         let Some(from) = repair::first_to_copy(&**self.disk, &damage)? else {
             return Err(OpenError::from(damage).into());
         };
-        let mut members = self.members();
+        let members = self.members();
         if members.is_empty() {
             return Err(OpenError::from(damage).into());
         }
         let Damage { file, offset, found, .. } = &damage;
         tracing::warn!(file, offset, found, "the log is damaged; copying the damaged part from other members");
+        let (identity, peers) = (self.identity.clone(), members.clone());
+        *self.damaged.lock() = Some(DamagedStart { identity, damage: damage.clone(), peers, lost: None });
+        let repaired = self.repair_from_any(members, from, &damage).await;
+        *self.damaged.lock() = None;
+        let at = repaired?;
+        tracing::info!(file, at, "the log is repaired");
+        Ok(())
+    }
+
+    /// Tries all members until one has repaired the damage, and returns its address; or until all have the same damage.
+    async fn repair_from_any(
+        &self,
+        mut members: BTreeSet<String>,
+        from: LogIndex,
+        damage: &Damage,
+    ) -> Result<String, StartError> {
         let mut failures = BTreeSet::new();
         loop {
             for at in members.clone() {
                 match self.repair_from(&at, from, &mut members).await {
-                    Ok(()) => {
-                        tracing::info!(file, at, "the log is repaired");
-                        return Ok(());
-                    }
+                    Ok(()) => return Ok(at),
                     Err(Failure::Permanent(error)) => return Err(error),
                     Err(Failure::Temporary(why)) => {
                         let why = format!("failed to copy the log from {at}: {why}");
@@ -154,8 +166,39 @@ impl StartingNode<'_> {
                     }
                 }
             }
+            for at in &members {
+                if damage.file == chunk_file(from) && self.repair_committed(at, from, damage).await {
+                    return Ok(at.clone());
+                }
+            }
+            let lost = self.damaged.lock().as_mut().and_then(|start| start.lost.take());
+            let finding = match lost {
+                Some(why) => Finding::Lost(why),
+                None => survey(self.links, self.identity, self.peer, &mut members, damage).await,
+            };
+            match finding {
+                Finding::Lost(why) => return Err(StartError::Failed(why)),
+                Finding::Waiting(why) if failures.insert(why.clone()) => tracing::error!("{why}"),
+                Finding::Waiting(_) => {}
+            }
             sleep(RETRY_DELAY).await;
         }
+    }
+
+    /// Repairs only entries that this node knows to be committed, and keeps all later ones. That needs no quorum, so a
+    /// damaged majority is repaired from a single member. Returns whether anything was repaired.
+    async fn repair_committed(&self, at: &str, chunk: LogIndex, damage: &Damage) -> bool {
+        let (disk, chunk_bytes, frame) = (&**self.disk, self.identity.chunk_bytes, damage.frame.unwrap_or(chunk));
+        let Some(committed) = patch::last_committed(disk).filter(|last| *last > frame) else { return false };
+        let source = Source { links: self.links, at };
+        // Without a leader, the member may never learn that the newest of these entries are committed.
+        for last in [committed, LogIndex(committed.0.midpoint(frame.0 + 1))] {
+            let Ok(copied) = source.copy_chunk(self.disk, chunk, Some(last)).await else { continue };
+            let is_complete = copied.chunk == chunk && copied.sealed && copied.next.is_some();
+            return (is_complete && repair::place_copy(disk, chunk, chunk_bytes).is_ok())
+                || patch::patch_at_rest(disk, chunk, chunk_bytes, last).unwrap_or(false);
+        }
+        false
     }
 
     /// Returns the addresses of the other members, as far as this node knows them.
@@ -261,77 +304,4 @@ impl From<OpenError> for Failure {
             error => Self::Permanent(error.into()),
         }
     }
-}
-
-/// Repairs the sealed chunks in which reads find damage, until the node stops.
-pub(crate) async fn run(node: Cluster) {
-    let found = Arc::new(Notify::new());
-    let notify = found.clone();
-    node.journal.set_damage_listener(Box::new(move || notify.notify_one()));
-    let mut failures = BTreeSet::new();
-    loop {
-        for chunk in node.journal.damaged_chunks() {
-            match repair_chunk(&node, chunk).await {
-                Ok(at) => tracing::warn!(%chunk, at, "repaired a damaged chunk of the log"),
-                Err(why) if failures.insert((chunk, why.clone())) => {
-                    tracing::error!(%chunk, why, "a chunk of the log is damaged, and cannot be repaired yet");
-                }
-                Err(_) => {}
-            }
-        }
-        if node.journal.damaged_chunks().is_empty() {
-            found.notified().await;
-        } else {
-            let _ = timeout(REPAIR_PAUSE, found.notified()).await;
-        }
-    }
-}
-
-/// Copies a sealed chunk from another member; returns the address of that member.
-async fn repair_chunk(node: &Cluster, chunk: LogIndex) -> Result<String, String> {
-    let known = node.journal.chunks().into_iter().find(|known| known.first == chunk);
-    let last = known.ok_or("the chunk is not in the log any more")?.last;
-    let others: Vec<String> = {
-        let state = node.state();
-        state.members.values().filter(|member| member.node != node.me()).map(|member| member.peer.clone()).collect()
-    };
-    let mut why = "this node has no other members to copy it from".to_owned();
-    for at in others {
-        let source = Source { links: &node.links, at: &at };
-        let copied = source.copy_chunk(&node.disk, chunk, Some(last)).await;
-        let journal = node.journal.clone();
-        let replaced = match copied {
-            Ok(_) => blocking(move || journal.replace_chunk(chunk)).await.map_err(|error| error.to_string()),
-            Err(why) => Err(why),
-        };
-        match replaced {
-            Ok(()) => return Ok(at),
-            Err(error) => why = error,
-        }
-    }
-    Err(why)
-}
-
-/// Reads all sealed chunks again and again, at `scrub_bytes_per_second`, so that damage is found and repaired while
-/// other members still have the same chunk.
-pub(crate) async fn scrub(node: Cluster) {
-    let rate = node.config.scrub_bytes_per_second;
-    if rate == 0 {
-        return;
-    }
-    loop {
-        let sealed: Vec<_> = node.journal.chunks().into_iter().filter(|chunk| chunk.hash.is_some()).collect();
-        for chunk in sealed {
-            sleep(Duration::from_millis(chunk.bytes.saturating_mul(1000) / rate)).await;
-            let journal = node.journal.clone();
-            // Damage is recorded by the journal, and repaired by `run`.
-            let _ = blocking(move || journal.verify_chunk(chunk.first)).await;
-        }
-        sleep(REPAIR_PAUSE).await;
-    }
-}
-
-/// Runs work that reads or writes a whole chunk.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    blocking::start(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
 }

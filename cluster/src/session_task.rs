@@ -2,12 +2,14 @@
 
 use evener_core::{
     command::{Begin, Command, Outcome, RefusalReason},
-    id::{LogIndex, NodeId, SessionId, Term},
+    id::{Incarnation, LogIndex, NodeId, SessionId, Term},
 };
+use evener_store::rejoin::Rejoin;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
+    blocking,
     cluster::Cluster,
     leadership::Leadership,
     messages::Renewed,
@@ -21,8 +23,8 @@ const RENEWALS: u32 = 10;
 
 /// The reason to stop when the leader finds that this node has lost acknowledged entries.
 const LOST_ENTRIES: &str = "it has lost entries that it had acknowledged: its data directory is an older copy, or \
-                            another process runs with a copy of it; start it with the newest one, or with an empty \
-                            directory, so that it joins again";
+                            another process runs with a copy of it; start it with the newest directory; or with this \
+                            one, so that it joins again as a new member";
 
 /// Keeps a session until the node stops.
 pub(crate) async fn run(node: Cluster) {
@@ -104,7 +106,7 @@ async fn renew_until_lost(node: &Cluster, mut lease: Lease) -> &'static str {
                     }
                     Renewed::SessionEnded => return "the log ended it",
                     Renewed::LostEntries => {
-                        node.fail(LOST_ENTRIES.into());
+                        stop_to_rejoin(node).await;
                         return "this node has lost acknowledged entries";
                     }
                     Renewed::NotLeader => sent.max(Instant::now()) + length / 50,
@@ -119,6 +121,19 @@ async fn renew_until_lost(node: &Cluster, mut lease: Lease) -> &'static str {
             }
         }
     }
+}
+
+/// Marks the directory, so that its next start joins as a new member, and stops the node.
+async fn stop_to_rejoin(node: &Cluster) {
+    // Handlers must not wait for the disk to stop.
+    node.session.send_replace(None);
+    // The first incarnation of this process may be the present one.
+    let incarnation = Incarnation(unique_id(node.config.random_id, IdPurpose::Incarnation, 1));
+    let (rejoin, disk) = (Rejoin { incarnation, peers: node.other_peers().into_iter().collect() }, node.disk.clone());
+    if let Ok(Err(error)) = blocking::start(move || rejoin.write(&*disk)).await {
+        tracing::warn!(%error, "failed to mark the data directory; start the node with an empty one");
+    }
+    node.fail(LOST_ENTRIES.into());
 }
 
 /// Waits until the lease is over, and returns why.

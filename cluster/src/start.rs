@@ -40,7 +40,8 @@ use crate::{
     proposer::Proposer,
     raft::{Consensus, check_membership},
     recovery::AppliedState,
-    repair::{self, StartingNode},
+    repair::StartingNode,
+    repair_task, scrub_task,
     searches::Searches,
     session_task,
     sessions::{Leases, SuspendDetector},
@@ -89,10 +90,12 @@ impl Cluster {
         let identity = Identity::read(&*disk);
         // A restored directory has no name yet, and its node is no member of its cluster.
         let known = identity.as_ref().ok().and_then(Option::as_ref).filter(|identity| !identity.name.is_empty());
+        // A directory that joins again has a new incarnation, and no number yet.
+        let known = known.filter(|identity| identity.incarnation == incarnation);
         let admission = NodeAdmission::new(incarnation, config.level, known);
         let known = identity.as_ref().ok().and_then(Option::as_ref);
         let founder = (config.bootstrap && known.is_none()).then(|| join::founder(&config, incarnation));
-        let founding = Arc::new(Founding::new(&config, known, founder));
+        let founding = Arc::new(Founding::new(&config, known, incarnation, founder));
         if identity.is_ok() {
             service.start(founding.clone());
         }
@@ -195,8 +198,8 @@ impl Cluster {
         self.spawn(heartbeat_task::run);
         self.spawn(clock_watch::watch);
         self.spawn(disk_task::run);
-        self.spawn(repair::run);
-        self.spawn(repair::scrub);
+        self.spawn(repair_task::run);
+        self.spawn(scrub_task::run);
         self.spawn(leader_duties::count_leases);
         self.spawn(leader_duties::reconcile);
         self.spawn(|node| node.links.clone().watch());
@@ -222,7 +225,7 @@ impl Parts {
         origin: Origin,
     ) -> Result<(AppliedState, Journal, Recovered), StartError> {
         let Self { config, disk, links, peer, .. } = self;
-        let node = StartingNode { config, identity, disk, links, peer };
+        let node = StartingNode { config, identity, disk, links, peer, damaged: &self.service.damaged_start };
         if origin == Origin::New && identity.node != FOUNDER {
             node.copy_log().await?;
         } else if origin == Origin::Known {
@@ -301,6 +304,7 @@ impl Parts {
             disk_status: watch::Sender::new(DiskStatus::default()),
             blocking_disks: watch::Sender::new(BTreeSet::new()),
             clock,
+            unrepaired: Mutex::default(),
             ahead: Mutex::default(),
             wall,
             stop,
@@ -331,7 +335,7 @@ fn check_unapplied(
     if let Some((first, _)) = journal.first() {
         journal.read(first, first.next(), 1).map_err(OpenError::io("read the log"))?;
     }
-    for chunk in journal.chunks().into_iter().filter(|chunk| Some(chunk.last) > applied) {
+    for chunk in journal.chunks().into_iter().filter(|chunk| chunk.hash.is_some() && Some(chunk.last) > applied) {
         journal.verify_chunk(chunk.first).map_err(OpenError::io("read the log"))?;
     }
     Ok(opened)

@@ -2,6 +2,7 @@
 
 mod checkpoints;
 mod clocks;
+mod damage;
 mod disk_reserve;
 mod elections;
 mod host;
@@ -56,6 +57,8 @@ struct TestCluster {
     broken_connections: BrokenConnections,
     clocks: BTreeMap<u64, SimClock>,
     begun: Instant,
+    /// Changes the configuration of every node.
+    configure: fn(&mut Config),
 }
 
 impl TestCluster {
@@ -72,12 +75,18 @@ impl TestCluster {
             broken_connections: BrokenConnections::default(),
             clocks,
             begun: Instant::now(),
+            configure: |_| {},
         }
     }
 
     /// Creates a cluster of `count` nodes and waits until it has settled.
     async fn bootstrapped(seed: u64, count: u64) -> Self {
-        let mut cluster = Self::new(seed);
+        Self::configured(seed, count, |_| {}).await
+    }
+
+    /// Creates a settled cluster whose nodes have a changed configuration.
+    async fn configured(seed: u64, count: u64, configure: fn(&mut Config)) -> Self {
+        let mut cluster = Self { configure, ..Self::new(seed) };
         let config = cluster.config(1);
         cluster.start(Config { bootstrap: true, ..config }).await.unwrap();
         for nth in 2..=count {
@@ -97,6 +106,7 @@ impl TestCluster {
         config.disk_reserve = Some(256 << 10);
         config.seed = nth + 100 * self.starts;
         config.random_id = Uuid::from_u128(u128::from(nth + 1000 * self.starts));
+        (self.configure)(&mut config);
         config
     }
 

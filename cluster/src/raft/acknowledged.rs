@@ -41,7 +41,7 @@ impl AcknowledgedEntries {
             tracing::error!(
                 %node, %holds, lacks = %index,
                 "a node has lost entries that it acknowledged: it runs with an older copy of its data directory, or \
-                 twice; it is excluded until its newest directory is restored, or it has left and joined again"
+                 twice; it is excluded until its newest directory is restored, or it has joined as a new member"
             );
         }
         acknowledged.lost |= loses;

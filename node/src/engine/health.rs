@@ -66,7 +66,7 @@ impl Engine {
             check("session", false, session.is_none().then(|| "this node has no session with the leader".to_owned())),
             votes::check(cluster),
             leader::clock_check(cluster),
-            check("data", false, damage(cluster.status().damaged_chunks)),
+            check("data", false, cluster.unrepaired_damage().or_else(|| damage(cluster.status().damaged_chunks))),
             disk,
             processors,
             log,

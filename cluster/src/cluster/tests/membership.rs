@@ -284,6 +284,38 @@ async fn a_node_restored_from_an_older_copy_stops_and_the_leader_does_not() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn p8_a_rolled_back_directory_comes_back_as_a_learner_at_its_next_start() {
+    let mut cluster = TestCluster::bootstrapped(17, 3).await;
+    let leader = cluster.leader().unwrap();
+    let nth = 1 + leader % 3;
+    let (former, older) = (cluster.nodes[&nth].me(), cluster.disks[&nth].image());
+    for id in 0..100 {
+        cluster.append(leader, id).await.unwrap();
+    }
+    cluster.settle().await;
+    cluster.kill(nth).await;
+    cluster.disks.insert(nth, disk_of(older));
+    cluster.revive(nth).await;
+    cluster.until("it has stopped", |cluster| cluster.nodes[&nth].stopped().borrow().is_some()).await;
+    cluster.kill(nth).await;
+
+    cluster.revive(nth).await;
+    let member = cluster.nodes[&nth].me();
+    let votes = |cluster: &TestCluster, node| cluster.nodes[&leader].status().voters.contains(&node);
+    assert!(member != former && !votes(&cluster, member));
+    cluster.until("it votes in its former place", |cluster| votes(cluster, member) && !votes(cluster, former)).await;
+    cluster.settle().await;
+    // It starts as any other member from now on, even if there is no quorum without it.
+    cluster.kill(leader).await;
+    cluster.kill(nth).await;
+    cluster.revive(nth).await;
+    cluster.until("one of the two leads", |cluster| cluster.leader().is_some()).await;
+    assert_eq!(cluster.append(nth, 100).await.unwrap(), Position(100));
+    cluster.same().await;
+    cluster.assert_whole(nth, 101).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_interrupted_join_is_resumed() {
     let mut cluster = TestCluster::bootstrapped(15, 1).await;
     let at = cluster.nodes[&1].peer_addr().to_owned();

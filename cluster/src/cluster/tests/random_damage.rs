@@ -92,8 +92,8 @@ impl TestCluster {
 async fn p8_random_faults_on_a_minority_are_found_and_repaired() {
     let set = |name: &str, usual| std::env::var(name).map_or(usual, |value| value.parse().unwrap());
     let (faults, seed) = (set("EVENER_FAULTS", FAULTS), set("EVENER_SEED", SEED));
-    let (mut cluster, mut rng) = (TestCluster::bootstrapped(seed, 5).await, Rng::new(seed, 0));
-    let (mut events, mut done, mut round) = (0_u64, 0, 0);
+    let (mut cluster, mut rng) = (TestCluster::configured(seed, 5, damage::cold).await, Rng::new(seed, 0));
+    let (mut events, mut done, mut round, mut failed_reads) = (0_u64, 0, 0, 0);
     let mut older: BTreeMap<u64, Files> = BTreeMap::new();
     while events < 100 {
         cluster.append(1 + events % 5, events.into()).await.unwrap();
@@ -120,16 +120,17 @@ async fn p8_random_faults_on_a_minority_are_found_and_repaired() {
                 older.insert(nth, files);
             }
         }
-        if runs {
-            // What the node reads is never damaged data, whether or not it finds the damage by itself.
-            for nth in damaged_nodes.iter().copied() {
-                let _ = cluster.nodes[&nth].journal.verify();
-                pass(Duration::from_secs(1)).await;
-                cluster.kill(nth).await;
+        for nth in damaged_nodes.iter().copied() {
+            if !runs {
+                cluster.start_again(nth).await;
+            } else if rng.below(4) > 0 {
+                // A read returns the right events or fails. Without one, the scrubber has to find the damage.
+                failed_reads += u64::from(!cluster.can_read(nth));
             }
         }
+        // A start reads only a part of the directory, so the rest is repaired while the node runs as well.
         for nth in damaged_nodes.iter().copied() {
-            cluster.start_again(nth).await;
+            cluster.until_repaired(nth).await;
         }
         cluster
             .until("all have a session", |cluster| cluster.nodes.values().all(|node| node.status().session.is_some()))
@@ -139,12 +140,14 @@ async fn p8_random_faults_on_a_minority_are_found_and_repaired() {
         events += 1;
         for nth in damaged_nodes.iter().copied() {
             cluster.same().await;
-            // A start reads only a part of the log.
-            cluster.until("its log is whole", |cluster| cluster.nodes[&nth].journal.verify().is_ok()).await;
             cluster.assert_whole(nth, events).await;
         }
     }
+    assert!(failed_reads > 0, "reads use the disk");
     cluster.settle().await;
+    for nth in 1..=5 {
+        cluster.until_repaired(nth).await;
+    }
     for id in 0..events {
         assert_eq!(cluster.append(1, id.into()).await.unwrap(), Position(id), "nothing is lost");
     }

@@ -1,0 +1,226 @@
+//! P8: damage that no copy of a sealed chunk repairs: in the open chunk, in the other files, and on a majority.
+
+use evener_store::{chunk::chunk_file, disk::Op, events::Query};
+
+use super::*;
+use crate::verify::verify_directory;
+
+/// An offset in the first frame of a chunk.
+const FIRST_FRAME: u64 = 50;
+
+/// Makes a node read every synced frame from its disk.
+pub(super) fn cold(config: &mut Config) {
+    config.journal.recent_bytes_max = 0;
+}
+
+fn cold_without_scrubbing(config: &mut Config) {
+    cold(config);
+    config.scrub_bytes_per_second = 0;
+}
+
+impl TestCluster {
+    /// Creates a cluster with several sealed chunks and a half-filled open one.
+    async fn filled(seed: u64, count: u64, configure: fn(&mut Config)) -> Self {
+        let cluster = Self::configured(seed, count, configure).await;
+        let is_half_filled = || (1500..2500).contains(&cluster.nodes[&1].journal.chunks().last().unwrap().bytes);
+        for id in (0..).take_while(|id| *id < 100 || !is_half_filled()) {
+            cluster.append(1, id).await.unwrap();
+        }
+        pass(Duration::from_secs(2)).await;
+        cluster
+    }
+
+    /// Returns the file of a chunk, counted from the end: 0 is the open one.
+    fn chunk(&self, from_end: usize) -> String {
+        chunk_file(self.nodes[&1].journal.chunks().iter().nth_back(from_end).unwrap().first)
+    }
+
+    fn flip(&self, nth: u64, file: &str, offset: u64) {
+        let bytes = vec![self.disks[&nth].read(file, offset, 1).unwrap()[0] ^ 4].into();
+        self.disks[&nth].perform(vec![Op::Write { file: file.into(), offset, bytes }]).unwrap();
+    }
+
+    /// Reads all events of a node, and returns whether that succeeds. If it does, they must be the appended ones.
+    pub(super) fn can_read(&self, nth: u64) -> bool {
+        let (node, criteria, context) = (&self.nodes[&nth], Default::default(), ContextId::DEFAULT);
+        let (from, to, limit) = (Position(0), None, usize::MAX);
+        let query = Query { context, from, to, limit, criteria: &criteria, stream: None, backwards: false };
+        let Ok(page) = node.events().read(&query) else { return false };
+        assert_eq!(page.events.len() as u64, node.status().head.0);
+        for (id, stored) in (0_u64..).zip(page.events) {
+            assert_eq!((stored.position, stored.event), (Position(id), event(id.into()).events.remove(0)));
+        }
+        true
+    }
+
+    /// Waits until the whole directory of a node verifies and its events can be read. The node must keep running.
+    pub(super) async fn until_repaired(&self, nth: u64) {
+        let begun = Instant::now();
+        loop {
+            assert_eq!(self.nodes[&nth].status().stopped, None);
+            let damage = verify_directory(&self.disks[&nth]).unwrap().unwrap().log.damage;
+            if damage.is_empty() && self.can_read(nth) {
+                return;
+            }
+            assert!(begun.elapsed() < TEST_TIMEOUT, "n{nth} is never repaired: {damage:?}");
+            pass(Duration::from_secs(3)).await;
+        }
+    }
+
+    async fn until_stopped(&self, nth: u64) -> String {
+        self.until("it stops", |cluster| cluster.nodes[&nth].status().stopped.is_some()).await;
+        self.nodes[&nth].status().stopped.unwrap()
+    }
+}
+
+#[track_caller]
+fn assert_lost(why: &str, file: &str) {
+    for part in [file, "every member (n1, n2, n3)", "restore the latest backup"] {
+        assert!(why.contains(part), "{why}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_damage_that_a_read_finds_in_the_open_chunk_is_repaired() {
+    let cluster = TestCluster::filled(70, 3, cold_without_scrubbing).await;
+    for nth in 1..=3 {
+        cluster.flip(nth, &cluster.chunk(0), 700);
+        assert!(!cluster.can_read(nth));
+        cluster.until_repaired(nth).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_a_damaged_chunk_that_fills_up_is_repaired_and_then_sealed() {
+    let cluster = TestCluster::filled(71, 3, cold_without_scrubbing).await;
+    cluster.flip(2, &cluster.chunk(0), FIRST_FRAME);
+    for id in (cluster.nodes[&1].status().head.0..).take(40) {
+        cluster.append(1, id.into()).await.unwrap();
+    }
+    pass(Duration::from_secs(2)).await;
+    cluster.until_repaired(2).await;
+    assert_eq!(cluster.nodes[&2].journal.chunks(), cluster.nodes[&1].journal.chunks());
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_a_missing_open_chunk_stops_the_node_and_its_start_repairs_it() {
+    let mut cluster = TestCluster::filled(72, 3, cold).await;
+    cluster.disks[&2].perform(vec![Op::Remove { file: cluster.chunk(0) }]).unwrap();
+    let why = cluster.until_stopped(2).await;
+    assert!(why.contains(&cluster.chunk(0)) && why.contains("start the node again"), "{why}");
+    cluster.kill(2).await;
+    cluster.revive(2).await;
+    cluster.settle().await;
+    cluster.until_repaired(2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_the_scrubber_repairs_every_kind_of_file_without_other_nodes() {
+    let cluster = TestCluster::filled(73, 1, |_| {}).await;
+    let disk = &cluster.disks[&1];
+    let index = format!("index/{}", disk.list("index").unwrap()[0]);
+    for file in [&cluster.chunk(0), &index, "checkpoint", "checkpoint.previous", "vote", "watermark", "identity"] {
+        cluster.flip(1, file, 25);
+        assert_ne!(verify_directory(disk).unwrap().unwrap().log.damage, [], "{file}");
+        cluster.until_repaired(1).await;
+        disk.perform(vec![Op::Truncate { file: file.into(), len: 10 }]).unwrap();
+        cluster.until_repaired(1).await;
+    }
+    let len = disk.len(&index).unwrap().unwrap();
+    disk.perform(vec![Op::Truncate { file: index.clone(), len: len - 4096 }]).unwrap();
+    cluster.until("its last page is back", |_| disk.len(&index).unwrap() == Some(len)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_nodes_that_are_all_damaged_in_different_frames_of_a_chunk_repair_each_other() {
+    let cluster = TestCluster::filled(74, 3, cold).await;
+    for file in [cluster.chunk(0), cluster.chunk(2)] {
+        (1..=3).for_each(|nth| cluster.flip(nth, &file, 450 * nth));
+        for nth in 1..=3 {
+            cluster.until_repaired(nth).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_a_damaged_majority_says_so_and_waits_for_the_intact_copy() {
+    let mut cluster = TestCluster::filled(75, 3, cold).await;
+    let file = cluster.chunk(3);
+    cluster.kill(3).await;
+    (1..=2).for_each(|nth| cluster.flip(nth, &file, FIRST_FRAME));
+    pass(Duration::from_secs(30)).await;
+    for nth in 1..=2 {
+        let why = cluster.nodes[&nth].unrepaired_damage().unwrap();
+        assert!(
+            [&file, "a majority of the cluster (n1, n2)", "n3:7000"].iter().all(|part| why.contains(part)),
+            "{why}"
+        );
+    }
+    cluster.revive(3).await;
+    for nth in 1..=2 {
+        cluster.until_repaired(nth).await;
+        assert_eq!(cluster.nodes[&nth].unrepaired_damage(), None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_a_stopped_majority_that_is_damaged_at_the_same_place_is_repaired_from_the_minority() {
+    for from_end in [0, 1] {
+        let mut cluster = TestCluster::filled(76, 3, cold).await;
+        let (file, events) = (cluster.chunk(from_end), cluster.nodes[&1].status().head.0);
+        // Of a sealed chunk, a start reads only the footer.
+        let offset = if from_end == 0 { FIRST_FRAME } else { cluster.disks[&1].len(&file).unwrap().unwrap() - 1 };
+        for nth in 1..=3 {
+            cluster.kill(nth).await;
+        }
+        (1..=2).for_each(|nth| cluster.flip(nth, &file, offset));
+        let configs = [1, 2, 3].map(|nth| cluster.config(nth));
+        cluster.start_together(configs).await;
+        cluster.settle().await;
+        for nth in 1..=3 {
+            cluster.assert_whole(nth, events).await;
+        }
+    }
+}
+
+/// The end of the file may have had acknowledged entries that the minority lacks.
+#[tokio::test(start_paused = true)]
+async fn p8_a_node_that_has_lost_the_end_of_its_log_waits_for_a_quorum() {
+    let mut cluster = TestCluster::filled(77, 3, cold).await;
+    let file = cluster.chunk(0);
+    cluster.kill(3).await;
+    cluster.kill(2).await;
+    cluster.disks[&2].perform(vec![Op::Truncate { file, len: 700 }]).unwrap();
+    let config = cluster.config(2);
+    assert!(timeout(TEST_TIMEOUT, cluster.starting(config).1).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_the_same_damage_on_every_running_node_stops_all_of_them() {
+    for from_end in [0, 2] {
+        let cluster = TestCluster::filled(78, 3, cold_without_scrubbing).await;
+        let file = cluster.chunk(from_end);
+        (1..=3).for_each(|nth| cluster.flip(nth, &file, FIRST_FRAME));
+        assert!(!cluster.can_read(2));
+        for nth in 1..=3 {
+            assert_lost(&cluster.until_stopped(nth).await, &file);
+            cluster.flip(nth, &file, FIRST_FRAME);
+            let report = verify_directory(&cluster.disks[&nth]).unwrap().unwrap();
+            assert_eq!(report.head, Some(cluster.nodes[&nth].status().head), "nothing else has changed");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_the_same_damage_on_every_stopped_node_fails_their_starts() {
+    let mut cluster = TestCluster::filled(79, 3, cold).await;
+    let file = cluster.chunk(0);
+    for nth in 1..=3 {
+        cluster.kill(nth).await;
+        cluster.flip(nth, &file, FIRST_FRAME);
+    }
+    let starts = [1, 2, 3].map(|nth| cluster.config(nth)).map(|config| cluster.starting(config).1);
+    for started in timeout(TEST_TIMEOUT, join_all(starts)).await.unwrap() {
+        assert_lost(&started.err().unwrap().to_string(), &file);
+    }
+}

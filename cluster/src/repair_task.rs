@@ -1,0 +1,104 @@
+//! Repairs the chunks in which a running node finds damage, and stops the node if nothing can repair them (P8).
+
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
+
+use evener_core::id::LogIndex;
+use evener_store::{ChunkInfo, Damage, chunk::chunk_file};
+use tokio::{sync::Notify, time::timeout};
+
+use crate::{
+    blocking,
+    cluster::Cluster,
+    damage_survey::{Finding, survey},
+    log_copy::Source,
+};
+
+/// The delay before a repair that has failed is tried again.
+const REPAIR_PAUSE: Duration = Duration::from_secs(5);
+
+/// Repairs damaged chunks until the node stops.
+pub(crate) async fn run(node: Cluster) {
+    let found = Arc::new(Notify::new());
+    let notify = found.clone();
+    node.journal.set_damage_listener(Box::new(move || notify.notify_one()));
+    let mut logged = BTreeSet::new();
+    loop {
+        let mut unrepaired = BTreeSet::new();
+        for chunk in node.journal.damaged_chunks() {
+            match repair(&node, chunk).await {
+                Ok(()) => tracing::warn!(file = chunk_file(chunk), "repaired a damaged chunk of the log"),
+                Err(Failure::Retry(why)) => drop(unrepaired.insert(why)),
+                Err(Failure::Stop(why)) => return node.fail(why),
+            }
+        }
+        unrepaired.difference(&logged).for_each(|why| tracing::error!("{why}"));
+        *node.unrepaired.lock() = unrepaired.first().cloned();
+        logged = unrepaired;
+        if logged.is_empty() {
+            found.notified().await;
+        } else {
+            let _ = timeout(REPAIR_PAUSE, found.notified()).await;
+        }
+    }
+}
+
+/// Why a chunk was not repaired.
+enum Failure {
+    /// A later attempt may succeed.
+    Retry(String),
+    /// A running node cannot repair it.
+    Stop(String),
+}
+
+/// Repairs a chunk from memory, then from one member after the other: each may have only some of its frames intact.
+async fn repair(node: &Cluster, chunk: LogIndex) -> Result<(), Failure> {
+    let Some(mut damage) = patch(node, chunk).await? else { return Ok(()) };
+    let (mut others, mut failure) = (node.other_peers(), String::new());
+    for at in &others {
+        let last = info(node, chunk).map(|info| info.last).min(node.journal.last_final());
+        let Some(last) = last.filter(|last| *last >= chunk) else { break };
+        let (source, journal) = (Source { links: &node.links, at }, node.journal.clone());
+        match source.copy_chunk(&node.disk, chunk, Some(last)).await {
+            // If the copy cannot replace the chunk, its frames are used.
+            Ok(_) => drop(blocking::run(move || journal.replace_chunk(chunk)).await),
+            Err(why) => failure = format!(" (failed to copy it from {at}: {why})"),
+        }
+        let Some(left) = patch(node, chunk).await? else { return Ok(()) };
+        damage = left;
+    }
+    if Some(damage.frame.unwrap_or(chunk)) > node.journal.last_final() {
+        return Err(needs_start(chunk, "the damaged entry is not committed"));
+    }
+    Err(match survey(&node.links, &node.identity, &node.peer, &mut others, &damage).await {
+        Finding::Waiting(why) => Failure::Retry(why + &failure),
+        Finding::Lost(why) => Failure::Stop(why),
+    })
+}
+
+/// Repairs the frames that are in memory or in the copy of a chunk, and returns the first damage that is left.
+async fn patch(node: &Cluster, chunk: LogIndex) -> Result<Option<Damage>, Failure> {
+    let journal = node.journal.clone();
+    let patched = blocking::write(move |done| journal.patch_chunk(chunk, done)).await;
+    // A file that is missing or unreadable must be replaced, which is not possible while it is written.
+    if let Err(error) = patched
+        && info(node, chunk).is_some_and(|info| info.hash.is_none())
+    {
+        return Err(needs_start(chunk, &Damage::of(&error).map_or(error.to_string(), |damage| damage.found.clone())));
+    }
+    let journal = node.journal.clone();
+    let verified = blocking::run(move || journal.verify_chunk(chunk).map(|()| journal.seal_full_chunks())).await;
+    let damage = verified.err().map(io::Error::downcast).transpose();
+    damage.map_err(|error| Failure::Retry(format!("failed to check the damaged {}: {error}", chunk_file(chunk))))
+}
+
+fn info(node: &Cluster, chunk: LogIndex) -> Option<ChunkInfo> {
+    node.journal.chunks().into_iter().find(|info| info.first == chunk)
+}
+
+fn needs_start(chunk: LogIndex, why: &str) -> Failure {
+    Failure::Stop(format!(
+        "{} is damaged, and cannot be repaired while the node runs: {why}; start the node again: it first copies the \
+         chunk from the other members",
+        chunk_file(chunk)
+    ))
+}

@@ -1,0 +1,92 @@
+//! Reads all files of a node again and again, at `scrub_bytes_per_second`, so that damage is found while it can still
+//! be repaired (P8): chunks from other members, the index from the log, and all other files from memory.
+
+use std::{io, time::Duration};
+
+use evener_store::{Identity, OpenError};
+use tokio::time::sleep;
+
+use crate::{blocking, cluster::Cluster};
+
+/// The pause in each pass, so that a small directory is not read all the time.
+const PASS_PAUSE: Duration = Duration::from_secs(5);
+/// The delay before a small file that seems damaged is read again: it may have been read while it was written.
+const CONFIRM_DELAY: Duration = Duration::from_secs(1);
+
+/// Checks the files until the node stops.
+pub(crate) async fn run(node: Cluster) {
+    if node.config.scrub_bytes_per_second == 0 {
+        return;
+    }
+    loop {
+        chunks(&node).await;
+        sleep(PASS_PAUSE).await;
+        let results = [small_files(&node).await, identity(&node).await, checkpoints(&node).await, index(&node).await];
+        for error in results.into_iter().filter_map(Result::err) {
+            tracing::warn!(%error, "failed to check or repair a file; trying again later");
+        }
+    }
+}
+
+async fn chunks(node: &Cluster) {
+    for chunk in node.journal.chunks() {
+        pace(node, chunk.bytes).await;
+        let journal = node.journal.clone();
+        // Damage is recorded by the journal, and repaired by `repair_task`.
+        let _ = blocking::run(move || journal.verify_chunk(chunk.first)).await;
+    }
+}
+
+async fn small_files(node: &Cluster) -> io::Result<()> {
+    let damaged = || {
+        let journal = node.journal.clone();
+        blocking::run(move || Ok(journal.damaged_small_file()))
+    };
+    if damaged().await?.is_none() {
+        return Ok(());
+    }
+    sleep(CONFIRM_DELAY).await;
+    let Some(file) = damaged().await? else { return Ok(()) };
+    tracing::warn!(file, "a file is damaged; writing it again");
+    let journal = node.journal.clone();
+    blocking::write(move |done| journal.rewrite_small_files(done)).await
+}
+
+async fn identity(node: &Cluster) -> io::Result<()> {
+    let (disk, identity) = (node.disk.clone(), node.identity.clone());
+    let check = move || match Identity::read(&*disk) {
+        Ok(Some(read)) if read == identity => Ok(()),
+        Ok(_) | Err(OpenError::Damaged(_)) => {
+            tracing::warn!(file = "identity", "a file is damaged; writing it again");
+            identity.replace(&*disk)
+        }
+        Err(error) => Err(error),
+    };
+    blocking::run(move || check().map_err(io::Error::other)).await
+}
+
+async fn checkpoints(node: &Cluster) -> io::Result<()> {
+    let (applied_state, disk) = (node.applied_state.clone(), node.disk.clone());
+    // In a task of its own, so that a stop waits for a checkpoint instead of cancelling it.
+    let checked = tokio::spawn(async move { applied_state.scrub_checkpoints(disk).await });
+    pace(node, checked.await.map_err(io::Error::other)??).await;
+    Ok(())
+}
+
+async fn index(node: &Cluster) -> io::Result<()> {
+    let mut offset = 0;
+    loop {
+        let index = node.applied_state.index.clone();
+        let bytes = blocking::run(move || index.scrub(offset)).await?;
+        if bytes == 0 {
+            return Ok(());
+        }
+        offset += bytes;
+        pace(node, bytes).await;
+    }
+}
+
+/// Waits for as long as reading this many bytes may take.
+async fn pace(node: &Cluster, bytes: u64) {
+    sleep(Duration::from_millis(bytes.saturating_mul(1000) / node.config.scrub_bytes_per_second)).await;
+}
