@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     fs::{self, File, OpenOptions},
     io,
-    os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt},
+    os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     thread,
@@ -12,6 +12,7 @@ use std::{
 };
 
 use rustix::{
+    buffer::spare_capacity,
     fs::{FallocateFlags, FlockOperation},
     io::Errno,
 };
@@ -166,14 +167,26 @@ impl Disk for FileDisk {
         if len > UNCHECKED_READ_BYTES && opened.metadata()?.len() < end {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let mut bytes = vec![0; len];
-        opened.read_exact_at(&mut bytes, offset).map_err(|error| unreadable(file, offset, error))?;
+        // Not filled with zeros first, which takes as long as a read from the page cache.
+        let mut bytes = Vec::with_capacity(len);
+        while bytes.len() < len {
+            let at = offset + bytes.len() as u64;
+            match rustix::io::pread(&opened, spare_capacity(&mut bytes), at) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(_) | Err(Errno::INTR) => {}
+                Err(error) => return Err(unreadable(file, offset, error.into())),
+            }
+        }
+        bytes.truncate(len);
         Ok(bytes)
     }
 
     fn len(&self, file: &str) -> io::Result<Option<u64>> {
         match fs::metadata(self.directory.path.join(file)) {
-            Ok(metadata) => Ok(Some(metadata.len())),
+            Ok(metadata) => {
+                self.directory.close_if_replaced(file, &metadata);
+                Ok(Some(metadata.len()))
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
@@ -245,13 +258,15 @@ impl Directory {
             Op::SyncDir { dir } => self.sync_dir(&dir),
             Op::Truncate { file, len } => self.open_file(&file)?.set_len(len),
             Op::Rename { from, to } => {
+                let renamed = fs::rename(self.path.join(&from), self.path.join(&to));
                 self.close_file(&from);
                 self.close_file(&to);
-                fs::rename(self.path.join(from), self.path.join(to))
+                renamed
             }
             Op::Remove { file } => {
+                let removed = fs::remove_file(self.path.join(&file));
                 self.close_file(&file);
-                match fs::remove_file(self.path.join(file)) {
+                match removed {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
                     _ => Ok(()),
                 }
@@ -272,41 +287,52 @@ impl Directory {
                 Err(error) => return Err(error.into()),
             }
         }
-        self.cache_file(file, Arc::new(created));
+        cache_file(&mut self.open.lock().unwrap_or_else(PoisonError::into_inner), file, Arc::new(created));
         Ok(())
     }
 
     fn open_file(&self, file: &str) -> io::Result<Arc<File>> {
-        if let Some(opened) = self.open.lock().unwrap_or_else(PoisonError::into_inner).get(file) {
+        // Locked throughout: a file that is replaced meanwhile must not enter the cache after it was closed.
+        let mut cached = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(opened) = cached.get(file) {
             return Ok(opened.clone());
         }
         let open = || OpenOptions::new().read(true).write(self.writable).open(self.path.join(file));
         let opened = Arc::new(match open() {
             Err(error) if is_out_of_files(&error) => {
-                self.open.lock().unwrap_or_else(PoisonError::into_inner).clear();
+                cached.clear();
                 open()?
             }
             opened => opened?,
         });
-        self.cache_file(file, opened.clone());
+        cache_file(&mut cached, file, opened.clone());
         Ok(opened)
     }
 
-    fn cache_file(&self, file: &str, opened: Arc<File>) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if open.len() >= OPEN_FILES_MAX {
-            open.clear();
+    /// Closes a file if another program has given its name to another one, which has this metadata.
+    fn close_if_replaced(&self, file: &str, named: &fs::Metadata) {
+        let opened = self.open.lock().unwrap_or_else(PoisonError::into_inner).get(file).cloned();
+        if opened.is_some_and(|opened| opened.metadata().is_ok_and(|known| known.ino() != named.ino())) {
+            self.close_file(file);
         }
-        open.insert(file.to_owned(), opened);
     }
 
     fn close_file(&self, file: &str) {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(file);
+        let closed = self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(file);
+        // Without the lock, which the writer of the log needs: closing a removed file frees its blocks.
+        drop(closed);
     }
 
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
         File::open(self.path.join(dir))?.sync_all()
     }
+}
+
+fn cache_file(cached: &mut HashMap<String, Arc<File>>, file: &str, opened: Arc<File>) {
+    if cached.len() >= OPEN_FILES_MAX {
+        cached.clear();
+    }
+    cached.insert(file.to_owned(), opened);
 }
 
 /// Returns bytes that the disk or the file system cannot read any more as damage, so that they are repaired like bytes
@@ -450,5 +476,16 @@ mod tests {
         let error = results.recv().unwrap().unwrap_err();
         assert!(error.to_string().starts_with("failed to sync chunks/a"), "{error}");
         assert_eq!(disk.list("chunks").unwrap(), ["b"]);
+    }
+
+    #[test]
+    fn p8_a_file_that_another_program_replaces_is_opened_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = FileDisk::open(folder.path()).unwrap();
+        for content in [b"old", b"new"] {
+            fs::write(folder.path().join("other"), content).unwrap();
+            fs::rename(folder.path().join("other"), folder.path().join("file")).unwrap();
+            assert_eq!((disk.len("file").unwrap(), disk.read("file", 0, 3).unwrap()), (Some(3), content.to_vec()));
+        }
     }
 }
