@@ -114,10 +114,16 @@ impl Frame {
 
     /// Encodes it for `location`. The payload must be within [`PAYLOAD_BYTES_MAX`].
     pub fn encode(&self, location: FrameLocation, out: &mut Vec<u8>) {
+        out.reserve(self.bytes());
+        self.encode_header(location, out);
+        out.extend_from_slice(&self.payload);
+    }
+
+    /// Encodes the bytes before its payload.
+    pub(crate) fn encode_header(&self, location: FrameLocation, out: &mut Vec<u8>) {
         debug_assert!(self.payload.len() <= PAYLOAD_BYTES_MAX);
         let length = u32::try_from(self.bytes()).expect("a frame is at most 1 MiB and a header");
         let start = out.len();
-        out.reserve(self.bytes());
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(&[0; 4]);
         out.push(self.kind as u8);
@@ -127,8 +133,7 @@ impl Frame {
         out.extend_from_slice(&self.index.0.to_le_bytes());
         out.extend_from_slice(&self.term.0.to_le_bytes());
         out.extend_from_slice(&self.count.to_le_bytes());
-        out.extend_from_slice(&self.payload);
-        let sum = checksum(location, &out[start..]);
+        let sum = crc32c::crc32c_append(checksum(location, &out[start..]), &self.payload);
         out[start + 4..start + 8].copy_from_slice(&sum.to_le_bytes());
     }
 

@@ -12,8 +12,8 @@ pub struct JournalSettings {
 }
 
 impl JournalSettings {
-    /// Bytes of recent frames kept in memory: some seconds of a busy log.
-    pub const RECENT_BYTES_MAX: usize = 32 << 20;
+    /// Bytes of recent frames kept in memory: twice the most that a leader has in flight.
+    pub const RECENT_BYTES_MAX: usize = 8 << 20;
 }
 
 impl Default for JournalSettings {

@@ -5,7 +5,7 @@
 //! - One group is in flight at a time. Requests queue behind it in order: consecutive appends form one group, up to
 //!   [`GROUP_BYTES_MAX`]; any other request is its own group. The callbacks of a group are called after its last sync,
 //!   in order.
-//! - A group of frames is one write and one sync per chunk. The file of the next chunk is created only after the full
+//! - A group of frames is written, then synced, per chunk. The file of the next chunk is created only after the full
 //!   chunk is synced, and its name is synced before the callbacks. So only the last chunk can end in a torn write.
 //! - The watermark is written before a group, without a sync, and covers the previous group. So it is exact after a
 //!   crash of the process, except for the committed index, which may be a second old. After a crash of the machine it
@@ -39,6 +39,8 @@ use crate::{
 /// Bytes of one group of frames. A torn write is at most this long, so this also bounds the tail that may be truncated
 /// at a start.
 pub const GROUP_BYTES_MAX: usize = 2 << 20;
+/// A longer payload is written by a call of its own, which takes less time than copying it next to the others.
+const COPIED_BYTES_MAX: usize = 32 << 10;
 
 /// A request to the writer, or a report.
 pub(crate) enum Input {
@@ -120,6 +122,9 @@ struct Append {
 /// Consecutive bytes of one chunk.
 struct ChunkWrite {
     location: FrameLocation,
+    /// The first of them, up to the end of the last long payload.
+    parts: Vec<Bytes>,
+    /// The others.
     bytes: Vec<u8>,
 }
 
@@ -457,12 +462,17 @@ impl Append {
             let fresh = location.chunk == frame.index;
             let header = encode_header(location.chunk, chunk_bytes);
             let (offset, bytes) = if fresh { (0, header.to_vec()) } else { (location.offset, Vec::new()) };
-            self.writes.push(ChunkWrite { location: FrameLocation { offset, ..location }, bytes });
+            self.writes.push(ChunkWrite { location: FrameLocation { offset, ..location }, parts: Vec::new(), bytes });
         }
         let chunk_write = self.writes.last_mut().expect("one was pushed if there was none");
-        frame.encode(location, &mut chunk_write.bytes);
+        if frame.payload.len() <= COPIED_BYTES_MAX {
+            frame.encode(location, &mut chunk_write.bytes);
+        } else {
+            frame.encode_header(location, &mut chunk_write.bytes);
+            chunk_write.parts.extend([mem::take(&mut chunk_write.bytes).into(), frame.payload.clone()]);
+        }
         let end = location.offset + frame.bytes() as u64;
-        debug_assert_eq!(chunk_write.location.offset + chunk_write.bytes.len() as u64, end, "bytes in a row");
+        debug_assert_eq!(chunk_write.end(), end, "bytes in a row");
         self.bytes += frame.bytes();
         self.last = Some(frame.index);
         self.end = (FrameLocation { offset: end, ..location }, frame.index);
@@ -470,16 +480,23 @@ impl Append {
 }
 
 impl ChunkWrite {
+    fn end(&self) -> u64 {
+        self.location.offset + (self.parts.iter().map(Bytes::len).sum::<usize>() + self.bytes.len()) as u64
+    }
+
     fn ops(self, chunk_bytes: u64, ops: &mut Vec<Op>) {
-        let Self { location, bytes } = self;
-        let file = chunk_file(location.chunk);
-        let (fresh, end) = (location.offset == 0, location.offset + bytes.len() as u64);
+        let (end, Self { location, parts, bytes }) = (self.end(), self);
+        let (file, fresh, mut offset) = (chunk_file(location.chunk), location.offset == 0, location.offset);
         // Space is allocated before bytes are written, also for a last frame that exceeds the size of a chunk, so that
         // a write in place never waits for space.
         if fresh || end > chunk_bytes {
             ops.push(create(location.chunk, chunk_bytes.max(end)));
         }
-        ops.push(Op::Write { file: file.clone(), offset: location.offset, bytes: bytes.into() });
+        for bytes in parts.into_iter().chain([bytes.into()]).filter(|bytes| !bytes.is_empty()) {
+            let next = offset + bytes.len() as u64;
+            ops.push(Op::Write { file: file.clone(), offset, bytes });
+            offset = next;
+        }
         ops.push(Op::SyncData { file });
         if fresh {
             ops.push(Op::SyncDir { dir: CHUNK_DIR.into() });
