@@ -69,6 +69,14 @@ async fn repair(node: &Cluster, chunk: LogIndex) -> Result<(), Failure> {
     if Some(damage.frame.unwrap_or(chunk)) > node.journal.last_final() {
         return Err(needs_start(chunk, "the damaged entry is not committed"));
     }
+    // It might not start again, and then its intact events could not be exported.
+    if others.is_empty() {
+        let Damage { file, offset, found, .. } = damage;
+        return Err(Failure::Retry(format!(
+            "{file} is damaged at offset {offset}: {found}; no other member has a copy: export the events that are \
+             newer than the latest backup while this node runs, then restore that backup with `evener restore`"
+        )));
+    }
     Err(match survey(&node.links, &node.identity, &node.peer, &mut others, &damage).await {
         Finding::Waiting(why) => Failure::Retry(why + &failure),
         Finding::Lost(why) => Failure::Stop(why),

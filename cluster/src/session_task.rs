@@ -23,8 +23,8 @@ const RENEWALS: u32 = 10;
 
 /// The reason to stop when the leader finds that this node has lost acknowledged entries.
 const LOST_ENTRIES: &str = "it has lost entries that it had acknowledged: its data directory is an older copy, or \
-                            another process runs with a copy of it; start it with the newest directory; or with this \
-                            one, so that it joins again as a new member";
+                            another process runs with a copy of it; start it with the newest directory, without the \
+                            file `rejoin`; or with this one, so that it joins again as a new member";
 
 /// Keeps a session until the node stops.
 pub(crate) async fn run(node: Cluster) {

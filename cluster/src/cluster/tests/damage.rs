@@ -96,8 +96,9 @@ async fn p8_a_damaged_chunk_that_fills_up_is_repaired_and_then_sealed() {
     cluster.flip(2, &cluster.chunk(0), FIRST_FRAME);
     for id in (cluster.nodes[&1].status().head.0..).take(40) {
         cluster.append(1, id.into()).await.unwrap();
+        // A chunk is sealed when an entry is applied after it was synced.
+        pass(Duration::from_millis(100)).await;
     }
-    pass(Duration::from_secs(2)).await;
     cluster.until_repaired(2).await;
     assert_eq!(cluster.nodes[&2].journal.chunks(), cluster.nodes[&1].journal.chunks());
 }
@@ -223,4 +224,14 @@ async fn p8_the_same_damage_on_every_stopped_node_fails_their_starts() {
     for started in timeout(TEST_TIMEOUT, join_all(starts)).await.unwrap() {
         assert_lost(&started.err().unwrap().to_string(), &file);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_the_only_node_reports_damage_and_keeps_its_other_events_readable() {
+    let cluster = TestCluster::filled(81, 1, cold).await;
+    let (node, file) = (&cluster.nodes[&1], cluster.chunk(2));
+    cluster.flip(1, &file, FIRST_FRAME);
+    pass(Duration::from_secs(30)).await;
+    assert!(node.unrepaired_damage().unwrap().contains(&file) && node.status().stopped.is_none());
+    assert!(!cluster.can_read(1) && node.events().get(ContextId::DEFAULT, Position(99)).is_ok());
 }
