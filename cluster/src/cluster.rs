@@ -67,6 +67,8 @@ pub struct Inner {
     pub(crate) applied_state: AppliedState,
     pub(crate) events: EventReader,
     pub(crate) searches: Searches,
+    /// The checks of conditions that take seconds, one at a time.
+    pub(crate) long_checks: Searches,
     pub(crate) proposer: Arc<Proposer>,
     /// Written by one task, see [`crate::leadership_task`].
     pub(crate) leadership: watch::Sender<Leadership>,

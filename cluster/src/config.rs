@@ -126,11 +126,13 @@ pub struct Searches {
     pub running_max: usize,
     /// The maximum number of queued searches. More are refused as overload.
     pub waiting_max: usize,
+    /// The maximum number of probes of the index for the conditions of one append: a few seconds.
+    pub condition_probes_max: usize,
 }
 
 impl Default for Searches {
     fn default() -> Self {
-        Self { running_max: 2, waiting_max: 64 }
+        Self { running_max: 2, waiting_max: 64, condition_probes_max: 1 << 30 }
     }
 }
 

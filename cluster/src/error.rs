@@ -36,6 +36,8 @@ pub enum ErrorReason {
     NoLeader,
     /// The disk reserve of a node is reached.
     DiskReserve,
+    /// The conditions of an append take too long to check.
+    ConditionBudget,
 }
 
 /// Why a request to the cluster failed, or why its outcome is unknown.

@@ -207,8 +207,10 @@ impl Proposal {
 /// ```text
 /// groups u32 · each: context u32 · events u32 · repeatable u8 · commands u32 · each: kind u16 · length u32 · body
 /// ```
-pub(crate) fn encode<'g>(groups: impl ExactSizeIterator<Item = &'g Group>) -> Bytes {
-    let mut to = BytesMut::new();
+pub(crate) fn encode<'g>(groups: impl ExactSizeIterator<Item = &'g Group> + Clone) -> Bytes {
+    const GROUP_HEAD_BYTES: usize = 13;
+    let mut to =
+        BytesMut::with_capacity(groups.clone().fold(4, |bytes, group| bytes + GROUP_HEAD_BYTES + group.bytes()));
     to.put_u32_le(groups.len() as u32);
     for group in groups {
         to.put_u32_le(group.context.0);

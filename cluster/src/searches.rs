@@ -36,6 +36,12 @@ impl Searches {
         Self { running: Arc::new(Semaphore::new(settings.running_max)), settings, waiting: Arc::default() }
     }
 
+    /// Keeps every search waiting until the result is dropped.
+    #[cfg(test)]
+    pub(crate) fn occupy(&self) -> impl Sized {
+        self.running.try_acquire_many(self.settings.running_max as u32).expect("no search runs")
+    }
+
     /// Runs `search` on a thread for blocking work. Its argument is set to true if the returned future is dropped.
     ///
     /// # Errors
@@ -106,7 +112,7 @@ mod tests {
 
     #[tokio::test]
     async fn p10_searches_beyond_the_queue_limit_are_refused() {
-        let searches = Searches::new(Settings { running_max: 1, waiting_max: 1 });
+        let searches = Searches::new(Settings { running_max: 1, waiting_max: 1, ..Settings::default() });
         let (go, gate) = mpsc::channel::<()>();
         let (begun, has_begun) = tokio::sync::oneshot::channel();
         let running = searches.clone();

@@ -165,7 +165,7 @@ pub(crate) fn uuid_v5<'b>(parts: impl IntoIterator<Item = &'b [u8]>) -> Uuid {
 /// its producer gave it.
 pub fn identify(event: &mut Event) {
     if event.given_id.is_none() {
-        let given = event.id.to_string();
+        let given = event.id.hyphenated().encode_lower(&mut Uuid::encode_buffer()).to_owned();
         event.id = derived_id(&event.source, &given);
         event.given_id = Some(given);
     }

@@ -297,6 +297,9 @@ impl From<evener_cluster::Error> for ApiError {
         let refused = refusal.map(|refusal| Self::from(*refusal)).or_else(|| why.map(|why| Self::from(*why)));
         let error = match (refused, class) {
             (Some(refused), _) => refused,
+            (None, _) if reason == Some(ErrorReason::ConditionBudget) => {
+                Self::new(&codes::LIMIT, message).hint("a condition searches only the events from its marker on")
+            }
             (None, Theirs::Invalid) => Self::new(&codes::INVALID_CHANGE, message),
             (None, Theirs::Conflict) => Self::new(&codes::EXISTS, message),
             // Another node may accept what this one refuses because it is not the leader or has stopped.
@@ -306,7 +309,7 @@ impl From<evener_cluster::Error> for ApiError {
                 let code = match reason {
                     Some(ErrorReason::DiskReserve) => &codes::DISK_RESERVE,
                     Some(ErrorReason::NoLeader) => &codes::NO_LEADER,
-                    None => &codes::OVERLOADED,
+                    Some(ErrorReason::ConditionBudget) | None => &codes::OVERLOADED,
                 };
                 Self::new(code, message)
             }

@@ -6,10 +6,9 @@ use evener_core::{fuzz::Decoder, id::Position, time::Timestamp};
 
 use crate::{
     cloudevent,
-    engine::{Page, TABLE, Verb, peers},
-    event::Stored,
+    engine::{TABLE, Verb, peers},
+    event::{PackedEvents, Stored},
     exec,
-    http::grpc::reads::{self, ArrivingPages},
     settings::Sources,
     wire::{Call, append, binding, decode},
 };
@@ -21,7 +20,7 @@ pub fn decoders() -> Vec<Decoder> {
         Decoder::new("http-body", bodies, body_samples),
         Decoder::new("http-query", queries, query_samples),
         Decoder::new("http-answer", answers, answer_samples),
-        Decoder::new("http-events", pages, page_samples),
+        Decoder::new("packed-events", pages, page_samples),
         Decoder::new("cloudevent", cloudevents, cloudevent_samples),
         Decoder::new("handler-answer", handler_answer, handler_answers),
         Decoder::new("settings", settings, settings_samples),
@@ -139,15 +138,10 @@ fn answer_samples() -> Vec<Vec<u8>> {
     samples.iter().map(|(verb, body)| [&[choice(*verb)], body.as_bytes()].concat()).collect()
 }
 
-/// Decodes the answer to a read, which arrives in small parts.
+/// Decodes the events of the answer to a read.
 fn pages(bytes: &[u8]) {
-    let mut pages = ArrivingPages::default();
-    for part in bytes.chunks(7) {
-        pages.push(part);
-        while let Ok(Some(page)) = pages.next() {
-            page.events.iter().for_each(|stored| _ = cloudevent::stored_to_json(stored));
-        }
-    }
+    let events = PackedEvents::from_bytes(bytes.to_vec().into()).and_then(|events| events.unpack());
+    events.iter().flatten().for_each(|stored| _ = cloudevent::stored_to_json(stored));
 }
 
 fn page_samples() -> Vec<Vec<u8>> {
@@ -155,8 +149,7 @@ fn page_samples() -> Vec<Vec<u8>> {
         let event = cloudevent::from_json(&String::from_utf8(json).ok()?).ok()?;
         Some(Stored { position: Position(7), revision: None, recorded: Timestamp(1), event })
     });
-    let page = Page { events: events.collect(), next: Position(8), ..Page::default() };
-    vec![[reads::write(page.clone(), false), reads::write(page, true)].concat()]
+    vec![PackedEvents::from(events.collect::<Vec<_>>()).into_bytes().into()]
 }
 
 /// Parses an event in JSON. A valid event is encoded and parsed again.

@@ -473,16 +473,24 @@ impl Node {
     /// # Errors
     /// The errors of the request, after retries where those are safe.
     pub async fn ask(&self, request: Request) -> Result<Reply, ApiError> {
+        let reply = self.retrying(|| self.0.answers.call_ref(&request)).await?;
+        self.0.inline.after(&request, reply).await
+    }
+
+    /// Repeats an attempt as long as that may help.
+    async fn retrying<T, F: Future<Output = Result<T, ApiError>>>(
+        &self,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, ApiError> {
         let begun = Instant::now();
         let mut unknown = UnknownOutcome::default();
         loop {
-            let error = match self.0.answers.call(request.clone()).await.map_err(|error| unknown.apply(error)) {
+            let error = match attempt().await.map_err(|error| unknown.apply(error)) {
                 Err(error) if error.may_repeat() && begun.elapsed() < self.0.retry_time => error,
-                Ok(reply) => return self.0.inline.after(&request, reply).await,
-                refused => return refused,
+                answer => return answer,
             };
             let requested = error.retry_after_ms.map(|wait| Duration::from_millis(u64::from(wait)));
-            tokio::time::sleep(requested.unwrap_or(PAUSE).min(PAUSE_MAX).min(self.0.retry_time)).await;
+            Box::pin(tokio::time::sleep(requested.unwrap_or(PAUSE).min(PAUSE_MAX).min(self.0.retry_time))).await;
         }
     }
 }

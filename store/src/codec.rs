@@ -20,9 +20,7 @@
 //! canonical form, lower case with hyphens, stored in 16 bytes. The other bits are 0.
 
 use bincode::{
-    BorrowDecode,
     config::{Configuration, Limit, LittleEndian, Varint},
-    de::{BorrowDecoder, Decode, read::Reader},
     enc::{Encode, Encoder, write::Writer},
     error::{DecodeError as BincodeError, EncodeError},
 };
@@ -33,7 +31,8 @@ use uuid::Uuid;
 
 mod encoded_event;
 
-pub use encoded_event::EncodedEvent;
+pub use encoded_event::{EncodedEvent, EventParts};
+pub(crate) use encoded_event::{borrow_event, event_parts, stream_of, tags_of};
 
 /// Bytes of an encoded entry of the log, checked before an entry is proposed.
 pub const ENTRY_BYTES_MAX: usize = 1 << 20;
@@ -226,42 +225,9 @@ pub(crate) fn take_event(bytes: &[u8]) -> Result<Event, DecodeError> {
     borrow_event(bytes).map(Event::from)
 }
 
-/// Reads the event in `bytes` without copying its texts.
-pub(crate) fn borrow_event(bytes: &[u8]) -> Result<EncodedEvent<'_>, DecodeError> {
-    let (event, used) = borrow::<EncodedEvent<'_>>(bytes)?;
-    Ok(event.with_data(&bytes[used..]))
-}
-
-/// Checks that [`take_event`] can read `bytes`, without allocating memory.
+/// Checks that [`take_event`] can read `bytes`.
 pub(crate) fn check_event(bytes: &[u8]) -> Result<(), DecodeError> {
-    borrow::<EventParts<'_>>(bytes).map(drop)
-}
-
-/// Returns the parts of the event in `bytes` that routing and handlers need. If this succeeds, [`take_event`] does,
-/// too.
-pub(crate) fn event_parts(bytes: &[u8]) -> Result<EventParts<'_>, DecodeError> {
-    let (parts, used) = borrow::<EventParts<'_>>(bytes)?;
-    Ok(EventParts { data: &bytes[used..], ..parts })
-}
-
-/// Returns the tags of an event, from the bytes that begin with their count.
-pub(crate) fn tags_of(bytes: &[u8]) -> Result<Vec<&str>, DecodeError> {
-    let decoded = bincode::borrow_decode_from_slice::<List<&str>, _>(bytes, limited::<MESSAGE_BYTES_MAX>());
-    decoded.map(|(tags, _)| tags.0).map_err(|error| decode_error("the tags of an event", bytes, error))
-}
-
-fn borrow<'b, T: BorrowDecode<'b, ()>>(bytes: &'b [u8]) -> Result<(T, usize), DecodeError> {
-    const WHAT: &str = "an event";
-    check_limit(WHAT, "message_bytes_max", MESSAGE_BYTES_MAX, bytes)?;
-    // The flags show whether a newer build wrote the event.
-    if let Some(Ok(flags)) = bytes.get(16..18).map(<[u8; 2]>::try_from)
-        && !is_known(u16::from_le_bytes(flags))
-    {
-        let how = format!("its flags {:#06x} are", u16::from_le_bytes(flags));
-        return Err(DecodeError::Newer { what: WHAT, how });
-    }
-    let decoded = bincode::borrow_decode_from_slice(bytes, limited::<MESSAGE_BYTES_MAX>());
-    decoded.map_err(|error| decode_error(WHAT, bytes, error))
+    borrow_event(bytes).map(drop)
 }
 
 /// Encodes an event without its data.
@@ -322,68 +288,12 @@ fn canonical_uuid(text: &str) -> Option<Uuid> {
     (*id.hyphenated().encode_lower(&mut Uuid::encode_buffer()) == *text).then_some(id)
 }
 
-/// The parts of an encoded event by which it is routed, and its payload. Their decoder reads the same values as that of
-/// a whole event, in the same order.
-#[derive(Clone, Copy, Debug)]
-pub struct EventParts<'b> {
-    /// Its type.
-    pub kind: &'b str,
-    /// Its stream.
-    pub stream: Option<&'b str>,
-    /// Its key.
-    pub key: Option<&'b str>,
-    /// The kind of its payload.
-    pub data_kind: DataKind,
-    /// Its payload.
-    pub data: &'b [u8],
-}
-
-impl<'de, C> BorrowDecode<'de, C> for EventParts<'de> {
-    fn borrow_decode<D: BorrowDecoder<'de, Context = C>>(decoder: &mut D) -> Result<Self, BincodeError> {
-        <[u8; 16]>::decode(decoder)?;
-        let flags = u16::from_le_bytes(<[u8; 2]>::decode(decoder)?);
-        let data_kind = data_kind_of(flags).ok_or(BincodeError::Other("its flags are unknown"))?;
-        let set = |bit: u16| flags >> bit & 1 == 1;
-        let text = |decoder: &mut D| <&str>::borrow_decode(decoder);
-        let optional = |bit, decoder: &mut D| set(bit).then(|| text(decoder)).transpose();
-        let (kind, stream) = (text(decoder)?, optional(0, decoder)?);
-        for _ in 0..bounded_count(decoder)? {
-            text(decoder)?;
-        }
-        let key = optional(1, decoder)?;
-        text(decoder)?;
-        optional(2, decoder)?;
-        if set(GIVEN_UUID) {
-            if set(2) {
-                return Err(BincodeError::Other("it has two given ids"));
-            }
-            <[u8; 16]>::decode(decoder)?;
-        }
-        (3..EXTENSIONS).try_for_each(|bit| optional(bit, decoder).map(drop))?;
-        if set(EXTENSIONS) {
-            for _ in 0..bounded_count(decoder)? {
-                text(decoder)?;
-                text(decoder)?;
-            }
-        }
-        if set(KEY_ID) {
-            u32::decode(decoder)?;
-        }
-        Ok(Self { kind, stream, key, data_kind, data: &[] })
-    }
-}
-
 const fn number_of(kind: DataKind) -> u8 {
     match kind {
         DataKind::None => 0,
         DataKind::Json => 1,
         DataKind::Binary => 2,
     }
-}
-
-/// Returns whether this build knows these flags of an event.
-const fn is_known(flags: u16) -> bool {
-    data_kind_of(flags).is_some()
 }
 
 const fn data_kind_of(flags: u16) -> Option<DataKind> {
@@ -433,28 +343,5 @@ impl Writer for VecWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
         self.0.extend_from_slice(bytes);
         Ok(())
-    }
-}
-
-/// Reads the count of a list and checks it against the remaining bytes: an item has at least one byte.
-fn bounded_count<'de, D: BorrowDecoder<'de>>(decoder: &mut D) -> Result<usize, BincodeError> {
-    let count = usize::decode(decoder)?;
-    match decoder.reader().peek_read(count) {
-        Some(_) => Ok(count),
-        None => Err(BincodeError::UnexpectedEnd { additional: count }),
-    }
-}
-
-/// A list whose count is checked against the remaining bytes before its memory is allocated.
-struct List<T>(Vec<T>);
-
-impl<'de, C, T: BorrowDecode<'de, C>> BorrowDecode<'de, C> for List<T> {
-    fn borrow_decode<D: BorrowDecoder<'de, Context = C>>(decoder: &mut D) -> Result<Self, BincodeError> {
-        let count = bounded_count(decoder)?;
-        let mut items = Vec::with_capacity(count);
-        for _ in 0..count {
-            items.push(T::borrow_decode(decoder)?);
-        }
-        Ok(Self(items))
     }
 }

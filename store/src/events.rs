@@ -8,7 +8,9 @@
 //! when a handler needs them.
 
 mod blocks;
+mod last_entries;
 mod log_event;
+mod packed;
 
 use std::{io, sync::Arc};
 
@@ -20,7 +22,11 @@ use evener_core::{
     time::Timestamp,
 };
 
-use self::blocks::{BlockCache, BlockEvents};
+use self::{
+    blocks::{BlockCache, BlockEvents},
+    last_entries::LastEntries,
+    packed::Packer,
+};
 use crate::{
     codec::{DecodeError, take_event},
     index::{EventLocation, Index, IndexView, PROBES_MAX, Wanted},
@@ -31,6 +37,7 @@ use crate::{
 pub use self::{
     blocks::{BLOCK_BYTES_MAX, BLOCK_EVENTS_MAX, BLOCKS_BYTES_MAX, Block, BlockEvent},
     log_event::LogEvent,
+    packed::PackedEvents,
 };
 pub use crate::codec::EventParts;
 
@@ -51,6 +58,8 @@ const MERGED_BACKWARD_EVENTS: usize = 32;
 const FETCH_BYTES_MAX: usize = 1 << 20;
 /// Unwanted frames between two wanted ones that are fetched too, to save a second fetch.
 const FETCH_GAP_MAX: u64 = 4;
+/// A fetch of this many events is likely to be followed by one of the next events.
+const LONG_FETCH_EVENTS: usize = 64;
 
 /// Which events to read.
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +82,7 @@ pub struct Query<'q> {
 
 /// An event in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct Stored<E = Event> {
     /// Its position in its context.
     pub position: Position,
     /// Its number within its stream, if it has one.
@@ -81,14 +90,14 @@ pub struct Stored {
     /// When the log recorded it.
     pub recorded: Timestamp,
     /// The event.
-    pub event: Event,
+    pub event: E,
 }
 
 /// The result of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Page {
+pub struct Page<E = Vec<Stored>> {
     /// The events in the requested order.
-    pub events: Vec<Stored>,
+    pub events: E,
     /// Where to continue: the next `from`, or the next `to` when reading backwards.
     pub next: Position,
     /// The marker for conditions: a reader that has read the range from its start to here (backwards: from its end to
@@ -115,6 +124,9 @@ pub enum ReadError {
         #[source]
         source: io::Error,
     },
+    /// An event cannot be decoded.
+    #[error("failed to read a page of events")]
+    Event(#[from] DecodeError),
     /// The journal has no such entry.
     #[error(
         "failed to read the event at position {position}: entry {index} should hold it and is not in the journal; \
@@ -145,13 +157,14 @@ pub struct EventReader {
     journal: Journal,
     index: Index,
     blocks: Arc<BlockCache>,
+    last_entries: Arc<LastEntries>,
 }
 
 impl EventReader {
     /// Creates a reader of the events in `journal` that `index` locates.
     #[must_use]
     pub fn new(journal: Journal, index: Index) -> Self {
-        Self { journal, index, blocks: Arc::default() }
+        Self { journal, index, blocks: Arc::default(), last_entries: Arc::default() }
     }
 
     /// Returns the head of a context: the position of its next event.
@@ -181,6 +194,16 @@ impl EventReader {
     ///
     /// The disk fails, or the entry of an event is missing or cannot be decoded.
     pub fn read_within(&self, query: &Query<'_>, bytes_max: usize) -> Result<Page, ReadError> {
+        let Page { events, next, marker, head, more } = self.read_packed(query, bytes_max)?;
+        Ok(Page { events: events.unpack()?, next, marker, head, more })
+    }
+
+    /// Reads one page as [`read_within`](Self::read_within) does, without decoding its events.
+    ///
+    /// # Errors
+    ///
+    /// The disk fails, or the entry of an event is missing or cannot be decoded.
+    pub fn read_packed(&self, query: &Query<'_>, bytes_max: usize) -> Result<Page<PackedEvents>, ReadError> {
         let bytes_max = bytes_max.min(PAGE_BYTES_MAX);
         if self.index.is_merged(query.context) {
             return self.read_merged(query, bytes_max);
@@ -195,14 +218,16 @@ impl EventReader {
             backwards: query.backwards,
         };
         let (mut low, mut high) = (from, to);
-        let mut page = PageBuilder::default();
-        let mut probes = 0;
-        while low < high && page.events.len() < limit && page.bytes < bytes_max && probes < PAGE_PROBES_MAX {
-            let max = (limit - page.events.len()).min(SELECT_EVENTS_MAX);
+        let (mut page, mut probes) = (Packer::default(), 0);
+        while low < high && page.len() < limit && page.event_bytes() < bytes_max && probes < PAGE_PROBES_MAX {
+            let max = (limit - page.len()).min(SELECT_EVENTS_MAX);
             let found = self.index.select(&wanted, low, high, max)?;
             probes += found.probes;
-            let rest = self.fetch(&found.locations, &mut page, bytes_max)?;
-            let reached = match (rest, page.events.last()) {
+            if page.len() == 0 && found.locations.len() == SELECT_EVENTS_MAX {
+                page.reserve(limit, bytes_max.min(FETCH_BYTES_MAX));
+            }
+            let rest = self.pack(&found.locations, &mut page, bytes_max)?;
+            let reached = match (rest, found.locations.iter().nth_back(rest)) {
                 (0, _) | (_, None) => found.reached,
                 (_, Some(last)) if query.backwards => last.position,
                 (_, Some(last)) => last.position.next(),
@@ -213,13 +238,13 @@ impl EventReader {
                 low = reached;
             }
         }
-        self.assign_revisions(query.context, &mut page.events)?;
+        page.assign_revisions(&self.index, query.context)?;
         let (next, marker) = if query.backwards { (high, to) } else { (low, low.min(head)) };
-        Ok(Page { events: page.events, next, marker, head, more: low < high })
+        Ok(Page { events: page.finish(), next, marker, head, more: low < high })
     }
 
     /// Reads one page of a merged context, for which the index has no postings: every event is fetched.
-    fn read_merged(&self, query: &Query<'_>, bytes_max: usize) -> Result<Page, ReadError> {
+    fn read_merged(&self, query: &Query<'_>, bytes_max: usize) -> Result<Page<PackedEvents>, ReadError> {
         let head = self.head(query.context);
         let (from, to) = (query.from, query.to.unwrap_or(head).min(head));
         let (limit, matcher) = (query.limit.min(PAGE_EVENTS_MAX), Matcher::new(query.criteria));
@@ -261,7 +286,7 @@ impl EventReader {
             }
         }
         let (next, marker) = if query.backwards { (high, to) } else { (low, low.min(head)) };
-        Ok(Page { events: page.events, next, marker, head, more: low < high })
+        Ok(Page { events: page.events.into(), next, marker, head, more: low < high })
     }
 
     /// Returns the event at a position, or `None` at or beyond the head.
@@ -271,10 +296,10 @@ impl EventReader {
     /// The disk fails, or the entry of an event is missing or cannot be decoded.
     pub fn get(&self, context: ContextId, position: Position) -> Result<Option<Stored>, ReadError> {
         let locations = self.index.run(context, position, 1)?;
-        let mut page = PageBuilder::default();
-        self.fetch(&locations, &mut page, PAGE_BYTES_MAX)?;
-        self.assign_revisions(context, &mut page.events)?;
-        Ok(page.events.pop())
+        let mut page = Packer::default();
+        self.pack(&locations, &mut page, PAGE_BYTES_MAX)?;
+        page.assign_revisions(&self.index, context)?;
+        Ok(page.finish().unpack()?.pop())
     }
 
     /// Returns consecutive events from position `from`: none at the head, otherwise at least one and at most
@@ -306,6 +331,15 @@ impl EventReader {
             Ok(bytes_fetched >= BLOCK_BYTES_MAX)
         })?;
         Ok(BlockEvents::new(from, events, (self.index.clone(), context)))
+    }
+
+    /// Fetches the events at `locations` until the page has `bytes_max`; returns how many are left.
+    fn pack(&self, locations: &[EventLocation], page: &mut Packer, bytes_max: usize) -> Result<usize, ReadError> {
+        let room = bytes_max.saturating_sub(page.event_bytes());
+        self.fetch_each(locations, room.min(FETCH_BYTES_MAX), |&EventLocation { position, recorded, .. }, _, event| {
+            page.push(&Stored { position, revision: None, recorded, event });
+            Ok(page.event_bytes() >= bytes_max)
+        })
     }
 
     /// Fetches and decodes the events at `locations` until the page has `bytes_max`; returns how many are left.
@@ -349,8 +383,12 @@ impl EventReader {
                         events = Some((number, of_command));
                         take(location, &entry, of_command.bytes(location.nth as usize)?)
                     };
-                    if read().map_err(|source| broken(location.position, source))? {
-                        return Ok(rest.len() - nth - 1);
+                    let left = rest.len() - nth - 1;
+                    if read().map_err(|source| broken(location.position, source))? || left == 0 {
+                        if locations.len() >= LONG_FETCH_EVENTS {
+                            self.last_entries.put(index, entry.clone());
+                        }
+                        return Ok(left);
                     }
                 }
                 rest = others;
@@ -369,6 +407,9 @@ impl EventReader {
         bytes_max: usize,
     ) -> Result<Vec<(LogIndex, Bytes)>, ReadError> {
         let Some(first) = locations.first() else { return Ok(Vec::new()) };
+        if let Some(entry) = self.last_entries.take(first.index) {
+            return Ok(vec![entry]);
+        }
         let mut last = first.index;
         // Backwards, each entry is read alone.
         for location in locations {
@@ -378,22 +419,12 @@ impl EventReader {
             last = location.index;
         }
         let failed = |source| ReadError::Io { index: first.index, source };
-        let frames = self.journal.read(first.index, last.next(), bytes_max).map_err(failed)?;
+        let frames = self.journal.read_some(first.index, last.next(), bytes_max).map_err(failed)?;
         Ok(frames.into_iter().map(|frame| (frame.index, frame.payload)).collect())
-    }
-
-    /// Sets the revisions of the events.
-    fn assign_revisions(&self, context: ContextId, events: &mut [Stored]) -> Result<(), ReadError> {
-        let named = events.iter().map(|stored| Some((stored.event.stream.as_deref()?, stored.position)));
-        let revisions = self.index.revisions(context, named)?;
-        for (stored, revision) in events.iter_mut().zip(revisions) {
-            stored.revision = revision;
-        }
-        Ok(())
     }
 }
 
-/// A page that is being filled.
+/// A page of a merged context that is being filled.
 #[derive(Debug, Default)]
 struct PageBuilder {
     events: Vec<Stored>,

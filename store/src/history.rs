@@ -1,7 +1,7 @@
 //! The history at one moment, which conditions of appends are checked against.
 //!
 //! A condition may refer to the whole history. The search runs in short steps and counts their probes. A search that
-//! has exhausted its probes finds nothing more and reports this, so that the caller can repeat it without a limit off
+//! has exhausted its probes finds nothing more and reports this, so that the caller can repeat it with more of them off
 //! the append path, or drop it.
 
 use std::{
@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The ids that are searched for together: few enough that this delays no other append.
-const IDS_AT_ONCE: usize = 64;
+const IDS_AT_ONCE: usize = 256;
 
 /// Probes of a check that other requests wait for: about a millisecond.
 pub const SHORT_CHECK_PROBES_MAX: usize = 8_192;
@@ -38,6 +38,8 @@ pub struct HistorySearch {
     probes_left: Cell<usize>,
     cancelled: Option<Arc<AtomicBool>>,
     error: RefCell<Option<ReadError>>,
+    /// A context that has only derived ids.
+    all_derived: Cell<Option<ContextId>>,
 }
 
 impl HistorySearch {
@@ -45,13 +47,20 @@ impl HistorySearch {
     #[must_use]
     pub fn new(reader: EventReader, probes_max: usize) -> Self {
         let probes_left = Cell::new(probes_max);
-        Self { view: reader.view(), reader, probes_left, cancelled: None, error: RefCell::default() }
+        Self {
+            view: reader.view(),
+            reader,
+            probes_left,
+            cancelled: None,
+            error: RefCell::default(),
+            all_derived: Cell::default(),
+        }
     }
 
-    /// Creates a search of the current history without a limit, until it is cancelled.
+    /// Makes it also end when `cancelled` is set.
     #[must_use]
-    pub fn unlimited(reader: EventReader, cancelled: Arc<AtomicBool>) -> Self {
-        Self { cancelled: Some(cancelled), ..Self::new(reader, usize::MAX) }
+    pub fn until(self, cancelled: Arc<AtomicBool>) -> Self {
+        Self { cancelled: Some(cancelled), ..self }
     }
 
     /// Returns whether the search ended early, so that it may have missed matches.
@@ -105,6 +114,13 @@ impl History for HistorySearch {
     }
 
     fn event_id(&self, context: ContextId, id: Uuid) -> Option<(Position, u64)> {
+        // Most events are also searched for under the id that an earlier version would have given them.
+        if !Event::may_be_derived(id)
+            && (self.all_derived.get() == Some(context) || !self.view.has_underived_ids(context))
+        {
+            self.all_derived.set(Some(context));
+            return None;
+        }
         self.event_ids(context, &[id]).pop()?
     }
 
@@ -165,7 +181,7 @@ mod tests {
         assert_eq!(search(&short, &["odd"]), None, "an exhausted search finds nothing more");
 
         let cancelled = Arc::new(AtomicBool::new(false));
-        let long = HistorySearch::unlimited(reader, cancelled.clone());
+        let long = HistorySearch::new(reader, usize::MAX).until(cancelled.clone());
         assert_eq!((search(&long, &["odd", "even"]), long.is_exhausted()), (None, false));
         cancelled.store(true, Relaxed);
         assert_eq!((search(&long, &["odd"]), long.is_exhausted()), (None, true));

@@ -49,6 +49,7 @@ pub use self::{
 mod file;
 mod files;
 mod filter;
+mod id_key;
 mod locations;
 mod memory;
 mod merged;
@@ -299,28 +300,26 @@ impl Index {
     /// # Errors
     ///
     /// The disk fails.
-    pub fn revisions<'s>(
+    pub fn revisions<'s, S: AsRef<[u8]> + ?Sized + 's>(
         &self,
         context: ContextId,
-        events: impl Iterator<Item = Option<(&'s str, Position)>> + Clone,
+        events: impl Iterator<Item = Option<(&'s S, Position)>> + Clone,
     ) -> io::Result<Vec<Option<Revision>>> {
         self.repairing(|| {
             let complete = self.0.parts.read().complete.clone();
-            let mut near = None;
-            let revision = |(stream, at): (&str, Position)| {
+            let mut near = None::<(&FileContext, _)>;
+            let mut revision = |(stream, at): (&S, Position)| {
                 let holds = |part: &&FileContext| part.first() <= at && at < part.head();
-                let mut files = complete.iter().rev().filter_map(|part| part.file_context(context));
-                let Some(file) = files.find(holds) else {
-                    let name = Name::new(NameKind::Stream, stream);
+                if !near.as_ref().is_some_and(|(file, _)| holds(file)) {
+                    let file = complete.iter().rev().filter_map(|part| part.file_context(context)).find(holds);
+                    near = file.map(|file| (file, file.revisions.list()));
+                }
+                let Some((file, revisions)) = &mut near else {
+                    let name = Name::new(NameKind::Stream, str::from_utf8(stream.as_ref()).map_err(io::Error::other)?);
                     return Ok(self.stream_events(context, &name, at.next())?.checked_sub(1).map(Revision));
-                };
-                let (_, revisions) = match near.take().filter(|(known, _)| std::ptr::eq(*known, file)) {
-                    Some(known) => near.insert(known),
-                    None => near.insert((file, file.revisions.list())),
                 };
                 revisions.get(at.0 - file.first().0).map(|found| Some(Revision(found.0)))
             };
-            let mut revision = revision;
             events.clone().map(|event| event.map_or(Ok(None), &mut revision)).collect()
         })
     }

@@ -1,24 +1,31 @@
 //! Appends: checked against the state applied here, then proposed to the log.
 
-use std::{borrow::Cow, mem::take};
+use std::{borrow::Cow, mem::take, sync::Arc};
 
 use evener_core::{
     append::{self, Appended, Checked, Refusal, Request, Stamp},
     command::{Outcome, RefusalReason},
     event::Event,
     id::FeatureLevel,
+    limits::Limits,
     reason::{Invalid, NotFound},
 };
-use evener_store::history::{HistorySearch, SHORT_CHECK_PROBES_MAX};
+use evener_store::{
+    events::{PAGE_PROBES_MAX, ReadError},
+    history::{HistorySearch, SHORT_CHECK_PROBES_MAX},
+};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Cluster, propose::RETRY_DELAY};
 use crate::{
     disk_reserve,
-    error::{Class, Error},
+    error::{Class, Error, ErrorReason},
     proposal::Group,
     searches::SearchPhase,
 };
+
+/// What makes a condition cheaper.
+const NARROWER: &str = "read with the same criteria first and use the marker of that read, or add a rare tag";
 
 impl Cluster {
     /// Awaits appends that are made together: they enter the log together, unless some need a longer check.
@@ -71,7 +78,7 @@ impl Cluster {
         loop {
             // The check runs outside apply, against the state applied here. A request refused now would be refused
             // at its place in the log too, because history only grows.
-            let stamp = match self.check(&request).await? {
+            let stamp = match self.check(&request, deadline).await? {
                 Checked::Answered(appended) => return Ok(appended),
                 Checked::Refused(refusal) => return Err(refusal.into()),
                 Checked::Passed(stamp) => stamp,
@@ -96,26 +103,39 @@ impl Cluster {
     }
 
     /// Checks an append against the state applied here. A check that reads far back continues on a search thread.
-    async fn check(&self, request: &Request) -> Result<Checked, Error> {
+    async fn check(&self, request: &Request, deadline: Instant) -> Result<Checked, Error> {
         let limits = self.applied_state.view.state().limits;
-        let (checked, exhausted) = {
-            let past = HistorySearch::new(self.events.clone(), SHORT_CHECK_PROBES_MAX);
-            let checked = append::check(&past, &limits, request);
-            (past.checked(checked)?, past.is_exhausted())
-        };
-        match checked {
-            Checked::Passed(_) if exhausted => {
-                let (events, request) = (self.events.clone(), request.clone());
-                let check = move |cancelled| {
-                    let past = HistorySearch::unlimited(events, cancelled);
-                    let checked = append::check(&past, &limits, &request);
-                    past.checked(checked)
-                };
-                Ok(Box::pin(self.searches.run(SearchPhase::Start, check)).await??)
-            }
-            // A refusal stays a refusal, whatever the rest of the history holds.
-            checked => Ok(checked),
+        let short = check_in(&HistorySearch::new(self.events.clone(), SHORT_CHECK_PROBES_MAX), &limits, request)?;
+        if let Some(checked) = short {
+            return Ok(checked);
         }
+        Box::pin(timeout_at(deadline, self.check_far_back(request, limits))).await.unwrap_or_else(|_| {
+            let message =
+                format!("the conditions were not checked within {:?}: {NARROWER}", self.config.proposer.deadline);
+            Err(Error::new(Class::Overloaded, message).retry_after(RETRY_DELAY))
+        })
+    }
+
+    /// Checks an append among the reads if that takes as long as a few pages, and otherwise in a queue of its own: so
+    /// the longest checks delay only each other.
+    async fn check_far_back(&self, request: &Request, limits: Limits) -> Result<Checked, Error> {
+        let (request, max) = (Arc::new(request.clone()), self.config.searches.condition_probes_max);
+        for (queue, probes) in [(&self.searches, max.min(4 * PAGE_PROBES_MAX)), (&self.long_checks, max)] {
+            let (events, request) = (self.events.clone(), request.clone());
+            let check =
+                move |cancelled| check_in(&HistorySearch::new(events, probes).until(cancelled), &limits, &request);
+            if let Some(checked) = queue.run(SearchPhase::Start, check).await?? {
+                return Ok(checked);
+            }
+        }
+        // The probes differ between nodes, so another one may have stored an earlier attempt.
+        self.barrier().await?;
+        if let Some(checked) = check_in(&HistorySearch::new(self.events.clone(), 0), &limits, &request)? {
+            return Ok(checked);
+        }
+        let message =
+            format!("the conditions need more than {max} probes of the index (condition_probes_max): {NARROWER}");
+        Err(Error { reason: Some(ErrorReason::ConditionBudget), ..Error::new(Class::Invalid, message) })
     }
 
     /// Waits until the first entry of the log is applied here. Before that, a node that has just joined knows no
@@ -138,6 +158,15 @@ impl Cluster {
     pub(super) fn check_disk_reserve(&self) -> Result<(), Error> {
         self.append_refusal().map_or(Ok(()), |why| Err(disk_reserve::refused(why)))
     }
+}
+
+/// Checks an append; returns `None` if the search ended before the result was known.
+fn check_in(past: &HistorySearch, limits: &Limits, request: &Request) -> Result<Option<Checked>, ReadError> {
+    past.checked(match append::check(past, limits, request) {
+        Checked::Passed(_) if past.is_exhausted() => None,
+        // A refusal stays a refusal, whatever the rest of the history holds.
+        checked => Some(checked),
+    })
 }
 
 /// Moves the markers of the conditions to the position up to which they were checked: no earlier event matches, so

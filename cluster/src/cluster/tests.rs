@@ -2,6 +2,7 @@
 
 mod checkpoints;
 mod clocks;
+mod conditions;
 mod damage;
 mod disk_reserve;
 mod elections;

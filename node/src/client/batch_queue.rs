@@ -4,21 +4,14 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use evener_core::append::{self, Appended};
+use evener_core::append::Appended;
 use tokio::{
     sync::{Semaphore, mpsc, oneshot},
-    time::Instant,
+    time::{Instant, timeout_at},
 };
 
-use super::{Answer, Client};
-use crate::{
-    codes,
-    engine::{Reply, Verb},
-    error::ApiError,
-    http::grpc::appends,
-    unknown_outcome::UnknownOutcome,
-    wire::Call,
-};
+use super::{ATTEMPT_TIMEOUT, Client};
+use crate::{codes, error::ApiError};
 
 /// Maximum number of appends in a batch.
 pub const BATCH_APPENDS: usize = 1_024;
@@ -31,6 +24,11 @@ pub const BATCHES_IN_FLIGHT: usize = 3;
 const DIVIDED_BYTES: usize = 64 << 10;
 /// Maximum number of appends in the queue; further callers wait for space in it.
 const QUEUE_APPENDS_MAX: usize = 16_384;
+/// How long after its deadline an append waits for the error of its batch, which names the server and the cause.
+const ERROR_WAIT: Duration = Duration::from_millis(100);
+
+/// The server to which an append was sent, and the result.
+type Attempt = (Arc<str>, Result<Appended, ApiError>);
 
 /// The queue in front of the batches.
 #[derive(Debug)]
@@ -39,7 +37,8 @@ pub(super) struct BatchQueue(mpsc::Sender<PendingAppend>);
 #[derive(Debug)]
 struct PendingAppend {
     message: Bytes,
-    answer: oneshot::Sender<Result<Appended, ApiError>>,
+    until: Option<Instant>,
+    answer: oneshot::Sender<Attempt>,
 }
 
 impl BatchQueue {
@@ -50,25 +49,26 @@ impl BatchQueue {
         Self(queue)
     }
 
-    /// Appends with the next batch, and retries as long as that may help.
-    pub(super) async fn append(&self, request: &append::Request, retry_time: Duration) -> Result<Appended, ApiError> {
-        let (begun, mut unknown) = (Instant::now(), UnknownOutcome::default());
-        let message = Bytes::from(appends::write(request));
-        loop {
-            let (answer, answered) = oneshot::channel();
-            let sent = self.0.send(PendingAppend { message: message.clone(), answer }).await;
-            let result = match sent {
-                Ok(()) => answered.await.unwrap_or_else(|_| Err(stopped())),
-                Err(_) => Err(stopped()),
-            };
-            match result.map_err(|error| unknown.apply(error)) {
-                Err(error) if error.may_repeat() && begun.elapsed() < retry_time => {
-                    let wait = error.retry_after_ms.unwrap_or(25).min(500);
-                    tokio::time::sleep(Duration::from_millis(u64::from(wait))).await;
-                }
-                result => return result,
-            }
-        }
+    /// Returns whether its task runs.
+    pub(super) fn is_running(&self) -> bool {
+        !self.0.is_closed()
+    }
+
+    /// Sends an encoded append once, with the next batch; `until` is its deadline.
+    pub(super) async fn append(&self, message: Bytes, until: Option<Instant>) -> Attempt {
+        let (answer, answered) = oneshot::channel();
+        let attempt = async {
+            // If the task has ended, the sender of the answer is dropped.
+            let _ = self.0.send(PendingAppend { message, until, answer }).await;
+            answered.await
+        };
+        let latest = until.unwrap_or_else(|| Instant::now() + ATTEMPT_TIMEOUT) + ERROR_WAIT;
+        let why = match timeout_at(latest, attempt).await {
+            Ok(Ok(attempt)) => return attempt,
+            Ok(Err(_)) => "the client was stopped while an append was in flight",
+            Err(_) => "the append waited behind others of this client, and was not answered in time",
+        };
+        (Arc::default(), Err(ApiError::new(&codes::OUTCOME_UNKNOWN, why)))
     }
 }
 
@@ -114,33 +114,25 @@ fn next_batch(backlog: &mut VecDeque<PendingAppend>, free: usize) -> Vec<Pending
     backlog.drain(..count.min(backlog.len())).collect()
 }
 
-async fn send(client: &Client, batch: Vec<PendingAppend>) {
-    let body = batch.iter().map(|waiting| &waiting.message[..]).collect::<Vec<_>>().concat();
-    let call = Call { body, content_type: Some(appends::CONTENT_TYPE), ..Call::default() };
-    match client.request(Verb::AppendMany, &call).await {
-        Ok(Answer { reply: Reply::Many(answers), server, unknown }) if answers.len() == batch.len() => {
-            // The batch was answered and not executed: a retry goes to another server.
-            if let Some(error) = answers.iter().filter_map(|answer| answer.as_ref().err()).find(|e| e.may_repeat()) {
-                client.servers.failed(&server, error);
-            }
-            for (waiting, answer) in batch.into_iter().zip(answers) {
-                // The caller may have been dropped.
-                let _ = waiting.answer.send(answer.map_err(|error| unknown.clone().apply(error)));
-            }
-        }
-        Ok(_) => fail(batch, &ApiError::new(&codes::NOT_EVENER, "the server did not answer each append of a batch")),
-        Err(error) => fail(batch, &error),
+async fn send(client: &Client, mut batch: Vec<PendingAppend>) {
+    batch.retain(|waiting| !waiting.answer.is_closed());
+    let body = match &batch[..] {
+        [] => return,
+        [only] => only.message.clone(),
+        all => all.iter().map(|waiting| &waiting.message[..]).collect::<Vec<_>>().concat().into(),
+    };
+    let server: Arc<str> = client.servers.current().into();
+    let until = batch.iter().filter_map(|waiting| waiting.until).max();
+    let answers = client.append_to(&server, until, body, batch.len()).await;
+    let answers = answers.unwrap_or_else(|error| vec![Err(error); batch.len()]);
+    // Before the next batch is sent.
+    if let Some(error) = answers.iter().filter_map(|answer| answer.as_ref().err()).find(|error| error.may_repeat()) {
+        client.servers.failed(&server, error);
     }
-}
-
-fn fail(batch: Vec<PendingAppend>, error: &ApiError) {
-    for waiting in batch {
-        let _ = waiting.answer.send(Err(error.clone()));
+    for (waiting, answer) in batch.into_iter().zip(answers) {
+        // The caller may have been dropped.
+        let _ = waiting.answer.send((server.clone(), answer));
     }
-}
-
-fn stopped() -> ApiError {
-    ApiError::new(&codes::OUTCOME_UNKNOWN, "the client was stopped while an append was in flight")
 }
 
 #[cfg(test)]
@@ -148,7 +140,7 @@ mod tests {
     use super::*;
 
     fn waiting(bytes: usize) -> PendingAppend {
-        PendingAppend { message: vec![0; bytes].into(), answer: oneshot::channel().0 }
+        PendingAppend { message: vec![0; bytes].into(), until: None, answer: oneshot::channel().0 }
     }
 
     #[test]

@@ -14,7 +14,7 @@ pub(super) const CHECK_AFTER: Duration = Duration::from_secs(2);
 /// Like [`CHECK_AFTER`] for an append, which then reaches the next server by the time that a frozen leader has a
 /// successor. The next server gets the usual time: all of them may just be slow.
 const APPEND_CHECK_AFTER: Duration = Duration::from_millis(700);
-/// Like [`CHECK_AFTER`] for a tail, whose server sends a comment every few seconds if there is no event.
+/// Like [`CHECK_AFTER`] for a tail, whose server sends an empty page every few seconds if there is no event.
 pub(super) const TAIL_CHECK_AFTER: Duration = Duration::from_secs(7);
 /// A live server answers within this time: it needs neither the disk nor other nodes for it.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(1);

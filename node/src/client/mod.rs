@@ -1,12 +1,15 @@
-//! A client over HTTP, with the same requests and answers as an embedded node.
+//! A client with the same requests and answers as an embedded node: it appends, reads and follows events over gRPC, and
+//! sends everything else as JSON.
 //!
 //! It tries the next server when one fails, follows leader hints, and repeats requests whose outcome is
 //! *unknown* with the same ids, so that its caller sees an error only when it has to decide something.
 
 mod liveness;
 mod not_evener;
+mod pool;
 mod servers;
 
+mod calls;
 mod retries;
 
 mod batch_queue;
@@ -29,8 +32,7 @@ use crate::{
     codes,
     engine::{Answers, Consistency, Effect, Read, Reply, Request, Verb},
     error::ApiError,
-    http::grpc::reads,
-    unknown_outcome::UnknownOutcome,
+    http::grpc::requests,
     wire::{Call, decode},
 };
 
@@ -39,6 +41,7 @@ pub use reading::{Line, Reading};
 
 use batch_queue::BatchQueue;
 use liveness::{CHECK_AFTER, NoAnswer};
+use pool::Pool;
 use retries::{Retries, RetryTime};
 use servers::Servers;
 
@@ -52,17 +55,11 @@ const NO_ANSWER_HINT: &str = "its process may be stopped, or its machine overloa
 /// The default time for which a request is retried.
 const RETRY_TIME: Duration = Duration::from_secs(15);
 
-/// An answer, its server, and the unknown outcome of earlier attempts.
-struct Answer {
-    reply: Reply,
-    server: String,
-    unknown: UnknownOutcome,
-}
-
 /// Several servers of one cluster. A clone shares connections and batches.
 #[derive(Clone, Debug)]
 pub struct Client {
     http: reqwest::Client,
+    pool: Pool,
     servers: Servers,
     retry_time: RetryTime,
     queue: Arc<std::sync::OnceLock<BatchQueue>>,
@@ -83,6 +80,7 @@ impl Client {
             .map_err(|error| ApiError::new(&codes::BUG, format!("failed to set up the HTTP client: {error}")))?;
         Ok(Self {
             http,
+            pool: Pool::default(),
             servers: Servers::parse(urls)?,
             retry_time: RetryTime::UpTo(RETRY_TIME),
             queue: Arc::default(),
@@ -108,11 +106,25 @@ impl Client {
         self.send(verb, &call).await
     }
 
-    /// Appends in a batch with the other waiting appends of this client.
+    /// Appends, and retries as long as that may help. An append without conditions is sent in a batch with the other
+    /// waiting ones of this client; one with conditions is sent alone, since checking them may take long.
     pub async fn append(&self, request: &append::Request) -> Result<Appended, ApiError> {
+        let (message, mut retries) = (requests::append(request), Retries::new(self.retry_time));
         let queue = self.queue.get_or_init(|| BatchQueue::start(Self { queue: Arc::default(), ..self.clone() }));
-        let (RetryTime::UpTo(retry_time) | RetryTime::Exactly(retry_time)) = self.retry_time;
-        queue.append(request, retry_time).await
+        loop {
+            // The queue ends with the runtime on which it was first used.
+            let (server, answer) = if request.conditions.is_empty() && queue.is_running() {
+                queue.append(message.clone(), retries.until()).await
+            } else {
+                let server: Arc<str> = self.servers.current().into();
+                let answers = Box::pin(self.append_to(&server, retries.until(), message.clone(), 1)).await;
+                (server, answers.and_then(|mut answers| answers.pop().expect("each append is answered")))
+            };
+            match answer {
+                Ok(appended) => return Ok(appended),
+                Err(error) => Box::pin(retries.next(error, &server, &self.servers)).await?,
+            }
+        }
     }
 
     /// Reads events, from one consistent view even if servers fail on the way.
@@ -180,19 +192,13 @@ impl Client {
     }
 
     async fn send(&self, verb: Verb, call: &Call) -> Result<Reply, ApiError> {
-        self.request(verb, call).await.map(|answer| answer.reply)
-    }
-
-    async fn request(&self, verb: Verb, call: &Call) -> Result<Answer, ApiError> {
         let mut retries = Retries::new(self.retry_time);
         loop {
             let server = self.servers.current();
             let until = retries.until();
             let error = match self.open(&server, until, verb, call).await {
                 Ok(response) => match self.answer_until(&server, until, verb, response.bytes()).await {
-                    Ok(Ok(body)) => {
-                        return decode(verb, &body).map(|reply| Answer { reply, server, unknown: retries.unknown() });
-                    }
+                    Ok(Ok(body)) => return decode(verb, &body),
                     // The request arrived; its outcome is not known.
                     Ok(Err(error)) => self.lost_connection(&server, verb, &error),
                     Err(no_answer) => self.no_answer(&server, verb, &no_answer),
@@ -215,11 +221,7 @@ impl Client {
         let method = row.method.parse().expect("the table has valid methods");
         let mut request = self.http.request(method, format!("{server}{}", call.target(verb)));
         if row.method != "GET" {
-            request =
-                request.header("content-type", call.content_type.unwrap_or("application/json")).body(call.body.clone());
-        }
-        if matches!(verb, Verb::Read | Verb::ReadBy | Verb::Tail) {
-            request = request.header("accept", reads::CONTENT_TYPE);
+            request = request.header("content-type", "application/json").body(call.body.clone());
         }
         let response = match self.answer_until(server, until, verb, request.send()).await {
             Ok(Ok(response)) => response,
@@ -232,13 +234,7 @@ impl Client {
         }
         let status = response.status();
         let body = response.bytes().await.unwrap_or_default();
-        Err(serde_json::from_slice(&body).unwrap_or_else(|_| match status {
-            // A proxy has lost the server, which may have received the request.
-            StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT => {
-                lost_answer(verb, format!("a proxy at {server} answered {status}: it lost the server behind it"))
-            }
-            _ => not_evener::unexpected_status(server, status),
-        }))
+        Err(serde_json::from_slice(&body).unwrap_or_else(|_| foreign_answer(server, verb, status)))
     }
 
     async fn send_error(&self, server: &str, verb: Verb, error: &reqwest::Error) -> ApiError {
@@ -282,9 +278,28 @@ impl Answers for Client {
                 Request::Tail(read) => {
                     self.read(Read { consistency: Consistency::Local, ..read }).all().await.map(Reply::Page)
                 }
+                Request::Append(request) => self.append(&request).await.map(Reply::Appended),
                 other => self.ask(&other).await,
             }
         })
+    }
+
+    fn call_ref<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, Result<Reply, ApiError>> {
+        match request {
+            Request::Append(request) => Box::pin(async { self.append(request).await.map(Reply::Appended) }),
+            other => self.call(other.clone()),
+        }
+    }
+}
+
+/// Returns the error of an answer that is not that of a node.
+fn foreign_answer(server: &str, verb: Verb, status: StatusCode) -> ApiError {
+    match status {
+        // A proxy has lost the server, which may have received the request.
+        StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT => {
+            lost_answer(verb, format!("a proxy at {server} answered {status}: it lost the server behind it"))
+        }
+        _ => not_evener::unexpected_status(server, status),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Detects an address that is not an Evener server's HTTP port: most often it is a node's peer port.
 
 use super::liveness::CHECK_TIMEOUT;
-use crate::{codes, error::ApiError, http::grpc::reads};
+use crate::{codes, error::ApiError};
 
 /// Returns whether `server` accepts a connection but does not speak HTTP. It is tried once more: a server that was
 /// only stopping when the request was lost now accepts no connection, or answers.
@@ -23,11 +23,12 @@ pub(super) fn unexpected_status(server: &str, status: reqwest::StatusCode) -> Ap
     ApiError::new(&codes::NOT_EVENER, format!("{server} answered {status}, but not as an Evener server"))
 }
 
-/// Returns the error for a server that answers a read in another form than was asked for.
-pub(super) fn unexpected_form(server: &str, kind: &str) -> ApiError {
-    let message = format!("{server} answered with events as {kind:?}, but {:?} was asked for", reads::CONTENT_TYPE);
-    ApiError::new(&codes::NOT_EVENER, message)
-        .hint("nodes of an earlier version answer like this: upgrade the node first, and then its clients")
+/// Adds the probable cause to the error of a gRPC call that broke before its answer began.
+pub(super) async fn without_grpc(http: &reqwest::Client, server: &str, is_known: bool, error: ApiError) -> ApiError {
+    if !is_known && speaks_no_http(http, server).await {
+        return no_http_error(server);
+    }
+    error.hint("check that a node runs at this address; events are sent by gRPC, so a proxy before it must pass HTTP/2")
 }
 
 /// Returns a hint with the probable address of the server.

@@ -3,21 +3,20 @@
 use std::collections::VecDeque;
 
 use evener_core::id::Position;
-use futures::{StreamExt, stream::BoxStream};
-use reqwest::header::CONTENT_TYPE;
+use tokio::time::timeout;
 
 use super::{
     ATTEMPT_TIMEOUT, Client,
-    liveness::{CHECK_AFTER, NoAnswer, TAIL_CHECK_AFTER},
-    not_evener,
+    liveness::{CHECK_AFTER, TAIL_CHECK_AFTER},
     retries::Retries,
 };
 use crate::{
     cloudevent, codes,
-    engine::{Page, Read, Request, Verb},
+    engine::{Page, Read, Verb},
     error::ApiError,
-    http::grpc::reads::{self, ArrivingPages},
-    wire::{Call, read, snapshot},
+    event::PackedEvents,
+    http::grpc::connection::{Connection, PageStream},
+    wire::snapshot,
 };
 
 /// A part of a read, in the JSON of the contract.
@@ -43,18 +42,12 @@ pub struct Reading {
     tail: bool,
     /// The server that is read from.
     server: String,
-    stream: Option<OpenStream>,
+    stream: Option<(Connection, PageStream)>,
     retries: Option<Retries>,
     /// Whether the last page of a read was returned.
     is_finished: bool,
     /// The lines of the last page that were not returned yet.
     lines: VecDeque<Line>,
-}
-
-/// An open response.
-struct OpenStream {
-    bytes: BoxStream<'static, Result<bytes::Bytes, reqwest::Error>>,
-    pages: ArrivingPages,
 }
 
 impl Reading {
@@ -66,24 +59,31 @@ impl Reading {
     /// Returns the next line; `None` after the last of a read. A tail has no last line.
     pub async fn next(&mut self) -> Result<Option<Line>, ApiError> {
         while self.lines.is_empty() {
+            let before = self.read.clone();
             let Some(page) = self.page().await? else { return Ok(None) };
-            self.lines.extend(lines(&page));
+            // The next call must not continue after a page that could not be decoded.
+            let page =
+                page.unpack().inspect_err(|_| (self.read, self.stream, self.is_finished) = (before, None, false));
+            self.lines.extend(lines(&page?));
         }
         Ok(self.lines.pop_front())
     }
 
     /// Returns the next events, as many as the server sends at once, which may be none; `None` after the last page of a
     /// read. In a tail each page that has its own marker counts as an end.
-    pub(crate) async fn page(&mut self) -> Result<Option<Page>, ApiError> {
+    pub(crate) async fn page(&mut self) -> Result<Option<Page<PackedEvents>>, ApiError> {
         while !self.is_finished {
             let error = match self.next_page().await {
-                Ok(Some(page)) => {
+                Ok(Some(mut page)) => {
+                    // Earlier versions ignore this time in a tail.
+                    if let Some(since) = self.read.since.filter(|_| self.tail) {
+                        page.events = page.events.since(since);
+                    }
                     self.retries = None;
                     self.advance_past(&page);
                     return Ok(Some(page));
                 }
-                Ok(None) if self.tail && self.read.limit != Some(0) => self.disconnected("the stream of events ended"),
-                Ok(None) if self.tail => break,
+                Ok(None) if self.tail => self.disconnected("the stream of events ended"),
                 Ok(None) => self.disconnected("the answer ended before its last page"),
                 Err(error) => error,
             };
@@ -96,6 +96,7 @@ impl Reading {
                 return Err(error);
             }
         }
+        self.finish().await;
         Ok(None)
     }
 
@@ -103,65 +104,52 @@ impl Reading {
     pub(super) async fn all(mut self) -> Result<Page, ApiError> {
         let mut all = Page::default();
         while let Some(page) = self.page().await? {
-            all = all.with_next(page);
+            all = all.with_next(page.unpack()?);
         }
         Ok(all)
     }
 
     /// Returns the next page of the open stream; `None` if it has ended.
-    async fn next_page(&mut self) -> Result<Option<Page>, ApiError> {
-        let (verb, check_after) = if self.tail { (Verb::Tail, TAIL_CHECK_AFTER) } else { (Verb::Read, CHECK_AFTER) };
-        loop {
-            let Some(open) = &mut self.stream else {
-                self.open().await?;
-                continue;
-            };
-            if let Some(page) = open.pages.next()? {
-                return Ok(Some(page));
-            }
-            match self.client.answer_of(&self.server, check_after, open.bytes.next()).await {
-                Ok(Some(Ok(part))) => open.pages.push(&part),
-                Ok(Some(Err(error))) if error.is_timeout() => {
-                    return Err(self.client.no_answer(&self.server, verb, &NoAnswer(ATTEMPT_TIMEOUT)));
-                }
-                Ok(Some(Err(error))) => return Err(self.disconnected(&super::root_cause(&error))),
-                Ok(None) => return Ok(None),
-                Err(no_answer) => return Err(self.client.no_answer(&self.server, verb, &no_answer)),
-            }
+    async fn next_page(&mut self) -> Result<Option<Page<PackedEvents>>, ApiError> {
+        let Self { client, read, tail, server, stream, retries, .. } = self;
+        if *tail && (read.backwards || read.until.is_some() || read.snapshot.is_some()) {
+            let why = "a tail has no `until` and no `snapshot`, and is not `backwards`: read the events instead";
+            return Err(ApiError::new(&codes::BAD_QUERY, why));
         }
+        if stream.is_none() {
+            retries.get_or_insert_with(|| Retries::new(client.retry_time));
+        }
+        // The deadline is for the first page of an answer. A tail without events may send it late.
+        let until = retries.as_ref().and_then(Retries::until).filter(|_| !*tail);
+        let (_, pages) = match stream {
+            Some(open) => open,
+            None => {
+                *server = client.servers.current();
+                stream.insert(Box::pin(client.read_from(server, until, read, *tail)).await?)
+            }
+        };
+        let page = timeout(ATTEMPT_TIMEOUT, pages.next());
+        let waited = match until {
+            Some(_) => client.answer_until(server, until, Verb::Read, page).await,
+            None => client.answer_of(server, if *tail { TAIL_CHECK_AFTER } else { CHECK_AFTER }, page).await,
+        };
+        client.result_of(server, Verb::Read, waited)
     }
 
-    /// Sends the request to the current server.
-    async fn open(&mut self) -> Result<(), ApiError> {
-        self.server = self.client.servers.current();
-        // The time until an answer begins counts as well.
-        let until = self.retries.get_or_insert_with(|| Retries::new(self.client.retry_time)).until();
-        let (verb, call) = self.call();
-        // A tail without events may begin its answer late.
-        let until = until.filter(|_| !self.tail);
-        let response = self.client.open(&self.server, until, verb, &call).await?;
-        let kind = response.headers().get(CONTENT_TYPE).map_or(&b""[..], |kind| kind.as_bytes());
-        if kind != reads::CONTENT_TYPE.as_bytes() {
-            return Err(not_evener::unexpected_form(&self.server, &String::from_utf8_lossy(kind)));
+    /// Waits for the end of a call that has sent its last page, and keeps the connection for another request.
+    async fn finish(&mut self) {
+        let Some((connection, mut pages)) = self.stream.take() else { return };
+        if matches!(timeout(CHECK_AFTER, pages.next()).await, Ok(Ok(None))) {
+            self.client.pool.put(connection);
         }
-        self.stream = Some(OpenStream { bytes: response.bytes_stream().boxed(), pages: ArrivingPages::default() });
-        Ok(())
     }
 
     fn disconnected(&self, why: &str) -> ApiError {
         ApiError::new(&codes::NO_SERVER, format!("lost {} while reading: {why}", self.server))
     }
 
-    fn call(&self) -> (Verb, Call) {
-        if self.tail {
-            (Verb::Tail, Call { query: read::to_query(&self.read), ..Call::default() })
-        } else {
-            Call::of(&Request::Read(self.read.clone()))
-        }
-    }
-
     /// Records a page that was seen: another server continues after it.
-    fn advance_past(&mut self, page: &Page) {
+    fn advance_past(&mut self, page: &Page<PackedEvents>) {
         let read = &mut self.read;
         if read.backwards {
             read.to = Some(page.next);
@@ -171,7 +159,8 @@ impl Reading {
         read.limit = read.limit.map(|limit| limit.saturating_sub(page.events.len() as u64));
         // Another server might have a newer snapshot, which includes events that were returned.
         read.snapshot = None;
-        self.is_finished = page.end && !self.tail;
+        let has_all = read.limit == Some(0) || read.to.is_some_and(|to| read.from >= to);
+        self.is_finished = if self.tail { has_all } else { page.end };
     }
 }
 

@@ -71,11 +71,6 @@ impl Retries {
         }
     }
 
-    /// Returns the unknown outcome of the failed attempts, if any.
-    pub(super) fn unknown(self) -> UnknownOutcome {
-        self.unknown
-    }
-
     /// Prepares the next attempt after one with `server` failed.
     ///
     /// # Errors

@@ -1,25 +1,19 @@
 //! A client with several servers, some of which accept connections and do not answer, as a stopped process does.
 
-use std::{ops::Range, time::Duration};
+use std::{future::pending, time::Duration};
 
-use axum::{
-    Router,
-    extract::State,
-    routing::{get, post},
-};
-use bytes::Bytes;
-use evener_core::{append, event::Event, id::Position, time::Timestamp};
+use axum::{Router, routing::get};
+use evener_core::{append, event::Event, id::Position};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncReadExt, copy},
     net::{TcpListener, TcpStream},
     sync::{Barrier, Notify},
 };
 
 use super::*;
 use crate::{
-    engine::{Change, Page, Processor, What},
-    event::Stored,
-    wire::read,
+    engine::{Change, Processor, What},
+    http::tests::{Small, serve_small},
 };
 
 /// The longest time of a request with one unresponsive server: far less than [`ATTEMPT_TIMEOUT`].
@@ -33,19 +27,35 @@ async fn listener() -> (TcpListener, String) {
     (listener, url)
 }
 
-/// Accepts connections and does not answer; only the first gets `first`.
-async fn frozen(first: impl Into<Vec<u8>>) -> String {
-    let first = first.into();
+/// Accepts connections and does not answer.
+async fn frozen() -> String {
     let (listener, url) = listener().await;
     tokio::spawn(async move {
-        let (mut stream, _) = listener.accept().await.unwrap();
-        if !first.is_empty() {
-            let _ = stream.read(&mut [0; 4_096]).await;
-            stream.write_all(&first).await.unwrap();
-        }
-        let mut taken: Vec<TcpStream> = vec![stream];
+        let mut taken = Vec::new();
         while let Ok((stream, _)) = listener.accept().await {
             taken.push(stream);
+        }
+    });
+    url
+}
+
+/// Passes one connection on to a server, with at most this many bytes of its answers. After them, or when `ends`
+/// completes, it exits; unless it `freezes`.
+async fn proxy(server: &str, bytes: u64, freezes: bool, ends: impl Future<Output = ()> + Send + 'static) -> String {
+    let ((listener, url), mut server) =
+        (listener().await, TcpStream::connect(&server["http://".len()..]).await.unwrap());
+    tokio::spawn(async move {
+        let (mut client, _) = listener.accept().await.unwrap();
+        let _listener = freezes.then_some(listener);
+        let ((mut requests, mut to_client), (answers, mut to_server)) = (client.split(), server.split());
+        let mut answers = answers.take(bytes);
+        tokio::select! {
+            _ = copy(&mut requests, &mut to_server) => {}
+            _ = copy(&mut answers, &mut to_client) => {}
+            () = ends => {}
+        }
+        if freezes {
+            pending::<()>().await;
         }
     });
     url
@@ -63,36 +73,24 @@ async fn empty() -> String {
 }
 
 /// Starts a server that has all events before this position.
-async fn with_events(end: u64) -> String {
-    let read = move |body: Bytes| async move {
-        let from = read::from_body(&body).unwrap().from.0;
-        ([("content-type", reads::CONTENT_TYPE)], page(from.min(end)..end, true))
-    };
-    server(Router::new().route("/processors", get(|| async { "[]" })).route("/events/read", post(read))).await
+async fn with_events(end: u128) -> String {
+    let small = Small::default();
+    (0..end).for_each(|id| assert!(small.append(&one(id).events).is_ok()));
+    serve_small(Arc::new(small)).await
 }
 
-/// Encodes a page with the events at these positions.
-fn page(positions: Range<u64>, last: bool) -> Vec<u8> {
-    let event = |position| Stored { position, revision: None, recorded: Timestamp(0), event: Event::default() };
-    let next = Position(positions.end);
-    let events = positions.map(Position).map(event).collect();
-    reads::write(Page { events, next, marker: next, ..Page::default() }, last)
-}
-
-/// Returns the beginning of an answer with these pages.
-fn begun(pages: &[u8]) -> Vec<u8> {
-    let head = format!("HTTP/1.1 200 OK\r\ncontent-type: {}\r\ncontent-length: 9999\r\n\r\n", reads::CONTENT_TYPE);
-    [head.as_bytes(), pages].concat()
+fn one(id: u128) -> append::Request {
+    let event = Event { id: uuid::Uuid::from_u128(id), kind: "t.v1".into(), source: "/t".into(), ..Event::default() };
+    append::Request { events: vec![event], ..append::Request::default() }
 }
 
 fn append() -> Request {
-    let event = Event { kind: "t.v1".into(), source: "/t".into(), ..Event::default() };
-    Request::Append(append::Request { events: vec![event], ..append::Request::default() })
+    Request::Append(one(0))
 }
 
 #[tokio::test]
 async fn requests_move_from_a_frozen_server_to_the_next_and_stay_there() {
-    let client = Client::connect(&format!("{},{}", frozen("").await, empty().await)).unwrap();
+    let client = Client::connect(&format!("{},{}", frozen().await, empty().await)).unwrap();
     let begun = Instant::now();
     assert_eq!(client.ask(&Request::Processors).await.unwrap(), Reply::Processors(Vec::<Processor>::new()));
     assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
@@ -119,7 +117,7 @@ async fn a_slow_server_that_is_alive_may_take_its_time() {
 
 #[tokio::test]
 async fn if_all_servers_are_frozen_only_a_read_certainly_changed_nothing() {
-    let (a, b) = (frozen("").await, frozen("").await);
+    let (a, b) = (frozen().await, frozen().await);
     let client = || Client::connect(&format!("{a},{b}")).unwrap();
     let (looking, hasty) = (client(), client().with_retry_time(Duration::ZERO));
     let (add, pause) = (append(), Change::new(What::Pause("p".into())).into());
@@ -130,53 +128,94 @@ async fn if_all_servers_are_frozen_only_a_read_certainly_changed_nothing() {
     assert_eq!([added, paused].map(|answer| answer.unwrap_err().exit_code()), [5, 5]);
 }
 
-#[tokio::test]
-async fn a_read_continues_on_another_server_if_its_server_freezes() {
-    let client = Client::connect(&format!("{},{}", frozen(begun(&page(10..11, false))).await, empty().await)).unwrap();
-    let mut reading = client.read(Read::default());
-    let begun = Instant::now();
-    assert!(matches!(reading.next().await.unwrap(), Some(Line::Event(Position(10), _))));
-    assert!(matches!(reading.next().await.unwrap(), Some(Line::Progress { .. })));
-    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
+/// Reads twenty events, first from a server that sends only this many bytes.
+async fn read_after(bytes: u64, freezes: bool) {
+    let server = with_events(20).await;
+    let client = Client::connect(&format!("{},{server}", proxy(&server, bytes, freezes, pending()).await)).unwrap();
+    let page = client.read(Read::default()).all().await.unwrap();
+    assert_eq!((page.next, page.marker, page.end, client.server()), (Position(20), Position(20), true, server));
+    assert!(page.events.iter().map(|stored| stored.position.0).eq(0..20), "after {bytes} bytes: {page:?}");
 }
 
-/// Reads everything, first from a server that sends this part of an answer and exits.
-async fn read_after(answer: Vec<u8>) -> Result<Vec<u64>, ApiError> {
-    let client = Client::connect(&format!("{},{}", closes_after_request(answer).await, with_events(9).await)).unwrap();
-    let page = client.read(Read::default()).all().await?;
-    assert_eq!((page.next, page.marker, page.end), (Position(9), Position(9), true));
-    Ok(page.events.iter().map(|stored| stored.position.0).collect())
+#[tokio::test]
+async fn a_read_continues_on_another_server_if_its_server_freezes() {
+    let begun = Instant::now();
+    read_after(500, true).await;
+    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
 }
 
 #[tokio::test]
 async fn a_read_continues_after_the_last_whole_page_if_its_connection_breaks() {
-    let pages = [page(0..3, false), page(3..6, false)].concat();
-    for bytes in [pages.len(), pages.len() - 1, pages.len() / 2 + 1, 1, 0] {
-        assert_eq!(read_after(begun(&pages[..bytes])).await.unwrap(), Vec::from_iter(0..9), "after {bytes} bytes");
+    for bytes in (0..1_100).step_by(61) {
+        read_after(bytes, false).await;
+    }
+}
+
+/// Answers one request, and has no leader afterwards.
+struct LosesLeader(Client, std::sync::Once);
+
+impl Answers for LosesLeader {
+    fn call(&self, _: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
+        Box::pin(async {
+            if self.1.is_completed() {
+                return Err(ApiError::new(&codes::NO_LEADER, "no majority"));
+            }
+            self.1.call_once(|| ());
+            self.0.read(Read::default()).page().await?.unwrap().unpack().map(Reply::Page)
+        })
     }
 }
 
 #[tokio::test]
-async fn an_error_within_an_answer_ends_the_read_unless_another_server_may_help() {
-    let fail = |code| [page(0..3, false), reads::write_error(&ApiError::new(code, "it failed"))].concat();
-    assert_eq!(read_after(begun(&fail(&codes::NO_LEADER))).await.unwrap(), Vec::from_iter(0..9));
-    let error = read_after(begun(&fail(&codes::UNREADABLE))).await.unwrap_err();
-    assert_eq!(error, ApiError::new(&codes::UNREADABLE, "it failed"));
+async fn a_read_continues_on_another_server_after_an_error_within_its_answer() {
+    let server = with_events(9).await;
+    let first = serve_small(Arc::new(LosesLeader(Client::connect(&server).unwrap(), std::sync::Once::new()))).await;
+    let page = Client::connect(&format!("{first},{server}")).unwrap().read(Read::default()).all().await.unwrap();
+    assert!(page.events.iter().map(|stored| stored.position.0).eq(0..9), "{page:?}");
 }
 
 #[tokio::test]
-async fn a_server_that_answers_with_events_as_json_has_to_be_upgraded() {
-    let answer = "HTTP/1.1 200 OK\r\ncontent-type: application/x-ndjson\r\n\r\n{\"next\":0,\"marker\":0}\n";
-    assert_eq!(read_after(answer.into()).await.unwrap(), Vec::from_iter(0..9), "the next server is a later version");
-    let client = Client::connect(&closes_after_request(answer.into()).await).unwrap();
-    let error = client.read(Read::default()).next().await.unwrap_err();
-    assert!(error.is(&codes::NOT_EVENER) && error.message.contains("application/x-ndjson"), "{error}");
-    assert!(error.hint.contains("upgrade the node first"), "{error:?}");
+async fn appends_and_reads_use_one_connection_one_after_the_other() {
+    let client = Client::connect(&proxy(&empty().await, u64::MAX, false, pending()).await).unwrap();
+    for id in 0..3 {
+        let appended = client.append(&one(id)).await.unwrap();
+        assert_eq!(client.read(Read::default()).all().await.unwrap().marker, appended.next);
+    }
+}
+
+#[tokio::test]
+async fn an_invalid_append_leaves_the_others_of_its_batch() {
+    let client = Client::connect(&empty().await).unwrap();
+    let mut requests = [0, 1, 2, 3, 4].map(one);
+    requests[1].events[0].kind.clear();
+    requests[3].events[0].kind = "x".repeat(5 << 20);
+    let answers = join_all(requests.iter().map(|request| client.append(request))).await;
+    let codes: Vec<_> = answers.iter().map(|answer| answer.as_ref().err().map(|error| &*error.code)).collect();
+    assert_eq!(codes, [None, Some("EV0105"), None, Some("EV0102"), None]);
+    assert_eq!(client.append(&one(5)).await.unwrap().first, Position(3));
+}
+
+#[tokio::test]
+async fn a_tail_ends_at_its_limit_or_its_last_position() {
+    let client = Client::connect(&with_events(9).await).unwrap();
+    for read in [Read { to: Some(Position(3)), ..Read::default() }, Read { limit: Some(3), ..Read::default() }] {
+        assert_eq!(client.tail(read).all().await.unwrap().events.len(), 3);
+    }
+}
+
+#[test]
+fn a_client_outlives_the_runtime_on_which_it_was_first_used() {
+    let runtime = || tokio::runtime::Runtime::new().unwrap();
+    let server = runtime();
+    let client = Client::connect(&server.block_on(empty())).unwrap();
+    for id in 0..2 {
+        runtime().block_on(client.append(&one(id))).unwrap();
+    }
 }
 
 #[tokio::test]
 async fn an_unknown_outcome_stays_unknown_after_an_unreachable_server() {
-    let client = Client::connect(&format!("{},http://127.0.0.1:1", frozen("").await)).unwrap();
+    let client = Client::connect(&format!("{},http://127.0.0.1:1", frozen().await)).unwrap();
     let error = client.with_retry_time(CHECK_AFTER * 2).ask(&append()).await.unwrap_err();
     assert_eq!(error.exit_code(), 5, "{error}");
     assert!(error.message.contains("and then: failed to connect"), "{error}");
@@ -184,16 +223,25 @@ async fn an_unknown_outcome_stays_unknown_after_an_unreachable_server() {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_to_a_single_frozen_server_fails_after_one_attempt() {
-    let client = Client::connect(&frozen("").await).unwrap();
+    let client = Client::connect(&frozen().await).unwrap();
     let begun = Instant::now();
     assert_eq!(client.read(Read::default()).next().await.unwrap_err().exit_code(), 7);
     assert!((ATTEMPT_TIMEOUT..ATTEMPT_TIMEOUT + SOON).contains(&begun.elapsed()), "{:?}", begun.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
+async fn appends_that_wait_for_a_batch_have_a_deadline_too() {
+    let (client, mut long) = (Client::connect(&frozen().await).unwrap(), one(0));
+    long.events[0].kind = "x".repeat(BATCH_BYTES);
+    let begun = Instant::now();
+    assert!(join_all((0..60).map(|_| client.append(&long))).await.iter().all(Result::is_err));
+    assert!(begun.elapsed() < ATTEMPT_TIMEOUT + SOON, "{:?}", begun.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_exact_time_is_a_deadline() {
     let time = Duration::from_millis(1_500);
-    let client = Client::connect(&frozen("").await).unwrap().within(time);
+    let client = Client::connect(&frozen().await).unwrap().within(time);
     for request in [append(), Request::Processors] {
         let (begun, error) = (Instant::now(), client.ask(&request).await.unwrap_err());
         assert!(error.message.ends_with("within 1.5 s"), "{error}");
@@ -213,7 +261,7 @@ async fn a_request_with_a_deadline_reports_why_no_server_answered() {
 
 #[tokio::test]
 async fn not_ready_names_the_unresponsive_servers() {
-    let servers = format!("127.0.0.1:1,{}", frozen("").await);
+    let servers = format!("127.0.0.1:1,{}", frozen().await);
     let why = Client::connect(&servers).unwrap().not_ready().await.unwrap();
     for word in ["http://127.0.0.1:1: Connection refused", "; http://", "has not answered"] {
         assert!(why.contains(word), "all are named: {why}");
@@ -223,27 +271,18 @@ async fn not_ready_names_the_unresponsive_servers() {
 /// Refuses each append of a batch, as a server without a majority does, once so many batches have arrived. Notifies of
 /// each arrival.
 async fn minority(together: usize) -> (String, Arc<Notify>) {
-    let (all_there, came) = (Arc::new(Barrier::new(together)), Arc::new(Notify::new()));
-    let state = (all_there, came.clone());
-    let refuse = |State((all_there, came)): State<(Arc<Barrier>, Arc<Notify>)>, batch: String| async move {
-        came.notify_one();
-        all_there.wait().await;
-        let error = ApiError::new(&codes::NO_LEADER, "no majority");
-        format!("{}\n", serde_json::to_string(&error).unwrap()).repeat(batch.lines().count())
-    };
-    (server(Router::new().route("/events/batch", post(refuse)).with_state(state)).await, came)
-}
-
-/// Accepts one request, sends this answer, and closes.
-async fn closes_after_request(answer: Vec<u8>) -> String {
-    let (listener, url) = listener().await;
-    tokio::spawn(async move {
-        let (mut stream, _) = listener.accept().await.unwrap();
-        drop(listener);
-        let _ = stream.read(&mut [0; 4_096]).await;
-        stream.write_all(&answer).await.unwrap();
-    });
-    url
+    struct Minority(Barrier, Arc<Notify>);
+    impl Answers for Minority {
+        fn call(&self, _: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
+            Box::pin(async {
+                self.1.notify_one();
+                self.0.wait().await;
+                Err(ApiError::new(&codes::NO_LEADER, "no majority"))
+            })
+        }
+    }
+    let came = Arc::new(Notify::new());
+    (serve_small(Arc::new(Minority(Barrier::new(together), came.clone()))).await, came)
 }
 
 #[tokio::test]
@@ -263,8 +302,9 @@ async fn batches_that_are_refused_together_move_to_the_next_server_once() {
 
 #[tokio::test]
 async fn an_unknown_outcome_of_a_batch_stays_unknown_after_a_refusal() {
-    let client =
-        Client::connect(&format!("{},{}", closes_after_request(Vec::new()).await, minority(1).await.0)).unwrap();
+    let (silent, came) = minority(2).await;
+    let exits = proxy(&silent, u64::MAX, false, came.notified_owned()).await;
+    let client = Client::connect(&format!("{exits},{}", minority(1).await.0)).unwrap();
     let error = client.with_retry_time(CHECK_AFTER / 4).append(&append::Request::default()).await.unwrap_err();
     assert_eq!(error.exit_code(), 5, "{error}");
 }

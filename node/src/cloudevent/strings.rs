@@ -60,8 +60,7 @@ fn allowed(name: &str, text: &str) -> Result<(), Error> {
 /// Returns whether the text consists only of printable ASCII characters, as most do. Checks eight bytes at a time.
 pub(super) fn is_plain(text: &str) -> bool {
     let (words, rest) = text.as_bytes().as_chunks::<8>();
-    let mut last = [b' '; 8];
-    last[..rest.len()].copy_from_slice(rest);
+    let Some(last) = text.as_bytes().last_chunk() else { return rest.iter().all(|byte| (b' '..0x7f).contains(byte)) };
     // For a byte that is not plain, the highest bit is set in the byte itself, by the addition (0x7f), or by the
     // subtraction (below 0x20). Only such bytes carry into their neighbours.
     let not_plain = |word: &[u8; 8]| {
@@ -69,7 +68,7 @@ pub(super) fn is_plain(text: &str) -> bool {
         (word | word.wrapping_add(u64::from_le_bytes([1; 8])) | word.wrapping_sub(u64::from_le_bytes([b' '; 8])))
             & u64::from_le_bytes([0x80; 8])
     };
-    words.iter().fold(not_plain(&last), |found, word| found | not_plain(word)) == 0
+    words.iter().fold(not_plain(last), |found, word| found | not_plain(word)) == 0
 }
 
 /// Returns whether `c` is a control character or a Unicode noncharacter.

@@ -3,16 +3,19 @@
 
 use std::sync::Arc;
 
-use evener_core::limits::Limits;
+use evener_core::{append, limits::Limits};
 use futures::future::{BoxFuture, join_all};
 use tokio::{runtime::Handle, time::timeout};
 
 use super::{
-    Answers, Reply, Request, Status, backup, busiest, change, lag, letters,
+    Answers, Page, PageSize, Reply, Request, Status, backup, busiest, change, lag, letters,
     local::{ANSWER_WAIT, Engine, OfProcessors},
-    node_status, operations, peers, read, snapshots,
+    no_read, node_status, operations, peers, read, snapshots,
 };
-use crate::error::{ApiError, Class};
+use crate::{
+    error::{ApiError, Class},
+    event::PackedEvents,
+};
 
 impl Engine {
     /// Answers other members that ask for this node's status. The status is encoded on `threads`, not on those of the
@@ -29,13 +32,10 @@ impl Engine {
     /// Answers one request.
     pub async fn call(&self, request: Request) -> Result<Reply, ApiError> {
         match request {
-            Request::Append(request) => self.append(request).await.map(Reply::Appended),
-            Request::AppendMany(requests) => {
-                let answers = requests.into_iter().map(|request| self.append(request));
-                Ok(Reply::Many(self.cluster().together(join_all(answers)).await))
-            }
-            Request::Read(request) => read::read(self, &request).await.map(Reply::Page),
-            Request::Tail(request) => read::tail(self, &request).await.map(Reply::Page),
+            Request::Append(request) => self.append(&request).await.map(Reply::Appended),
+            Request::AppendMany(requests) => self.append_many(&requests).await,
+            Request::Read(request) => read::read(self, &request, PageSize::SMALL).await?.unpack().map(Reply::Page),
+            Request::Tail(request) => read::tail(self, &request, PageSize::SMALL).await?.unpack().map(Reply::Page),
             Request::SaveSnapshot(request) => snapshots::save(self, request).await.map(Reply::SavedSnapshot),
             Request::Tracked(context, source) => read::tracked(self, context, source).await.map(Reply::Tracked),
             Request::Processors => {
@@ -62,6 +62,11 @@ impl Engine {
             Request::Backup(request) => backup::part(self, request).await.map(Reply::Backup),
             Request::Change(request) => change::change(self, request).await.map(Reply::Operation),
         }
+    }
+
+    async fn append_many(&self, requests: &[append::Request]) -> Result<Reply, ApiError> {
+        let answers = requests.iter().map(|request| self.append(request));
+        Ok(Reply::Many(self.cluster().together(join_all(answers)).await))
     }
 
     /// Collects what the owners of segments report about one processor, or about all.
@@ -103,6 +108,26 @@ impl Engine {
 impl Answers for Engine {
     fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
         Box::pin(self.call(request))
+    }
+
+    fn call_ref<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, Result<Reply, ApiError>> {
+        match request {
+            Request::Append(request) => Box::pin(async { self.append(request).await.map(Reply::Appended) }),
+            Request::AppendMany(requests) => Box::pin(self.append_many(requests)),
+            other => Box::pin(self.call(other.clone())),
+        }
+    }
+
+    fn packed_page<'r>(
+        &'r self,
+        request: &'r Request,
+        size: PageSize,
+    ) -> BoxFuture<'r, Result<Page<PackedEvents>, ApiError>> {
+        match request {
+            Request::Read(request) => Box::pin(read::read(self, request, size)),
+            Request::Tail(request) => Box::pin(read::tail(self, request, size)),
+            _ => Box::pin(async { Err(no_read()) }),
+        }
     }
 
     fn limits(&self) -> Limits {

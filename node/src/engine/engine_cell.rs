@@ -6,10 +6,11 @@ use std::sync::{Arc, OnceLock};
 use evener_core::limits::Limits;
 use futures::future::BoxFuture;
 
-use super::{Answers, Engine, Reply, Request};
+use super::{Answers, Engine, Page, PageSize, Reply, Request};
 use crate::{
     codes,
     error::ApiError,
+    event::PackedEvents,
     health::{Check, Health},
 };
 
@@ -42,18 +43,27 @@ impl EngineCell {
 
 impl Answers for EngineCell {
     fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
-        Box::pin(async move {
-            match self.engine() {
-                Some(engine) => engine.call(request).await,
-                None => {
-                    let wait = std::time::Duration::from_millis(200);
-                    Err(ApiError::new(&codes::NOT_READY, "this node is starting").retry_after(wait))
-                }
-            }
-        })
+        self.engine().map_or_else(starting, |engine| Answers::call(engine, request))
+    }
+
+    fn call_ref<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, Result<Reply, ApiError>> {
+        self.engine().map_or_else(starting, |engine| engine.call_ref(request))
+    }
+
+    fn packed_page<'r>(
+        &'r self,
+        request: &'r Request,
+        size: PageSize,
+    ) -> BoxFuture<'r, Result<Page<PackedEvents>, ApiError>> {
+        self.engine().map_or_else(starting, |engine| engine.packed_page(request, size))
     }
 
     fn limits(&self) -> Limits {
         self.engine().map_or(Limits::DEFAULT, Answers::limits)
     }
+}
+
+fn starting<'r, T>() -> BoxFuture<'r, Result<T, ApiError>> {
+    let wait = std::time::Duration::from_millis(200);
+    Box::pin(async move { Err(ApiError::new(&codes::NOT_READY, "this node is starting").retry_after(wait)) })
 }

@@ -1,6 +1,7 @@
 //! The engine of a node: its member of the cluster, the status of its actors and of other members, and its health.
 
 use std::{
+    borrow::Cow,
     collections::BTreeMap,
     fmt,
     sync::{Arc, Weak},
@@ -149,7 +150,7 @@ impl Engine {
         self.0.peers.ask(self.cluster(), others).await
     }
 
-    pub(super) async fn append(&self, mut request: append::Request) -> Result<Appended, ApiError> {
+    pub(super) async fn append(&self, request: &append::Request) -> Result<Appended, ApiError> {
         let (begun, metrics) = (Instant::now(), &self.0.metrics);
         // An append without events is not written to the log, so its conditions would never be checked.
         let guards = !(request.conditions.is_empty() && request.expect.is_empty() && request.tracking.is_none());
@@ -157,7 +158,10 @@ impl Engine {
             let why = "the append has conditions, expected revisions or the position of a source, but no events";
             return Err(ApiError::new(&codes::INVALID_APPEND, why));
         }
-        request.events.iter_mut().for_each(cloudevent::identify);
+        let mut request = Cow::Borrowed(request);
+        if request.events.iter().any(|event| event.given_id.is_none()) {
+            request.to_mut().events.iter_mut().for_each(cloudevent::identify);
+        }
         let answer = self.cluster().append(&request).await;
         metrics.append_time.observe(begun.elapsed().as_secs_f64());
         match answer {

@@ -35,7 +35,7 @@ pub(crate) mod tests;
 use evener_core::limits::Limits;
 use futures::future::BoxFuture;
 
-use crate::error::ApiError;
+use crate::{codes, error::ApiError, event::PackedEvents};
 
 pub use crate::snapshot::SaveSnapshot;
 #[doc(hidden)]
@@ -55,6 +55,8 @@ pub(crate) use operations::HISTORY_OPERATIONS_MAX;
 #[doc(hidden)]
 pub use operations::kinds;
 pub use operations::{OPERATIONS_PAGE, OPERATIONS_PAGE_MAX};
+#[doc(hidden)]
+pub use read::PageSize;
 pub use reply::{
     Attempt, BackupPart, BusySequence, Cluster, ComponentName, Context, Cut, DeadLetter, Disk, EditedPayload, Letter,
     Member, Note, Operation, OperationState, Page, Processor, Replay, Reply, Room, SavedSnapshot, Segment, SetAside,
@@ -72,8 +74,33 @@ pub trait Answers: Send + Sync + 'static {
     /// Answers one request.
     fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>>;
 
+    /// Answers a request that the caller keeps, to repeat it.
+    #[doc(hidden)]
+    fn call_ref<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, Result<Reply, ApiError>> {
+        self.call(request.clone())
+    }
+
+    /// Answers a read or a tail without decoding the events.
+    #[doc(hidden)]
+    fn packed_page<'r>(
+        &'r self,
+        request: &'r Request,
+        _: PageSize,
+    ) -> BoxFuture<'r, Result<Page<PackedEvents>, ApiError>> {
+        Box::pin(async move {
+            match self.call_ref(request).await? {
+                Reply::Page(page) => Ok(page.pack()),
+                _ => Err(no_read()),
+            }
+        })
+    }
+
     /// Returns the limits in force, as far as this node knows them.
     fn limits(&self) -> Limits {
         Limits::DEFAULT
     }
+}
+
+fn no_read() -> ApiError {
+    ApiError::new(&codes::BUG, "the request is not answered with a page")
 }

@@ -16,7 +16,7 @@ use evener_core::{
 };
 use evener_store::{
     EventReader,
-    events::{self, Query, ReadError},
+    events::{self, PackedEvents, Query, ReadError},
 };
 use tokio::time::timeout;
 
@@ -24,11 +24,22 @@ pub(super) use self::first_at::first_at;
 use super::{Consistency, Page, Read, Tracked, local::Engine};
 use crate::{codes, error::ApiError, snapshot::Snapshot};
 
-/// Maximum number of events in a page: few enough that other requests need not wait long.
-pub(super) const PAGE_EVENTS: u64 = 512;
-/// Maximum size of the events in a page, which stays in memory until its reader has received it; there may be many
-/// readers.
-const PAGE_BYTES: usize = 128 << 10;
+/// The most that a page has; one event always fits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageSize {
+    /// Events.
+    pub events: u64,
+    /// Bytes of these.
+    pub bytes: usize,
+}
+
+impl PageSize {
+    /// The usual size. A page stays in memory until its reader has received it, and there may be many readers.
+    pub const SMALL: Self = Self { events: 512, bytes: 128 << 10 };
+    /// The size for a reader in this process that does not copy events: changing threads would take half of its time.
+    pub const LARGE: Self = Self { events: 2_048, bytes: 512 << 10 };
+}
+
 /// Reads of at most this many of the latest events are answered immediately: the events are in memory.
 const NEAR_EVENTS: u64 = 64;
 /// Timeout for the answer of a majority.
@@ -37,11 +48,11 @@ const FRESH_WAIT: Duration = Duration::from_secs(5);
 const TAIL_WAIT: Duration = Duration::from_secs(5);
 
 /// Returns a page of events.
-pub(super) async fn read(engine: &Engine, read: &Read) -> Result<Page, ApiError> {
+pub(super) async fn read(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<PackedEvents>, ApiError> {
     if read.consistency == Consistency::Linearizable {
         fresh(engine).await?;
     }
-    page(engine, &within_times(engine, read).await?).await
+    page(engine, &within_times(engine, read).await?, size).await
 }
 
 /// Returns the read with the positions for its times, if it has any. A read that continues has the end already, and the
@@ -86,12 +97,12 @@ pub(super) async fn fresh(engine: &Engine) -> Result<(), ApiError> {
 
 /// Returns a page of events as soon as there are any, or an empty one after [`TAIL_WAIT`], which tells how far the read
 /// has come. Other events wake the reader, but nothing is sent for them.
-pub(super) async fn tail(engine: &Engine, read: &Read) -> Result<Page, ApiError> {
+pub(super) async fn tail(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<PackedEvents>, ApiError> {
     let (mut applied, mut read) = (engine.cluster().applied(), read.clone());
     let waiting = async {
         loop {
             applied.borrow_and_update();
-            let page = page(engine, &read).await?;
+            let page = page(engine, &read, size).await?;
             if !page.events.is_empty() || reached(&read, &page) {
                 return Ok(page);
             }
@@ -106,19 +117,19 @@ pub(super) async fn tail(engine: &Engine, read: &Read) -> Result<Page, ApiError>
     };
     match timeout(TAIL_WAIT, waiting).await {
         Ok(page) => page,
-        Err(_) => page(engine, &read).await,
+        Err(_) => page(engine, &read, size).await,
     }
     .map(|page| Page { end: reached(&read, &page), ..page })
 }
 
 /// Returns whether a tail has reached the requested end.
-fn reached(read: &Read, page: &Page) -> bool {
+fn reached(read: &Read, page: &Page<PackedEvents>) -> bool {
     read.to.is_some_and(|to| page.next >= to) || read.limit == Some(0)
 }
 
 /// Reads a page of existing events. A few of the latest ones are read immediately; any other read may take long and
 /// runs as a search.
-async fn page(engine: &Engine, read: &Read) -> Result<Page, ApiError> {
+async fn page(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<PackedEvents>, ApiError> {
     let limits = {
         let state = engine.cluster().state();
         if !state.contexts.contains_key(&read.context) {
@@ -136,13 +147,13 @@ async fn page(engine: &Engine, read: &Read) -> Result<Page, ApiError> {
     let head = events.head(read.context);
     let near = read.snapshot.is_none() && read.from.0.saturating_add(NEAR_EVENTS) >= head.0;
     let page = if near && read.to.is_none_or(|to| to >= head) {
-        look(events, read)
+        look(events, read, size)
     } else {
         let turn = if read.continues { SearchPhase::Continue } else { SearchPhase::Start };
         let read = read.clone();
         engine
             .cluster()
-            .search(turn, move |events| look(events, &read))
+            .search(turn, move |events| look(events, &read, size))
             .await
             .map_err(|error| engine.api_error(error))?
     };
@@ -151,11 +162,15 @@ async fn page(engine: &Engine, read: &Read) -> Result<Page, ApiError> {
     Ok(Page { snapshot, events: page.events, next: page.next, marker: page.marker, to, end: !page.more })
 }
 
-fn look(events: &EventReader, read: &Read) -> Result<(Option<Snapshot>, events::Page), ReadError> {
+fn look(
+    events: &EventReader,
+    read: &Read,
+    size: PageSize,
+) -> Result<(Option<Snapshot>, events::Page<PackedEvents>), ReadError> {
     let name = read.snapshot.as_deref().filter(|_| !read.continues);
     let snapshot = name.and_then(|name| snapshot::newest(events, read, name));
     let after = snapshot.as_ref().map_or(read.from, |snapshot| snapshot.position.next());
-    let limit = read.limit.unwrap_or(PAGE_EVENTS).min(PAGE_EVENTS);
+    let limit = read.limit.unwrap_or(size.events).min(size.events);
     let query = Query {
         context: read.context,
         from: read.from.max(after),
@@ -165,7 +180,7 @@ fn look(events: &EventReader, read: &Read) -> Result<(Option<Snapshot>, events::
         stream: read.stream.as_deref(),
         backwards: read.backwards,
     };
-    Ok((snapshot, events.read_within(&query, PAGE_BYTES)?))
+    Ok((snapshot, events.read_packed(&query, size.bytes)?))
 }
 
 /// Converts the error of events that cannot be read from disk, with all its causes.

@@ -11,8 +11,9 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use crate::{
+    codes,
     error::ApiError,
-    event::Stored,
+    event::{PackedEvents, Stored},
     snapshot::Snapshot,
     status::{ActorStatus, SegmentsWanted, Standstill},
 };
@@ -82,11 +83,11 @@ pub struct SavedSnapshot {
 
 /// A page of events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Page {
+pub struct Page<E = Vec<Stored>> {
     /// The snapshot that the events follow: only in the first page of a read that begins with one, if there is one.
     pub snapshot: Option<Snapshot>,
     /// The events, in the requested order.
-    pub events: Vec<Stored>,
+    pub events: E,
     /// The position at which the next page begins.
     pub next: Position,
     /// The position up to which the events were seen, for the conditions of an append.
@@ -97,7 +98,24 @@ pub struct Page {
     pub end: bool,
 }
 
+impl Page<PackedEvents> {
+    /// Returns the page with a copy of each event.
+    pub(crate) fn unpack(self) -> Result<Page, ApiError> {
+        let Self { snapshot, events, next, marker, to, end } = self;
+        let hint = "upgrade this program if the nodes are newer; otherwise run `evener cluster verify`";
+        let events =
+            events.unpack().map_err(|error| ApiError::new(&codes::UNREADABLE, error.to_string()).hint(hint))?;
+        Ok(Page { snapshot, events, next, marker, to, end })
+    }
+}
+
 impl Page {
+    /// Returns the page with its events encoded.
+    pub(crate) fn pack(self) -> Page<PackedEvents> {
+        let Self { snapshot, events, next, marker, to, end } = self;
+        Page { snapshot, events: events.into(), next, marker, to, end }
+    }
+
     /// Returns this page together with the next one.
     pub(crate) fn with_next(mut self, next: Self) -> Self {
         self.events.extend(next.events);

@@ -15,10 +15,10 @@ pub(super) async fn save(engine: &Engine, request: SaveSnapshot) -> Result<Saved
     cloudevent::check(&event).map_err(wrong)?;
     let (context, events) = (snapshot::context(), vec![event]);
     let append = append::Request { context, request: cloudevent::request_id(&events), events, ..Default::default() };
-    match engine.append(append.clone()).await {
+    match engine.append(&append).await {
         Err(error) if error.is(&codes::UNKNOWN_CONTEXT) => {
             create_context(engine).await?;
-            engine.append(append).await?
+            engine.append(&append).await?
         }
         answer => answer?,
     };

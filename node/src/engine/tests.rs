@@ -293,10 +293,10 @@ async fn a_failed_condition_or_expectation_reports_the_conflicting_event() {
 #[tokio::test]
 async fn a_read_continues_page_by_page_up_to_its_initial_head() {
     let engine = alone().await;
-    let count = u32::try_from(read::PAGE_EVENTS).unwrap() + 100;
+    let count = u32::try_from(PageSize::SMALL.events).unwrap() + 100;
     fill(&engine, 0..count).await;
     let first = page(&engine, Read::default()).await;
-    assert_eq!((first.events.len() as u64, first.end), (read::PAGE_EVENTS, false));
+    assert_eq!((first.events.len() as u64, first.end), (PageSize::SMALL.events, false));
     fill(&engine, count..count + 10).await;
     let rest = page(&engine, Read { from: first.next, to: Some(first.to), ..Read::default() }).await;
     assert_eq!((rest.events.len(), rest.end, rest.next), (100, true, Position(u64::from(count))));

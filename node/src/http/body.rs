@@ -37,6 +37,8 @@ pub(super) const ANSWER_BYTES_FREE: usize = 64 << 10;
 pub(super) const ROOM_WAIT: Duration = Duration::from_secs(10);
 /// Maximum number of open streams (reads, tails, pages).
 pub(super) const STREAMS_MAX: usize = 1_024;
+/// Maximum number of open streams of appends: one for each connection.
+const APPEND_STREAMS_MAX: usize = 2_048;
 /// The longest pause within a body: a few retransmissions of a bad network.
 pub(super) const BODY_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The minimum average rate of a body after its first pause, which is that of a bad mobile network. So the largest
@@ -51,6 +53,7 @@ pub(super) struct Budget {
     bytes: Arc<Semaphore>,
     answers: Arc<Semaphore>,
     streams: Arc<Semaphore>,
+    append_streams: Arc<Semaphore>,
 }
 
 /// A body and its share of the budget, which is released on drop.
@@ -65,7 +68,8 @@ impl Default for Budget {
     fn default() -> Self {
         let bytes = Arc::new(Semaphore::new(HELD_BYTES_MAX / UNIT));
         let answers = Arc::new(Semaphore::new(ANSWERS_BYTES_MAX / UNIT));
-        Self { bytes, answers, streams: Arc::new(Semaphore::new(STREAMS_MAX)) }
+        let [streams, append_streams] = [STREAMS_MAX, APPEND_STREAMS_MAX].map(|max| Arc::new(Semaphore::new(max)));
+        Self { bytes, answers, streams, append_streams }
     }
 }
 
@@ -143,6 +147,12 @@ impl Budget {
             Some(bytes) => Response::from_parts(parts, Body::from(bytes)),
             None => failed(&no_room()),
         }
+    }
+
+    /// Reserves a stream of appends. Readers cannot use these up.
+    pub(super) fn append_stream(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+        let place = Arc::clone(&self.append_streams).try_acquire_owned();
+        place.map_err(|_| overloaded(format!("{APPEND_STREAMS_MAX} streams of appends are already open")))
     }
 
     /// Reserves one of the streams.

@@ -178,6 +178,7 @@ fn server() -> auto::Builder<TokioExecutor> {
         .max_concurrent_streams(REQUESTS_MAX)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
         .max_send_buf_size(HEAD_BYTES_MAX)
+        .max_frame_size(UNREAD_BYTES_MAX / 2)
         .initial_stream_window_size(UNREAD_BYTES_MAX)
         .initial_connection_window_size(CONNECTION_UNREAD_BYTES_MAX);
     server

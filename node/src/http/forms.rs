@@ -1,8 +1,5 @@
-//! The forms in which the pages of a read or a tail are sent: lines of JSON, server-sent events, or [binary](reads).
+//! The forms in which the pages of a read or a tail are sent: lines of JSON, and server-sent events.
 
-use axum::http::{HeaderMap, header::ACCEPT};
-
-use super::grpc::reads;
 use crate::{cloudevent, engine::Page, error::ApiError, wire::snapshot};
 
 /// The media type of lines of JSON.
@@ -23,22 +20,12 @@ pub(super) struct Form {
     pub keep_alive: &'static [u8],
 }
 
-impl Form {
-    /// Returns the form of a read's answer for a request with these headers.
-    pub(super) fn of_read(headers: &HeaderMap) -> &'static Self {
-        if accepts_binary(headers) { &BINARY_READ } else { &LINES }
-    }
-
-    /// Returns the form of a tail's answer for a request with these headers.
-    pub(super) fn of_tail(headers: &HeaderMap) -> &'static Self {
-        if accepts_binary(headers) { &BINARY_TAIL } else { &EVENTS }
-    }
-}
-
-static LINES: Form =
+/// The form of a read.
+pub(super) static LINES: Form =
     Form { media_type: NDJSON, begin: b"", page: lines, error: |error| (json(error) + "\n").into(), keep_alive: b"" };
 
-static EVENTS: Form = Form {
+/// The form of a tail.
+pub(super) static EVENTS: Form = Form {
     media_type: SERVER_SENT_EVENTS,
     begin: b": events follow\n\n",
     page: server_sent_events,
@@ -46,29 +33,6 @@ static EVENTS: Form = Form {
     // A comment, which readers of server-sent events ignore.
     keep_alive: b": nothing yet\n\n",
 };
-
-static BINARY_READ: Form = Form {
-    media_type: reads::CONTENT_TYPE,
-    begin: b"",
-    page: reads::write,
-    error: reads::write_error,
-    keep_alive: reads::EMPTY_PAGE,
-};
-
-static BINARY_TAIL: Form = Form {
-    media_type: reads::CONTENT_TYPE,
-    begin: b"",
-    page: |page, _last| reads::write(page, true),
-    error: reads::write_error,
-    keep_alive: reads::EMPTY_PAGE,
-};
-
-/// Returns whether the client names the binary form: one that accepts anything gets JSON.
-fn accepts_binary(headers: &HeaderMap) -> bool {
-    let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    let mut kinds = accepted.flat_map(|value| value.split(',')).filter_map(|kind| kind.split(';').next());
-    kinds.any(|kind| kind.trim().eq_ignore_ascii_case(reads::CONTENT_TYPE))
-}
 
 fn lines(page: Page, last: bool) -> Vec<u8> {
     let mut lines = String::with_capacity(page.events.len() * 512 + 64);
@@ -103,23 +67,4 @@ fn server_sent_events(page: Page, _last: bool) -> Vec<u8> {
 
 fn json(error: &ApiError) -> String {
     serde_json::to_string(error).expect("an error is plain values")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_client_that_names_the_binary_form_gets_it() {
-        let form = |accepted: &[&str]| {
-            let headers = accepted.iter().map(|value| (ACCEPT, value.parse().unwrap())).collect();
-            (Form::of_read(&headers).media_type, Form::of_tail(&headers).media_type)
-        };
-        for json in [&[][..], &["*/*"], &["application/json, text/*;q=0.5"], &["application/x-protobuffer"]] {
-            assert_eq!(form(json), (NDJSON, SERVER_SENT_EVENTS), "{json:?}");
-        }
-        for binary in [&["application/x-protobuf"][..], &["*/*", "a/b, Application/X-Protobuf;q=1"]] {
-            assert_eq!(form(binary), (reads::CONTENT_TYPE, reads::CONTENT_TYPE), "{binary:?}");
-        }
-    }
 }

@@ -1,19 +1,20 @@
 //! gRPC, on the same port and over the same requests as HTTP. The interface is in `node/proto`, and the code in
-//! `generated` is made from it. [`program`] is a client: it runs handlers outside the cluster.
+//! `generated` is made from it. Two modules are clients: [`connection`] appends and reads, and [`program`] runs
+//! handlers outside the cluster.
 //!
 //! tonic encodes and calls. What a request may hold and how long it may take is decided before it ([`messages`]), and
 //! what is sent counts against the budget of all answers ([`Pages`](super::pages::Pages)).
 
-pub(crate) mod appends;
 mod checkpoint;
 mod codec;
+pub(crate) mod connection;
 mod dcb;
 mod error;
 mod events;
 mod health;
 mod messages;
 pub(crate) mod program;
-pub(crate) mod reads;
+pub(crate) mod requests;
 mod values;
 mod work;
 

@@ -18,7 +18,7 @@ mod requester;
 mod stream;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::sync::Arc;
 
@@ -29,10 +29,12 @@ use axum::{
     response::Response,
     routing::{MethodFilter, MethodRouter, get, on},
 };
+use evener_core::append::{self, Appended};
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     codes,
-    engine::{Answers, TABLE, Verb, VerbEntry},
+    engine::{self, Answers, Reply, TABLE, Verb, VerbEntry},
     error::ApiError,
     health::Health,
     metrics::Metrics,
@@ -65,19 +67,41 @@ pub(crate) struct Api {
     /// The programs that handle events here.
     pub remote: RemotePrograms,
     budget: Budget,
+    /// Cancelled when the node stops to serve clients.
+    pub stop: CancellationToken,
 }
 
 impl Api {
     /// Returns an API over `answers`, served under these host names.
     #[must_use]
     pub(crate) fn new(answers: Arc<dyn Answers>, metrics: Metrics, health: Health, hosts: Hosts) -> Self {
-        Self { answers, metrics, health, hosts, remote: RemotePrograms::default(), budget: Budget::default() }
+        Self {
+            answers,
+            metrics,
+            health,
+            hosts,
+            remote: RemotePrograms::default(),
+            budget: Budget::default(),
+            stop: CancellationToken::new(),
+        }
     }
 
     /// Connects programs that handle events to these runners.
     #[must_use]
     pub(crate) fn with_remote(self, remote: RemotePrograms) -> Self {
         Self { remote, ..self }
+    }
+
+    /// Runs the valid ones of these appends together, and returns the answer to each.
+    async fn append_each(
+        &self,
+        parsed: Vec<Result<append::Request, ApiError>>,
+    ) -> Result<Vec<Result<Appended, ApiError>>, ApiError> {
+        let invalid: Vec<_> = parsed.iter().map(|append| append.as_ref().err().cloned()).collect();
+        let valid = engine::Request::AppendMany(parsed.into_iter().flatten().collect());
+        let Reply::Many(answers) = self.answers.call_ref(&valid).await? else { return Err(pages::odd()) };
+        let mut answers = answers.into_iter();
+        invalid.into_iter().map(|error| error.map(Err).or_else(|| answers.next()).ok_or_else(pages::odd)).collect()
     }
 
     /// Returns the router with all routes.
@@ -139,7 +163,7 @@ async fn answered(
     call.body = if verb == Verb::Append { binding::append(&parts.headers, held.bytes)? } else { held.bytes };
     match verb {
         Verb::AppendMany => stream::append_many(&api, &parts.headers, &call).await,
-        Verb::Read | Verb::ReadBy => stream::read(&api, call.parse(verb)?, &parts.headers).await,
+        Verb::Read | Verb::ReadBy => stream::read(&api, call.parse(verb)?).await,
         Verb::Tail => stream::tail(&api, call.parse(verb)?, &parts.headers).await,
         _ => api.answers.call(call.parse(verb)?.asked_by(principal)).await.map(|answer| reply(verb, &answer)),
     }

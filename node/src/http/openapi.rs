@@ -7,7 +7,6 @@ use serde_json::{Map, Value, json};
 use super::{
     answer::typed,
     forms::{NDJSON, SERVER_SENT_EVENTS},
-    grpc::reads,
 };
 use crate::{
     engine::{OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, TABLE, Verb, VerbEntry, kinds},
@@ -71,11 +70,6 @@ fn operation(row: &VerbEntry) -> Value {
             "default": error("the reason for the failure"),
         },
     });
-    if matches!(row.verb, Verb::Read | Verb::ReadBy | Verb::Tail) {
-        operation["responses"]["200"]["content"][reads::CONTENT_TYPE] = json!({"schema": {
-            "type": "string", "format": "binary",
-            "description": "The message `ReadStream` of `evener.proto`. It is sent if `Accept` names this type."}});
-    }
     if row.verb == Verb::Operations {
         operation["description"] = format!(
             "The cluster keeps the latest operations, up to `operations_max` (1,024). `limit` is at most \

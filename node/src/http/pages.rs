@@ -7,8 +7,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::{SharedApi, body::Share};
 use crate::{
     codes,
-    engine::{Consistency, Page, Read, Reply, Request},
+    engine::{Consistency, Page, PageSize, Read, Request},
     error::ApiError,
+    event::PackedEvents,
 };
 
 /// Part of the budget that must become free before a page is fetched again.
@@ -62,14 +63,14 @@ impl Pages {
     pub(super) async fn next<T>(
         &mut self,
         mut wait: Wait,
-        write: impl Fn(Page, bool) -> (T, usize),
+        write: impl Fn(Page<PackedEvents>, bool) -> Result<(T, usize), ApiError>,
     ) -> Result<Written<T>, ApiError> {
         loop {
             let page = self.fetch(wait).await?;
             let left = self.left.map(|left| left.saturating_sub(page.events.len() as u64));
             let last = page.end || left == Some(0);
-            let place = Page { events: Vec::new(), snapshot: None, ..page };
-            let (page, bytes) = write(page, last);
+            let place = Page { events: PackedEvents::default(), snapshot: None, ..page };
+            let (page, bytes) = write(page, last)?;
             let Some(share) = self.api.budget.answer_share(bytes) else {
                 drop(page);
                 self.api.budget.room(ROOM_BYTES).await?;
@@ -82,13 +83,13 @@ impl Pages {
         }
     }
 
-    async fn fetch(&self, wait: Wait) -> Result<Page, ApiError> {
+    async fn fetch(&self, wait: Wait) -> Result<Page<PackedEvents>, ApiError> {
         let read = Read { limit: self.left, ..self.read.clone() };
         let request = if self.tail && wait == Wait::ForEvents { Request::Tail(read) } else { Request::Read(read) };
-        let Reply::Page(mut page) = self.api.answers.call(request).await? else { return Err(odd()) };
+        let mut page = self.api.answers.packed_page(&request, PageSize::SMALL).await?;
         if let Some(since) = self.read.since.filter(|_| self.tail) {
             // It may be a time in the future.
-            page.events.retain(|stored| stored.recorded >= since);
+            page.events = page.events.since(since);
         }
         // A tail continues after the existing events.
         let end = if self.tail { self.read.to.is_some_and(|to| page.next >= to) } else { page.end };
@@ -96,7 +97,7 @@ impl Pages {
     }
 
     /// Continues after this page.
-    fn advance_past(&mut self, page: &Page) {
+    fn advance_past(&mut self, page: &Page<PackedEvents>) {
         let read = &mut self.read;
         (read.consistency, read.continues) = (Consistency::Local, true);
         if read.backwards {

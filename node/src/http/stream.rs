@@ -1,4 +1,4 @@
-//! Answers to batches of appends, and those that are streamed: reads and tails, in the [`Form`] that a client accepts.
+//! Answers to batches of appends, and those that are streamed: reads and tails.
 //! Each holds one page at a time, sends it in pieces, and fetches the next one when the client has read this one
 //! ([`Pages`]).
 
@@ -17,13 +17,12 @@ use tokio::time::timeout;
 use super::{
     SharedApi,
     answer::typed,
-    forms::{Form, NDJSON},
-    grpc::appends,
+    forms::{EVENTS, Form, LINES, NDJSON},
     pages::{Pages, Wait, Written, odd},
 };
 use crate::{
     codes,
-    engine::{Reply, Request},
+    engine::{Page, Request},
     error::ApiError,
     wire::{Call, append, appended_line, binding, query},
 };
@@ -33,8 +32,7 @@ const PIECE_BYTES: usize = 64 << 10;
 /// A tail without events sends a sign of life after this time.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 
-/// Answers each append of a batch with a line, in order; an invalid one with its error. The batch has a line of JSON
-/// for each, or is [binary](appends).
+/// Answers each append of a batch with a line, in order; an invalid one with its error.
 pub(super) async fn append_many(api: &SharedApi, headers: &HeaderMap, call: &Call) -> Result<Response, ApiError> {
     query::Query::parse(&call.query)?.finish()?;
     let media_type = binding::media_type(headers).unwrap_or_default();
@@ -42,32 +40,20 @@ pub(super) async fn append_many(api: &SharedApi, headers: &HeaderMap, call: &Cal
         let message = format!("the content type is {media_type}: POST /events takes CloudEvents");
         return Err(ApiError::new(&codes::MEDIA_TYPE, message));
     }
-    let parsed = if media_type == appends::CONTENT_TYPE {
-        appends::parse(&call.body, append::BATCH_APPENDS_MAX)?
-    } else {
-        let count = append::lines(&call.body).count();
-        if count > append::BATCH_APPENDS_MAX {
-            let max = append::BATCH_APPENDS_MAX;
-            let message = format!("a batch has at most {max} appends, but this one has {count}");
-            return Err(ApiError::new(&codes::BODY_TOO_LARGE, message));
-        }
-        append::lines(&call.body).map(append::parse).collect()
-    };
-    let broken: Vec<Option<ApiError>> = parsed.iter().map(|append| append.as_ref().err().cloned()).collect();
-    let appends: Vec<_> = parsed.into_iter().filter_map(Result::ok).collect();
-    let Reply::Many(answers) = api.answers.call(Request::AppendMany(appends)).await? else { return Err(odd()) };
-    let mut answers = answers.into_iter();
-    let lines = broken.into_iter().map(|broken| match broken {
-        Some(error) => appended_line(&Err(error)),
-        None => appended_line(&answers.next().unwrap_or_else(|| Err(odd()))),
-    });
-    Ok(typed(StatusCode::OK, NDJSON, lines.collect::<String>()))
+    let count = append::lines(&call.body).count();
+    if count > append::BATCH_APPENDS_MAX {
+        let max = append::BATCH_APPENDS_MAX;
+        let message = format!("a batch has at most {max} appends, but this one has {count}");
+        return Err(ApiError::new(&codes::BODY_TOO_LARGE, message));
+    }
+    let answers = api.append_each(append::lines(&call.body).map(append::parse).collect()).await?;
+    Ok(typed(StatusCode::OK, NDJSON, answers.iter().map(appended_line).collect::<String>()))
 }
 
 /// Streams the events of a read; the last page has the position to continue from. An error ends the stream.
-pub(super) async fn read(api: &SharedApi, request: Request, headers: &HeaderMap) -> Result<Response, ApiError> {
+pub(super) async fn read(api: &SharedApi, request: Request) -> Result<Response, ApiError> {
     let Request::Read(read) = request else { return Err(odd()) };
-    let (mut pages, form) = (Pages::of_read(api, read)?, Form::of_read(headers));
+    let (mut pages, form) = (Pages::of_read(api, read)?, &LINES);
     // The first page is fetched before the answer begins, so that its error has its own status.
     let (page, last) = next(&mut pages, Wait::Not, form).await?;
     let rest = stream::unfold((!last).then_some(pages), move |pages| async move {
@@ -91,7 +77,7 @@ pub(super) async fn tail(api: &SharedApi, request: Request, headers: &HeaderMap)
         return Err(query::bad("snapshot", "is not supported when following new events"));
     }
     read.from = last_event_id(headers)?.unwrap_or(read.from);
-    let (mut pages, form) = (Pages::of_tail(api, read)?, Form::of_tail(headers));
+    let (mut pages, form) = (Pages::of_tail(api, read)?, &EVENTS);
     // Existing events are sent at once; the answer begins even if there are none.
     let (page, last) = next(&mut pages, Wait::Not, form).await?;
     let rest = stream::unfold((!last).then(|| step(pages, form)), move |step_under_way| async move {
@@ -137,9 +123,9 @@ type Step = Result<(Bytes, bool), ApiError>;
 /// Returns the next page as it is sent. It counts until the last part of it is read.
 async fn next(pages: &mut Pages, wait: Wait, form: &Form) -> Step {
     let write = |page, last| {
-        let page = (form.page)(page, last);
+        let page = (form.page)(Page::unpack(page)?, last);
         let bytes = page.len();
-        (page, bytes)
+        Ok((page, bytes))
     };
     let Written { page, last, share } = pages.next(wait, write).await?;
     Ok((share.with(page), last))

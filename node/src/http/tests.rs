@@ -1,6 +1,6 @@
 //! Tests of the routes over a small log in memory: the paths, statuses and forms of the contract.
 
-mod binary;
+mod client_reads;
 mod small;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -17,10 +17,10 @@ use crate::{
     engine::{Read, Reply, Request as Asked},
     health::Check,
 };
-pub(super) use small::Small;
+pub(crate) use small::Small;
 
 /// Serves `small`, or anything else that answers, and returns its address.
-pub(super) async fn serve_small(small: Arc<dyn Answers>) -> String {
+pub(crate) async fn serve_small(small: Arc<dyn Answers>) -> String {
     serve_router(router(small)).await
 }
 

@@ -52,8 +52,8 @@ impl ClientListener {
             None => format!("http://{}", settings.listen),
         };
         let api = Api::new(Arc::new(cell), metrics.clone(), health, Hosts::of(settings));
+        let stop = api.stop.clone();
         let router = api.with_remote(remote).router();
-        let stop = CancellationToken::new();
         let serving = threads.spawn(http::serve(listener, router, http::connections_max(), metrics, stop.clone()));
         Ok(Self { url, serving: Mutex::new(Some(serving)), stop })
     }

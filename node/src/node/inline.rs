@@ -241,8 +241,8 @@ impl InlineProcessors {
         let last_of = |inline: &Inline| Some((inline.last_of(request, appended)?, inline.waiting()));
         let waiting: Vec<_> = self.0.lock().values().flatten().filter_map(last_of).collect();
         for (last, waiting) in waiting {
-            waiting
-                .until_passed(last)
+            // Boxed, since the future of each append would have room for it.
+            Box::pin(waiting.until_passed(last))
                 .await
                 .map_err(|error| error.doing(format!("the append is stored from position {} on", appended.first)))?;
         }

@@ -11,20 +11,27 @@ use evener_core::{
     criteria::Criteria,
     id::{ContextId, Position},
 };
-use futures::future::BoxFuture;
+use futures::{
+    FutureExt,
+    future::{BoxFuture, OptionFuture},
+};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{Node, operate::timestamp, unexpected_reply};
 use crate::{
     client,
-    engine::{Consistency, Page, Read, Reply, Request},
+    engine::{Consistency, Page, PageSize, Read, Reply, Request},
     error::ApiError,
-    event::Stored,
+    event::{PackedEvents, Stored},
 };
 
 /// The most events that a client reads at once.
 const PAGE_EVENTS: usize = 512;
 /// The delay before the next request if a server answers immediately without events.
 const POLL_DELAY: Duration = Duration::from_millis(100);
+
+/// A task that fetches a page.
+type PageTask = AbortOnDropHandle<Result<Page<PackedEvents>, ApiError>>;
 
 /// The builder of a read. Awaiting it reads everything; [`Self::next_page`] reads page by page, in one consistent view.
 #[must_use = "nothing is read until this is awaited"]
@@ -35,12 +42,24 @@ pub struct Reading {
     remote: Option<client::Reading>,
     /// The marker of the first page, if it reads backwards.
     marker: Option<Position>,
+    /// The next page of a long read in this process, which is fetched while the caller works on the last one.
+    ahead: Option<((Read, PageSize), PageTask)>,
+    /// The error of a page that could not be decoded: to continue would omit its events.
+    undecodable: Option<ApiError>,
     is_finished: bool,
 }
 
 impl Reading {
     pub(super) fn new(node: Node, criteria: Criteria) -> Self {
-        Self { node, read: Read { criteria, ..Read::default() }, remote: None, marker: None, is_finished: false }
+        Self {
+            node,
+            read: Read { criteria, ..Read::default() },
+            remote: None,
+            marker: None,
+            ahead: None,
+            undecodable: None,
+            is_finished: false,
+        }
     }
 
     /// Starts at this position; by default at the first event.
@@ -113,6 +132,36 @@ impl Reading {
     /// # Errors
     /// If the node cannot answer.
     pub async fn next_page(&mut self) -> Result<Option<Page>, ApiError> {
+        let page = self.next_of(PageSize::SMALL).await?.map(Page::unpack).transpose();
+        page.inspect_err(|error| self.undecodable = Some(error.clone()))
+    }
+
+    /// Returns the next events as [`next_page`](Self::next_page) does, at most 2,048, in the encoding of the log. It is
+    /// several times as fast, since no text and no payload is copied out of the page.
+    ///
+    /// ```no_run
+    /// use evener::{Criteria, Node, event::EventContent};
+    ///
+    /// # async fn sum(node: Node) -> Result<(), Box<dyn std::error::Error>> {
+    /// let (mut reading, mut bytes) = (node.read(Criteria::ANY), 0);
+    /// while let Some(page) = reading.next_packed_page().await? {
+    ///     for stored in page.events.iter() {
+    ///         bytes += stored?.event.data().1.len();
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// If the node cannot answer.
+    pub async fn next_packed_page(&mut self) -> Result<Option<Page<PackedEvents>>, ApiError> {
+        self.next_of(PageSize::LARGE).await
+    }
+
+    async fn next_of(&mut self, size: PageSize) -> Result<Option<Page<PackedEvents>>, ApiError> {
+        if let Some(error) = &self.undecodable {
+            return Err(error.clone());
+        }
         if self.is_finished {
             return Ok(None);
         }
@@ -120,7 +169,11 @@ impl Reading {
             let remote = self.remote.get_or_insert_with(|| client.read(self.read.clone()));
             return remote.page().await;
         }
-        let mut page = page(&self.node, Request::Read(self.read.clone())).await?;
+        let ahead = self.ahead.take().filter(|((read, of), _)| (read, *of) == (&self.read, size));
+        let mut page = match OptionFuture::from(ahead.map(|(_, task)| task)).await {
+            Some(Ok(page)) => page?,
+            Some(Err(_)) | None => self.fetch(size).await?,
+        };
         let Read { from, to, limit, backwards, consistency, continues, snapshot, .. } = &mut self.read;
         // The first page is linearizable; the others continue in its view.
         (*consistency, *continues, *snapshot) = (Consistency::Local, true, None);
@@ -135,7 +188,19 @@ impl Reading {
             *left = left.saturating_sub(page.events.len() as u64);
         }
         self.is_finished = page.end || *limit == Some(0);
+        if !self.is_finished && self.node.0.running.is_some() {
+            let mut next = Box::pin(self.fetch(size));
+            // Started here: a task may not run before the caller waits again.
+            let first_poll = (&mut next).now_or_never();
+            let task = tokio::spawn(async { if let Some(page) = first_poll { page } else { next.await } });
+            self.ahead = Some(((self.read.clone(), size), AbortOnDropHandle::new(task)));
+        }
         Ok(Some(page))
+    }
+
+    fn fetch(&self, size: PageSize) -> impl Future<Output = Result<Page<PackedEvents>, ApiError>> + use<> {
+        let (node, request) = (self.node.clone(), Request::Read(self.read.clone()));
+        async move { node.retrying(|| node.0.answers.packed_page(&request, size)).await }
     }
 }
 
@@ -243,11 +308,11 @@ impl Tail {
     }
 
     async fn next_page(&mut self) -> Result<Page, ApiError> {
-        // A server follows only one item of criteria; with several, it is asked again and again.
-        if let Some(client) = self.node.0.client.as_ref().filter(|_| self.read.criteria.0.len() <= 1) {
+        if let Some(client) = &self.node.0.client {
             let read = || client.tail(Read { limit: None, ..self.read.clone() });
             let page = self.remote.get_or_insert_with(read).page().await?;
-            return Ok(page.expect("a tail without a limit has no end"));
+            // The server has passed this page, so it has to be asked for again.
+            return page.expect("a tail without a limit has no end").unpack().inspect_err(|_| self.remote = None);
         }
         let page = page(&self.node, Request::Tail(self.read.clone())).await?;
         if page.events.is_empty() && page.end {

@@ -143,3 +143,43 @@ async fn a_component_is_excluded_from_replays_with_all_its_handlers() {
     }
     assert_eq!(called(&calls), ["other"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_message_of_protobuf_is_stored_in_its_encoding_and_handled() {
+    #[derive(Clone, PartialEq, prost::Message, Event, Serialize, Deserialize)]
+    #[event(name = "door.opened.v1", codec = crate::Protobuf)]
+    struct Opened {
+        #[prost(string, tag = "1")]
+        door: String,
+    }
+    async fn opened(event: Opened, State(calls): State<Calls>) {
+        calls.lock().unwrap().push(event.door);
+    }
+    let calls = Calls::default();
+    let node = Node::ephemeral().processor(Processor::new("p").on(opened).with_state(calls.clone()));
+    let node = node.start().await.unwrap();
+    node.append("hall", [Opened { door: "a".into() }]).await.unwrap();
+    node.caught_up("p").await.unwrap();
+    let event = node.read(crate::Criteria::ANY).await.unwrap().events.remove(0).event;
+    assert_eq!((event.content_type.as_deref(), &event.data[..]), (Some("application/protobuf"), &b"\x0a\x01a"[..]));
+    assert_eq!(called(&calls), ["a"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_read_has_each_event_once_however_its_pages_are_asked_for() {
+    let node = Node::ephemeral().start().await.unwrap();
+    for _ in 0..7 {
+        node.append("hall", vec![taken(1.0); 1_000]).await.unwrap();
+    }
+    let (mut reading, mut revisions) = (node.read(crate::Criteria::ANY), Vec::new());
+    for is_packed in [false, false, true, true, false] {
+        let page = match is_packed {
+            true => reading.next_packed_page().await.unwrap().unwrap().unpack().unwrap(),
+            false => reading.next_page().await.unwrap().unwrap(),
+        };
+        revisions.extend(page.events.iter().map(|stored| stored.revision.unwrap().0));
+    }
+    // The page that was fetched ahead has more events than this.
+    revisions.extend(reading.limit(3).await.unwrap().events.iter().map(|stored| stored.position.0));
+    assert_eq!(revisions, Vec::from_iter(0..3 * 512 + 2 * 2_048 + 3));
+}

@@ -156,7 +156,7 @@ settings! {
          1% of the file system (at most 4GiB)",
         "progress, claims and operations must continue until an operator frees space";
     "store.scrub_rate" scrub_rate: Size = "4MiB", "scrub-rate",
-        "Read and check this much of the log per second, to find and repair damage early; 0 checks nothing",
+        "Read and check this much of the data per second, to find and repair damage early; 0 checks nothing",
         "64 GiB in less than five hours, at less than a hundredth of a processor core";
     "processing.handler_threads" handler_threads: Option<NonZeroU32> = "", "handler-threads",
         "Number of threads for handlers. If unset, the number of processor cores, at least two",

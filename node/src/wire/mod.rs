@@ -38,8 +38,6 @@ pub struct Call {
     pub query: String,
     /// The body.
     pub body: Vec<u8>,
-    /// The content type of the body, if it is not JSON.
-    pub content_type: Option<&'static str>,
 }
 
 impl Call {

@@ -127,10 +127,7 @@ impl BlockEvent {
     ///
     /// The event cannot be decoded.
     pub fn tags(&self) -> Result<Vec<&str>, DecodeError> {
-        let EventParts { kind, stream, .. } = self.parts()?;
-        // They follow the stream, or the type if there is none.
-        let before = stream.unwrap_or(kind).as_bytes();
-        tags_of(&self.bytes[before.as_ptr().addr() + before.len() - self.bytes.as_ptr().addr()..])
+        tags_of(&self.bytes)
     }
 }
 

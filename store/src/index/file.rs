@@ -18,16 +18,15 @@ use std::{
 };
 
 use evener_core::{
-    event::Event,
     id::{ClusterId, ContextId, LogIndex, Position, Term},
     time::Timestamp,
 };
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
-use xxhash_rust::xxh3::xxh3_64;
+use smallvec::SmallVec;
 
 use super::{
     filter::Filter,
+    id_key::WantedId,
     locations::{AppendLocation, EventLocation},
     name::{Name, NameKey, NameKind},
     pages::{self, CONTENT_BYTES, DIRECTORY, PAGE_BYTES, PageFile, number},
@@ -43,7 +42,7 @@ use crate::{
 
 pub(super) const MAGIC: &[u8; 8] = b"EVNRINDX";
 /// The version of the format. A file of another version is built again.
-pub(super) const VERSION: u32 = 4;
+pub(super) const VERSION: u32 = 5;
 /// The bytes of a filter that are read at a time.
 const FILTER_BYTES: u64 = 1 << 20;
 /// Files that were merged less often have all their names in the filter. The others have most of the events, and there
@@ -131,25 +130,11 @@ impl Record for EventRevision {
     }
 }
 
-/// The hash of an event's id. Who finds one compares the event's whole id.
+/// The [key](super::id_key) of an event's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct IdRecord {
     pub key: u64,
     pub at: Ordinal,
-}
-
-impl IdRecord {
-    /// The bits of a key. Among 2^31 events, the most in a file, one absent id in 512 has the key of another one.
-    const KEY_BITS: u32 = 40;
-
-    pub(super) fn new(id: Uuid, at: Ordinal) -> Self {
-        Self { key: xxh3_64(id.as_bytes()) >> (u64::BITS - Self::KEY_BITS), at }
-    }
-
-    /// Returns the key in the filter, which needs all bits.
-    pub(super) fn filtered(&self) -> u64 {
-        xxh3_64(&self.key.to_le_bytes())
-    }
 }
 
 impl Record for IdRecord {
@@ -390,12 +375,14 @@ impl Part for FileContext {
         Ok(locations)
     }
 
-    fn with_ids(&self, ids: &[Uuid], found: &mut Vec<(usize, Position)>) -> io::Result<()> {
-        let may_exist = |id: &Uuid| self.contents.has_underived_ids || Event::may_be_derived(*id);
-        let ids = ids.iter().enumerate().filter(|(_, id)| may_exist(id)).map(|(nth, id)| (nth, IdRecord::new(*id, 0)));
+    fn has_underived_ids(&self) -> bool {
+        self.contents.has_underived_ids
+    }
+
+    fn with_ids(&self, ids: &[WantedId], found: &mut Vec<(usize, Position)>) -> io::Result<()> {
         // First the filter for all of them: the processor loads the memory for several keys at the same time.
-        let candidates: Vec<_> = ids.filter(|(_, id)| self.filter.may_contain(id.filtered())).collect();
-        for (nth, IdRecord { key, .. }) in candidates {
+        let passed: SmallVec<[bool; 256]> = ids.iter().map(|id| self.filter.may_match(&id.probe)).collect();
+        for (nth, &WantedId { key, .. }) in ids.iter().enumerate().filter(|(nth, _)| passed[*nth]) {
             let mut records = self.ids.list();
             let mut at = records.lower_bound(0, records.len(), key)?;
             while at < records.len() {

@@ -12,13 +12,34 @@ const PLACE_BITS: u32 = (BLOCK_BYTES * 8).ilog2();
 
 /// A set of keys that may report absent keys as present, never the reverse. Keys are evenly distributed hashes.
 #[derive(Debug)]
-pub(super) struct Filter(Vec<[u64; WORDS]>);
+pub(super) struct Filter(Vec<Block>);
+
+/// Aligned, so that it is in one cache line.
+#[derive(Clone, Copy, Debug)]
+#[repr(align(32))]
+struct Block([u64; WORDS]);
+
+/// A key and its bits in a block, which are the same for all filters.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Probe {
+    key: u64,
+    bits: [u64; WORDS],
+}
+
+impl Probe {
+    #[inline]
+    pub(super) fn new(key: u64) -> Self {
+        let mut bits = [0; WORDS];
+        places(key).for_each(|(word, bit)| bits[word] |= bit);
+        Self { key, bits }
+    }
+}
 
 impl Filter {
     /// Creates an empty filter for this many keys. A key that is wrongly reported as present costs a read of the file.
     pub(super) fn new(keys: u64, bits_per_key: u64) -> Self {
         let blocks = (keys * bits_per_key).div_ceil(BLOCK_BYTES as u64 * 8).max(1);
-        Self(vec![[0; WORDS]; blocks as usize])
+        Self(vec![Block([0; WORDS]); blocks as usize])
     }
 
     /// Creates a filter to be [extended](Self::extend) by this many bytes.
@@ -30,14 +51,14 @@ impl Filter {
     pub(super) fn extend(&mut self, bytes: &[u8]) {
         let word = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
         let block = |block: &[u8]| std::array::from_fn(|nth| word(&block[8 * nth..8 * nth + 8]));
-        self.0.extend(bytes.chunks_exact(BLOCK_BYTES).map(block));
+        self.0.extend(bytes.chunks_exact(BLOCK_BYTES).map(block).map(Block));
     }
 
     /// Returns its bytes, in pieces.
     pub(super) fn bytes(&self) -> impl Iterator<Item = [u8; BLOCK_BYTES]> {
         self.0.iter().map(|block| {
             let mut bytes = [0; BLOCK_BYTES];
-            for (to, word) in bytes.chunks_exact_mut(8).zip(block) {
+            for (to, word) in bytes.chunks_exact_mut(8).zip(block.0) {
                 to.copy_from_slice(&word.to_le_bytes());
             }
             bytes
@@ -46,19 +67,24 @@ impl Filter {
 
     pub(super) fn insert(&mut self, key: u64) {
         let block = self.block(key);
-        places(key).for_each(|(word, bit)| self.0[block][word] |= bit);
+        places(key).for_each(|(word, bit)| self.0[block].0[word] |= bit);
     }
 
     /// Returns whether the key may have been inserted.
     pub(super) fn may_contain(&self, key: u64) -> bool {
-        if self.0.is_empty() {
-            return false;
-        }
-        let block = &self.0[self.block(key)];
-        // Without a branch for each bit, which the processor would often predict wrongly.
-        places(key).fold(0, |missing, (word, bit)| missing | (!block[word] & bit)) == 0
+        self.may_match(&Probe::new(key))
     }
 
+    /// Returns whether the key of a probe may have been inserted. It has so few instructions that a loop over it loads
+    /// many blocks at the same time.
+    #[inline]
+    pub(super) fn may_match(&self, probe: &Probe) -> bool {
+        let missing =
+            |block: &Block| block.0.iter().zip(probe.bits).fold(0, |missing, (word, bits)| missing | (!word & bits));
+        self.0.get(self.block(probe.key)).is_some_and(|block| missing(block) == 0)
+    }
+
+    #[inline]
     fn block(&self, key: u64) -> usize {
         (((key >> 32) * self.0.len() as u64) >> 32) as usize
     }

@@ -7,15 +7,23 @@ use evener_core::{
     id::{ContextId, LogIndex, Position},
     time::Timestamp,
 };
+use smallvec::SmallVec;
 use uuid::Uuid;
 
 use super::{
+    id_key::WantedId,
     locations::{EventLocation, EventLocations},
     name::{Name, NameKind},
     part::Part,
     postings::{Ordinal, Postings, PostingsList, ordinal, rank},
     sharded_map::ShardedMap,
 };
+
+/// The events whose items are loaded into the cache of the processor together.
+const EVENTS_AT_ONCE: usize = 32;
+
+/// A name. A short one is in its map, which saves an allocation, and a load from memory for each lookup.
+type Text = SmallVec<[u8; 24]>;
 
 /// An append to add to the index.
 #[derive(Debug)]
@@ -47,12 +55,12 @@ pub(super) struct MemoryContext {
     first: Position,
     events: u64,
     locations: EventLocations,
-    streams: ShardedMap<Box<str>, StreamPostings>,
-    tags: ShardedMap<Box<str>, Postings>,
-    types: ShardedMap<Box<str>, Postings>,
+    streams: ShardedMap<Text, StreamPostings>,
+    tags: ShardedMap<Text, Postings>,
+    types: ShardedMap<Text, Postings>,
     ids: ShardedMap<IdBytes, Ordinal>,
     /// Whether an id exists that cannot be derived from a source and a given id.
-    pub has_underived_ids: bool,
+    has_underived_ids: bool,
 }
 
 /// The events of a stream.
@@ -109,36 +117,43 @@ impl MemoryContext {
     fn add(&mut self, index: LogIndex, recorded: Timestamp, appends: &[IndexedAppend<'_, impl EventContent>]) {
         let start = self.first.0;
         self.locations.add(index, recorded, appends.iter().map(|added| (added.first.0 - start, added.command)));
+        let first = ordinal(self.events);
         for added in appends {
             assert_eq!(added.first, self.head(), "positions have no gaps");
-            added.events.iter().for_each(|event| self.add_event(event));
+            self.events += added.events.len() as u64;
         }
+        let events: Vec<_> = (first..ordinal(self.events)).zip(appends.iter().flat_map(|added| added.events)).collect();
+        events.chunks(EVENTS_AT_ONCE).for_each(|events| self.add_events(events));
     }
 
-    fn add_event(&mut self, event: &impl EventContent) {
-        let at = ordinal(self.events);
-        let new = || (Postings::new(at), ());
-        if let Some(stream) = event.stream() {
+    /// Adds events with their numbers.
+    fn add_events(&mut self, events: &[(Ordinal, &impl EventContent)]) {
+        let numbered = events.iter().copied();
+        self.streams.preload(events.iter().filter_map(|(_, event)| event.stream()), |known| known.postings.last());
+        self.tags.preload(events.iter().flat_map(|(_, event)| event.tags()), Postings::last);
+        self.ids.preload(events.iter().map(|(_, event)| event.id()), |at| *at);
+        for (at, stream) in numbered.clone().filter_map(|(at, event)| Some((at, event.stream()?))) {
             let new = || (StreamPostings { postings: Postings::new(at), earlier: OnceLock::new() }, ());
-            self.streams.upsert(stream, |known| known.postings.push(at), new);
+            self.streams.upsert(stream.as_bytes(), |known| known.postings.push(at), new);
         }
-        for tag in event.tags() {
-            self.tags.upsert(tag, |postings| postings.push(at), new);
+        for (at, event) in numbered.clone() {
+            let new = || (Postings::new(at), ());
+            for tag in event.tags() {
+                self.tags.upsert(tag.as_bytes(), |postings| postings.push(at), new);
+            }
+            self.types.upsert(event.kind().as_bytes(), |postings| postings.push(at), new);
         }
-        self.types.upsert(event.kind(), |postings| postings.push(at), new);
-        self.has_underived_ids |= !Event::may_be_derived(event.id());
-        self.ids.upsert(
-            &IdBytes(event.id().into_bytes()),
-            |_| debug_assert!(false, "ids are unique (P3)"),
-            || (at, ()),
-        );
-        self.events += 1;
+        for (at, event) in numbered {
+            self.has_underived_ids |= !Event::may_be_derived(event.id());
+            let id = IdBytes(event.id().into_bytes());
+            self.ids.upsert(&id, |_| debug_assert!(false, "ids are unique (P3)"), || (at, ()));
+        }
     }
 
     /// Returns the number of events of a stream before `bound` in this part, and in earlier parts if it is known;
     /// `None` if the part has none.
     pub(super) fn stream_events(&self, stream: &str, bound: Position) -> Option<(u64, &OnceLock<u64>)> {
-        let known = self.streams.get(stream)?;
+        let known = self.streams.get(stream.as_bytes())?;
         let events = rank(known.postings.as_slice(), bound.0.saturating_sub(self.first.0)) as u64;
         (events > 0).then_some((events, &known.earlier))
     }
@@ -149,7 +164,7 @@ impl MemoryContext {
     }
 
     /// Returns its names of a kind with their events, in no particular order.
-    pub(super) fn names(&self, kind: NameKind) -> Box<dyn Iterator<Item = (&str, &[Ordinal])> + '_> {
+    pub(super) fn names(&self, kind: NameKind) -> Box<dyn Iterator<Item = (&[u8], &[Ordinal])> + '_> {
         let names = match kind {
             NameKind::Stream => {
                 return Box::new(self.streams.iter().map(|(name, known)| (&**name, known.postings.as_slice())));
@@ -177,9 +192,9 @@ impl Part for MemoryContext {
 
     fn postings(&self, name: &Name<'_>) -> io::Result<PostingsList<'_>> {
         let found = match name.kind {
-            NameKind::Stream => self.streams.get(name.text).map(|known| &known.postings),
-            NameKind::Tag => self.tags.get(name.text),
-            NameKind::Type => self.types.get(name.text),
+            NameKind::Stream => self.streams.get(name.text.as_bytes()).map(|known| &known.postings),
+            NameKind::Tag => self.tags.get(name.text.as_bytes()),
+            NameKind::Type => self.types.get(name.text.as_bytes()),
         };
         Ok(PostingsList::Memory(found.map_or(&[], Postings::as_slice)))
     }
@@ -188,9 +203,12 @@ impl Part for MemoryContext {
         Ok(self.locations.of(ordinals).map(|(at, append)| append.event(self.first, at)).collect())
     }
 
-    fn with_ids(&self, ids: &[Uuid], found: &mut Vec<(usize, Position)>) -> io::Result<()> {
-        let may_exist = |id: &Uuid| self.has_underived_ids || Event::may_be_derived(*id);
-        for (nth, id) in ids.iter().enumerate().filter(|(_, id)| may_exist(id)) {
+    fn has_underived_ids(&self) -> bool {
+        self.has_underived_ids
+    }
+
+    fn with_ids(&self, ids: &[WantedId], found: &mut Vec<(usize, Position)>) -> io::Result<()> {
+        for (nth, WantedId { id, .. }) in ids.iter().enumerate() {
             let at = self.ids.get(&IdBytes(id.into_bytes()));
             found.extend(at.map(|at| (nth, Position(self.first.0 + u64::from(*at)))));
         }

@@ -33,13 +33,22 @@ impl<'n> Name<'n> {
     }
 
     pub(super) fn key(&self) -> NameKey {
-        *self.key.get_or_init(|| {
-            let digest = Sha256::new().chain_update([self.kind as u8]).chain_update(self.text).finalize();
-            let (high, rest) = digest.split_at(8);
-            NameKey(
-                u64::from_le_bytes(high.try_into().expect("eight bytes")),
-                u32::from_le_bytes(rest[..4].try_into().expect("four bytes")),
-            )
-        })
+        *self.key.get_or_init(|| NameKey::of(self.kind, self.text.as_bytes()))
+    }
+}
+
+impl NameKey {
+    pub(super) fn of(kind: NameKind, text: &[u8]) -> Self {
+        let digest = Sha256::new().chain_update([kind as u8]).chain_update(text).finalize();
+        let (high, rest) = digest.split_at(8);
+        Self(
+            u64::from_le_bytes(high.try_into().expect("eight bytes")),
+            u32::from_le_bytes(rest[..4].try_into().expect("four bytes")),
+        )
+    }
+
+    /// Returns it as one number, in the same order.
+    pub(super) const fn number(self) -> u128 {
+        (self.0 as u128) << u32::BITS | self.1 as u128
     }
 }

@@ -103,7 +103,8 @@ impl<'d> PageWriter<'d> {
         let bytes = std::mem::replace(&mut self.pending, Vec::with_capacity(WRITE_BYTES + PAGE_BYTES));
         (self.written, self.last) = (self.written + pages as u64, 0);
         let file = format!("{}{UNFINISHED}", self.file);
-        self.disk.perform(vec![Op::Write { file, offset, bytes: bytes.into() }])
+        // Synced in pieces: a sync of the log would wait behind a whole file.
+        self.disk.perform(vec![Op::Write { file: file.clone(), offset, bytes: bytes.into() }, Op::SyncData { file }])
     }
 
     /// Writes the last page and makes the file durable.
@@ -111,11 +112,7 @@ impl<'d> PageWriter<'d> {
         self.pad()?;
         self.write()?;
         let unfinished = format!("{}{UNFINISHED}", self.file);
-        self.disk.perform(vec![
-            Op::SyncData { file: unfinished.clone() },
-            Op::Rename { from: unfinished, to: self.file },
-            Op::SyncDir { dir: DIRECTORY.into() },
-        ])
+        self.disk.perform(vec![Op::Rename { from: unfinished, to: self.file }, Op::SyncDir { dir: DIRECTORY.into() }])
     }
 }
 
@@ -140,7 +137,8 @@ impl PageFile {
 
     /// Reads `len` bytes at an offset and checks every page that they are in.
     pub(super) fn read(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-        let mut content = Vec::with_capacity(len);
+        // Tables extend it.
+        let mut content = Vec::with_capacity(len + PAGE_BYTES);
         let (mut page, mut skip) = (offset / CONTENT_BYTES as u64, (offset % CONTENT_BYTES as u64) as usize);
         while content.len() < len {
             let pages = (skip + len - content.len()).div_ceil(CONTENT_BYTES).min(WRITE_BYTES / PAGE_BYTES);

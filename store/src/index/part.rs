@@ -4,9 +4,9 @@
 use std::io;
 
 use evener_core::id::Position;
-use uuid::Uuid;
 
 use super::{
+    id_key::WantedId,
     locations::EventLocation,
     name::Name,
     postings::{Ordinal, PostingsList},
@@ -22,7 +22,9 @@ pub(super) trait Part {
     fn postings(&self, name: &Name<'_>) -> io::Result<PostingsList<'_>>;
     /// Returns the locations of events that exist. Adjacent ones are found faster.
     fn locations(&self, ordinals: &mut dyn Iterator<Item = Ordinal>) -> io::Result<Vec<EventLocation>>;
+    /// Returns whether it has an id that cannot be derived from a source and a given id.
+    fn has_underived_ids(&self) -> bool;
     /// Adds the events that may have one of these ids, each with the number of the id: those that have it, and seldom
     /// another one.
-    fn with_ids(&self, ids: &[Uuid], found: &mut Vec<(usize, Position)>) -> io::Result<()>;
+    fn with_ids(&self, ids: &[WantedId], found: &mut Vec<(usize, Position)>) -> io::Result<()>;
 }

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use smallvec::SmallVec;
+
 use super::table::{self, List};
 
 /// The number of an event within a part of the index, counted from the part's first event of its context.
@@ -19,40 +21,33 @@ pub(super) fn ordinal(nth: u64) -> Ordinal {
     Ordinal::try_from(nth).expect("a part of the index has less than 2^32 events")
 }
 
-/// Ascending ordinals in memory. Most streams have few events, and a single one needs no allocation.
+/// Ascending ordinals in memory. Most streams have few events in a part, and four need no allocation.
 #[derive(Clone, Debug)]
-pub(super) enum Postings {
-    /// One ordinal.
-    One([Ordinal; 1]),
-    /// Several ordinals.
-    Many(Vec<Ordinal>),
-}
+pub(super) struct Postings(SmallVec<[Ordinal; 4]>);
 
 impl Postings {
     /// Creates postings with one ordinal.
-    pub(super) const fn new(first: Ordinal) -> Self {
-        Self::One([first])
+    pub(super) fn new(first: Ordinal) -> Self {
+        Self(SmallVec::from_buf_and_len([first; 4], 1))
     }
 
     /// Appends an ordinal, unless it equals the last one: an event may repeat a tag.
+    #[inline]
     pub(super) fn push(&mut self, ordinal: Ordinal) {
-        let last = *self.as_slice().last().expect("postings are never empty");
-        debug_assert!(last <= ordinal, "postings only grow");
-        if last == ordinal {
-            return;
+        debug_assert!(self.last() <= ordinal, "postings only grow");
+        if self.last() != ordinal {
+            self.0.push(ordinal);
         }
-        match self {
-            Self::One([first]) => *self = Self::Many(vec![*first, ordinal]),
-            Self::Many(ordinals) => ordinals.push(ordinal),
-        }
+    }
+
+    #[inline]
+    pub(super) fn last(&self) -> Ordinal {
+        *self.0.last().expect("postings are never empty")
     }
 
     /// Returns all ordinals in order.
     pub(super) fn as_slice(&self) -> &[Ordinal] {
-        match self {
-            Self::One(one) => one,
-            Self::Many(many) => many,
-        }
+        &self.0
     }
 }
 

@@ -20,6 +20,8 @@ use super::{
 
 /// Probes of postings in one search step: well under a millisecond.
 pub const PROBES_MAX: usize = 4_096;
+/// The probes that finding the list of a name counts for: it may read a page, even if the name does not exist.
+const LOOKUP_PROBES: usize = 16;
 
 /// The events to select.
 #[derive(Clone, Copy, Debug)]
@@ -74,6 +76,11 @@ pub(super) fn select(
 ) -> io::Result<Selected> {
     let direction = if wanted.backwards { Direction::Backward } else { Direction::Forward };
     let (first, start, end) = range_in(part, direction, from, to);
+    if wanted.criteria.is_any() && wanted.stream.is_none() {
+        let end = end.min(start + max.min(PROBES_MAX) as u64);
+        let locations = part.locations(&mut (start..end).map(|key| direction.ordinal(key)))?;
+        return Ok(Selected { probes: locations.len(), locations, reached: Position(first + direction.boundary(end)) });
+    }
     let Collected { keys, reached, probes } = collect(criteria(part, wanted, direction, start)?, start, end, max)?;
     let locations = part.locations(&mut keys.into_iter().map(|key| direction.ordinal(key)))?;
     Ok(Selected { locations, reached: Position(first + direction.boundary(reached)), probes })
@@ -300,7 +307,7 @@ struct Collected {
     keys: Vec<u64>,
     /// The boundary: `keys` has all matches before it.
     reached: u64,
-    /// The probes of postings, including the one that opens each list.
+    /// The probes of postings, including those that find each list.
     probes: usize,
 }
 
@@ -308,7 +315,7 @@ struct Collected {
 fn collect(mut items: Vec<CriterionCursor<'_>>, start: u64, end: u64, max: usize) -> io::Result<Collected> {
     // Every item has its own share of the probes, so that every step makes progress.
     let probes_max = PROBES_MAX / items.len().max(1);
-    let opened: usize = items.iter().map(CriterionCursor::probe_cost).sum();
+    let lists: usize = items.iter().flat_map(|item| &item.unions).map(|union| union.0.len()).sum();
     let (mut keys, mut key, mut probes) = (Vec::new(), start, 0);
     while key < end && keys.len() < max && probes < PROBES_MAX {
         let (mut nearest, mut known) = (None, end);
@@ -328,5 +335,5 @@ fn collect(mut items: Vec<CriterionCursor<'_>>, start: u64, end: u64, max: usize
             None => known,
         };
     }
-    Ok(Collected { keys, reached: key, probes: probes + opened })
+    Ok(Collected { keys, reached: key, probes: probes + lists * LOOKUP_PROBES })
 }

@@ -4,12 +4,14 @@
 use std::{
     borrow::Borrow,
     hash::{BuildHasher, Hasher},
+    hint::black_box,
 };
 
 use hashbrown::{DefaultHashBuilder, HashTable};
+use smallvec::SmallVec;
 
 /// The number of small maps.
-const SHARDS: usize = 256;
+const SHARDS: usize = 64;
 
 /// Items by name. Their order has no effect: who iterates over them sorts them.
 #[derive(Debug)]
@@ -36,12 +38,27 @@ impl<K, V> ShardedMap<K, V> {
         self.shards[shard(hash)].find(hash, |(known, _)| known.borrow() == name).map(|(_, value)| value)
     }
 
+    /// Loads the items with these names, and what `read` reads of each, into the cache of the processor. Each step is
+    /// a short loop over all names, so that their loads overlap: one after the other they take most of the time of a
+    /// lookup.
+    pub(super) fn preload(&self, names: impl Iterator<Item: AsRef<[u8]>>, read: impl Fn(&V) -> u32)
+    where
+        K: AsRef<[u8]>,
+    {
+        let (mut hashes, mut items) = (SmallVec::<[u64; 128]>::new(), SmallVec::<[&(K, V); 128]>::new());
+        hashes.extend(names.map(|name| hash(&self.hasher, name.as_ref())));
+        items.extend(hashes.iter().filter_map(|hash| self.shards[shard(*hash)].find(*hash, |_| true)));
+        black_box(items.iter().fold(0, |all, (name, _)| all ^ name.as_ref().len()));
+        black_box(items.iter().fold(0, |all, (_, value)| all ^ read(value)));
+    }
+
     /// Returns all items in no particular order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.shards.iter().flatten().map(|(name, value)| (name, value))
     }
 
     /// Changes the item with this name, or adds it; the name is copied only if it is added.
+    #[inline]
     pub(super) fn upsert<'n, Q, R>(
         &mut self,
         name: &'n Q,
@@ -65,6 +82,7 @@ impl<K, V> ShardedMap<K, V> {
 }
 
 /// Hashes a name once for its small map and for its place there.
+#[inline]
 fn hash(hasher: &DefaultHashBuilder, name: &[u8]) -> u64 {
     let mut hasher = hasher.build_hasher();
     hasher.write(name);

@@ -71,30 +71,29 @@ struct Fence {
 }
 
 /// The records of a block that is not written yet.
-struct Pending {
-    records: Vec<Columns>,
-    columns: usize,
+struct Pending<R> {
+    records: Vec<R>,
     least: Columns,
     greatest: Columns,
 }
 
-impl Pending {
-    const fn new(columns: usize) -> Self {
-        Self { records: Vec::new(), columns, least: [u64::MAX; COLUMNS_MAX], greatest: [0; COLUMNS_MAX] }
+impl<R: Record> Pending<R> {
+    const fn new() -> Self {
+        Self { records: Vec::new(), least: [u64::MAX; COLUMNS_MAX], greatest: [0; COLUMNS_MAX] }
     }
 
     /// Adds a record, unless the block would be longer than a page.
-    fn add(&mut self, record: Columns) -> bool {
-        let (mut least, mut greatest, mut bits) = (self.least, self.greatest, 0);
-        for column in 0..self.columns {
-            least[column] = least[column].min(record[column]);
-            greatest[column] = greatest[column].max(record[column]);
-            bits += width(greatest[column] - least[column]);
-        }
-        let records = self.records.len() + 1;
-        let fits = block_bytes(self.columns, bits, records) <= CONTENT_BYTES && records <= RECORDS_MAX;
+    #[inline]
+    fn add(&mut self, record: R) -> bool {
+        let numbers = record.columns();
+        let range = |nth: usize| self.greatest[nth].max(numbers[nth]) - self.least[nth].min(numbers[nth]);
+        let (bits, records) = ((0..R::COLUMNS).map(|nth| width(range(nth))).sum(), self.records.len() + 1);
+        let fits = block_bytes(R::COLUMNS, bits, records) <= CONTENT_BYTES && records <= RECORDS_MAX;
         if fits {
-            (self.least, self.greatest) = (least, greatest);
+            for (nth, number) in numbers.iter().enumerate().take(R::COLUMNS) {
+                self.least[nth] = self.least[nth].min(*number);
+                self.greatest[nth] = self.greatest[nth].max(*number);
+            }
             self.records.push(record);
         }
         fits
@@ -102,29 +101,27 @@ impl Pending {
 
     /// Returns the bytes of the block, and starts another one.
     fn take(&mut self) -> Vec<u8> {
-        let widths: [usize; COLUMNS_MAX] = std::array::from_fn(|column| {
-            if column < self.columns { width(self.greatest[column] - self.least[column]) } else { 0 }
-        });
-        let len = block_bytes(self.columns, widths.iter().sum(), self.records.len());
-        let mut bytes = Vec::with_capacity(CONTENT_BYTES + WORD_BYTES);
+        let widths: [usize; COLUMNS_MAX] =
+            std::array::from_fn(|column| width(self.greatest[column].saturating_sub(self.least[column])));
+        let mut bytes = Vec::with_capacity(CONTENT_BYTES);
         bytes.extend_from_slice(&(self.records.len() as u16).to_le_bytes());
-        for (least, width) in self.least.iter().zip(widths).take(self.columns) {
+        for (least, width) in self.least.iter().zip(widths).take(R::COLUMNS) {
             bytes.extend_from_slice(&least.to_le_bytes());
             bytes.push(width as u8);
         }
-        let mut bit = bytes.len() * 8;
-        bytes.resize(len + WORD_BYTES, 0);
-        for record in &self.records {
-            for (column, width) in widths.iter().enumerate().take(self.columns) {
-                let word = &mut bytes[bit / 8..bit / 8 + WORD_BYTES];
-                let more = u128::from(record[column] - self.least[column]) << (bit % 8);
-                let with = u128::from_le_bytes((&*word).try_into().expect("a word")) | more;
-                word.copy_from_slice(&with.to_le_bytes());
-                bit += width;
+        // The bits that do not fill eight bytes yet.
+        let (mut word, mut bits) = (0_u128, 0_usize);
+        for numbers in self.records.drain(..).map(|record| record.columns()) {
+            for column in 0..R::COLUMNS {
+                word |= u128::from(numbers[column] - self.least[column]) << (bits % 64);
+                bits += widths[column];
+                if bits >= 64 {
+                    bytes.extend_from_slice(&(word as u64).to_le_bytes());
+                    (word, bits) = (word >> 64, bits - 64);
+                }
             }
         }
-        bytes.truncate(len);
-        self.records.clear();
+        bytes.extend_from_slice(&word.to_le_bytes()[..bits.div_ceil(8)]);
         (self.least, self.greatest) = ([u64::MAX; COLUMNS_MAX], [0; COLUMNS_MAX]);
         bytes
     }
@@ -145,15 +142,15 @@ pub(super) fn put_table<R: Record>(
     out: &mut PageWriter<'_>,
     records: impl Iterator<Item = io::Result<R>>,
 ) -> io::Result<Place> {
-    let (mut pending, mut fences, mut count, mut offset) = (Pending::new(R::COLUMNS), Vec::new(), 0, None);
+    let (mut pending, mut fences, mut count, mut offset) = (Pending::<R>::new(), Vec::new(), 0, None);
     for record in records {
-        let record = record?.columns();
+        let record = record?;
         if !pending.add(record) {
             if offset.is_none() {
                 out.pad()?;
                 offset = Some(out.offset());
             }
-            fences.push(Fence { nth: count, key: pending.records[0][0] });
+            fences.push(Fence { nth: count, key: pending.records[0].columns()[0] });
             count += pending.records.len() as u64;
             let mut block = pending.take();
             block.resize(CONTENT_BYTES, 0);
@@ -163,8 +160,8 @@ pub(super) fn put_table<R: Record>(
         }
     }
     let offset = offset.unwrap_or_else(|| out.offset());
-    if let Some([key, ..]) = pending.records.first() {
-        fences.push(Fence { nth: count, key: *key });
+    if let Some([key, ..]) = pending.records.first().map(R::columns) {
+        fences.push(Fence { nth: count, key });
         count += pending.records.len() as u64;
         out.put(&pending.take())?;
     }
@@ -264,6 +261,7 @@ impl<R: Record> List<'_, R> {
     }
 
     /// Returns a record that exists.
+    #[inline]
     pub(super) fn get(&mut self, nth: u64) -> io::Result<R> {
         debug_assert!(nth < self.len);
         self.enter(self.first + nth)?;
@@ -314,10 +312,13 @@ impl<R: Record> List<'_, R> {
     }
 
     /// Goes to the block of a record.
+    #[inline]
     fn enter(&mut self, record: u64) -> io::Result<()> {
-        if (self.block.from..self.block.to).contains(&record) {
-            return Ok(());
-        }
+        if (self.block.from..self.block.to).contains(&record) { Ok(()) } else { self.enter_other(record) }
+    }
+
+    #[inline(never)]
+    fn enter_other(&mut self, record: u64) -> io::Result<()> {
         let Table { fences, place, file, .. } = self.table;
         let starts_before = |nth: usize| fences.get(nth).is_some_and(|fence| fence.nth <= record);
         let next = self.block.nth + 1;

@@ -375,3 +375,32 @@ proptest! {
         prop_assert_eq!(&answers(&log, &again, &journal), &expected);
     }
 }
+
+#[test]
+fn p8_an_index_file_of_another_range_is_built_again() {
+    let log = one_by_one(12, |nth| vec![nth.to_string()]);
+    let (disk, journal): (Arc<dyn Disk>, _) = (Arc::new(MemoryDisk::new()), log.journal());
+    drop(Index::open_with(disk.clone(), CLUSTER, &journal, SIZES).unwrap());
+    let (files, expected) = (files_on(&disk), answers(&log, &log.index(), &journal));
+    for (from, to) in [(1, 2), (2, 1)] {
+        disk.perform(vec![Op::Rename { from: files[from].0.clone(), to: files[to].0.clone() }]).unwrap();
+        let index = Index::open_with(disk.clone(), CLUSTER, &journal, SIZES).unwrap();
+        assert_eq!(files_on(&disk), files);
+        assert_eq!(answers(&log, &index, &journal), expected);
+    }
+}
+
+#[test]
+fn an_event_that_repeats_a_tag_is_found_once() {
+    let criteria = Criteria(vec![Criterion { types: vec![], tags: vec!["0".into()] }]);
+    let wanted = Wanted { context: ContextId::DEFAULT, criteria: &criteria, stream: None, backwards: false };
+    for tags in [3_u32, 12] {
+        // The last tag repeats the first one.
+        let log = one_by_one(10, |_| (0..tags).map(|nth| (nth % (tags - 1)).to_string()).collect());
+        for index in [log.index(), in_files(&log).0] {
+            let found = selected(&index, &wanted, 0, u64::MAX, 100);
+            let positions: Vec<u64> = found.iter().map(|location| location.position.0).collect();
+            assert_eq!(positions, Vec::from_iter(0..10_u64), "{tags} tags");
+        }
+    }
+}

@@ -4,12 +4,15 @@ use std::{collections::BTreeMap, io};
 
 use evener_core::{
     criteria::Criterion,
+    event::Event,
     id::{ContextId, Position, Revision},
 };
+use smallvec::SmallVec;
 use uuid::Uuid;
 
 use super::{
     Index,
+    id_key::WantedId,
     name::{Name, NameKind},
     part::Part,
     select::{self, BackwardSearch},
@@ -66,6 +69,14 @@ impl IndexView {
         self.index.in_part(context, Position(to.0 - 1), |part| select::search_backward(part, item, from, to))
     }
 
+    /// Returns whether an event has an id that cannot be derived from a source and a given id. Usually none has.
+    #[must_use]
+    pub fn has_underived_ids(&self, context: ContextId) -> bool {
+        let parts = self.index.0.parts.read();
+        parts.recent.contexts.get(&context).is_some_and(Part::has_underived_ids)
+            || parts.complete.iter().filter_map(|part| part.context(context)).any(Part::has_underived_ids)
+    }
+
     /// Returns the events that may have this id: the one that has it, and seldom others. Their ids must be compared.
     ///
     /// # Errors
@@ -82,7 +93,8 @@ impl IndexView {
     ///
     /// The disk fails.
     pub fn with_ids(&self, context: ContextId, ids: &[Uuid]) -> io::Result<Vec<(usize, Position)>> {
-        let head = self.head(context);
+        let (head, has_derived) = (self.head(context), ids.iter().any(|id| Event::may_be_derived(*id)));
+        let ids: &SmallVec<[_; 1]> = &ids.iter().copied().map(WantedId::new).collect();
         let mut found = self.index.repairing(|| {
             let (mut found, complete) = {
                 let (parts, mut found) = (self.index.0.parts.read(), Vec::new());
@@ -92,7 +104,9 @@ impl IndexView {
                 (found, parts.complete.clone())
             };
             for part in complete.iter().filter_map(|part| part.context(context)) {
-                part.with_ids(ids, &mut found)?;
+                if has_derived || part.has_underived_ids() {
+                    part.with_ids(ids, &mut found)?;
+                }
             }
             Ok(found)
         })?;

@@ -13,9 +13,10 @@ use super::{
         VERSION, file_name, filters_names,
     },
     filter::{BLOCK_BYTES, Filter},
+    id_key::{filtered, key_of},
     locations::AppendLocation,
     memory::MemoryContext,
-    name::{Name, NameKey, NameKind},
+    name::{NameKey, NameKind},
     pages::{PageWriter, UNFINISHED},
     part::Part,
     postings::Ordinal,
@@ -31,7 +32,6 @@ type Records<'s, R> = Box<dyn Iterator<Item = io::Result<R>> + 's>;
 /// The records of one context in a part, in the order of an index file.
 pub(super) trait Source {
     fn part(&self) -> &dyn Part;
-    fn has_underived_ids(&self) -> bool;
     /// Returns the number of its names.
     fn names_len(&self) -> u64;
     /// Returns the number of its streams.
@@ -78,16 +78,12 @@ impl<'p> SortedContext<'p> {
         earlier: impl FnOnce(&[NameKey]) -> io::Result<Vec<u64>>,
     ) -> io::Result<Self> {
         let names = [NameKind::Stream, NameKind::Tag, NameKind::Type].into_iter().flat_map(|kind| {
-            let name = move |(text, postings)| SortedName {
-                key: Name::new(kind, text).key(),
-                kind,
-                postings,
-                stream_events: 0,
-            };
+            let name =
+                move |(text, postings)| SortedName { key: NameKey::of(kind, text), kind, postings, stream_events: 0 };
             part.names(kind).map(name)
         });
         let mut names: Vec<_> = names.collect();
-        names.sort_unstable_by_key(|name| name.key);
+        names.sort_unstable_by_key(|name| name.key.number());
         let mut revisions = vec![EventRevision(0); (part.head().0 - part.first().0) as usize];
         let streams = || names.iter().filter(|name| name.kind == NameKind::Stream);
         let earlier = earlier(&streams().map(|name| name.key).collect::<Vec<_>>())?;
@@ -97,8 +93,8 @@ impl<'p> SortedContext<'p> {
             }
             stream.stream_events = earlier + stream.postings.len() as u64;
         }
-        let mut ids: Vec<_> = part.ids().map(|(id, at)| IdRecord::new(id, at)).collect();
-        ids.sort_unstable();
+        let mut ids: Vec<_> = part.ids().map(|(id, at)| IdRecord { key: key_of(id), at }).collect();
+        ids.sort_unstable_by_key(|id| u128::from(id.key) << 32 | u128::from(id.at));
         Ok(Self { part, revisions, ids, names })
     }
 }
@@ -106,10 +102,6 @@ impl<'p> SortedContext<'p> {
 impl Source for SortedContext<'_> {
     fn part(&self) -> &dyn Part {
         self.part
-    }
-
-    fn has_underived_ids(&self) -> bool {
-        self.part.has_underived_ids
     }
 
     fn names_len(&self) -> u64 {
@@ -147,10 +139,6 @@ impl Source for SortedContext<'_> {
 impl Source for FileContext {
     fn part(&self) -> &dyn Part {
         self
-    }
-
-    fn has_underived_ids(&self) -> bool {
-        self.contents.has_underived_ids
     }
 
     fn names_len(&self) -> u64 {
@@ -193,27 +181,27 @@ impl Source for FileContext {
 }
 
 /// Merges sorted records. Equal keys come in the order of their sources, whose number is returned with each record.
-fn merge<'s, R: 's, K: Ord + 's>(
+fn merge<'s, R: Copy + 's>(
     sources: impl Iterator<Item = Records<'s, R>>,
-    key: impl Fn(&R) -> K + 's,
+    key: impl Fn(&R) -> u128 + 's,
 ) -> impl Iterator<Item = io::Result<(usize, R)>> + 's {
-    let mut sources: Vec<_> = sources.map(Iterator::peekable).collect();
+    let mut sources: Vec<_> = sources.collect();
+    // The next record of each source, and its key of 96 bits with the source's number. The least of such numbers is
+    // found without branches, which the processor could not predict.
+    let (mut heads, mut ranks) = (vec![None; sources.len()], vec![u128::MAX; sources.len()]);
+    let mut unread = 0..sources.len();
     iter::from_fn(move || {
-        let mut least: Option<(K, usize)> = None;
-        for (nth, source) in sources.iter_mut().enumerate() {
-            match source.peek() {
-                Some(Ok(record)) => {
-                    let key = key(record);
-                    if least.as_ref().is_none_or(|(known, _)| key < *known) {
-                        least = Some((key, nth));
-                    }
-                }
-                Some(Err(_)) => return source.next().map(|failed| failed.map(|record| (nth, record))),
-                None => {}
-            }
+        for nth in unread.by_ref() {
+            heads[nth] = match sources[nth].next().transpose() {
+                Ok(record) => record,
+                Err(error) => return Some(Err(error)),
+            };
+            ranks[nth] = heads[nth].as_ref().map_or(u128::MAX, |record| key(record) << u32::BITS | nth as u128);
         }
-        let (_, nth) = least?;
-        sources[nth].next().map(|record| record.map(|record| (nth, record)))
+        let nth = ranks.iter().fold(u128::MAX, |least, rank| least.min(*rank)) as u32 as usize;
+        let record = (*heads.get(nth)?)?;
+        unread = nth..nth + 1;
+        Some(Ok((nth, record)))
     })
 }
 
@@ -275,9 +263,9 @@ fn write_context(
     });
     let appends = put_table(out, appends)?;
     let revisions = put_table(out, sources.iter().flat_map(|source| source.revisions()))?;
-    let ids = merge(sources.iter().map(|source| source.ids()), |id| id.key).map(|id| {
+    let ids = merge(sources.iter().map(|source| source.ids()), |id| id.key.into()).map(|id| {
         let (source, id) = id?;
-        filter.insert(id.filtered());
+        filter.insert(filtered(id.key));
         Ok(IdRecord { at: id.at + shifts[source], ..id })
     });
     let ids = put_table(out, ids)?;
@@ -303,7 +291,7 @@ fn write_context(
         context,
         first,
         events,
-        has_underived_ids: sources.iter().any(|source| source.has_underived_ids()),
+        has_underived_ids: sources.iter().any(|source| source.part().has_underived_ids()),
         appends,
         revisions,
         ids,
@@ -320,7 +308,7 @@ fn postings_of<'s>(
     shifts: &'s [Ordinal],
 ) -> impl Iterator<Item = io::Result<Ordinal>> + 's {
     let mut postings: Vec<_> = sources.iter().map(|source| source.postings()).collect();
-    let mut names = merge(sources.iter().map(|source| source.names()), |name| name.key);
+    let mut names = merge(sources.iter().map(|source| source.names()), |name| name.key.number());
     let (mut source, mut left) = (0, 0);
     iter::from_fn(move || {
         while left == 0 {
@@ -336,7 +324,8 @@ fn postings_of<'s>(
 
 /// Returns the names of all sources, each once, with the number of its first posting.
 fn names_of<'s>(sources: &'s [&dyn Source]) -> impl Iterator<Item = io::Result<NameRecord>> + 's {
-    let (mut names, mut next) = (merge(sources.iter().map(|source| source.names()), |name| name.key).peekable(), 0);
+    let (mut names, mut next) =
+        (merge(sources.iter().map(|source| source.names()), |name| name.key.number()).peekable(), 0);
     iter::from_fn(move || {
         let (key, start) = match names.peek()? {
             Ok((_, name)) => (name.key, next),

@@ -49,7 +49,7 @@ impl Journal {
     }
 
     /// Reads frames as [`Journal::read`] does, from memory or from one chunk.
-    fn read_some(&self, from: LogIndex, to: LogIndex, bytes_max: usize) -> io::Result<Vec<Frame>> {
+    pub(crate) fn read_some(&self, from: LogIndex, to: LogIndex, bytes_max: usize) -> io::Result<Vec<Frame>> {
         loop {
             let (source, truncations) = {
                 let writer = self.inner.writer.lock();

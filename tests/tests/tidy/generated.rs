@@ -16,7 +16,7 @@ pub(crate) fn generate(protos: &Path) -> BTreeMap<String, String> {
     let out = tempfile::tempdir().unwrap();
     let files = protox::compile(PROTOS, [protos]).unwrap();
     let builder = tonic_prost_build::configure().build_transport(false).btree_map(".").emit_rerun_if_changed(false);
-    let builder = builder.codec_path("crate::http::grpc::codec::Codec");
+    let builder = builder.codec_path("crate::http::grpc::codec::Codec").bytes("packed_events");
     let builder = SERVED.iter().fold(builder, |builder, path| builder.client_mod_attribute(path, "#[cfg(test)]"));
     builder.out_dir(out.path()).compile_fds(files).unwrap();
     let written = fs::read_dir(out.path()).unwrap().map(|entry| entry.unwrap().path());

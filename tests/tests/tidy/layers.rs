@@ -34,6 +34,7 @@ pub(crate) const LAYERS: &[Layer] = &[
             "rustix",
             "serde",
             "sha2",
+            "smallvec",
             "thiserror",
             "tracing",
             "uuid",

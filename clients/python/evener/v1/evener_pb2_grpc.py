@@ -86,7 +86,7 @@ class EventsServicer(object):
     def AppendStream(self, request_iterator, context):
         """Appends many times over one stream. Each request succeeds or fails alone; the answers are in the order of the
         requests. Several are in progress at a time and may be stored in any order: wait for an answer before sending a
-        request that depends on it.
+        request that depends on it. If the node ends the call with an `Error`, the unanswered requests had no effect.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -49,7 +49,7 @@ pub(super) fn check_fields<M: 'static>(message: &[u8]) -> Result<(), ApiError> {
 
 /// Counts the fields of a message and of those on the path, up to the first one that is invalid: decoding it describes
 /// the error.
-pub(super) fn count_fields(mut message: &[u8], path: &[u32]) -> usize {
+fn count_fields(mut message: &[u8], path: &[u32]) -> usize {
     let mut fields = 0;
     while !message.is_empty() {
         let Ok((tag, kind)) = decode_key(&mut message) else { break };

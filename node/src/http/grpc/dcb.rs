@@ -78,7 +78,9 @@ impl Dcb for Service {
         let SubscribeRequest { query, after, batch_size: _ } = request.into_inner();
         let read = Read { from: Position(after.unwrap_or(0)), criteria: criteria(query), ..Read::default() };
         let pages = Pages::of_tail(&self.0, read).map_err(|error| status(&error))?;
-        let answers = messages(pages, Wait::ForEvents, |page, _| SubscribeResponse { events: sequenced(page.events) });
+        let answers = messages(pages, Wait::ForEvents, |page, _| {
+            Ok(SubscribeResponse { events: sequenced(page.unpack()?.events) })
+        });
         // Clients may take an answer without events for the end.
         let answers = answers.filter(|answer| ready(answer.as_ref().map_or(true, |answer| !answer.events.is_empty())));
         Ok(Response::new(answers.boxed()))
@@ -120,7 +122,8 @@ impl Service {
         let known = if read.to.is_some() { Some(head(&self.0, ContextId::DEFAULT).await?) } else { None };
         // The end of the latest page with events: the last page may have none.
         let reached = Arc::new(AtomicU64::new(0));
-        let answer = move |page: Page, _| {
+        let answer = move |page, _| {
+            let page = Page::unpack(page)?;
             let head = if limit.is_some() {
                 if let Some(end) = page.events.iter().map(|stored| stored.position.next().0).max() {
                     reached.store(end, Relaxed);
@@ -129,7 +132,7 @@ impl Service {
             } else {
                 last(known.unwrap_or(page.to.0))
             };
-            ReadResponse { events: sequenced(page.events), head }
+            Ok(ReadResponse { events: sequenced(page.events), head })
         };
         if subscribe.unwrap_or(false) && !backwards {
             return Ok(messages(Pages::of_tail(&self.0, read)?, Wait::ForEvents, answer));
@@ -171,7 +174,7 @@ impl Service {
             events,
             ..append::Request::default()
         };
-        match self.0.answers.call(Asked::Append(append)).await? {
+        match self.0.answers.call_ref(&Asked::Append(append)).await? {
             Reply::Appended(appended) => Ok(appended),
             _ => Err(odd()),
         }

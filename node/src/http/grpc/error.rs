@@ -5,9 +5,11 @@ use tonic::{
     Code, Status,
     metadata::{MetadataMap, MetadataValue},
 };
+use uuid::Uuid;
 
 use super::generated::evener::{self, error::Class as TheirClass};
 use crate::{
+    cloudevent::derived_id,
     codes,
     error::{ApiError, Class, Conflict, StoredId},
 };
@@ -29,6 +31,12 @@ pub(super) fn status(error: &ApiError) -> Status {
         let _ = metadata.insert(PUSHBACK, ms.into());
     }
     Status::with_metadata(code(error), shortened(&error.message) + &format!(" ({})", error.code), metadata)
+}
+
+/// Returns the error that a node has sent with a status.
+pub(super) fn error_of(status: &Status) -> Option<ApiError> {
+    let details = status.metadata().get_bin(METADATA)?.to_bytes().ok()?;
+    evener::Error::decode(details).ok().map(Into::into)
 }
 
 /// Returns the code of a status.
@@ -94,7 +102,6 @@ impl From<&ApiError> for evener::Error {
 }
 
 impl From<evener::Error> for ApiError {
-    /// Returns the error that a node sends, without its conflict: those who read or handle events cause none.
     fn from(error: evener::Error) -> Self {
         let class = match error.class() {
             TheirClass::Unspecified | TheirClass::Invalid => Class::Invalid,
@@ -111,7 +118,7 @@ impl From<evener::Error> for ApiError {
             hint: error.hint.into(),
             retry_after_ms: error.retry_after_ms,
             leader: error.leader.map(Into::into),
-            conflict: None,
+            conflict: error.conflict.map(|conflict| Box::new(conflict.into())),
             operation: None,
         }
     }
@@ -129,6 +136,24 @@ impl From<&Conflict> for evener::Conflict {
             stored: ids(&conflict.stored),
             other: ids(&conflict.other),
         }
+    }
+}
+
+impl From<evener::Conflict> for Conflict {
+    fn from(conflict: evener::Conflict) -> Self {
+        let evener::Conflict { condition, position, r#type: kind, stream, revision, stored, other } = conflict;
+        let [stored, other] = [stored, other].map(|ids| ids.into_iter().map(Into::into).collect());
+        Self { condition, position, kind, stream, revision, stored, other }
+    }
+}
+
+impl From<evener::StoredId> for StoredId {
+    fn from(evener::StoredId { id: given, source, position }: evener::StoredId) -> Self {
+        let (id, given) = match Uuid::try_parse(&given) {
+            Ok(id) if id.to_string() == given => (id, None),
+            _ => (derived_id(source.as_deref().unwrap_or_default(), &given), Some(given)),
+        };
+        Self { id, given, source, position }
     }
 }
 

@@ -1,8 +1,8 @@
 //! The service `evener.v1.Events`: the log.
 
-use std::sync::Arc;
+use std::{sync::Arc, task::Poll};
 
-use futures::{Stream, StreamExt, stream, stream::BoxStream};
+use futures::{FutureExt, Stream, StreamExt, stream, stream::BoxStream};
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};
@@ -18,18 +18,24 @@ use super::{
     values,
 };
 use crate::{
+    codes,
     engine::{Page, Read, Reply, Request as Asked},
     error::ApiError,
+    event::PackedEvents,
     http::{
         SharedApi,
         pages::{Pages, Wait, Written, odd},
     },
 };
 
-/// Appends of one stream that are in progress at a time. More are read when the first of them is answered.
-const APPENDS_IN_PROGRESS_MAX: usize = 256;
+/// The most appends of a stream that enter the log together, because they have arrived together.
+const GROUP_APPENDS_MAX: usize = 256;
+/// Such groups of one stream that are in progress at a time. More are read when the first of them is answered.
+const GROUPS_IN_PROGRESS_MAX: usize = 256;
 /// The bytes of these, as the budget counts them: so no stream fills the queue of the log alone.
 const IN_PROGRESS_KIB_MAX: usize = 8 << 10;
+/// The least that an append counts for, so that at most 1,024 are in progress.
+const APPEND_KIB_MIN: usize = 8;
 
 /// The service.
 pub(super) struct Service(pub(super) SharedApi);
@@ -48,41 +54,43 @@ impl Events for Service {
         &self,
         request: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
-        let place = self.0.budget.stream().map_err(|error| status(&error))?;
+        let place = self.0.budget.append_stream().map_err(|error| status(&error))?;
         let received = request.extensions().get::<Received>().cloned().unwrap_or_default();
         let (api, room) = (self.0.clone(), Arc::new(Semaphore::new(IN_PROGRESS_KIB_MAX)));
-        let admitted = request.into_inner().then(move |request| {
+        // A client keeps its stream open, and the node would wait for it.
+        let stop = api.stop.clone();
+        let groups = until_error(request.into_inner())
+            .ready_chunks(GROUP_APPENDS_MAX)
+            .take_until(stop.clone().cancelled_owned());
+        let admitted = groups.then(move |group| {
             let (room, share) = (room.clone(), received.take());
             async move {
-                let wanted = share.as_ref().map_or(0, OwnedSemaphorePermit::num_permits).min(IN_PROGRESS_KIB_MAX);
+                let kib = share.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+                let wanted = kib.clamp(group.len() * APPEND_KIB_MIN, IN_PROGRESS_KIB_MAX);
                 let held = room.acquire_many_owned(wanted as u32).await.expect("the semaphore is never closed");
-                (request, share, held)
+                (group, (share, held))
             }
         });
-        let answers = admitted.map(move |(request, share, held)| {
-            let api = api.clone();
-            async move {
-                let answer = match append(&api, request?).await {
-                    Ok(appended) => Answer::Appended(appended),
-                    Err(error) => Answer::Error((&error).into()),
-                };
-                drop((share, held));
-                Ok(AppendStreamResponse { answer: Some(answer) })
-            }
-        });
-        Ok(Response::new(with(place, answers.buffered(APPENDS_IN_PROGRESS_MAX)).boxed()))
+        let answers = admitted.map(move |(group, held)| append_group(api.clone(), group).inspect(|_| drop(held)));
+        let stopped = async move {
+            stop.is_cancelled().then(|| Err(status(&ApiError::new(&codes::STOPPING, "this node stops"))))
+        };
+        let answers = answers.buffered(GROUPS_IN_PROGRESS_MAX).flat_map(stream::iter);
+        Ok(Response::new(with(place, answers.chain(stream::once(stopped).flat_map(stream::iter))).boxed()))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+        let packed = request.get_ref().packed;
         let pages = values::read(request.into_inner()).and_then(|read| Pages::of_read(&self.0, read));
         let pages = pages.map_err(|error| status(&error))?;
-        Ok(Response::new(messages(pages, Wait::Not, values::read_response)))
+        Ok(Response::new(messages(pages, Wait::Not, move |page, last| values::read_response(page, last, packed))))
     }
 
     async fn tail(&self, request: Request<TailRequest>) -> Result<Response<Self::TailStream>, Status> {
+        let packed = request.get_ref().packed;
         let pages = values::tail(request.into_inner()).and_then(|read| Pages::of_tail(&self.0, read));
         let pages = pages.map_err(|error| status(&error))?;
-        Ok(Response::new(messages(pages, Wait::ForEvents, values::tail_response)))
+        Ok(Response::new(messages(pages, Wait::ForEvents, move |page, _| values::tail_response(page, packed))))
     }
 
     async fn save_snapshot(
@@ -120,10 +128,37 @@ impl Events for Service {
 }
 
 async fn append(api: &SharedApi, request: AppendRequest) -> Result<AppendResponse, ApiError> {
-    match api.answers.call(Asked::Append(values::append(request)?)).await? {
+    match api.answers.call_ref(&Asked::Append(values::append(request)?)).await? {
         Reply::Appended(appended) => Ok(appended.into()),
         _ => Err(odd()),
     }
+}
+
+/// Ends a stream after its first error: tonic would repeat it, or continue within the invalid message.
+fn until_error<T>(mut messages: Streaming<T>) -> impl Stream<Item = Result<T, Status>> {
+    let mut has_failed = false;
+    stream::poll_fn(move |context| {
+        let next = if has_failed { Poll::Ready(None) } else { messages.poll_next_unpin(context) };
+        has_failed |= matches!(next, Poll::Ready(Some(Err(_))));
+        next
+    })
+}
+
+/// Answers appends that have arrived together. A message that cannot be read ends the stream after those before it.
+async fn append_group(
+    api: SharedApi,
+    group: Vec<Result<AppendRequest, Status>>,
+) -> Vec<Result<AppendStreamResponse, Status>> {
+    let broken = group.iter().find_map(|request| request.as_ref().err().cloned());
+    let mut parsed = Vec::with_capacity(group.len());
+    parsed.extend(group.into_iter().map_while(Result::ok).map(values::append));
+    let count = parsed.len();
+    let answers = api.append_each(parsed).await.unwrap_or_else(|error| vec![Err(error); count]);
+    let answers = answers.into_iter().map(|answer| match answer {
+        Ok(appended) => Answer::Appended(appended.into()),
+        Err(error) => Answer::Error((&error).into()),
+    });
+    answers.map(|answer| Ok(AppendStreamResponse { answer: Some(answer) })).chain(broken.map(Err)).collect()
 }
 
 /// Returns the position of the next event: what a read of no events has seen.
@@ -139,12 +174,12 @@ pub(super) async fn head(api: &SharedApi, context: evener_core::id::ContextId) -
 pub(super) fn messages<M: Message + 'static>(
     pages: Pages,
     wait: Wait,
-    write: impl Fn(Page, bool) -> M + Clone + Send + 'static,
+    write: impl Fn(Page<PackedEvents>, bool) -> Result<M, ApiError> + Clone + Send + 'static,
 ) -> BoxStream<'static, Result<M, Status>> {
     let write = move |page, last| {
-        let message = write(page, last);
+        let message = write(page, last)?;
         let bytes = message.encoded_len();
-        (message, bytes)
+        Ok((message, bytes))
     };
     let begin = Some((pages, Wait::Not, false, None));
     let messages = stream::unfold(begin, move |rest| {

@@ -26,7 +26,7 @@ use tonic::{Status, body::Body};
 
 use super::{
     checkpoint,
-    error::METADATA,
+    error::error_of,
     generated::evener::{
         self, Accepted, Answer, CheckpointSave, NameSequences, Offer, SequenceNames, Stop, WorkRequest,
         answer::Verdict as TheirVerdict, processing_client::ProcessingClient, work_request::Request,
@@ -135,12 +135,6 @@ pub(crate) async fn handle_events(server: &str, work: Work, stop: CancellationTo
         }
         let _ = program.stop.run_until_cancelled(sleep(RECONNECT_DELAY)).await;
     }
-}
-
-/// Returns the error that a status carries; `None` if the connection failed.
-fn error_of(status: &Status) -> Option<ApiError> {
-    let details = status.metadata().get_bin(METADATA)?.to_bytes().ok()?;
-    evener::Error::decode(details).ok().map(Into::into)
 }
 
 #[derive(Clone)]

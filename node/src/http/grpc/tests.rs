@@ -164,6 +164,34 @@ async fn small_appends_may_be_sent_much_faster_than_they_are_answered() {
 }
 
 #[tokio::test]
+async fn p3_cancelled_appends_can_be_repeated() {
+    let (small, _, mut client) = connect().await;
+    let gate = small.gate.lock().await;
+    let stream = client.append_stream(stream::iter([append(0..2)]).chain(stream::pending())).await.unwrap();
+    assert!(tokio::time::timeout(Duration::from_millis(50), client.append(append(2..4))).await.is_err());
+    drop((stream, gate));
+    for ids in [0..2, 2..4] {
+        client.append(append(ids)).await.unwrap();
+    }
+    assert_eq!(small.events(), 4);
+}
+
+#[tokio::test]
+async fn p10_a_stream_of_appends_whose_answers_are_not_read_is_not_read_either() {
+    let (_, url, mut client) = connect().await;
+    let (requests, sent) = mpsc::channel(1);
+    let _unread = EventsClient::new(channel(&url)).append_stream(ReceiverStream(sent)).await.unwrap();
+    // Each is answered with an error, which is long.
+    let invalid = evener::AppendRequest { context: "x".repeat(100), events: vec![Default::default()], ..append(0..0) };
+    let mut count = 0;
+    while requests.send_timeout(invalid.clone(), Duration::from_millis(500)).await.is_ok() {
+        count += 1;
+        assert!(count < 100_000, "the node keeps reading");
+    }
+    assert_eq!(client.append(append(0..1)).await.unwrap().into_inner().next, 1);
+}
+
+#[tokio::test]
 async fn a_tail_sends_existing_events_and_then_new_ones() {
     let (_, _, mut client) = connect().await;
     client.append(append(0..3)).await.unwrap();
@@ -243,6 +271,24 @@ async fn fields_of_a_newer_client_are_passed_over_and_broken_ones_are_refused() 
     assert_eq!((status.code(), details(&status).code.as_str()), (Code::InvalidArgument, "EV0100"), "{status:?}");
     assert_eq!(small.events(), 0);
     assert_eq!(send(b"").await.unwrap().into_inner().next, 1);
+}
+
+#[tokio::test]
+async fn nothing_of_a_stream_is_stored_after_a_message_that_cannot_be_decoded() {
+    let (small, url, _) = connect().await;
+    // All have one length, and the invalid one fails at its end: the next one could be taken for its rest.
+    let message = |n| Foreign {
+        context: if n == 1_003 { vec![0xff; 7] } else { b"default".into() },
+        events: vec![event(n)],
+        unknown: String::new(),
+    };
+    let mut client = tonic::client::Grpc::new(channel(&url));
+    client.ready().await.unwrap();
+    let path = "/evener.v1.Events/AppendStream".parse().unwrap();
+    let codec = super::codec::Codec::<Foreign, evener::AppendStreamResponse>::default();
+    let answers = client.streaming(Request::new(stream::iter((1_000..1_600).map(message))), path, codec).await;
+    let answers: Vec<_> = answers.unwrap().into_inner().map(|answer| answer.is_ok()).collect().await;
+    assert_eq!((answers, small.events()), (vec![true, true, true, false], 3));
 }
 
 #[tokio::test]

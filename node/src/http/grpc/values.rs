@@ -19,7 +19,7 @@ use crate::{
     codes,
     engine::{Consistency, Page, Read, SaveSnapshot},
     error::ApiError,
-    event::Stored,
+    event::{PackedEvents, Stored},
     reset::time,
     snapshot::Snapshot,
 };
@@ -90,20 +90,6 @@ pub(super) fn stored(stored: evener::StoredEvent) -> Result<Stored, ApiError> {
         revision: stored.revision.map(Revision),
         recorded: Timestamp(stored.recorded_ms),
         event: stored.event.ok_or_else(missing)?.into(),
-    })
-}
-
-/// Returns a page that a node sends: the last one has a marker.
-pub(super) fn page(response: evener::ReadResponse) -> Result<Page, ApiError> {
-    let evener::ReadResponse { events, next, marker, snapshot } = response;
-    let seen = Position(marker.unwrap_or(next));
-    Ok(Page {
-        snapshot: snapshot.map(Into::into),
-        events: events.into_iter().map(stored).collect::<Result<_, _>>()?,
-        next: Position(next),
-        marker: seen,
-        to: seen,
-        end: marker.is_some(),
     })
 }
 
@@ -187,8 +173,8 @@ pub(super) fn read(request: evener::ReadRequest) -> Result<Read, ApiError> {
 
 /// Returns the read that a tail is.
 pub(super) fn tail(request: evener::TailRequest) -> Result<Read, ApiError> {
-    let evener::TailRequest { from, to, limit, criteria, stream, context } = request;
-    read(evener::ReadRequest { from, to, limit, criteria, stream, context, ..evener::ReadRequest::default() })
+    let evener::TailRequest { from, to, limit, criteria, stream, context, since, packed: _ } = request;
+    read(evener::ReadRequest { from, to, limit, criteria, stream, context, since, ..evener::ReadRequest::default() })
 }
 
 fn stream(name: Option<String>) -> Result<Option<String>, ApiError> {
@@ -200,22 +186,23 @@ fn stream(name: Option<String>) -> Result<Option<String>, ApiError> {
 }
 
 /// Returns a page of a read as a message.
-pub(super) fn read_response(page: Page, last: bool) -> evener::ReadResponse {
-    evener::ReadResponse {
-        snapshot: page.snapshot.map(Into::into),
-        next: page.next.0,
-        marker: last.then_some(page.marker.0),
-        events: page.events.into_iter().map(Into::into).collect(),
-    }
+pub(super) fn read_response(
+    mut page: Page<PackedEvents>,
+    last: bool,
+    packed: bool,
+) -> Result<evener::ReadResponse, ApiError> {
+    let snapshot = page.snapshot.take().map(Into::into);
+    let evener::TailResponse { events, next, marker, packed_events } = tail_response(page, packed)?;
+    Ok(evener::ReadResponse { events, next, marker: last.then_some(marker), snapshot, packed_events })
 }
 
 /// Returns a page of a tail as a message.
-pub(super) fn tail_response(page: Page, _last: bool) -> evener::TailResponse {
-    evener::TailResponse {
-        next: page.next.0,
-        marker: page.marker.0,
-        events: page.events.into_iter().map(Into::into).collect(),
+pub(super) fn tail_response(page: Page<PackedEvents>, packed: bool) -> Result<evener::TailResponse, ApiError> {
+    let empty = evener::TailResponse { next: page.next.0, marker: page.marker.0, ..Default::default() };
+    if packed {
+        return Ok(evener::TailResponse { packed_events: page.events.into_bytes(), ..empty });
     }
+    Ok(evener::TailResponse { events: page.unpack()?.events.into_iter().map(Into::into).collect(), ..empty })
 }
 
 impl From<Appended> for evener::AppendResponse {

@@ -21,7 +21,7 @@ use crate::{
 
 /// Answers like a node from a list of events, with two events per page.
 #[derive(Default)]
-pub(in crate::http) struct Small {
+pub(crate) struct Small {
     pub log: Mutex<Vec<Stored>>,
     pub changes: Mutex<Vec<Change>>,
     pub trouble: Mutex<Vec<ApiError>>,
@@ -37,7 +37,7 @@ pub(in crate::http) struct Small {
 
 impl Small {
     /// Returns the number of events.
-    pub(in crate::http) fn events(&self) -> usize {
+    pub(crate) fn events(&self) -> usize {
         self.log.lock().len()
     }
 
@@ -46,7 +46,7 @@ impl Small {
         self.pages.load(Relaxed)
     }
 
-    pub(in crate::http) fn append(&self, events: &[Event]) -> Result<Appended, ApiError> {
+    pub(crate) fn append(&self, events: &[Event]) -> Result<Appended, ApiError> {
         if let Some(trouble) = self.trouble.lock().pop() {
             return Err(trouble);
         }
@@ -99,6 +99,7 @@ impl Answers for Small {
                     self.append(&append.events).map(Reply::Appended)
                 }
                 Asked::AppendMany(appends) => {
+                    drop(self.gate.lock().await);
                     Ok(Reply::Many(appends.iter().map(|append| self.append(&append.events)).collect()))
                 }
                 Asked::Read(read) if read.context != ContextId::DEFAULT => {

@@ -139,3 +139,33 @@ async fn a_subscription_begins_after_a_position_and_goes_on() {
     append(&mut client, &[event("a", &["y"], b"3"), event("a", &["x"], b"4")], None).await.unwrap();
     assert_eq!(next().await, [4]);
 }
+
+#[tokio::test]
+async fn p10_invalid_events_are_refused_with_their_append() {
+    let (mut client, valid) = (connect().await, event("t", &[], b"1"));
+    for (invalid, why) in [
+        (umadb::Event { uuid: "7".into(), ..valid.clone() }, "no UUID"),
+        (event("t", &[""], b"1"), "empty tag"),
+        (event("t", &[], &vec![7; 2 << 20]), "event_bytes_max"),
+        (event("t", &[], &vec![7; 5 << 20]), "EV0102"),
+    ] {
+        let status = append(&mut client, &[valid.clone(), invalid], None).await.unwrap_err();
+        assert!(status.code() == Code::InvalidArgument && status.message().contains(why), "{why}: {status}");
+    }
+    assert_eq!(append(&mut client, &[valid], None).await.unwrap(), 1);
+}
+
+#[tokio::test]
+async fn p10_a_type_that_is_not_utf_8_is_refused() {
+    let url = serve_small(Arc::new(alone().await)).await;
+    let channel = Channel::from_shared(url).unwrap().connect_lazy();
+    let mut raw = tonic::client::Grpc::new(channel.clone());
+    raw.ready().await.unwrap();
+    // Bytes are encoded as field 1 of a message, which is the type of an event, and an event of an append.
+    let request = Request::new(vec![0xff_u8, 0xfe].encode_to_vec());
+    let codec = crate::http::grpc::codec::Codec::<Vec<u8>, AppendResponse>::default();
+    let status = raw.unary(request, "/umadb.v1.DCB/Append".parse().unwrap(), codec).await.unwrap_err();
+    assert_eq!(status.code(), Code::InvalidArgument, "{status}");
+    assert!(status.message().contains("UTF-8") && status.message().contains("EV0100"), "{status}");
+    assert_eq!(append(&mut DcbClient::new(channel), &[event("t", &[], b"1")], None).await.unwrap(), 1);
+}

@@ -189,6 +189,9 @@ pub struct ReadRequest {
     /// Ends before the first event that was recorded at this time or later.
     #[prost(string, optional, tag = "11")]
     pub until: ::core::option::Option<::prost::alloc::string::String>,
+    /// Asks for `packed_events` instead of `events`, as the Rust client does.
+    #[prost(bool, tag = "12")]
+    pub packed: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadResponse {
@@ -203,6 +206,9 @@ pub struct ReadResponse {
     /// Only in the first message: the snapshot that the events follow.
     #[prost(message, optional, tag = "4")]
     pub snapshot: ::core::option::Option<Snapshot>,
+    /// The events in the encoding of the log, which the node sends without decoding them: see `PackedEvents` in Rust.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub packed_events: ::prost::bytes::Bytes,
 }
 /// What was derived from the events of a stream, up to one of them.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -283,6 +289,11 @@ pub struct TailRequest {
     /// The context; `default` if it is empty.
     #[prost(string, tag = "6")]
     pub context: ::prost::alloc::string::String,
+    /// As in `ReadRequest`; the time may be in the future.
+    #[prost(string, optional, tag = "7")]
+    pub since: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "8")]
+    pub packed: bool,
 }
 /// Events, or none: every few seconds, and whenever events were passed that do not match, only the position is sent.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -295,17 +306,9 @@ pub struct TailResponse {
     /// The marker for conditions.
     #[prost(uint64, tag = "3")]
     pub marker: u64,
-}
-/// The answer to a read or a tail over HTTP if the client accepts `application/x-protobuf`. Its fields are sent one by
-/// one, and each can be decoded alone.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ReadStream {
-    /// Each page of a tail has a marker. An empty page only shows that the server is alive.
-    #[prost(message, repeated, tag = "1")]
-    pub pages: ::prost::alloc::vec::Vec<ReadResponse>,
-    /// Why the answer ends early. An error before the first page is answered as JSON, with its own status.
-    #[prost(message, optional, tag = "2")]
-    pub error: ::core::option::Option<Error>,
+    /// As in `ReadResponse`.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub packed_events: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HeadRequest {
@@ -968,7 +971,7 @@ pub mod events_client {
         }
         /// Appends many times over one stream. Each request succeeds or fails alone; the answers are in the order of the
         /// requests. Several are in progress at a time and may be stored in any order: wait for an answer before sending a
-        /// request that depends on it.
+        /// request that depends on it. If the node ends the call with an `Error`, the unanswered requests had no effect.
         pub async fn append_stream(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::AppendRequest>,
@@ -1131,7 +1134,7 @@ pub mod events_server {
             + 'static;
         /// Appends many times over one stream. Each request succeeds or fails alone; the answers are in the order of the
         /// requests. Several are in progress at a time and may be stored in any order: wait for an answer before sending a
-        /// request that depends on it.
+        /// request that depends on it. If the node ends the call with an `Error`, the unanswered requests had no effect.
         async fn append_stream(
             &self,
             request: tonic::Request<tonic::Streaming<super::AppendRequest>>,

@@ -1,4 +1,4 @@
-//! Reads and tails of the library's client, which asks for the binary form.
+//! Reads and tails as clients make them: the library's over gRPC, and browsers by server-sent events.
 
 use std::time::Duration;
 
@@ -6,7 +6,11 @@ use evener_core::criteria::{Criteria, Criterion};
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
-use super::{super::grpc::reads, *};
+use super::*;
+use crate::{
+    engine::{Page, PageSize},
+    event::PackedEvents,
+};
 
 #[tokio::test]
 async fn a_client_reads_the_same_events_as_json_has() {
@@ -61,18 +65,6 @@ async fn an_error_after_the_first_page_ends_the_answer() {
 }
 
 #[tokio::test]
-async fn a_tail_in_binary_begins_at_once_and_is_kept_alive() {
-    let (small, http) = Http::start().await;
-    small.quiet.store(true, std::sync::atomic::Ordering::Relaxed);
-    let request = http.1.get(format!("{}/events/tail", http.0)).header("accept", reads::CONTENT_TYPE);
-    let mut response = request.send().await.unwrap();
-    assert_eq!(response.headers()["content-type"], reads::CONTENT_TYPE);
-    let begin = reads::write(crate::engine::Page::default(), true);
-    assert_eq!(response.chunk().await.unwrap().unwrap(), begin);
-    assert_eq!(response.chunk().await.unwrap().unwrap(), reads::EMPTY_PAGE);
-}
-
-#[tokio::test]
 async fn a_tail_knows_its_position_while_no_event_matches() {
     let (small, http) = Http::start().await;
     let criteria = Criteria(vec![Criterion { types: vec!["t1".into()], tags: vec![] }]);
@@ -84,4 +76,67 @@ async fn a_tail_knows_its_position_while_no_event_matches() {
     small.append(&request(1..2).events).unwrap();
     assert_eq!(tail.next().await.unwrap().position, Position(1));
     assert_eq!(tail.position(), Position(2));
+}
+
+#[tokio::test]
+async fn a_tail_continues_after_the_last_event_id() {
+    let (small, http) = Http::start().await;
+    small.append(&request(0..5).events).unwrap();
+    let (_, first) = http.ask("GET", "/events/tail?limit=2", "").await;
+    let id = first.lines().rev().find_map(|line| line.strip_prefix("id: ")).unwrap();
+    let again = http.1.get(format!("{}/events/tail?limit=2", http.0)).header("last-event-id", id);
+    let all = first.clone() + &again.send().await.unwrap().text().await.unwrap();
+    let position = |line: &str| serde_json::from_str::<Value>(line.strip_prefix("data: ")?).ok()?["position"].as_u64();
+    assert_eq!(all.lines().filter_map(position).collect::<Vec<_>>(), [0, 1, 2, 3]);
+}
+
+#[tokio::test]
+async fn a_node_that_stops_ends_its_streams_of_appends_without_an_unknown_outcome() {
+    let small = Arc::new(Small::default());
+    let api = api(small.clone());
+    let (stop, url) = (api.stop.clone(), serve_router(api.router()).await);
+    let client = Client::connect(&url).unwrap().with_retry_time(Duration::ZERO);
+    client.append(&request(0..1)).await.unwrap();
+    stop.cancel();
+    let error = client.append(&request(1..2)).await.unwrap_err();
+    assert!(error.is(&codes::STOPPING) && small.events() == 1, "{error}");
+}
+
+/// A log whose first event was written by a newer build.
+struct Newer(Small);
+
+impl Answers for Newer {
+    fn call(&self, request: Asked) -> BoxFuture<'_, Result<Reply, ApiError>> {
+        self.0.call(request)
+    }
+
+    fn packed_page<'r>(
+        &'r self,
+        request: &'r Asked,
+        size: PageSize,
+    ) -> BoxFuture<'r, Result<Page<PackedEvents>, ApiError>> {
+        const FLAGS: usize = 45;
+        Box::pin(async move {
+            let page = self.0.packed_page(request, size).await?;
+            let mut bytes = page.events.into_bytes().to_vec();
+            if bytes.first() == Some(&0) {
+                bytes[FLAGS] = 0xff;
+            }
+            Ok(Page { events: PackedEvents::from_bytes(bytes.into()).unwrap(), ..page })
+        })
+    }
+}
+
+#[tokio::test]
+async fn no_reader_continues_after_a_page_that_it_cannot_decode() {
+    let small = Small::default();
+    small.append(&request(0..5).events).unwrap();
+    let url = serve_small(Arc::new(Newer(small))).await;
+    let (node, mut lines) = (Node::connect(&url).unwrap(), Client::connect(&url).unwrap().read(Read::default()));
+    let (mut reading, mut tail) = (node.read(Criteria::ANY), node.tail(Position(0)));
+    for _ in 0..2 {
+        for error in [reading.next_page().await.err(), tail.next().await.err(), lines.next().await.err()] {
+            assert!(error.unwrap().message.contains("newer build"));
+        }
+    }
 }

@@ -1,0 +1,102 @@
+//! The calls of a client over gRPC, and what their failures mean for a request.
+
+use bytes::Bytes;
+use evener_core::append::Appended;
+use tokio::time::{Instant, error::Elapsed, timeout, timeout_at};
+
+use super::{
+    ATTEMPT_TIMEOUT, CONNECT_TIMEOUT, Client, foreign_answer, liveness::NoAnswer, lost_answer, not_evener, root_cause,
+};
+use crate::{
+    codes,
+    engine::{Read, Verb},
+    error::ApiError,
+    http::grpc::connection::{CallError, Connection, PageStream},
+};
+
+/// The answer to each append of a batch.
+type BatchAnswers = Vec<Result<Appended, ApiError>>;
+/// The result of waiting for a step of a call.
+type Waited<T> = Result<Result<Result<T, CallError>, Elapsed>, NoAnswer>;
+
+impl Client {
+    /// Sends a batch of `count` encoded appends to one server, and returns the answer to each.
+    pub(super) async fn append_to(
+        &self,
+        server: &str,
+        until: Option<Instant>,
+        batch: Bytes,
+        count: usize,
+    ) -> Result<BatchAnswers, ApiError> {
+        let mut connection = self.connection(server, until).await?;
+        let begun = timeout(ATTEMPT_TIMEOUT, connection.begin_appends());
+        self.call_begun(server, self.answer_until(server, until, Verb::Append, begun).await).await?;
+        let answers = timeout(ATTEMPT_TIMEOUT, connection.append(batch, count));
+        let answers =
+            self.result_of(server, Verb::Append, self.answer_until(server, until, Verb::Append, answers).await)?;
+        self.servers.mark_answered(server);
+        self.pool.put(connection);
+        Ok(answers)
+    }
+
+    /// Starts a read or a tail on one server.
+    pub(super) async fn read_from(
+        &self,
+        server: &str,
+        until: Option<Instant>,
+        read: &Read,
+        is_tail: bool,
+    ) -> Result<(Connection, PageStream), ApiError> {
+        let mut connection = self.connection(server, until).await?;
+        let begun = timeout(ATTEMPT_TIMEOUT, connection.read(read, is_tail));
+        let pages = self.call_begun(server, self.answer_until(server, until, Verb::Read, begun).await).await?;
+        self.servers.mark_answered(server);
+        Ok((connection, pages))
+    }
+
+    async fn connection(&self, server: &str, until: Option<Instant>) -> Result<Connection, ApiError> {
+        if let Some(connection) = self.pool.take(server) {
+            return Ok(connection);
+        }
+        let latest = Instant::now() + CONNECT_TIMEOUT;
+        let why = match Box::pin(timeout_at(until.unwrap_or(latest).min(latest), Connection::open(server))).await {
+            Ok(Ok(connection)) => return Ok(connection),
+            Ok(Err(error)) => root_cause(&error),
+            Err(_) => {
+                self.servers.mark_unresponsive(server);
+                "the attempt timed out".to_owned()
+            }
+        };
+        Err(ApiError::new(&codes::NO_SERVER, format!("failed to connect to {server}: {why}")))
+    }
+
+    /// Returns the result of starting a call, which changes nothing.
+    async fn call_begun<T>(&self, server: &str, waited: Waited<T>) -> Result<T, ApiError> {
+        let is_broken = matches!(waited, Ok(Ok(Err(CallError::Broken(_)))));
+        match self.result_of(server, Verb::Read, waited) {
+            Err(error) if is_broken => {
+                Err(Box::pin(not_evener::without_grpc(&self.http, server, self.servers.ever_answered(), error)).await)
+            }
+            result => result,
+        }
+    }
+
+    /// Returns the result of a step of a call that has the effects of `verb`.
+    pub(super) fn result_of<T>(&self, server: &str, verb: Verb, waited: Waited<T>) -> Result<T, ApiError> {
+        let error = match waited {
+            Ok(Ok(Ok(answer))) => return Ok(answer),
+            Ok(Ok(Err(CallError::Refused(error)))) => {
+                self.servers.mark_answered(server);
+                return Err(error);
+            }
+            Ok(Ok(Err(CallError::Foreign(status)))) => foreign_answer(server, verb, status),
+            Ok(Ok(Err(CallError::Broken(why)))) => {
+                lost_answer(verb, format!("lost {server} before it had answered: {}", root_cause(&*why)))
+            }
+            Ok(Err(_)) => self.no_answer(server, verb, &NoAnswer(ATTEMPT_TIMEOUT)),
+            Err(no_answer) => self.no_answer(server, verb, &no_answer),
+        };
+        self.pool.close(server);
+        Err(error)
+    }
+}

@@ -1,0 +1,231 @@
+//! The requests of the library's client, encoded as messages of a call: each after five bytes with its length.
+
+use ::bytes::Bytes;
+use evener_core::{
+    append::{Expected, Request},
+    criteria::Criteria,
+    event::{DataKind, Event},
+    id::ContextId,
+};
+use prost::{
+    Message,
+    encoding::{bytes, string},
+};
+
+use super::generated::evener::{self, expectation};
+use crate::{
+    cloudevent::rfc3339,
+    engine::{Consistency, Read},
+};
+
+/// Bytes before a message: whether it is compressed, and its length.
+const PREFIX_BYTES: usize = 5;
+
+/// Encodes an append.
+pub(crate) fn append(request: &Request) -> Bytes {
+    message(request.events.iter().map(|event| event.size() + 64).sum(), |out| {
+        let mut encoded = Vec::with_capacity(request.events.first().map_or(0, |event| event.size() + 64));
+        for event in &request.events {
+            encoded.clear();
+            put_event(event, &mut encoded);
+            bytes::encode(1, &encoded, out);
+        }
+        // Parts of a message that follow each other are one message.
+        rest(request).encode_raw(out);
+    })
+}
+
+/// Encodes a read, or a tail.
+pub(super) fn read(read: &Read, is_tail: bool) -> Bytes {
+    let consistency = match read.consistency {
+        Consistency::Linearizable => evener::Consistency::Linearizable,
+        Consistency::Local => evener::Consistency::Local,
+    };
+    let request = evener::ReadRequest {
+        from: read.from.0,
+        to: read.to.map(|to| to.0),
+        limit: read.limit,
+        criteria: criteria(&read.criteria),
+        stream: read.stream.clone(),
+        backwards: read.backwards,
+        consistency: consistency.into(),
+        context: context(read.context),
+        snapshot: read.snapshot.clone(),
+        since: read.since.map(rfc3339),
+        until: read.until.map(rfc3339),
+        packed: true,
+    };
+    if !is_tail {
+        return message(0, |out| request.encode_raw(out));
+    }
+    let evener::ReadRequest { from, to, limit, criteria, stream, context, since, packed, .. } = request;
+    message(0, |out| evener::TailRequest { from, to, limit, criteria, stream, context, since, packed }.encode_raw(out))
+}
+
+/// Returns the message that `write` encodes, which has about this many bytes.
+fn message(capacity: usize, write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+    let mut out = Vec::with_capacity(PREFIX_BYTES + capacity);
+    out.resize(PREFIX_BYTES, 0);
+    write(&mut out);
+    // The server refuses far shorter ones by their length.
+    let length = u32::try_from(out.len() - PREFIX_BYTES).unwrap_or(u32::MAX);
+    out[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+    out.into()
+}
+
+fn criteria(criteria: &Criteria) -> Vec<evener::Criterion> {
+    criteria.0.iter().map(|item| evener::Criterion { types: item.types.clone(), tags: item.tags.clone() }).collect()
+}
+
+fn context(context: ContextId) -> String {
+    if context == ContextId::DEFAULT { String::new() } else { context.to_string() }
+}
+
+/// Returns everything of an append but its events.
+fn rest(request: &Request) -> evener::AppendRequest {
+    let Request { conditions, expect, tracking, .. } = request;
+    let expectations = expect.iter().map(|expect| evener::Expectation {
+        stream: expect.stream.clone(),
+        expected: match expect.at {
+            Expected::Any => None,
+            Expected::At(revision) => Some(expectation::Expected::Revision(revision.0)),
+            Expected::NoStream => Some(expectation::Expected::NoStream(true)),
+        },
+    });
+    let conditions = conditions
+        .iter()
+        .map(|condition| evener::Condition { criteria: criteria(&condition.criteria), marker: condition.marker.0 });
+    evener::AppendRequest {
+        events: Vec::new(),
+        conditions: conditions.collect(),
+        expectations: expectations.collect(),
+        context: context(request.context),
+        tracking: tracking
+            .as_ref()
+            .map(|tracking| evener::Tracking { source: tracking.source.clone(), position: tracking.position }),
+    }
+}
+
+/// Encodes an event as the message `Event` without copying its texts first.
+fn put_event(event: &Event, out: &mut Vec<u8>) {
+    if !event.extensions.is_empty() {
+        return evener::Event::from(event.clone()).encode_raw(out);
+    }
+    match &event.given_id {
+        Some(id) => string::encode(1, id, out),
+        None => string::encode(1, &event.id.to_string(), out),
+    }
+    string::encode(2, &event.source, out);
+    string::encode(3, &event.kind, out);
+    let mut text = |tag, text: &Option<String>| {
+        if let Some(text) = text {
+            string::encode(tag, text, out);
+        }
+    };
+    text(4, &event.stream);
+    text(5, &event.key);
+    text(7, &event.time);
+    text(8, &event.content_type);
+    text(9, &event.schema);
+    string::encode_repeated(6, &event.tags, out);
+    match event.data_kind {
+        DataKind::None => {}
+        DataKind::Json => bytes::encode(11, &event.data, out),
+        DataKind::Binary => bytes::encode(12, &event.data, out),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use evener_core::{
+        append::{Condition, Expect},
+        criteria::Criterion,
+        id::{Position, Revision},
+        time::Timestamp,
+        tracking::Tracking,
+    };
+
+    use super::*;
+    use crate::{
+        cloudevent, codes,
+        http::grpc::{codec::check_fields, values},
+        wire,
+    };
+
+    fn event(number: u8, extensions: bool) -> Event {
+        let text = |name: &str| Some(format!("{name}-{number}"));
+        let mut event = Event {
+            source: "/test".into(),
+            kind: "t".into(),
+            given_id: text("id"),
+            stream: text("stream"),
+            key: text("key"),
+            tags: vec!["a=1".into(), "b".into()],
+            time: Some("2026-01-31T08:00:00Z".into()),
+            content_type: Some("application/json".into()),
+            schema: text("schema"),
+            data_kind: if number == 0 { DataKind::Json } else { DataKind::Binary },
+            data: b"{\"cents\":7}".to_vec(),
+            ..Event::default()
+        };
+        if extensions {
+            event.extensions = vec![("trace".into(), "\"x\"".into())];
+        }
+        event.id = cloudevent::derived_id("/test", event.given_id.as_deref().unwrap());
+        event
+    }
+
+    #[test]
+    fn an_append_means_the_same_in_both_encodings() {
+        let criteria = Criteria(vec![Criterion { types: vec!["t".into()], tags: vec!["a=1".into()] }]);
+        let expect = [Expected::At(Revision(3)), Expected::NoStream, Expected::Any];
+        let full = Request {
+            context: ContextId(7),
+            conditions: vec![Condition { criteria, marker: Position(9) }],
+            expect: expect.map(|at| Expect { stream: "s".into(), at }).into(),
+            events: vec![event(0, false), event(1, true)],
+            tracking: Some(Tracking { source: "other".into(), position: 4 }),
+            ..Request::default()
+        };
+        let requests = [full, Request { events: vec![event(2, false)], ..Request::default() }, Request::default()];
+        for mut request in requests {
+            request.request = cloudevent::request_id(&request.events);
+            let json = wire::append::parse(wire::append::write(&request).as_bytes());
+            assert_eq!(values::append(decoded(&append(&request))).unwrap(), json.unwrap());
+        }
+    }
+
+    #[test]
+    fn p10_an_append_with_very_many_empty_events_is_refused_before_it_is_decoded() {
+        let body = [0x0a, 0].repeat(1_000_000);
+        assert!(check_fields::<evener::AppendRequest>(&body).unwrap_err().is(&codes::BODY_TOO_LARGE));
+        // As are those in other messages: here an answer with a million emitted events.
+        let mut answer = vec![0x12];
+        prost::encoding::encode_varint(2_000_000, &mut answer);
+        answer.extend([0x2a, 0].repeat(1_000_000));
+        assert!(check_fields::<evener::WorkRequest>(&answer).unwrap_err().is(&codes::BODY_TOO_LARGE));
+        check_fields::<evener::AppendResponse>(&answer).unwrap();
+    }
+
+    fn decoded<M: Message + Default>(message: &[u8]) -> M {
+        M::decode(&message[PREFIX_BYTES..]).unwrap()
+    }
+
+    #[test]
+    fn the_server_gets_every_part_of_a_read() {
+        let tail = Read {
+            context: ContextId(7),
+            from: Position(1),
+            to: Some(Position(9)),
+            limit: Some(3),
+            since: Some(Timestamp(1_767_225_600_123)),
+            criteria: Criteria(vec![Criterion { types: vec!["t".into()], tags: vec!["a=1".into()] }; 2]),
+            stream: Some("s".into()),
+            ..Read::default()
+        };
+        assert_eq!(values::tail(decoded(&read(&tail, true))).unwrap(), tail);
+        let (until, snapshot) = (Some(Timestamp(1_767_225_600_999)), Some("count.v1".into()));
+        let all = Read { until, snapshot, backwards: true, consistency: Consistency::Local, ..tail };
+        assert_eq!(values::read(decoded(&read(&all, false))).unwrap(), all);
+    }
+}
