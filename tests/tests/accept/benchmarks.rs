@@ -1,4 +1,4 @@
-//! The benchmarks of processors run, and print their results. They count the events themselves; no time is asserted.
+//! The benchmarks run, and print their results. They count the events themselves; no time is asserted.
 
 use evener_tests::test_cluster::TIMEOUT;
 use serde_json::Value;
@@ -21,4 +21,17 @@ async fn the_benchmarks_of_processors_report_their_results() {
     assert_eq!(bench("set-aside --sequences 10 --events 500").await["sequences"], 10);
     let takeover = bench("takeover --rounds 1 --scenario owner-frozen").await;
     assert!(takeover["rows"][0]["claims_changed"].as_u64() >= Some(5), "{takeover}");
+}
+
+#[tokio::test]
+async fn the_benchmarks_of_the_log_report_their_results() {
+    for place in ["--embedded", "--nodes 2"] {
+        let append = bench(&format!("append {place} --writers 2 --batch 1 --for 100ms")).await;
+        assert!(append["rows"][0]["stored"].as_u64() > Some(0), "{append}");
+    }
+    let small = async |name: &str| bench(&format!("{name} --events 500 --batch 10 --for 100ms")).await;
+    assert_eq!(small("read").await.as_array().unwrap().len(), 5);
+    assert_eq!(small("condition").await["rows"][4]["conditions"], "worst");
+    assert_eq!(small("growth").await["rows"][10]["events"], 500);
+    assert!(small("join").await["caught_up_s"].as_f64() > Some(0.0));
 }

@@ -1,30 +1,19 @@
 //! One result line: a number of writers, each with one append in flight.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use evener_core::{
-    append,
-    criteria::{Criteria, Criterion},
-    event::{DataKind, Event},
-};
-use hdrhistogram::Histogram;
-use rand::{RngExt, SeedableRng, rngs::SmallRng};
+use evener::Node;
+use parking_lot::Mutex;
+use rand::{SeedableRng, rngs::SmallRng};
 use serde::Serialize;
 use tokio::{task::JoinSet, time::Instant};
-use uuid::{Builder, Uuid};
 
-use super::{Baseline, Options};
-use crate::harness::{IdleTime, Nodes, cpu_seconds};
-use evener::{
-    client::{Client, Line},
-    engine::Read,
+use super::{
+    Baseline, Options,
+    load::{Load, failed, read_back},
+    meter::{Latencies, Meter, rounded},
 };
+use crate::harness::Nodes;
 
 /// How long the load runs before the measurement starts.
 const WARM_UP: Duration = Duration::from_millis(500);
@@ -32,7 +21,7 @@ const WARM_UP: Duration = Duration::from_millis(500);
 /// The measurements of one line.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Row {
-    /// Server processes.
+    /// Server processes; 0 for a node in the process of the writers.
     pub nodes: usize,
     /// Writers, each with one append in flight.
     pub writers: usize,
@@ -48,6 +37,8 @@ pub(crate) struct Row {
     pub p99_us: u64,
     /// Processor time of all processes, including the load generator, per million events.
     pub cpu_s_per_million: f64,
+    /// Bytes that each node made the disk write, per byte of payloads and attributes.
+    pub written_per_byte: f64,
     /// The fraction of processor time that was idle.
     pub idle_share: f64,
     /// Events acknowledged, including the warm-up.
@@ -56,111 +47,89 @@ pub(crate) struct Row {
     pub stored: u64,
 }
 
-/// Measures one line.
-pub(super) async fn measure(
-    options: &Options,
-    nodes: &Nodes,
-    count: usize,
-    writers: usize,
-    batch: usize,
-    baseline: &Baseline,
-) -> Result<Row, String> {
-    let client = Client::connect(&nodes.urls()).map_err(|error| error.to_string())?;
-    let kind: Arc<str> = format!("bench.{writers}.{batch}.v1").into();
-    let acked = Arc::new(AtomicU64::new(0));
-    let start = Instant::now();
-    let (from, until) = (start + WARM_UP, start + WARM_UP + options.time);
-    let mut tasks = JoinSet::new();
-    for writer in 0..writers {
-        let writer = Writer { client: client.clone(), nth: writer, batch, bytes: options.bytes, kind: kind.clone() };
-        tasks.spawn(write(writer, acked.clone(), from, until));
-    }
-    tokio::time::sleep_until(from).await;
-    let mut processes = nodes.process_ids();
-    processes.push(std::process::id());
-    let (idle, cpu) = (IdleTime::start(), cpu_seconds(&processes));
-    tokio::time::sleep_until(until).await;
-    let (idle_share, cpu) = (idle.fraction(), cpu_seconds(&processes) - cpu);
-    let mut times = Histogram::<u64>::new_with_max(super::TIME_US_MAX, 3).map_err(|error| error.to_string())?;
-    while let Some(ended) = tasks.join_next().await {
-        let writer_times = ended.map_err(|error| error.to_string())??;
-        times.add(writer_times).map_err(|error| error.to_string())?;
-    }
-    let acked = acked.load(Relaxed);
-    let stored = count_stored(&client, &kind).await?;
-    if stored < acked {
-        return Err(format!("{acked} events were acknowledged, but only {stored} are stored"));
-    }
-    let appends = times.len() as f64 / options.time.as_secs_f64();
-    let events = appends * batch as f64;
-    Ok(Row {
-        nodes: count,
-        writers,
-        batch,
-        events_per_s: events.round(),
-        appends_per_fdatasync: (appends / baseline.fdatasync_per_s * 100.0).round() / 100.0,
-        p50_us: times.value_at_quantile(0.5),
-        p99_us: times.value_at_quantile(0.99),
-        cpu_s_per_million: (cpu / (events * options.time.as_secs_f64()).max(1.0) * 1e6 * 10.0).round() / 10.0,
-        idle_share: (idle_share * 1_000.0).round() / 1_000.0,
-        acked,
-        stored,
-    })
+/// What the writers append to.
+pub(super) struct Target {
+    /// The handles that they share.
+    handles: Vec<Node>,
+    processes: Vec<u32>,
+    /// The events of earlier lines.
+    head: u64,
 }
 
-struct Writer {
-    client: Client,
-    nth: usize,
-    batch: usize,
-    bytes: usize,
-    kind: Arc<str>,
-}
+impl Target {
+    pub(super) fn embedded(node: Node) -> Self {
+        Self { handles: vec![node], processes: Vec::new(), head: 0 }
+    }
 
-/// Appends until `until`; returns the latencies of the appends within the measured time.
-async fn write(writer: Writer, acked: Arc<AtomicU64>, from: Instant, until: Instant) -> Result<Histogram<u64>, String> {
-    let Writer { client, nth, batch, bytes, kind } = writer;
-    let mut rng = SmallRng::seed_from_u64(rand::random());
-    let mut times = Histogram::<u64>::new_with_max(super::TIME_US_MAX, 3).map_err(|error| error.to_string())?;
-    while Instant::now() < until {
-        let events = (0..batch).map(|_| {
-            let mut data = vec![0; bytes];
-            rng.fill(&mut data[..]);
-            event(&kind, nth, Builder::from_random_bytes(rng.random()).into_uuid(), data)
+    /// Returns clients that are spread over all nodes, each with connections of its own.
+    pub(super) fn remote(nodes: &Nodes, clients: usize) -> Result<Self, String> {
+        let mut urls: Vec<_> = nodes.each_url().into_iter().map(|(_, url)| url).collect();
+        let handles = (0..clients).map(|_| {
+            let client = Node::connect(&urls.join(",")).map_err(failed);
+            urls.rotate_left(1);
+            client
         });
-        let request =
-            append::Request { request: Uuid::new_v4(), events: events.collect(), ..append::Request::default() };
+        Ok(Self { handles: handles.collect::<Result<_, _>>()?, processes: nodes.process_ids(), head: 0 })
+    }
+
+    /// Measures one line.
+    pub(super) async fn measure(
+        &mut self,
+        options: &Options,
+        writers: usize,
+        batch: usize,
+        baseline: &Baseline,
+    ) -> Result<Row, String> {
+        let load = Load { events: 0, streams: options.streams, batch: batch as u64, bytes: options.bytes };
+        let (from, times) = (Instant::now() + WARM_UP, Arc::new(Mutex::new(Latencies::new())));
+        let until = from + options.time;
+        let nodes = self.handles.iter().cycle().take(writers);
+        let tasks: JoinSet<_> = nodes.map(|node| write(node.clone(), load, times.clone(), from, until)).collect();
+        tokio::time::sleep_until(from).await;
+        let meter = Meter::start(&self.processes);
+        tokio::time::sleep_until(until).await;
+        let spent = meter.stop();
+        let acked = tasks.join_all().await.into_iter().sum::<Result<u64, _>>()?;
+        let stored = read_back(&self.handles[0], self.head, acked).await?;
+        self.head += stored;
+        let times = times.lock();
+        let (events, appends_per_s) = (times.0.len() * load.batch, times.0.len() as f64 / options.time.as_secs_f64());
+        let bytes = events.max(1) * load.event_bytes() * self.processes.len().max(1) as u64;
+        Ok(Row {
+            nodes: self.processes.len(),
+            writers,
+            batch,
+            events_per_s: (appends_per_s * batch as f64).round(),
+            appends_per_fdatasync: rounded(appends_per_s / baseline.fdatasync_per_s),
+            p50_us: times.p50(),
+            p99_us: times.p99(),
+            cpu_s_per_million: spent.cpu_s_per_million(events),
+            written_per_byte: rounded(spent.written as f64 / bytes as f64),
+            idle_share: spent.idle_share,
+            acked,
+            stored,
+        })
+    }
+}
+
+/// Appends until `until`, and records the appends that end within the measured time; returns the number of events.
+async fn write(
+    node: Node,
+    load: Load,
+    times: Arc<Mutex<Latencies>>,
+    from: Instant,
+    until: Instant,
+) -> Result<u64, String> {
+    let (mut random, mut acked) = (SmallRng::seed_from_u64(rand::random()), 0);
+    loop {
+        let append = node.append_raw((acked..acked + load.batch).map(|nth| load.event(nth, &mut random)));
         let at = Instant::now();
-        client.append(&request).await.map_err(|error| format!("an append failed: {error}"))?;
-        acked.fetch_add(batch as u64, Relaxed);
-        let now = Instant::now();
-        if at >= from && now <= until {
-            times.saturating_record(u64::try_from((now - at).as_micros()).unwrap_or(u64::MAX));
+        append.await.map_err(|error| format!("an append failed: {error}"))?;
+        acked += load.batch;
+        match Instant::now() {
+            now if now > until => return Ok(acked),
+            now if now >= from => times.lock().record(now - at),
+            _ => {}
         }
     }
-    Ok(times)
-}
-
-fn event(kind: &str, writer: usize, id: Uuid, data: Vec<u8>) -> Event {
-    Event {
-        id,
-        source: "evener/bench".into(),
-        kind: kind.into(),
-        stream: Some(format!("writer-{writer}")),
-        content_type: Some("application/octet-stream".into()),
-        data_kind: DataKind::Binary,
-        data,
-        ..Event::default()
-    }
-}
-
-async fn count_stored(client: &Client, kind: &str) -> Result<u64, String> {
-    let criteria = Criteria(vec![Criterion { types: vec![kind.into()], tags: vec![] }]);
-    let mut reading = client.read(Read { criteria, ..Read::default() });
-    let mut stored = 0;
-    while let Some(line) =
-        reading.next().await.map_err(|error| format!("the events could not be read back: {error}"))?
-    {
-        stored += u64::from(matches!(line, Line::Event(..)));
-    }
-    Ok(stored)
 }

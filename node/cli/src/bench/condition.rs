@@ -1,41 +1,54 @@
-//! The cost of conditions: appends without any, with one that begins at a recent marker, and with the worst one on the
+//! The cost of conditions: appends without any, with one that begins at a recent marker, and with the worst ones on the
 //! whole log. Beside each, the latency of another writer whose appends have no condition: none may wait for the others'
 //! searches.
 
 use std::{
     path::Path,
-    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
-use evener::{Criteria, Criterion, Node, Position, error::ApiError};
-use futures::future::{join_all, try_join};
-use hdrhistogram::Histogram;
+use evener::{Criteria, Criterion, Node, Position, codes, error::ApiError};
+use evener_core::limits::CONDITIONS_BYTES_MAX;
 use rand::{SeedableRng, rngs::SmallRng};
 use serde::Serialize;
+use tokio::task::JoinSet;
 
 use super::{
-    TIME_US_MAX,
-    growth::{GrowthLoad, append_all, event, start},
+    disk::{self, Baseline},
+    load::{Load, failed, start},
+    meter::{Latencies, Meter},
 };
-use crate::harness::IdleTime;
 
 /// Writers with conditions, each with one append in flight.
 const WRITERS: usize = 16;
-/// Items of the worst condition. Each has two frequent tags that no event has together, so that a search has to compare
-/// all events with either.
-const ITEMS: u64 = 8;
 
 /// The conditions of one measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Conditions {
+    /// Only the other writer appends.
+    NoWriters,
     /// None.
     None,
     /// No event with the writer's tag since its last append.
     Recent,
-    /// The worst one, on the whole log.
+    /// Two frequent tags that no event has together, on the whole log: a search compares all events with either.
     WholeLog,
+    /// As many such items as a condition may have. On a long log they exceed the budget, and are refused in the end.
+    Worst,
+}
+
+/// The results of a run.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct ConditionResults {
+    /// The disk's own rate.
+    pub baseline: Baseline,
+    /// The measurements.
+    pub rows: Vec<ConditionRow>,
 }
 
 /// The measurement with one kind of conditions.
@@ -43,12 +56,14 @@ pub(crate) enum Conditions {
 pub(crate) struct ConditionRow {
     /// The conditions.
     pub conditions: Conditions,
-    /// Appends with them per second.
+    /// Appends with them that were stored, per second.
     pub appends_per_s: f64,
     /// The median latency of another writer without conditions.
     pub other_p50_us: u64,
     /// The 99th percentile of its latency.
     pub other_p99_us: u64,
+    /// Processor time per million events of all writers.
+    pub cpu_s_per_million: f64,
     /// The fraction of processor time that was idle.
     pub idle_share: f64,
 }
@@ -58,87 +73,77 @@ pub(crate) struct ConditionRow {
 /// # Errors
 ///
 /// If the run fails.
-pub(crate) async fn run_condition(
-    load: GrowthLoad,
-    time: Duration,
-    folder: &Path,
-) -> Result<Vec<ConditionRow>, String> {
-    let failed = |error: ApiError| error.to_string();
-    let node = start(folder).await.map_err(failed)?;
-    append_all(&node, &load, 0, load.events).await.map_err(failed)?;
-    let mut rows = Vec::new();
-    for conditions in [Conditions::None, Conditions::Recent, Conditions::WholeLog] {
-        rows.push(measure(&node, &load, conditions, time).await.map_err(failed)?);
-    }
+pub(crate) async fn run_condition(load: Load, time: Duration, folder: &Path) -> Result<ConditionResults, String> {
+    let node = start(folder).await?;
+    load.append(&node, 0, load.events).await?;
+    let results = measure_all(&node, load, time, folder).await;
     node.stop().await;
-    Ok(rows)
+    results
 }
 
-async fn measure(
+/// Measures each kind of conditions on a node that has the events of `load`.
+pub(super) async fn measure_all(
     node: &Node,
-    load: &GrowthLoad,
-    conditions: Conditions,
+    load: Load,
     time: Duration,
-) -> Result<ConditionRow, ApiError> {
-    let (stop, appends, idle) = (AtomicBool::new(false), AtomicU64::new(0), IdleTime::start());
-    let writers = join_all((0..WRITERS).map(|writer| write(node, load, conditions, writer, &stop, &appends)));
-    let writing = async { writers.await.into_iter().collect::<Result<(), _>>() };
-    let other = async {
-        let mut times = Histogram::<u64>::new_with_max(TIME_US_MAX, 3).expect("three digits are possible");
-        let (began, mut random) = (Instant::now(), random(conditions, WRITERS));
-        while began.elapsed() < time {
-            let at = Instant::now();
-            node.append_raw([event(load, 1, &mut random)]).await?;
-            times.saturating_record(u64::try_from(at.elapsed().as_micros()).unwrap_or(u64::MAX));
-        }
-        stop.store(true, Relaxed);
-        Ok(times)
-    };
-    let ((), times) = try_join(writing, other).await?;
+    folder: &Path,
+) -> Result<ConditionResults, String> {
+    let (baseline, mut rows) = (disk::measure(folder, load.bytes, time / 2)?, Vec::new());
+    for kind in [Conditions::NoWriters, Conditions::None, Conditions::Recent, Conditions::WholeLog, Conditions::Worst] {
+        rows.push(measure(node, load, kind, time).await.map_err(failed)?);
+    }
+    Ok(ConditionResults { baseline, rows })
+}
+
+async fn measure(node: &Node, load: Load, conditions: Conditions, time: Duration) -> Result<ConditionRow, ApiError> {
+    let (appends, meter, began) = (Arc::new(AtomicU64::new(0)), Meter::start(&[]), Instant::now());
+    let writers = (0..WRITERS).filter(|_| conditions != Conditions::NoWriters);
+    let mut writers: JoinSet<_> =
+        writers.map(|nth| write(node.clone(), load, conditions, nth, appends.clone())).collect();
+    let (mut times, mut random) = (Latencies::new(), SmallRng::seed_from_u64(rand::random()));
+    while began.elapsed() < time {
+        let at = Instant::now();
+        node.append_raw([load.event(1, &mut random)]).await?;
+        times.record(at.elapsed());
+    }
+    let (spent, appends) = (meter.stop(), appends.load(Relaxed));
+    if let Some(Ok(error)) = writers.try_join_next() {
+        return Err(error);
+    }
+    writers.shutdown().await;
     Ok(ConditionRow {
         conditions,
-        appends_per_s: (appends.load(Relaxed) as f64 / time.as_secs_f64()).round(),
-        other_p50_us: times.value_at_quantile(0.5),
-        other_p99_us: times.value_at_quantile(0.99),
-        idle_share: (idle.fraction() * 1_000.0).round() / 1_000.0,
+        appends_per_s: spent.per_second(appends),
+        other_p50_us: times.p50(),
+        other_p99_us: times.p99(),
+        cpu_s_per_million: spent.cpu_s_per_million(appends + times.0.len()),
+        idle_share: spent.idle_share,
     })
 }
 
-/// Returns the random numbers of a writer: they give its events ids that no other measurement has used.
-fn random(conditions: Conditions, writer: usize) -> SmallRng {
-    SmallRng::seed_from_u64(u64::MAX - (conditions as u64 * (WRITERS as u64 + 1) + writer as u64))
-}
-
-/// Appends events under these conditions until `stop` is set.
-async fn write(
-    node: &Node,
-    load: &GrowthLoad,
-    conditions: Conditions,
-    writer: usize,
-    stop: &AtomicBool,
-    appends: &AtomicU64,
-) -> Result<(), ApiError> {
-    let mut random = random(conditions, writer);
+/// Appends events under these conditions until it fails.
+async fn write(node: Node, load: Load, conditions: Conditions, writer: usize, appends: Arc<AtomicU64>) -> ApiError {
     // No event has this tag before the measurement.
     let tag = format!("writer={conditions:?}-{writer}");
-    let own = Criteria(vec![Criterion { types: vec![], tags: vec![tag.clone()] }]);
-    let never = |nth: u64| {
-        let tags = vec![format!("tenant={}", nth % 10), format!("tenant={}", (nth + 1) % 10)];
-        Criterion { types: vec![], tags }
-    };
-    let worst = Criteria((0..ITEMS).map(never).collect());
-    let mut marker = Position(0);
-    while !stop.load(Relaxed) {
-        let mut event = event(load, 1, &mut random);
+    let item = |tags| Criterion { types: vec![], tags };
+    let never = |nth: u32| item(vec![format!("tenant={}", nth % 10), format!("tenant={}", (nth + 1) % 10)]);
+    let items_max = CONDITIONS_BYTES_MAX / Criteria(vec![never(0)]).bytes() as u32;
+    let (mut random, mut marker) = (SmallRng::seed_from_u64(rand::random()), Position(0));
+    loop {
+        let mut event = load.event(1, &mut random);
         event.tags.push(tag.clone());
         let append = node.append_raw([event]);
-        marker = match conditions {
-            Conditions::None => append.await?,
-            Conditions::Recent => append.unless(own.clone(), marker).await?,
-            Conditions::WholeLog => append.unless(worst.clone(), Position(0)).await?,
+        let append = match conditions {
+            Conditions::NoWriters | Conditions::None => append,
+            Conditions::Recent => append.unless(Criteria(vec![item(vec![tag.clone()])]), marker),
+            Conditions::WholeLog => append.unless(Criteria(vec![never(0)]), Position(0)),
+            Conditions::Worst => append.unless(Criteria((0..items_max).map(never).collect()), Position(0)),
+        };
+        match append.await {
+            Ok(appended) => marker = appended.next,
+            Err(error) if error.is(&codes::OVERLOADED) || error.message.contains("condition_probes_max") => continue,
+            Err(error) => return error,
         }
-        .next;
         appends.fetch_add(1, Relaxed);
     }
-    Ok(())
 }

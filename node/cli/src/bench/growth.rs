@@ -1,53 +1,55 @@
-//! The cost of a growing log: an embedded node takes events in batches, and after each tenth of them answers the same
-//! queries again. At the end it is restarted.
+//! The cost of a growing log: an embedded node takes events in batches, and answers the same queries after a hundredth
+//! and after each tenth of them. At the end it is started as a process of its own, and killed under load.
 
 use std::{
-    fs, io,
     path::Path,
     time::{Duration, Instant},
 };
 
-use evener::{Criteria, Criterion, Node, Position, RawEvent, error::ApiError, settings::Settings};
-use evener_core::event::DataKind;
-use futures::{StreamExt, TryStreamExt, stream};
-use rand::{RngExt, SeedableRng, rngs::SmallRng};
+use evener::{Criteria, Criterion, Node, Position, error::ApiError, node::Reading};
+use rand::{SeedableRng, rngs::SmallRng};
+use rustix::process::Signal;
 use serde::Serialize;
-use uuid::Uuid;
 
-use crate::harness::IdleTime;
+use super::{
+    condition::{self, ConditionResults},
+    disk,
+    load::{Load, RARE, failed, read_back, start},
+    meter::{Latencies, Meter, memory_mb, rounded},
+};
+use crate::harness::Nodes;
 
-const ANY_PORT: &str = "127.0.0.1:0";
-/// Appends in flight.
-const APPENDS: u64 = 16;
 /// How often each query is repeated; its median counts.
-const QUERIES: usize = 21;
-/// One in this many events has the rare tag.
-const RARE: u64 = 50_000;
-/// The events of which the size is measured.
-const SIZED: u64 = 1_000;
-
-/// The load of a measurement.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct GrowthLoad {
-    /// Events to append.
-    pub events: u64,
-    /// Streams that they belong to.
-    pub streams: u64,
-    /// Events per append.
-    pub batch: u64,
-    /// Bytes of a payload.
-    pub bytes: usize,
-}
+const QUERIES: u64 = 21;
 
 /// The results of a run.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct GrowthResults {
     /// The measurements, by the length of the log.
     pub rows: Vec<GrowthRow>,
-    /// Milliseconds from the start of a stopped node until it is ready.
+    /// The rate of appends in the last tenth, relative to that in the first.
+    pub last_to_first: f64,
+    /// What conditions cost at the end.
+    pub at_end: ConditionResults,
+    /// Microseconds to read ten events with a rare tag while no file is cached.
+    pub cold_rare_us: u64,
+    /// Microseconds to read 4 KiB of such a file.
+    pub cold_read_us: u64,
+    /// The node as a process of its own.
+    pub restarted: Restarted,
+}
+
+/// The measurements of a process that is started with the whole log.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Restarted {
+    /// Milliseconds until it is ready.
     pub start_ms: u64,
-    /// Megabytes of memory after that start.
+    /// Its megabytes of memory then.
     pub started_memory_mb: u64,
+    /// Its megabytes of memory while it takes in events as fast as it can.
+    pub loaded_memory_mb: u64,
+    /// Milliseconds until it is ready again after it was killed under that load.
+    pub start_after_kill_ms: u64,
 }
 
 /// The measurements at one length of the log.
@@ -57,9 +59,11 @@ pub(crate) struct GrowthRow {
     pub events: u64,
     /// Events appended per second since the previous line.
     pub appended_per_s: f64,
+    /// Processor time per million of them.
+    pub cpu_s_per_million: f64,
     /// The fraction of processor time that was idle meanwhile.
     pub idle_share: f64,
-    /// Microseconds to read ten events with a rare tag.
+    /// Microseconds to read ten events with a rare tag, from anywhere in the log.
     pub rare_us: u64,
     /// Microseconds to read ten events with a rare and a frequent tag.
     pub rare_and_frequent_us: u64,
@@ -71,152 +75,105 @@ pub(crate) struct GrowthRow {
     pub memory_mb: u64,
     /// Bytes on the disk for each event, beside its payload and attributes.
     pub overhead_bytes: u64,
+    /// Bytes that the disk has written so far, per byte of payloads and attributes.
+    pub written_per_byte: f64,
 }
 
-/// Runs the benchmark in `folder` and passes each line to `report` as soon as it is measured.
+/// Runs the benchmark in `folder` and passes each line to `report` as soon as it is measured. `time` is that of each
+/// measurement under load at the end.
 ///
 /// # Errors
 ///
-/// If the run fails.
+/// If the run fails, or events are missing.
 pub(crate) async fn run_growth(
-    load: GrowthLoad,
+    load: Load,
+    time: Duration,
+    program: &Path,
     folder: &Path,
     mut report: impl FnMut(&GrowthRow),
 ) -> Result<GrowthResults, String> {
-    let failed = |error: ApiError| error.to_string();
-    let node = start(folder).await.map_err(failed)?;
-    let mut rows = Vec::new();
-    for tenth in 0..10 {
-        let (from, to) = (load.events * tenth / 10, load.events * (tenth + 1) / 10);
-        let (idle, began) = (IdleTime::start(), Instant::now());
-        append_all(&node, &load, from, to).await.map_err(failed)?;
-        let (time, idle_share) = (began.elapsed().as_secs_f64(), idle.fraction());
-        let row = measure(&node, &load, to, folder).await.map_err(failed)?;
-        let appended_per_s = ((to - from) as f64 / time).round();
-        let row = GrowthRow { appended_per_s, idle_share: (idle_share * 1_000.0).round() / 1_000.0, ..row };
+    let node = start(folder).await?;
+    let (mut rows, mut from, mut written) = (Vec::new(), 0, 0);
+    let absent = Criteria(vec![Criterion { types: vec!["bench.absent.v1".into()], tags: vec![] }]);
+    let mut random = SmallRng::seed_from_u64(u64::MAX);
+    for percent in [1].into_iter().chain((10..=100).step_by(10)) {
+        let (events, meter) = ((load.events * percent).div_ceil(100), Meter::start(&[]));
+        load.append(&node, from, events).await?;
+        let spent = meter.stop();
+        written += spent.written;
+        let guarded = |_| node.append_raw([load.event(1, &mut random)]).unless(absent.clone(), Position(0));
+        let row = GrowthRow {
+            events,
+            appended_per_s: spent.per_second(events - from),
+            cpu_s_per_million: spent.cpu_s_per_million(events - from),
+            idle_share: spent.idle_share,
+            rare_us: warm(|nth| ten_with(&node, &["audited"], nth, events)).await?,
+            rare_and_frequent_us: warm(|nth| ten_with(&node, &["tenant=0", "audited"], nth, events)).await?,
+            absent_us: warm(|_| node.read(absent.clone()).local()).await?,
+            condition_us: median(guarded).await?,
+            memory_mb: memory_mb(std::process::id()),
+            overhead_bytes: (disk::bytes_in(folder) / events).saturating_sub(load.event_bytes()),
+            written_per_byte: rounded(written as f64 / (events * load.event_bytes()) as f64),
+        };
         report(&row);
         rows.push(row);
+        from = events;
     }
-    node.stop().await;
-    let began = Instant::now();
-    let node = start(folder).await.map_err(failed)?;
-    node.ready().await;
-    let start_ms = began.elapsed().as_millis() as u64;
-    let started_memory_mb = memory_mb();
-    node.stop().await;
-    Ok(GrowthResults { rows, start_ms, started_memory_mb })
-}
-
-/// Starts a node of its own cluster with its data in `folder`.
-pub(super) async fn start(folder: &Path) -> Result<Node, ApiError> {
-    let start = Node::with(Settings::default()).set(|settings| {
-        settings.data = folder.to_owned();
-        settings.listen = ANY_PORT.parse().expect("it is an address");
-        settings.peer_listen = ANY_PORT.parse().expect("it is an address");
-        settings.bootstrap = true;
+    let at_end = condition::measure_all(&node, load, time, folder).await?;
+    read_back(&node, 0, load.events).await?;
+    let cold_rare_us = median(|nth| {
+        disk::evict(folder);
+        ten_with(&node, &["audited"], nth, load.events)
     });
-    let node = start.start().await?;
-    node.ready().await;
-    Ok(node)
+    let cold_rare_us = cold_rare_us.await?;
+    let cold_read_us = disk::cold_read_us(&folder.join("n1/chunks")).map_err(|error| error.to_string())?;
+    node.stop().await;
+    let first = 10.0 / (1.0 / rows[0].appended_per_s + 9.0 / rows[1].appended_per_s);
+    let last_to_first = rounded(rows[10].appended_per_s / first);
+    let mut nodes = Nodes::new(program, folder, 1)?;
+    let restarted = restart(&mut nodes, load, time).await;
+    nodes.stop().await;
+    Ok(GrowthResults { rows, last_to_first, at_end, cold_rare_us, cold_read_us, restarted: restarted? })
 }
 
-/// Appends the events of these numbers.
-pub(super) async fn append_all(node: &Node, load: &GrowthLoad, from: u64, to: u64) -> Result<(), ApiError> {
-    let appends = (from..to).step_by(load.batch as usize).map(|first| {
-        let mut random = SmallRng::seed_from_u64(first);
-        let events: Vec<_> = (first..to.min(first + load.batch)).map(|nth| event(load, nth, &mut random)).collect();
-        async move { node.append_raw(events).await.map(drop) }
-    });
-    stream::iter(appends).buffer_unordered(APPENDS as usize).try_collect().await
-}
-
-/// Returns an event with a stream, three tags and a payload that cannot be compressed.
-pub(super) fn event(load: &GrowthLoad, nth: u64, random: &mut SmallRng) -> RawEvent {
-    let stream = random.random_range(0..load.streams);
-    let mut tags = vec![format!("tenant={}", nth % 10), format!("account={stream}"), format!("day={}", nth / 100_000)];
-    if nth.is_multiple_of(RARE) {
-        tags.push("audited".into());
-    }
-    RawEvent {
-        id: Uuid::from_u128(random.random()),
-        source: "/evener/bench".into(),
-        kind: format!("bench.grown{}.v1", nth % 4),
-        stream: Some(format!("account-{stream}")),
-        tags,
-        data_kind: DataKind::Binary,
-        data: (0..load.bytes).map(|_| random.random()).collect(),
-        ..RawEvent::default()
-    }
-}
-
-/// Returns the average size of the first events: payloads and attributes.
-fn event_bytes(load: &GrowthLoad, events: u64) -> u64 {
-    let mut random = SmallRng::seed_from_u64(0);
-    let sizes = (0..SIZED).map(|nth| event(load, events / SIZED * nth, &mut random).size() as u64);
-    sizes.sum::<u64>() / SIZED
-}
-
-async fn measure(node: &Node, load: &GrowthLoad, events: u64, folder: &Path) -> Result<GrowthRow, ApiError> {
-    let tags = |tags: &[&str]| {
-        let tags = tags.iter().map(|tag| (*tag).to_owned()).collect();
-        Criteria(vec![Criterion { types: vec![], tags }])
+async fn restart(nodes: &mut Nodes, load: Load, time: Duration) -> Result<Restarted, String> {
+    let start = async |nodes: &mut Nodes| {
+        let began = Instant::now();
+        nodes.start().await.map(|()| began.elapsed().as_millis() as u64)
     };
-    let absent = Criteria(vec![Criterion { types: vec!["bench.absent.v1".into()], tags: vec![] }]);
-    let read = async |criteria: &Criteria| node.read(criteria.clone()).limit(10).local().await.map(drop);
-    let mut random = SmallRng::seed_from_u64(u64::MAX - events);
-    let rare_us = median(async || read(&tags(&["audited"])).await).await?;
-    let rare_and_frequent_us = median(async || read(&tags(&["tenant=0", "audited"])).await).await?;
-    let absent_us = median(async || read(&absent).await).await?;
-    let mut times = Vec::new();
-    for _ in 0..QUERIES {
-        let event = event(load, 1, &mut random);
-        let began = Instant::now();
-        node.append_raw([event]).unless(absent.clone(), Position(0)).await?;
-        times.push(began.elapsed());
+    let start_ms = start(nodes).await?;
+    let (process, client) = (nodes.process_ids()[0], Node::connect(&nodes.urls()).map_err(failed)?);
+    let started_memory_mb = memory_mb(process);
+    let mut appending = Box::pin(load.append(&client, load.events, u64::MAX / 2));
+    tokio::time::timeout(time, &mut appending).await.unwrap_or(Ok(()))?;
+    let loaded_memory_mb = memory_mb(process);
+    nodes.signal("n1", Signal::KILL);
+    drop(appending);
+    nodes.stop().await;
+    Ok(Restarted { start_ms, started_memory_mb, loaded_memory_mb, start_after_kill_ms: start(nodes).await? })
+}
+
+/// Returns the n-th of the reads of ten events with these tags, which begin all over a log of this many events.
+fn ten_with(node: &Node, tags: &[&str], nth: u64, events: u64) -> Reading {
+    let tags = tags.iter().map(|tag| (*tag).to_owned()).collect();
+    let from = Position(events.saturating_sub(11 * RARE) / QUERIES * nth);
+    node.read(Criteria(vec![Criterion { types: vec![], tags }])).from(from).limit(10).local()
+}
+
+/// Returns the median microseconds of queries that were made before.
+async fn warm(query: impl Fn(u64) -> Reading) -> Result<u64, String> {
+    median(&query).await?;
+    median(&query).await
+}
+
+async fn median<T, Q: IntoFuture<Output = Result<T, ApiError>>>(
+    mut query: impl FnMut(u64) -> Q,
+) -> Result<u64, String> {
+    let mut times = Latencies::new();
+    for nth in 0..QUERIES {
+        let (query, began) = (query(nth), Instant::now());
+        query.await.map_err(failed)?;
+        times.record(began.elapsed());
     }
-    let bytes = bytes_in(folder).unwrap_or_default();
-    Ok(GrowthRow {
-        events,
-        appended_per_s: 0.0,
-        idle_share: 0.0,
-        rare_us,
-        rare_and_frequent_us,
-        absent_us,
-        condition_us: middle(times),
-        memory_mb: memory_mb(),
-        overhead_bytes: (bytes / events).saturating_sub(event_bytes(load, events)),
-    })
-}
-
-async fn median(mut query: impl AsyncFnMut() -> Result<(), ApiError>) -> Result<u64, ApiError> {
-    let mut times = Vec::new();
-    for _ in 0..QUERIES {
-        let began = Instant::now();
-        query().await?;
-        times.push(began.elapsed());
-    }
-    Ok(middle(times))
-}
-
-fn middle(mut times: Vec<Duration>) -> u64 {
-    times.sort_unstable();
-    times[times.len() / 2].as_micros() as u64
-}
-
-/// Returns the memory of this process, as the system reports it.
-fn memory_mb() -> u64 {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or_default() / 1024
-}
-
-/// Returns the bytes of all files in a folder.
-fn bytes_in(folder: &Path) -> io::Result<u64> {
-    let mut bytes = 0;
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        let metadata = entry.metadata()?;
-        bytes += if metadata.is_dir() { bytes_in(&entry.path())? } else { metadata.len() };
-    }
-    Ok(bytes)
+    Ok(times.p50())
 }

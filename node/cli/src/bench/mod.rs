@@ -1,19 +1,16 @@
 //! `evener bench`: measurements, each compared in the same run with what the machine itself can do.
 //!
-//! `append` is the rate of durable appends, beside the sync rate of the same disk; `process` the rate at which a
-//! processor catches up, beside the rate at which one thread decodes the payloads; `takeover` how long events wait when
-//! owners are killed, stopped or relieved, beside undisturbed ones; `handover` the same for planned changes; `replay`
-//! and `emit` parts of `process`; `growth` what appends and queries cost as the log
-//! grows; `condition` what conditions cost, beside appends without any; `read` how fast all events are read, beside the
-//! files of the log. For the first three, each server is a
-//! process of its own, and this one generates the load through the public client. Results are counted before a line is
-//! printed.
+//! Each module says what it measures, and beside what. A node runs in this process, or each server is a process of its
+//! own and this one generates the load through the public client. Results are counted before a line is printed.
 
 mod append;
 mod compare;
 mod condition;
 mod disk;
 mod growth;
+mod join;
+mod load;
+mod meter;
 mod process;
 mod programs;
 mod read;
@@ -33,9 +30,11 @@ use crate::harness::{Interrupt, Nodes};
 
 pub(crate) use append::Row;
 pub(crate) use compare::compare;
-pub(crate) use condition::{ConditionRow, run_condition};
+pub(crate) use condition::{ConditionResults, run_condition};
 pub(crate) use disk::Baseline;
-pub(crate) use growth::{GrowthLoad, GrowthResults, GrowthRow, run_growth};
+pub(crate) use growth::{GrowthResults, GrowthRow, run_growth};
+pub(crate) use join::{JoinResults, run_join};
+pub(crate) use load::Load;
 pub(crate) use process::{Load as ProcessLoad, ProcessRow, Work, processors};
 pub(crate) use programs::answer_events;
 pub(crate) use read::{ReadRow, run_read};
@@ -55,9 +54,13 @@ pub(crate) struct Options {
     pub time: Duration,
     /// Numbers of writers, one line each.
     pub writers: Vec<usize>,
-    /// Events per append of the batch line; 1 for no such line.
+    /// Events per append of the batch lines; 1 for no such lines.
     pub batch: usize,
-    /// Numbers of server processes.
+    /// Clients that the writers share.
+    pub clients: usize,
+    /// Streams that the events belong to.
+    pub streams: u64,
+    /// Numbers of server processes; 0 for a node in this process.
     pub nodes: Vec<usize>,
     /// Bytes of a payload.
     pub bytes: usize,
@@ -91,7 +94,7 @@ pub(crate) async fn run(options: &Options, mut report: impl FnMut(&ResultLine)) 
         let folder = folder.map_err(|error| format!("failed to create a directory for the data: {error}"))?;
         let mut nodes = Nodes::new(&options.program, folder.path(), *count)?;
         let measured = tokio::select! {
-            measured = measure_rows(options, &mut nodes, *count, &mut results, &mut report) => measured.map(Some),
+            measured = measure_rows(options, &mut nodes, (*count == 0).then(|| folder.path()), &mut results, &mut report) => measured.map(Some),
             () = interrupt.next() => Ok(None),
         };
         nodes.stop().await;
@@ -102,21 +105,32 @@ pub(crate) async fn run(options: &Options, mut report: impl FnMut(&ResultLine)) 
     Ok(Some(results))
 }
 
-/// Measures all lines with `count` nodes.
+/// Measures all lines with these nodes, or with one in this process that has its data in `embedded`.
 async fn measure_rows(
     options: &Options,
     nodes: &mut Nodes,
-    count: usize,
+    embedded: Option<&Path>,
     results: &mut Results,
     report: &mut impl FnMut(&ResultLine),
 ) -> Result<(), String> {
     nodes.start().await?;
+    let embedded = match embedded {
+        Some(folder) => Some(load::start(folder).await?),
+        None => None,
+    };
+    let mut target = match &embedded {
+        Some(node) => append::Target::embedded(node.clone()),
+        None => append::Target::remote(nodes, options.clients)?,
+    };
     let singles = options.writers.iter().map(|writers| (*writers, 1));
-    let batches = (options.batch > 1).then_some((16, options.batch));
+    let batches = [(1, options.batch), (16, options.batch)].into_iter().filter(|_| options.batch > 1);
     for (writers, batch) in singles.chain(batches) {
-        let row = append::measure(options, nodes, count, writers, batch, &results.baseline).await?;
+        let row = target.measure(options, writers, batch, &results.baseline).await?;
         report(&ResultLine::Row(row.clone()));
         results.rows.push(row);
+    }
+    if let Some(node) = embedded {
+        node.stop().await;
     }
     Ok(())
 }

@@ -1,16 +1,19 @@
-//! The rate at which all events are read: inside the node's process, and over HTTP; beside reading the bytes of its
+//! The rate at which all events are read: inside the node's process, and over gRPC; beside reading the bytes of its
 //! files.
 
-use std::{fs, io, path::Path, time::Instant};
+use std::path::Path;
 
-use evener::{Criteria, Node, error::ApiError};
+use evener::{Criteria, Node};
 use serde::Serialize;
 
-use super::growth::{GrowthLoad, append_all, start};
-use crate::harness::IdleTime;
+use super::{
+    disk,
+    load::{Load, failed, read_back, start},
+    meter::{Meter, rounded},
+};
 
-/// Each reader reads everything this often, and its fastest run counts: the first one warms the caches.
-const RUNS: usize = 3;
+/// Each reader reads everything this often, and the median counts.
+const RUNS: usize = 5;
 
 /// The measurement of one reader.
 #[derive(Clone, Debug, Serialize)]
@@ -21,6 +24,8 @@ pub(crate) struct ReadRow {
     pub events_per_s: f64,
     /// The rate relative to reading the files of the log.
     pub of_files: f64,
+    /// Processor time of the node and the reader, per million events.
+    pub cpu_s_per_million: f64,
     /// The fraction of processor time that was idle.
     pub idle_share: f64,
 }
@@ -30,57 +35,39 @@ pub(crate) struct ReadRow {
 /// # Errors
 ///
 /// If the run fails, or events are missing.
-pub(crate) async fn run_read(load: GrowthLoad, folder: &Path) -> Result<Vec<ReadRow>, String> {
-    let failed = |error: ApiError| error.to_string();
-    let node = start(folder).await.map_err(failed)?;
-    append_all(&node, &load, 0, load.events).await.map_err(failed)?;
+pub(crate) async fn run_read(load: Load, folder: &Path) -> Result<Vec<ReadRow>, String> {
+    let (node, events) = (start(folder).await?, load.events);
+    load.append(&node, 0, events).await?;
     let client = Node::connect(node.url().ok_or("the node has no port for clients")?).map_err(failed)?;
-    let chunks = folder.join("chunks");
-    let files = fastest(&load, async || read_files(&chunks).map(|_| load.events).map_err(|error| error.to_string()));
-    let (files, idle) = files.await?;
-    let mut rows = vec![row("the files of the log", files, files, idle)];
-    for (reader, node) in [("in the node's process", &node), ("over HTTP", &client)] {
-        let (rate, idle) = fastest(&load, async || count(node).await.map_err(failed)).await?;
-        rows.push(row(reader, rate, files, idle));
-    }
+    let files = async || disk::read_all(&folder.join("n1/chunks")).map(|()| events).map_err(|error| error.to_string());
+    let rows = [
+        median("the files of the log", files).await?,
+        median("in process, packed", async || read_back(&node, 0, events).await).await?,
+        median("in process, copied", async || read_copies(&node).await).await?,
+        median("over gRPC, packed", async || read_back(&client, 0, events).await).await?,
+        median("over gRPC, copied", async || read_copies(&client).await).await?,
+    ];
     node.stop().await;
-    Ok(rows)
+    let files = rows[0].events_per_s;
+    Ok(rows.map(|row| ReadRow { of_files: rounded(row.events_per_s / files), ..row }).into())
 }
 
-fn row(reader: &'static str, rate: f64, files: f64, idle: f64) -> ReadRow {
-    let rounded = |number: f64| (number * 1_000.0).round() / 1_000.0;
-    ReadRow { reader, events_per_s: rate.round(), of_files: rounded(rate / files), idle_share: rounded(idle) }
-}
-
-/// Returns the highest rate of several runs, and the idle share during it.
-async fn fastest(load: &GrowthLoad, read: impl AsyncFn() -> Result<u64, String>) -> Result<(f64, f64), String> {
-    let mut best = (0.0, 0.0);
+async fn median(reader: &'static str, read: impl AsyncFn() -> Result<u64, String>) -> Result<ReadRow, String> {
+    let mut rows = Vec::new();
     for _ in 0..RUNS {
-        let (idle, began) = (IdleTime::start(), Instant::now());
-        let events = read().await?;
-        if events < load.events {
-            return Err(format!("{} events are stored, but only {events} were read", load.events));
-        }
-        let rate = events as f64 / began.elapsed().as_secs_f64();
-        if rate > best.0 {
-            best = (rate, idle.fraction());
-        }
+        let meter = Meter::start(&[]);
+        let (events, spent) = (read().await?, meter.stop());
+        let (events_per_s, cpu_s_per_million) = (spent.per_second(events), spent.cpu_s_per_million(events));
+        rows.push(ReadRow { reader, events_per_s, of_files: 1.0, cpu_s_per_million, idle_share: spent.idle_share });
     }
-    Ok(best)
+    rows.sort_by(|one, other| one.events_per_s.total_cmp(&other.events_per_s));
+    Ok(rows.swap_remove(RUNS / 2))
 }
 
-async fn count(node: &Node) -> Result<u64, ApiError> {
+async fn read_copies(node: &Node) -> Result<u64, String> {
     let (mut reading, mut events) = (node.read(Criteria::ANY), 0);
-    while let Some(page) = reading.next_page().await? {
+    while let Some(page) = reading.next_page().await.map_err(failed)? {
         events += page.events.len() as u64;
     }
     Ok(events)
-}
-
-fn read_files(folder: &Path) -> io::Result<u64> {
-    let mut bytes = 0;
-    for entry in fs::read_dir(folder)? {
-        bytes += fs::read(entry?.path())?.len() as u64;
-    }
-    Ok(bytes)
 }

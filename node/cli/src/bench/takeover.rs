@@ -95,6 +95,9 @@ pub(crate) struct TakeoverRow {
     pub slowest_ms: f64,
     /// The longest time until an append was acknowledged.
     pub slowest_append_ms: f64,
+    /// The baseline of `p99_ms`: by how much the thread of the load woke up late. A machine with a quota of processor
+    /// time pauses all its processes.
+    pub late_p99_ms: f64,
     /// Segments whose claim has changed in a round, of all rounds together.
     pub claims_changed: usize,
     /// Events that were handled more than once.
@@ -236,7 +239,7 @@ fn join(
 fn row(scenario: Scenario, windows: &[Window], events: &[(Acknowledged, Record)]) -> TakeoverRow {
     let others = scenario == Scenario::OtherSegments;
     let of = if others { Scenario::SegmentMoved } else { scenario };
-    let (mut all, mut slowest, mut appends) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut all, mut slowest, mut appends, mut late) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     let (mut handled_again, mut claims_changed) = (0, 0);
     for Window { begin, end, moved, changed, .. } in windows.iter().filter(|window| window.scenario == of) {
         let is_part = |segment: u32| moved.is_none_or(|moved| (segment == moved) != others);
@@ -245,6 +248,7 @@ fn row(scenario: Scenario, windows: &[Window], events: &[(Acknowledged, Record)]
         let first = within.clone().filter_map(|(_, record)| record.latencies.iter().min().copied());
         slowest.extend(first.clone().max());
         all.extend(first);
+        late.extend(within.clone().map(|(append, _)| append.late));
         appends.extend(within.clone().map(|(append, _)| append.latency).max());
         handled_again += within.filter(|(_, record)| record.latencies.len() > 1).count();
         claims_changed += changed.iter().filter(|segment| is_part(**segment)).count();
@@ -257,6 +261,7 @@ fn row(scenario: Scenario, windows: &[Window], events: &[(Acknowledged, Record)]
         slowest_p50_ms: percentile_ms(&mut slowest, 50),
         slowest_p99_ms: percentile_ms(&mut slowest, 99),
         slowest_ms: percentile_ms(&mut slowest, 100),
+        late_p99_ms: percentile_ms(&mut late, 99),
         slowest_append_ms: percentile_ms(&mut appends, 100),
         claims_changed,
         handled_again,

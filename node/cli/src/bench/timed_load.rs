@@ -39,6 +39,8 @@ pub(super) struct Acknowledged {
     pub due: u64,
     /// Its latency in microseconds.
     pub latency: u64,
+    /// The part of it by which the thread of the load woke up late.
+    pub late: u64,
 }
 
 impl TimedLoad {
@@ -52,10 +54,11 @@ impl TimedLoad {
             for number in (0..).take_while(|_| all.strong_count() > 0) {
                 std::thread::sleep(Duration::from_micros(number * INTERVAL_US).saturating_sub(start.elapsed()));
                 let (client, all, due) = (client.clone(), all.clone(), begun + number * INTERVAL_US);
+                let late = now_us().saturating_sub(due);
                 runtime.spawn(async move {
                     append(&client, &Timed { number, key: number % KEYS, due_us: due }).await;
                     if let Some(all) = all.upgrade() {
-                        all.lock().push(Acknowledged { number, due, latency: now_us().saturating_sub(due) });
+                        all.lock().push(Acknowledged { number, due, late, latency: now_us().saturating_sub(due) });
                     }
                 });
             }

@@ -1,20 +1,21 @@
 //! `evener bench`
 
+mod log;
+
 use std::{path::PathBuf, time::Duration};
 
 use evener_core::limits::Limits;
 
 use super::{
-    args::{duration, measured_time},
+    args::measured_time,
     block_on,
     demo::{program, runtime},
     output::{Format, count, say, table},
     serve,
 };
 use crate::bench::{
-    ConditionRow, GrowthLoad, GrowthResults, GrowthRow, Options, ProcessLoad, ProcessRow, ReadRow, ResultLine,
-    Scenario, SetAsideResults, TakeoverResults, Work, answer_events, compare, processors, run, run_condition,
-    run_growth, run_process, run_read, run_set_aside, run_takeover, set_aside_processors, timed_processor,
+    Options, ProcessLoad, ProcessRow, ResultLine, Scenario, SetAsideResults, TakeoverResults, Work, answer_events,
+    compare, processors, run, run_process, run_set_aside, run_takeover, set_aside_processors, timed_processor,
 };
 use evener::{codes, error::ApiError};
 
@@ -37,14 +38,17 @@ pub(super) enum Command {
     /// Benchmark what a healthy event costs while many sequences are set aside, against a processor without failures
     SetAside(SetAsideArgs),
     /// Benchmark appends, queries, memory and the start of a node as its log grows
-    Growth(GrowthArgs),
+    Growth(log::Args),
     /// Benchmark appends with conditions, and the latency of other appends meanwhile
     ///
-    /// 16 writers append without conditions (none), with one on events since their last append (recent), and with the
-    /// slowest one on all events (whole-log). Another writer appends without conditions, and its latency is shown.
-    Condition(ConditionArgs),
+    /// 16 writers append without conditions (none), with one on events since their last append (recent), with one that
+    /// searches all events (whole-log), and with the longest such condition (worst). Another writer appends without
+    /// conditions, and its latency is shown, also alone (no-writers).
+    Condition(log::Args),
     /// Benchmark reading all events, against reading the files of the log
-    Read(ReadArgs),
+    Read(log::Args),
+    /// Benchmark how long a new node takes to catch up, and the latency of 1,000 appends per second meanwhile
+    Join(log::Args),
     /// Compare the saved results of two runs: `evener bench append -o json > before.json`
     Compare(CompareArgs),
 }
@@ -70,15 +74,24 @@ pub(super) struct Args {
     #[arg(long = "for", value_name = "TIME", default_value = "5s", value_parser = measured_time)]
     time: Duration,
     /// Numbers of writers, each with one append of one event in flight
-    #[arg(long, value_name = "N,…", default_value = "1,64,1024", value_delimiter = ',')]
+    #[arg(long, value_name = "N,…", default_value = "1,64,256,1024", value_delimiter = ',')]
     #[arg(value_parser = bounded::<16_384>)]
     writers: Vec<usize>,
-    /// Events per append in the batch measurement (1 for none)
+    /// Events per append in the batch measurements (1 for none)
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = bounded::<5_000>)]
     batch: usize,
     /// Numbers of server processes
     #[arg(long, value_name = "N,…", default_value = "1,3", value_delimiter = ',', value_parser = bounded::<9>)]
     nodes: Vec<usize>,
+    /// Run one node in the process of the writers, instead of servers
+    #[arg(long, conflicts_with_all = ["nodes", "clients"])]
+    embedded: bool,
+    /// Number of clients that the writers share; they are spread over the nodes
+    #[arg(long, value_name = "N", default_value_t = 32, value_parser = bounded::<512>)]
+    clients: usize,
+    /// Number of streams; each event also has three tags, one of which names its stream
+    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = bounded::<1_000_000_000>)]
+    streams: usize,
     /// Payload size in bytes
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = bounded::<1_000_000>)]
     bytes: usize,
@@ -139,57 +152,6 @@ pub(super) struct SetAsideArgs {
     output: Option<Format>,
 }
 
-/// The arguments of `bench growth`.
-#[derive(Debug, clap::Args)]
-pub(super) struct GrowthArgs {
-    /// Number of events to append
-    #[arg(long, value_name = "N", default_value_t = 2_000_000, value_parser = bounded::<1_000_000_000>)]
-    events: usize,
-    /// Number of streams
-    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = bounded::<1_000_000_000>)]
-    streams: usize,
-    /// Events per append
-    #[arg(long, value_name = "N", default_value_t = 500, value_parser = bounded::<1_000>)]
-    batch: usize,
-    /// Payload size in bytes
-    #[arg(long, value_name = "N", default_value_t = 200, value_parser = bounded::<1_000>)]
-    bytes: usize,
-    /// Directory in which to create the log, which is removed at the end
-    #[arg(long, value_name = "DIR")]
-    folder: Option<PathBuf>,
-    /// Output format
-    #[arg(short, long, value_name = "FORMAT")]
-    output: Option<Format>,
-}
-
-/// The arguments of `bench condition`.
-#[derive(Debug, clap::Args)]
-pub(super) struct ConditionArgs {
-    /// Number of events in the log
-    #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = bounded::<1_000_000_000>)]
-    events: usize,
-    /// Duration of each measurement
-    #[arg(long = "for", value_name = "TIME", default_value = "5s", value_parser = duration)]
-    time: Duration,
-    /// Output format
-    #[arg(short, long, value_name = "FORMAT")]
-    output: Option<Format>,
-}
-
-/// The arguments of `bench read`.
-#[derive(Debug, clap::Args)]
-pub(super) struct ReadArgs {
-    /// Number of events to read
-    #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = bounded::<1_000_000_000>)]
-    events: usize,
-    /// Payload size in bytes
-    #[arg(long, value_name = "N", default_value_t = 200, value_parser = bounded::<1_000>)]
-    bytes: usize,
-    /// Output format
-    #[arg(short, long, value_name = "FORMAT")]
-    output: Option<Format>,
-}
-
 /// A node with the handler of a benchmark
 #[derive(Debug, clap::Args)]
 pub(super) struct NodeArgs {
@@ -233,9 +195,10 @@ impl Command {
             Self::Takeover(args) => args.run(&Scenario::ALL),
             Self::Handover(args) => args.run(&Scenario::PLANNED),
             Self::SetAside(args) => args.run(),
-            Self::Growth(args) => args.run(),
-            Self::Condition(args) => args.run(),
-            Self::Read(args) => args.run(),
+            Self::Growth(args) => args.growth(),
+            Self::Condition(args) => args.condition(),
+            Self::Read(args) => args.read(),
+            Self::Join(args) => args.join(),
             Self::Compare(args) => args.run(),
         }
     }
@@ -299,97 +262,8 @@ impl SetAsideArgs {
     }
 }
 
-impl GrowthArgs {
-    fn run(self) -> Result<(), ApiError> {
-        let Self { events, streams, batch, bytes, folder, output } = self;
-        let load = GrowthLoad { events: events as u64, streams: streams as u64, batch: batch as u64, bytes };
-        let parent = folder.unwrap_or_else(std::env::temp_dir);
-        let folder = std::fs::create_dir_all(&parent)
-            .and_then(|()| tempfile::Builder::new().prefix("evener-bench-").tempdir_in(parent));
-        let folder = folder.map_err(|error| ApiError::new(&codes::FILE, error.to_string()))?;
-        let format = output.unwrap_or(Format::Table);
-        let is_table = matches!(format, Format::Table);
-        let mut is_first = true;
-        let report = |row: &GrowthRow| {
-            if is_table {
-                let _ = say(&growth_text(row, std::mem::take(&mut is_first)));
-            }
-        };
-        let results = runtime()?.block_on(run_growth(load, folder.path(), report));
-        let results = results.map_err(|error| ApiError::new(&codes::HARNESS, error))?;
-        format.show(&results, || {
-            let GrowthResults { start_ms, started_memory_mb, .. } = results;
-            format!("Started again in {start_ms} ms, with {started_memory_mb} MB of memory.\n")
-        })
-    }
-}
-
-impl ConditionArgs {
-    fn run(self) -> Result<(), ApiError> {
-        let Self { events, time, output } = self;
-        let load = GrowthLoad { events: events as u64, streams: 100_000, batch: 500, bytes: 200 };
-        let folder = tempfile::Builder::new().prefix("evener-bench-").tempdir();
-        let folder = folder.map_err(|error| ApiError::new(&codes::FILE, error.to_string()))?;
-        let rows = runtime()?.block_on(run_condition(load, time, folder.path()));
-        let rows = rows.map_err(|error| ApiError::new(&codes::HARNESS, error))?;
-        output.unwrap_or(Format::Table).show(&rows, || condition_text(&rows))
-    }
-}
-
-fn condition_text(rows: &[ConditionRow]) -> String {
-    let rows = rows.iter().map(|row| {
-        let conditions = serde_json::to_value(row.conditions).unwrap_or_default();
-        [
-            conditions.as_str().unwrap_or_default().to_owned(),
-            count(row.appends_per_s as u64),
-            count(row.other_p50_us),
-            count(row.other_p99_us),
-            format!("{:.2}", row.idle_share),
-        ]
-    });
-    table(["CONDITIONS", "APPENDS/S", "ANOTHER WRITER P50 US", "P99 US", "IDLE"], rows)
-}
-
-impl ReadArgs {
-    fn run(self) -> Result<(), ApiError> {
-        let Self { events, bytes, output } = self;
-        let load = GrowthLoad { events: events as u64, streams: 100_000, batch: 500, bytes };
-        let folder = tempfile::Builder::new().prefix("evener-bench-").tempdir();
-        let folder = folder.map_err(|error| ApiError::new(&codes::FILE, error.to_string()))?;
-        let rows = runtime()?.block_on(run_read(load, folder.path()));
-        let rows = rows.map_err(|error| ApiError::new(&codes::HARNESS, error))?;
-        output.unwrap_or(Format::Table).show(&rows, || read_text(&rows))
-    }
-}
-
-fn read_text(rows: &[ReadRow]) -> String {
-    let rows = rows.iter().map(|row| {
-        let (rate, of_files) = (count(row.events_per_s as u64), format!("{:.2}", row.of_files));
-        [row.reader.to_owned(), rate, of_files, format!("{:.2}", row.idle_share)]
-    });
-    table(["READ", "EVENTS/S", "OF THE FILES", "IDLE"], rows)
-}
-
-/// Returns a line of the table, the first one after the heads.
-fn growth_text(row: &GrowthRow, with_heads: bool) -> String {
-    let heads = "      EVENTS  APPENDED/S  IDLE  RARE TAG  + FREQUENT  NO TYPE  CONDITION  MEMORY    OVERHEAD\n";
-    let line = format!(
-        "{:>12}  {:>10}  {:>4.2}  {:>5} us  {:>7} us  {:>4} us  {:>6} us  {:>3} MB  {:>8} B\n",
-        count(row.events),
-        count(row.appended_per_s as u64),
-        row.idle_share,
-        row.rare_us,
-        row.rare_and_frequent_us,
-        row.absent_us,
-        row.condition_us,
-        row.memory_mb,
-        row.overhead_bytes,
-    );
-    if with_heads { format!("{heads}{line}") } else { line }
-}
-
 fn takeover_text(TakeoverResults { rows, idle_share }: &TakeoverResults) -> String {
-    let heads = ["SCENARIO", "ROUNDS", "P50", "P99", "SLOWEST: P50", "P99", "MAX", "APPEND", "CLAIMS", "AGAIN"];
+    let heads = ["SCENARIO", "ROUNDS", "P50", "P99", "LATE", "SLOWEST: P50", "P99", "MAX", "APPEND", "CLAIMS", "AGAIN"];
     let rows = rows.iter().map(|row| {
         let scenario = serde_json::to_value(row.scenario).unwrap_or_default();
         [
@@ -397,6 +271,7 @@ fn takeover_text(TakeoverResults { rows, idle_share }: &TakeoverResults) -> Stri
             row.rounds.to_string(),
             row.p50_ms.to_string(),
             row.p99_ms.to_string(),
+            row.late_p99_ms.to_string(),
             row.slowest_p50_ms.to_string(),
             row.slowest_p99_ms.to_string(),
             row.slowest_ms.to_string(),
@@ -406,7 +281,8 @@ fn takeover_text(TakeoverResults { rows, idle_share }: &TakeoverResults) -> Stri
         ]
     });
     let legend = "Milliseconds from append to handler, of all events and of the slowest one of each round; the\n\
-                  slowest append; claims that changed; events that were handled again.";
+                  slowest append; claims that changed; events that were handled again. LATE is the P99 of\n\
+                  how late the machine woke the thread of the load, which is a part of each latency.";
     format!("{}\n{legend}\nThe machine was idle for {:.0} % of the time.\n", table(heads, rows), idle_share * 100.0)
 }
 
@@ -453,10 +329,11 @@ fn process_text(decoding: f64, row: Option<&ProcessRow>) -> String {
 
 impl Args {
     fn run(self) -> Result<(), ApiError> {
-        let Self { time, writers, batch, nodes, bytes, output, folder } = self;
+        let Self { time, writers, batch, nodes, embedded, clients, streams, bytes, output, folder } = self;
+        let (nodes, streams) = (if embedded { vec![0] } else { nodes }, streams as u64);
         check_append_size(batch, bytes)?;
         let folder = folder.unwrap_or_else(std::env::temp_dir);
-        let options = Options { time, writers, batch, nodes, bytes, folder, program: program()? };
+        let options = Options { time, clients, streams, writers, batch, nodes, bytes, folder, program: program()? };
         let format = output.unwrap_or(Format::Table);
         let is_table = matches!(format, Format::Table);
         let report = |line: &ResultLine| {
@@ -465,17 +342,18 @@ impl Args {
                 let _ = say(&format!("{}\n", text(line)));
             }
         };
-        // On one thread: the writers should leave the processors to the nodes.
-        let results = block_on(async {
+        let measure = async {
             run(&options, report).await.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)
-        })?;
+        };
+        // Clients have one thread: they should leave the processors to the nodes.
+        let results = if embedded { runtime()?.block_on(measure) } else { block_on(measure) }?;
         if is_table { Ok(()) } else { format.show(&results, String::new) }
     }
 }
 
 /// Checks that an append of the batch measurement, with the overhead of each event, is within the limit.
 fn check_append_size(batch: usize, bytes: usize) -> Result<(), ApiError> {
-    const EVENT_OVERHEAD_BYTES: usize = 100;
+    const EVENT_OVERHEAD_BYTES: usize = 150;
     let max = Limits::DEFAULT.append_bytes_max as usize;
     if batch * (bytes + EVENT_OVERHEAD_BYTES) <= max {
         return Ok(());
@@ -496,12 +374,12 @@ fn text(line: &ResultLine) -> String {
     match line {
         ResultLine::Baseline(baseline) => format!(
             "fdatasync baseline, one at a time: {}/s, p50 {} us, p99 {} us\n\n\
-             nodes writers batch   events/s  per fdatasync   p50 us   p99 us  CPU s/M events  idle    stored",
+             nodes writers batch   events/s  per fdatasync   p50 us   p99 us  CPU s/M  written  idle    stored",
             baseline.fdatasync_per_s, baseline.p50_us, baseline.p99_us
         ),
         ResultLine::Row(row) => format!(
-            "{:>5} {:>7} {:>5} {:>10.0} {:>14.2} {:>8} {:>8} {:>15.1} {:>5.2} {:>9}",
-            row.nodes,
+            "{:>5} {:>7} {:>5} {:>10.0} {:>14.2} {:>8} {:>8} {:>8.1} {:>7.1}x {:>5.2} {:>9}",
+            row.nodes.max(1),
             row.writers,
             row.batch,
             row.events_per_s,
@@ -509,6 +387,7 @@ fn text(line: &ResultLine) -> String {
             row.p50_us,
             row.p99_us,
             row.cpu_s_per_million,
+            row.written_per_byte,
             row.idle_share,
             row.stored
         ),
@@ -521,7 +400,7 @@ mod tests {
 
     #[test]
     fn an_append_over_the_limit_is_rejected_before_the_run() {
-        assert!(check_append_size(100, 200).is_ok() && check_append_size(1, 999_900).is_ok());
+        assert!(check_append_size(100, 200).is_ok() && check_append_size(1, 999_850).is_ok());
         let refused = check_append_size(1_000, 3_000).unwrap_err();
         assert!(refused.message.starts_with("1,000 events of 3,000 bytes") && refused.hint.contains("--batch 1"));
         assert!(bounded::<9>("9").is_ok());

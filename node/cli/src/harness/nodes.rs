@@ -17,8 +17,8 @@ use tokio::{
 
 use super::{parent_watch, port::ReservedPort};
 
-/// How long a node may take to be ready.
-const READY_MAX: Duration = Duration::from_secs(30);
+/// How long a node may take to be ready: a new one copies the log first.
+const READY_MAX: Duration = Duration::from_secs(120);
 /// How long a node may take to exit after SIGTERM.
 const STOP_MAX: Duration = Duration::from_secs(15);
 
@@ -138,7 +138,7 @@ impl Nodes {
         }
     }
 
-    /// Starts a killed node again with the same command.
+    /// Starts a node that does not run; a killed one with the same command as before.
     pub(crate) async fn restart(&mut self, name: &str) -> Result<(), String> {
         match self.nodes.iter().position(|node| node.name == name && node.child.is_none()) {
             Some(nth) => self.start_node(nth).await,

@@ -1,0 +1,96 @@
+//! What the machine spends on a measurement.
+
+use std::time::{Duration, Instant};
+
+use hdrhistogram::Histogram;
+
+use super::TIME_US_MAX;
+use crate::harness::{IdleTime, cpu_seconds};
+
+/// A measurement of this process and others, since a start.
+pub(super) struct Meter {
+    processes: Vec<u32>,
+    began: Instant,
+    idle: IdleTime,
+    cpu_s: f64,
+    written: u64,
+}
+
+/// The result of a measurement.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Spent {
+    seconds: f64,
+    cpu_s: f64,
+    /// The fraction of processor time that was idle.
+    pub idle_share: f64,
+    /// Bytes that the processes made the disk write, in whole pages.
+    pub written: u64,
+}
+
+impl Meter {
+    pub(super) fn start(others: &[u32]) -> Self {
+        let processes = [others, &[std::process::id()]].concat();
+        let (cpu_s, written) = (cpu_seconds(&processes), written(&processes));
+        Self { processes, began: Instant::now(), idle: IdleTime::start(), cpu_s, written }
+    }
+
+    pub(super) fn stop(self) -> Spent {
+        Spent {
+            seconds: self.began.elapsed().as_secs_f64(),
+            cpu_s: cpu_seconds(&self.processes) - self.cpu_s,
+            idle_share: rounded(self.idle.fraction()),
+            written: written(&self.processes).saturating_sub(self.written),
+        }
+    }
+}
+
+impl Spent {
+    pub(super) fn per_second(&self, events: u64) -> f64 {
+        (events as f64 / self.seconds).round()
+    }
+
+    pub(super) fn cpu_s_per_million(&self, events: u64) -> f64 {
+        rounded(self.cpu_s * 1e6 / events.max(1) as f64)
+    }
+}
+
+/// Latencies in microseconds.
+pub(super) struct Latencies(pub Histogram<u64>);
+
+impl Latencies {
+    pub(super) fn new() -> Self {
+        Self(Histogram::new_with_max(TIME_US_MAX, 3).expect("three digits are possible"))
+    }
+
+    pub(super) fn record(&mut self, time: Duration) {
+        self.0.saturating_record(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
+    }
+
+    pub(super) fn p50(&self) -> u64 {
+        self.0.value_at_quantile(0.5)
+    }
+
+    pub(super) fn p99(&self) -> u64 {
+        self.0.value_at_quantile(0.99)
+    }
+}
+
+/// Returns the memory of a process in megabytes; 0 if the system does not report it.
+pub(super) fn memory_mb(process: u32) -> u64 {
+    reported(process, "status", "VmRSS:") / 1_024
+}
+
+/// Rounds to three decimals.
+pub(super) fn rounded(number: f64) -> f64 {
+    (number * 1_000.0).round() / 1_000.0
+}
+
+fn written(processes: &[u32]) -> u64 {
+    processes.iter().map(|process| reported(*process, "io", "write_bytes:")).sum()
+}
+
+fn reported(process: u32, file: &str, name: &str) -> u64 {
+    let text = std::fs::read_to_string(format!("/proc/{process}/{file}")).unwrap_or_default();
+    let line = text.lines().find_map(|line| line.strip_prefix(name));
+    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or_default()
+}

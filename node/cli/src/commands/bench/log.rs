@@ -1,0 +1,171 @@
+//! The benchmarks that fill a log first: `evener bench growth`, `condition`, `read` and `join`.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use evener::{codes, error::ApiError};
+use serde::Serialize;
+
+use super::{bounded, check_append_size, interrupted, rounded};
+use crate::{
+    bench::{
+        ConditionResults, GrowthResults, GrowthRow, JoinResults, Load, ReadRow, run_condition, run_growth, run_join,
+        run_read,
+    },
+    commands::{
+        args::measured_time,
+        demo::{program, runtime},
+        output::{Format, count, say, table},
+    },
+    harness::Interrupt,
+};
+
+/// The arguments of these benchmarks.
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Args {
+    /// Number of events to append first; three million are a gigabyte
+    #[arg(long, value_name = "N", default_value_t = 3_000_000, value_parser = bounded::<1_000_000_000>)]
+    events: usize,
+    /// Number of streams
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = bounded::<1_000_000_000>)]
+    streams: usize,
+    /// Events per append
+    #[arg(long, value_name = "N", default_value_t = 500, value_parser = bounded::<1_000>)]
+    batch: usize,
+    /// Payload size in bytes
+    #[arg(long, value_name = "N", default_value_t = 200, value_parser = bounded::<1_000>)]
+    bytes: usize,
+    /// Duration of each measurement of latency, if there is any
+    #[arg(long = "for", value_name = "TIME", default_value = "5s", value_parser = measured_time)]
+    time: Duration,
+    /// Directory in which to create the log, which is removed at the end [default: the temporary one]
+    #[arg(long, value_name = "DIR")]
+    folder: Option<PathBuf>,
+    /// Output format
+    #[arg(short, long, value_name = "FORMAT")]
+    output: Option<Format>,
+}
+
+impl Args {
+    pub(super) fn growth(self) -> Result<(), ApiError> {
+        let (program, mut is_first) = (program()?, true);
+        let report = |row: &GrowthRow| {
+            if matches!(self.output, None | Some(Format::Table)) {
+                let _ = say(&growth_line(row, std::mem::take(&mut is_first)));
+            }
+        };
+        self.run(async |load, folder| run_growth(load, self.time, &program, folder, report).await, growth_text)
+    }
+
+    pub(super) fn condition(self) -> Result<(), ApiError> {
+        self.run(async |load, folder| run_condition(load, self.time, folder).await, condition_text)
+    }
+
+    pub(super) fn read(self) -> Result<(), ApiError> {
+        self.run(run_read, |rows| read_text(rows))
+    }
+
+    pub(super) fn join(self) -> Result<(), ApiError> {
+        let program = program()?;
+        self.run(async |load, folder| run_join(load, self.time, &program, folder).await, join_text)
+    }
+
+    /// Measures in a folder that is removed afterwards, also after Ctrl-C, and shows the results.
+    fn run<T: Serialize>(
+        &self,
+        measure: impl AsyncFnOnce(Load, &Path) -> Result<T, String>,
+        text: impl FnOnce(&T) -> String,
+    ) -> Result<(), ApiError> {
+        let Self { events, streams, batch, bytes, .. } = *self;
+        check_append_size(batch, bytes)?;
+        let load = Load { events: events as u64, streams: streams as u64, batch: batch as u64, bytes };
+        let parent = self.folder.clone().unwrap_or_else(std::env::temp_dir);
+        let folder = std::fs::create_dir_all(&parent)
+            .and_then(|()| tempfile::Builder::new().prefix("evener-bench-").tempdir_in(parent));
+        let folder = folder.map_err(|error| ApiError::new(&codes::FILE, error.to_string()))?;
+        let results = runtime()?.block_on(async {
+            let mut interrupt = Interrupt::listen();
+            tokio::select! {
+                results = measure(load, folder.path()) => results.map_err(|why| ApiError::new(&codes::HARNESS, why)),
+                () = interrupt.next() => Err(interrupted()),
+            }
+        })?;
+        self.output.unwrap_or(Format::Table).show(&results, || text(&results))
+    }
+}
+
+fn condition_text(ConditionResults { baseline, rows }: &ConditionResults) -> String {
+    let rows = rows.iter().map(|row| {
+        let conditions = serde_json::to_value(row.conditions).unwrap_or_default();
+        [
+            conditions.as_str().unwrap_or_default().to_owned(),
+            count(row.appends_per_s as u64),
+            count(row.other_p50_us),
+            count(row.other_p99_us),
+            rounded(row.cpu_s_per_million),
+            format!("{:.2}", row.idle_share),
+        ]
+    });
+    let table = table(["CONDITIONS", "APPENDS/S", "ANOTHER WRITER P50 US", "P99 US", "CPU S/M", "IDLE"], rows);
+    format!("{table}\nfdatasync baseline: p50 {} us, p99 {} us.\n", baseline.p50_us, baseline.p99_us)
+}
+
+fn read_text(rows: &[ReadRow]) -> String {
+    let rows = rows.iter().map(|row| {
+        let [of_files, cpu, idle] = [row.of_files, row.cpu_s_per_million, row.idle_share].map(|it| format!("{it:.2}"));
+        [row.reader.to_owned(), count(row.events_per_s as u64), of_files, cpu, idle]
+    });
+    let legend =
+        "Each event is decoded: in place if packed (`next_packed_page`), or into a value of its own (`next_page`).";
+    format!("{}\n{legend}\n", table(["READ", "EVENTS/S", "OF THE FILES", "CPU S/M", "IDLE"], rows))
+}
+
+fn join_text(results: &JoinResults) -> String {
+    let rows = [
+        ["before".to_owned(), count(results.before_p50_us), count(results.before_p99_us)],
+        ["while it joins".to_owned(), count(results.joining_p50_us), count(results.joining_p99_us)],
+    ];
+    format!(
+        "{}\nThe new node caught up with {} MB in {:.1} s. The machine was idle for {:.0} % of the time.\n",
+        table(["APPENDS", "P50 US", "P99 US"], rows),
+        count(results.log_mb),
+        results.caught_up_s,
+        results.idle_share * 100.0
+    )
+}
+
+/// Returns a line of the table, the first one after the heads.
+fn growth_line(row: &GrowthRow, with_heads: bool) -> String {
+    let heads = "      EVENTS  APPENDED/S  CPU S/M  IDLE  RARE TAG  + FREQUENT  NO TYPE  CONDITION  MEMORY  OVERHEAD  WRITTEN\n";
+    let line = format!(
+        "{:>12}  {:>10}  {:>7.1}  {:>4.2}  {:>5} us  {:>7} us  {:>4} us  {:>6} us  {:>3} MB  {:>6} B  {:>6.2}x\n",
+        count(row.events),
+        count(row.appended_per_s as u64),
+        row.cpu_s_per_million,
+        row.idle_share,
+        row.rare_us,
+        row.rare_and_frequent_us,
+        row.absent_us,
+        row.condition_us,
+        row.memory_mb,
+        row.overhead_bytes,
+        row.written_per_byte,
+    );
+    if with_heads { format!("{heads}{line}") } else { line }
+}
+
+fn growth_text(results: &GrowthResults) -> String {
+    let GrowthResults { last_to_first, at_end, cold_rare_us, cold_read_us, restarted, .. } = results;
+    format!(
+        "\n{}The last tenth was appended {last_to_first:.2} times as fast as the first.\n\
+         Without cached files, the rare tag took {cold_rare_us} us, and a read of 4 KiB {cold_read_us} us.\n\
+         Started again in {} ms, with {} MB of memory; {} MB under load; ready {} ms after it was killed.\n",
+        condition_text(at_end),
+        restarted.start_ms,
+        restarted.started_memory_mb,
+        restarted.loaded_memory_mb,
+        restarted.start_after_kill_ms,
+    )
+}
