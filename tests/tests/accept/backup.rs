@@ -5,10 +5,14 @@ use std::{
     fmt::Write,
     fs,
     path::{Path, PathBuf},
+    time::{Duration, Instant},
 };
 
+use evener::{Criteria, Node, RawEvent};
 use evener_tests::test_cluster::{TestCluster, handled_events, pause};
+use futures::{StreamExt, stream};
 use serde_json::Value;
+use uuid::Uuid;
 
 use super::{EVENER, RECORD};
 
@@ -48,14 +52,13 @@ async fn busy_cluster() -> (TestCluster, PathBuf) {
 
 /// Checks that the node `new` handled exactly the events before `head` that the restored tokens had not passed, and the
 /// event at `head`, with higher epochs than the old nodes.
-fn check_continued(records: &Path, new: u32, restored: &Value, head: u64) {
-    let fails = |position: u64| position < head && position % 9 == 3;
+fn check_continued(records: &Path, new: u32, restored: &Value, head: u64, failing: &[u64]) {
     let all = handled_events(records);
     let segments: BTreeMap<u64, u32> = all.iter().map(|seen| (seen.position, seen.segment)).collect();
     let handled = all.iter().filter(|seen| seen.node == new && seen.ok);
     let handled: BTreeSet<u64> = handled.map(|seen| seen.position).collect();
     assert!(handled.contains(&head), "the next event is handled");
-    for position in (0..head).filter(|position| !fails(*position)) {
+    for position in (0..head).filter(|position| !failing.contains(position)) {
         let segment = segments.get(&position).unwrap_or_else(|| panic!("no node handled the event at {position}"));
         let token = restored["tokens"][segment.to_string()].as_u64().unwrap();
         assert_eq!(handled.contains(&position), position >= token, "{position} of segment {segment} at {token}");
@@ -64,7 +67,38 @@ fn check_continued(records: &Path, new: u32, restored: &Value, head: u64) {
     assert!(epochs(true).min() > epochs(false).max(), "databases accept the new owners");
 }
 
-/// Backs up a busy cluster to two paths under its folder, the first time under load, and starts a node with what is
+fn load_event(nth: u64) -> RawEvent {
+    RawEvent {
+        id: Uuid::from_u128(nth.into()),
+        source: "/load".into(),
+        kind: "t".into(),
+        stream: Some(format!("s{}", nth % 9)),
+        ..RawEvent::default()
+    }
+}
+
+/// Runs `work` while an append begins each millisecond, and prints the rate that the machine reached.
+async fn under_load<T>(node: &Node, work: impl Future<Output = T>) -> T {
+    let (start, mut appended) = (Instant::now(), 0_u32);
+    let mut due = tokio::time::interval(Duration::from_millis(1));
+    let ticks = stream::poll_fn(|cx| due.poll_tick(cx).map(Some));
+    let appends = ticks.zip(stream::iter(EVENTS + 1..)).map(|(_, nth)| node.append_raw([load_event(nth)]));
+    let mut answers = appends.map(IntoFuture::into_future).buffer_unordered(64);
+    let load = async {
+        while let Some(answer) = answers.next().await {
+            answer.unwrap();
+            appended += 1;
+        }
+    };
+    let done = tokio::select! {
+        done = work => done,
+        () = load => unreachable!("it has no end"),
+    };
+    println!("the load was {:.0} appends/s", f64::from(appended) / start.elapsed().as_secs_f64());
+    done
+}
+
+/// Backs up a busy cluster to two paths under its folder, the second time under load, and starts a node with what is
 /// restored from the second one. Returns both clusters.
 async fn restored_elsewhere(first: &str, second: &str) -> (TestCluster, TestCluster) {
     let (cluster, seen) = busy_cluster().await;
@@ -73,37 +107,50 @@ async fn restored_elsewhere(first: &str, second: &str) -> (TestCluster, TestClus
         let events = backup["heads"].as_object().unwrap().values().map(|head| head.as_u64().unwrap()).sum::<u64>();
         assert_eq!(json(&cluster, &["verify", path]).await["events"], events);
     };
-    let args = ["backup", &first[..]];
-    let (under_load, ()) = tokio::join!(json(&cluster, &args), import(&cluster, EVENTS, EVENTS));
-    assert!(under_load["heads"]["default"].as_u64().unwrap() >= EVENTS, "{under_load}");
-    verify(&first, &under_load).await;
-    let second = json(&cluster, &["backup", &backup]).await;
+    let earlier = json(&cluster, &["backup", &first]).await;
+    verify(&first, &earlier).await;
+    let writer = Node::connect(&cluster.urls()).unwrap();
+    let answer = writer.append_raw([load_event(EVENTS)]).await.unwrap();
+    let second = under_load(&writer, json(&cluster, &["backup", &backup])).await;
     let head = second["heads"]["default"].as_u64().unwrap();
-    assert_eq!(head, 2 * EVENTS);
+    assert!(head > EVENTS, "{second}");
     let only_new = second["copied"].as_u64() < second["bytes"].as_u64();
     assert_eq!(only_new, first == backup, "only what is new is copied into the same directory: {second}");
     verify(&backup, &second).await;
 
     // The old cluster goes on, also while the new one runs.
-    import(&cluster, 2 * EVENTS, 10).await;
+    import(&cluster, 9 * EVENTS, 3).await;
     let mut other = TestCluster::new(EVENER);
     let data = other.folder().join("r1").display().to_string();
     let restored = json(&cluster, &["restore", &backup, "--data", &data]).await;
     assert_eq!((&restored["backup_of"], &restored["heads"]), (&second["cluster"], &second["heads"]));
     assert!(cluster.run_err(&["restore", &backup, "--data", &data]).await.1.contains("EV0518"));
     other.add_node("r1", &[]).await;
+    // P3: appends from before the backup are recognized, and get their first answer.
+    let client = Node::connect(&other.urls()).unwrap();
+    let again = client.append_raw([load_event(EVENTS)]).await.unwrap();
+    assert_eq!((again.first, again.next, again.repeated), (answer.first, answer.next, true));
+    import(&other, 0, EVENTS).await;
     let status = other.status().await;
     assert_eq!((status.head, &status.cluster), (head, &restored["cluster"].as_str().unwrap().to_owned()));
 
     // Everything before the tokens was handled by the old nodes, and everything else is by the new one.
+    let events = client.read(Criteria::ANY).await.unwrap().events;
+    let failing = events.iter().filter(|stored| stored.event.stream.as_deref() == Some("s3"));
+    let failing: Vec<u64> = failing.map(|stored| stored.position.0).collect();
+    let start = Instant::now();
     import(&other, 9 * EVENTS, 1).await;
-    for (processor, restored) in PROCESSORS.iter().zip(restored["processors"].as_array().unwrap()) {
+    for processor in PROCESSORS {
         other.wait_passed(processor).await;
+    }
+    println!("the backlog and the next event were handled within {:?}", start.elapsed());
+    for (processor, restored) in PROCESSORS.iter().zip(restored["processors"].as_array().unwrap()) {
         assert_eq!(restored["name"], *processor);
-        check_continued(&seen.join(processor), other.process_id("r1"), restored, head);
+        check_continued(&seen.join(processor), other.process_id("r1"), restored, head, &failing);
         let letters = other.dead_letters(processor).await;
         let positions = letters.iter().flat_map(|set_aside| &set_aside.letters).map(|letter| letter.position);
-        assert_eq!(positions.collect::<Vec<_>>(), (0..head).filter(|nth| nth % 9 == 3).collect::<Vec<_>>());
+        // A node lists only the first letters of a sequence.
+        assert_eq!(positions.collect::<Vec<_>>(), failing[..failing.len().min(1_024)]);
     }
     (cluster, other)
 }
@@ -269,4 +316,26 @@ async fn p1_a_cluster_whose_majority_is_lost_continues_from_the_directory_of_one
     assert_eq!((other.status().await.head, other.processor("counts").await.segments.len()), (known, 2));
     import(&other, known, 10).await;
     assert_eq!(other.status().await.head, known + 10);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_repeats_the_backup_and_keeps_the_latest_ones() {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &[]).await;
+    let folder = cluster.new_folder("backups");
+    let mut command = tokio::process::Command::new(EVENER);
+    command.arg("backup").arg(&folder).args(["--schedule", "100ms", "--keep", "2", "--server", &cluster.urls()]);
+    let mut running = command.stdout(std::process::Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    let mut seen = BTreeSet::new();
+    for nth in 0.. {
+        import(&cluster, nth, 1).await;
+        let paths = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
+        let complete: Vec<_> = paths.filter(|path| path.join("backup.json").exists()).collect();
+        seen.extend(complete.iter().cloned());
+        if seen.len() >= 4 && complete.len() == 2 {
+            break;
+        }
+        assert!(nth < 500 && running.try_wait().unwrap().is_none(), "{seen:?}");
+        pause().await;
+    }
 }

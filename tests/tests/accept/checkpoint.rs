@@ -169,12 +169,14 @@ async fn a_database_that_is_ahead_of_a_restored_backup_is_reported_until_a_reset
     let mut restored = TestCluster::new(EVENER);
     let data = restored.folder().join("r1").display().to_string();
     restored.run_ok(&["restore", &backup, "--data", &data]).await;
+    let start = std::time::Instant::now();
     restored.add_node_with("r1", Path::new(LEDGER), &[], &env).await;
     // The positions from 100 on get other events.
     import(&restored, 200..300).await;
     let reason = |processor: &Processor| processor.segments.iter().find_map(|segment| segment.reason.clone());
     let is_reported = |processor: &Processor| reason(processor).is_some_and(|reason| reason.contains("beyond head: 1"));
     let processor = restored.wait_for("ledger", "reported", is_reported).await;
+    println!("the token beyond the head was reported within {:?} of the start of the node", start.elapsed());
     let reason = reason(&processor).unwrap();
     assert!(reason.contains(" > 100: ") && reason.contains("reset ledger --to head --tokens-beyond-head"), "{reason}");
     let health = restored.get("r1", "/healthz?verbose").await;
