@@ -566,10 +566,8 @@ async fn concurrent_appends_are_sent_in_batches() {
     let answers = futures::future::join_all(appends.iter().map(|append| client.append(append))).await;
     let firsts: BTreeSet<u64> = answers.into_iter().map(|answer| answer.unwrap().first.0).collect();
     assert_eq!((firsts.len(), small.log.lock().len()), (500, 500));
-    let (_, metrics) = http.ask("GET", "/metrics", "").await;
-    let line = metrics.lines().find(|line| line.contains(r#"requests_total{route="/events/batch""#)).unwrap();
-    let requests: u32 = line.rsplit(' ').next().unwrap().parse().unwrap();
-    assert!(requests <= 8, "{requests} requests for 500 appends");
+    let batches = small.batches.load(std::sync::atomic::Ordering::Relaxed);
+    assert!((1..=8).contains(&batches), "{batches} batches for 500 appends");
 }
 
 #[tokio::test]

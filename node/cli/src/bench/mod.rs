@@ -92,9 +92,10 @@ pub(crate) async fn run(options: &Options, mut report: impl FnMut(&ResultLine)) 
     for count in &options.nodes {
         let folder = tempfile::Builder::new().prefix("evener-bench-").tempdir_in(&options.folder);
         let folder = folder.map_err(|error| format!("failed to create a directory for the data: {error}"))?;
+        let embedded = (*count == 0).then(|| folder.path());
         let mut nodes = Nodes::new(&options.program, folder.path(), *count)?;
         let measured = tokio::select! {
-            measured = measure_rows(options, &mut nodes, (*count == 0).then(|| folder.path()), &mut results, &mut report) => measured.map(Some),
+            measured = measure_rows(options, &mut nodes, embedded, &mut results, &mut report) => measured.map(Some),
             () = interrupt.next() => Ok(None),
         };
         nodes.stop().await;

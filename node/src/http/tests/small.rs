@@ -29,6 +29,8 @@ pub(crate) struct Small {
     pub quiet: AtomicBool,
     /// The number of pages fetched.
     pages: AtomicUsize,
+    /// The number of batches of appends.
+    pub batches: AtomicUsize,
     /// Appends wait while a test holds it.
     pub gate: tokio::sync::Mutex<()>,
     /// Notified of appends.
@@ -99,6 +101,7 @@ impl Answers for Small {
                     self.append(&append.events).map(Reply::Appended)
                 }
                 Asked::AppendMany(appends) => {
+                    self.batches.fetch_add(1, Relaxed);
                     drop(self.gate.lock().await);
                     Ok(Reply::Many(appends.iter().map(|append| self.append(&append.events)).collect()))
                 }

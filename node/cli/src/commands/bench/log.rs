@@ -138,7 +138,8 @@ fn join_text(results: &JoinResults) -> String {
 
 /// Returns a line of the table, the first one after the heads.
 fn growth_line(row: &GrowthRow, with_heads: bool) -> String {
-    let heads = "      EVENTS  APPENDED/S  CPU S/M  IDLE  RARE TAG  + FREQUENT  NO TYPE  CONDITION  MEMORY  OVERHEAD  WRITTEN\n";
+    let heads = "      EVENTS  APPENDED/S  CPU S/M  IDLE  RARE TAG  + FREQUENT  NO TYPE  \
+                 CONDITION  MEMORY  OVERHEAD  WRITTEN\n";
     let line = format!(
         "{:>12}  {:>10}  {:>7.1}  {:>4.2}  {:>5} us  {:>7} us  {:>4} us  {:>6} us  {:>3} MB  {:>6} B  {:>6.2}x\n",
         count(row.events),
