@@ -30,6 +30,8 @@ use crate::{
 
 /// The most appends of a stream that enter the log together, because they have arrived together.
 const GROUP_APPENDS_MAX: usize = 256;
+/// A group also ends after this many received bytes: it is decoded before it waits for room.
+const GROUP_KIB_MAX: usize = 256;
 /// Such groups of one stream that are in progress at a time. More are read when the first of them is answered.
 const GROUPS_IN_PROGRESS_MAX: usize = 256;
 /// The bytes of these, as the budget counts them: so no stream fills the queue of the log alone.
@@ -59,9 +61,8 @@ impl Events for Service {
         let (api, room) = (self.0.clone(), Arc::new(Semaphore::new(IN_PROGRESS_KIB_MAX)));
         // A client keeps its stream open, and the node would wait for it.
         let stop = api.stop.clone();
-        let groups = until_error(request.into_inner())
-            .ready_chunks(GROUP_APPENDS_MAX)
-            .take_until(stop.clone().cancelled_owned());
+        let counted = received.clone();
+        let groups = groups(request.into_inner(), move || counted.kib()).take_until(stop.clone().cancelled_owned());
         let admitted = groups.then(move |group| {
             let (room, share) = (room.clone(), received.take());
             async move {
@@ -73,7 +74,7 @@ impl Events for Service {
         });
         let answers = admitted.map(move |(group, held)| append_group(api.clone(), group).inspect(|_| drop(held)));
         let stopped = async move {
-            stop.is_cancelled().then(|| Err(status(&ApiError::new(&codes::STOPPING, "this node stops"))))
+            stop.is_cancelled().then(|| Err(status(&ApiError::new(&codes::STOPPING, "this node is stopping"))))
         };
         let answers = answers.buffered(GROUPS_IN_PROGRESS_MAX).flat_map(stream::iter);
         Ok(Response::new(with(place, answers.chain(stream::once(stopped).flat_map(stream::iter))).boxed()))
@@ -134,13 +135,25 @@ async fn append(api: &SharedApi, request: AppendRequest) -> Result<AppendRespons
     }
 }
 
-/// Ends a stream after its first error: tonic would repeat it, or continue within the invalid message.
-fn until_error<T>(mut messages: Streaming<T>) -> impl Stream<Item = Result<T, Status>> {
-    let mut has_failed = false;
+/// Groups the messages that have arrived together; `kib` returns how much was received since the last group. Ends after
+/// the first error: tonic would repeat it, or continue within the invalid message.
+fn groups<T>(
+    mut messages: impl Stream<Item = Result<T, Status>> + Unpin,
+    kib: impl Fn() -> usize,
+) -> impl Stream<Item = Vec<Result<T, Status>>> {
+    let mut has_ended = false;
     stream::poll_fn(move |context| {
-        let next = if has_failed { Poll::Ready(None) } else { messages.poll_next_unpin(context) };
-        has_failed |= matches!(next, Poll::Ready(Some(Err(_))));
-        next
+        let mut group = Vec::new();
+        while !has_ended && (group.is_empty() || (group.len() < GROUP_APPENDS_MAX && kib() < GROUP_KIB_MAX)) {
+            let Poll::Ready(next) = messages.poll_next_unpin(context) else { break };
+            has_ended = !matches!(next, Some(Ok(_)));
+            group.extend(next);
+        }
+        match group.is_empty() {
+            false => Poll::Ready(Some(group)),
+            true if has_ended => Poll::Ready(None),
+            true => Poll::Pending,
+        }
     })
 }
 
@@ -205,4 +218,20 @@ fn with<T>(place: impl Send, items: impl Stream<Item = T> + Send) -> impl Stream
         let _ = &place;
         item
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn p10_a_group_is_bounded_however_fast_its_messages_arrive() {
+        for (each_kib, appends) in [(0, GROUP_APPENDS_MAX), (GROUP_KIB_MAX / 4, 4), (16 * GROUP_KIB_MAX, 1)] {
+            let kib = Cell::new(0);
+            let messages = stream::repeat(Ok(())).inspect(|_| kib.set(kib.get() + each_kib));
+            assert_eq!(groups(messages, || kib.get()).next().await.unwrap().len(), appends);
+        }
+    }
 }

@@ -28,6 +28,11 @@ impl Received {
         self.0.lock().take()
     }
 
+    /// Returns the size of that share, in KiB.
+    pub(super) fn kib(&self) -> usize {
+        self.0.lock().as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
+    }
+
     fn add(&self, share: OwnedSemaphorePermit) {
         match &mut *self.0.lock() {
             Some(held) => held.merge(share),
