@@ -448,6 +448,13 @@ fn is_passed(processor: &Processor, hash: u64, position: Position) -> bool {
     processor.share_of(hash).is_some_and(|(_, share)| !share.token.wants(hash, position))
 }
 
+/// Returns the parts for which the database has the effects of events that the log does not have, each with the error
+/// of a claim on it.
+#[must_use]
+pub fn beyond_head(processor: &Processor, log: Origin<'_>, rows: &[Row]) -> Vec<(Segment, ClaimError)> {
+    rows.iter().filter_map(|row| Some((row.part, valid_next(row, processor, log).err()?))).collect()
+}
+
 /// Returns the position up to which a row is right about the events of the processor.
 ///
 /// # Errors

@@ -42,7 +42,9 @@ use self::{
 };
 use crate::{
     event::LogEvent,
-    handler::{Delivery, Reset, Result as Handled, Row, Runner, SequenceGuard, SequenceLocks, SequenceNames, Verdict},
+    handler::{
+        Delivery, Reset, Result as Handled, Row, Runner, SequenceGuard, SequenceLocks, SequenceNames, Tables, Verdict,
+    },
 };
 
 /// Maximum number of unanswered events of one program.
@@ -550,6 +552,10 @@ impl Runner for RemoteRunner {
     fn run_hook(&self, phase: ReplayPhase, reset: Reset) -> BoxFuture<'static, Handled> {
         let remote = self.remote.clone();
         Box::pin(async move { remote.run_hook(phase, reset).await })
+    }
+
+    fn tables(&self) -> BoxFuture<'static, Option<Arc<dyn Tables>>> {
+        Box::pin(self.remote.clone().tables())
     }
 
     fn is_reachable(&self) -> bool {

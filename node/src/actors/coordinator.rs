@@ -23,6 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     NodeServices, TICK,
     coordinator_message::{CoordinatorMessage, SendError, SendResult},
+    database_check::DatabaseCheck,
     progress_sender::{self, PendingProgress},
     routing::{Unrouted, route},
     runners::Runners,
@@ -97,6 +98,7 @@ pub(super) struct State {
     generation: Generation,
     /// The task of a replay's hook that runs on this node.
     hook: Option<AbortOnDropHandle<()>>,
+    database: DatabaseCheck,
     tasks: JoinSet<()>,
     timer: Timer,
     row: StatusRow,
@@ -132,6 +134,7 @@ impl Actor for CoordinatorActor {
             replay_context: None,
             generation: Generation::default(),
             hook: None,
+            database: DatabaseCheck::default(),
             tasks,
             timer: Timer::default(),
             row,
@@ -259,6 +262,7 @@ impl State {
             self.replay_context = table.replay_context.as_deref().map(Arc::from);
             self.generation = table.generation;
             self.tick = TICK.max(TICK_PER_SEQUENCE.mul_f64(table.set_aside.len() as f64));
+            self.database.update(&services, (id, &table), &*self.arguments.runner, me);
             self.step(me, Input::ProcessorView(table)).await;
         }
         for owner in lost {

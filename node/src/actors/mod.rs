@@ -15,6 +15,7 @@
 mod balancer;
 mod coordinator;
 mod coordinator_message;
+mod database_check;
 mod emitter;
 pub(crate) mod failures;
 mod limits;

@@ -10,7 +10,7 @@ use evener_core::{
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::{EmittedEvents, OpenTransaction, Reset, Result, SegmentCheckpoint, SequenceGuard, Store};
+use super::{EmittedEvents, OpenTransaction, Reset, Result, SegmentCheckpoint, SequenceGuard, Store, Tables};
 use crate::event::LogEvent;
 
 /// The maximum bytes of a stored cause; longer ones are truncated. The replicated state may hold thousands of causes.
@@ -221,6 +221,12 @@ pub trait Runner: Send + Sync + 'static {
     #[doc(hidden)]
     fn store(&self) -> Option<Arc<dyn Store>> {
         None
+    }
+
+    /// Returns the tables of checkpoints in that database, once they can be read; `None` if there are none.
+    #[doc(hidden)]
+    fn tables(&self) -> BoxFuture<'static, Option<Arc<dyn Tables>>> {
+        Box::pin(std::future::ready(self.store().map(|store| store as Arc<dyn Tables>)))
     }
 
     /// Returns a future that waits until it can handle events again, after it could not: it ends with each such moment.

@@ -47,6 +47,13 @@ impl Remote {
         }
     }
 
+    /// Waits until a program with a database is connected, and returns its tables.
+    pub(super) async fn tables(self: Arc<Self>) -> Option<Arc<dyn Tables>> {
+        let mut programs = self.pool.programs.subscribe();
+        programs.wait_for(|programs| programs.iter().any(|program| program.abilities.checkpoint)).await.ok()?;
+        Some(self)
+    }
+
     async fn claim_tables(&self, segment: Segment, rule: ClaimRule<'_>) -> Result<(), Cause> {
         let mut changes = None;
         for _ in 0..CLAIM_TRIES {

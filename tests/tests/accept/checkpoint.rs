@@ -171,8 +171,7 @@ async fn a_database_that_is_ahead_of_a_restored_backup_is_reported_until_a_reset
     restored.run_ok(&["restore", &backup, "--data", &data]).await;
     let start = std::time::Instant::now();
     restored.add_node_with("r1", Path::new(LEDGER), &[], &env).await;
-    // The positions from 100 on get other events.
-    import(&restored, 200..300).await;
+    // There is no event to handle yet.
     let reason = |processor: &Processor| processor.segments.iter().find_map(|segment| segment.reason.clone());
     let is_reported = |processor: &Processor| reason(processor).is_some_and(|reason| reason.contains("beyond head: 1"));
     let processor = restored.wait_for("ledger", "reported", is_reported).await;
@@ -186,6 +185,8 @@ async fn a_database_that_is_ahead_of_a_restored_backup_is_reported_until_a_reset
     let measured = restored.gauge("r1", "evener_segments_stalled", "ledger").await;
     let shown = stalled(&processor).max(1)..=stalled(&restored.processor("ledger").await);
     assert!(shown.contains(&measured), "{measured} stalled segments in the metric, {shown:?} in the status");
+    // The positions from 100 on get other events.
+    import(&restored, 200..300).await;
     let pool = Database::Sqlite(SqlitePool::connect(&url).await.unwrap());
     assert!(pool.entries().await.iter().filter(|(position, _)| *position >= 100).count() <= 50, "nothing is mixed");
 

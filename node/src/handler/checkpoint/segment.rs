@@ -10,7 +10,7 @@ use std::{
 };
 
 use evener_core::{
-    checkpoint::{Checkpoint, ClaimError, Origin, Save},
+    checkpoint::{Changes, Checkpoint, ClaimError, Origin, Save, beyond_head},
     id::{Epoch, Position},
     processor::Processor,
     segment::Segment,
@@ -192,6 +192,18 @@ impl SegmentCheckpoint {
         let result = transact(save.clone()).await;
         self.end(&save, &result);
         self.replay_result(result)
+    }
+
+    /// Returns the parts of the segment whose tokens in the database are beyond the head, each with the reason to show;
+    /// `None` if the database cannot be used. Claims nothing.
+    pub(crate) async fn beyond_head(&self, store: &dyn Tables) -> Option<Vec<(Segment, String)>> {
+        let (segment, found) = (self.known.lock().checkpoint.segment(), Mutex::new(Vec::new()));
+        let rule: ClaimRule<'_> = &|rows, _| {
+            (self.state)(&mut |processor, log| *found.lock() = beyond_head(processor, log, rows));
+            Ok(Changes::default())
+        };
+        patiently(|| store.claim(&self.processor, segment, rule)).await.ok()?;
+        Some(found.into_inner().into_iter().map(|(part, error)| (part, self.unusable(&error))).collect())
     }
 
     fn replay_result(&self, result: Result<(), Failure>) -> Result {
