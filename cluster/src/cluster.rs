@@ -372,7 +372,8 @@ impl Cluster {
         let others = leader.filter(|leader| *leader != self.me());
         let since_leader_answer = others.and_then(|leader| self.heartbeats.since_answer(leader)).unwrap_or_default();
         let (wall, disk_low) = (self.wall.wall(), self.disk_status.borrow().low);
-        Heartbeat { wall, leader, since_leader_answer, disk_low, silent: silent.unwrap_or_default() }
+        let entries = self.journal.last_final().map_or(0, |last| last.next().0);
+        Heartbeat { wall, leader, since_leader_answer, disk_low, silent: silent.unwrap_or_default(), entries }
     }
 }
 

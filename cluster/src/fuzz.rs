@@ -52,7 +52,8 @@ fn heartbeat(bytes: &[u8]) {
 fn heartbeat_samples() -> Vec<Vec<u8>> {
     let since_leader_answer = Duration::from_millis(1_500);
     let (wall, silent) = (Timestamp(1_700_000_000_000), vec![(NodeId(2), since_leader_answer)]);
-    let heartbeat = Heartbeat { wall, leader: Some(NodeId(3)), since_leader_answer, disk_low: true, silent };
+    let heartbeat =
+        Heartbeat { wall, leader: Some(NodeId(3)), since_leader_answer, disk_low: true, silent, entries: 8 };
     vec![heartbeat.encode().to_vec(), Heartbeat { leader: None, ..heartbeat }.encode().to_vec()]
 }
 

@@ -9,15 +9,15 @@
 //!
 //! ```text
 //!  0         1            9            17           21         22      24
-//!  +---------+------------+------------+------------+----------+-------+-----------------+------ - -
-//!  | version | wall clock | leader     | answer age | disk low | count | silent members  | later versions
-//!  +---------+------------+------------+------------+----------+-------+-----------------+------ - -
-//!   u8        u64          u64, or 0    u32          u8         u16     id u64, age u32
+//!  +---------+------------+------------+------------+----------+-------+-----------------+---------+------ - -
+//!  | version | wall clock | leader     | answer age | disk low | count | silent members  | entries | later versions
+//!  +---------+------------+------------+------------+----------+-------+-----------------+---------+------ - -
+//!   u8        u64          u64, or 0    u32          u8         u16     id u64, age u32   u64
 //! ```
 //!
 //! Numbers are little-endian, and ages are in milliseconds. The answer age is the time since the leader's last answer.
-//! Older versions end after it, or after the next field. A decoder ignores bytes after the fields that it knows, so
-//! that later versions can add fields.
+//! Older versions end after it, or after a later field. A decoder ignores bytes after the fields that it knows, so that
+//! later versions can add fields.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -48,12 +48,14 @@ pub(crate) struct Heartbeat {
     pub disk_low: bool,
     /// The members whose requests have stopped, with the age of the last one, see [`crate::isolation`].
     pub silent: Vec<(NodeId, Duration)>,
+    /// The number of entries that the node has synced and knows to be committed, see [`crate::rollback`].
+    pub entries: u64,
 }
 
 impl Heartbeat {
     /// Encodes the heartbeat.
     pub(crate) fn encode(&self) -> Bytes {
-        let mut to = BytesMut::with_capacity(HEARTBEAT_BYTES + 3);
+        let mut to = BytesMut::with_capacity(HEARTBEAT_BYTES + 11);
         to.put_u8(VERSION);
         to.put_u64_le(self.wall.0);
         to.put_u64_le(self.leader.map_or(0, |leader| leader.0));
@@ -65,6 +67,7 @@ impl Heartbeat {
             to.put_u64_le(member.0);
             to.put_u32_le(u32::try_from(age.as_millis()).unwrap_or(u32::MAX));
         }
+        to.put_u64_le(self.entries);
         to.freeze()
     }
 
@@ -80,7 +83,8 @@ impl Heartbeat {
             Some((NodeId(from.try_get_u64_le().ok()?), Duration::from_millis(from.try_get_u32_le().ok()?.into())))
         });
         let silent = silent.collect::<Option<_>>()?;
-        Some(Self { wall, leader: (leader != 0).then_some(NodeId(leader)), since_leader_answer, disk_low, silent })
+        let (leader, entries) = ((leader != 0).then_some(NodeId(leader)), from.try_get_u64_le().unwrap_or(0));
+        Some(Self { wall, leader, since_leader_answer, disk_low, silent, entries })
     }
 }
 
@@ -131,6 +135,11 @@ impl Heartbeats {
     /// Returns how long ago the last request that a member answered was sent, if it ever answered.
     pub(crate) fn since_answer(&self, of: NodeId) -> Option<Duration> {
         self.0.lock().get(&of).map(|answer| answer.sent.elapsed())
+    }
+
+    /// Returns the number of entries in the last answer of a member; 0 if it never answered.
+    pub(crate) fn entries_of(&self, member: NodeId) -> u64 {
+        self.0.lock().get(&member).map_or(0, |answer| answer.heartbeat.entries)
     }
 
     /// Returns how far the wall clocks of these members are ahead of this node's, in milliseconds, for each member that
@@ -186,16 +195,22 @@ mod tests {
     fn a_heartbeat_has_the_documented_layout_and_a_longer_one_can_be_decoded() {
         let since_leader_answer = Duration::from_millis(0x0405);
         let silent = vec![(NodeId(6), Duration::from_millis(7))];
-        let heartbeat =
-            Heartbeat { wall: Timestamp(0x0102), leader: Some(NodeId(3)), since_leader_answer, disk_low: true, silent };
+        let heartbeat = Heartbeat {
+            wall: Timestamp(0x0102),
+            leader: Some(NodeId(3)),
+            since_leader_answer,
+            disk_low: true,
+            silent,
+            entries: 8,
+        };
         let golden = [1, 2, 1, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 5, 4, 0, 0, 1];
-        let golden = [&golden[..], &[1, 0, 6, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0]].concat();
+        let golden = [&golden[..], &[1, 0, 6, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0], &[8, 0, 0, 0, 0, 0, 0, 0]].concat();
         assert_eq!(heartbeat.encode()[..], golden);
         let later: Vec<u8> = golden.iter().copied().chain([9, 9]).collect();
         assert_eq!(Heartbeat::decode(&later), Some(heartbeat.clone()));
         assert_eq!(
             Heartbeat::decode(&golden[..HEARTBEAT_BYTES]),
-            Some(Heartbeat { disk_low: false, silent: Vec::new(), ..heartbeat }),
+            Some(Heartbeat { disk_low: false, silent: Vec::new(), entries: 0, ..heartbeat }),
             "a heartbeat of an older version"
         );
         for cut in 0..HEARTBEAT_BYTES {

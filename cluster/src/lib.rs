@@ -65,6 +65,7 @@ mod damage_survey;
 mod join;
 mod log_copy;
 mod peer_service;
+mod rollback;
 
 mod disk_task;
 mod heartbeat_task;

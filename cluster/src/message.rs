@@ -80,6 +80,8 @@ kinds! {
     READ_LOG = 14 "read-log",
     /// From a member that cannot repair its log: returns whether this node is damaged at the same place.
     DAMAGE = 15 "damage",
+    /// From a member that starts: returns how many entries it has last reported to hold.
+    ENTRIES = 16 "entries",
 }
 
 /// The role of a message in its exchange. One side opens a link and sends requests; the other serves them.

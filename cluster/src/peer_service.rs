@@ -29,6 +29,7 @@ use crate::{
     message::Kind,
     messages::{Join, Joined, NodeInfo, TransferLeadership},
     raft::Call,
+    rollback,
     status::{STATUS_BYTES_MAX, too_long},
 };
 
@@ -112,6 +113,7 @@ impl Service for PeerService {
                     log_copy::check_reader(&node, &from)?;
                     encode(&damage_survey::answer(&node, read(&payload)?).await)
                 }
+                Kind::ENTRIES => Ok(rollback::answer(&node, &from)),
                 _ if from.purpose == Purpose::Inquiry => {
                     Err(Refusal::new(Code::Failed, format!("only members may send {kind}; join first")))
                 }

@@ -2,17 +2,16 @@
 
 use evener_core::{
     command::{Begin, Command, Outcome, RefusalReason},
-    id::{Incarnation, LogIndex, NodeId, SessionId, Term},
+    id::{LogIndex, NodeId, SessionId, Term},
 };
-use evener_store::rejoin::Rejoin;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
-    blocking,
     cluster::Cluster,
     leadership::Leadership,
     messages::Renewed,
+    rollback::{LOST_ENTRIES, mark_to_rejoin},
     sessions::Lease,
     unique_id::{IdPurpose, unique_id},
     view::Applied,
@@ -20,11 +19,6 @@ use crate::{
 
 /// The number of renewals per lease. An election may take the part of the lease that the last renewal has left.
 const RENEWALS: u32 = 10;
-
-/// The reason to stop when the leader finds that this node has lost acknowledged entries.
-const LOST_ENTRIES: &str = "it has lost entries that it had acknowledged: its data directory is an older copy, or \
-                            another process runs with a copy of it; start it with the newest directory, without the \
-                            file `rejoin`; or with this one, so that it joins again as a new member";
 
 /// Keeps a session until the node stops.
 pub(crate) async fn run(node: Cluster) {
@@ -127,12 +121,7 @@ async fn renew_until_lost(node: &Cluster, mut lease: Lease) -> &'static str {
 async fn stop_to_rejoin(node: &Cluster) {
     // Handlers must not wait for the disk to stop.
     node.session.send_replace(None);
-    // The first incarnation of this process may be the present one.
-    let incarnation = Incarnation(unique_id(node.config.random_id, IdPurpose::Incarnation, 1));
-    let (rejoin, disk) = (Rejoin { incarnation, peers: node.other_peers().into_iter().collect() }, node.disk.clone());
-    if let Ok(Err(error)) = blocking::start(move || rejoin.write(&*disk)).await {
-        tracing::warn!(%error, "failed to mark the data directory; start the node with an empty one");
-    }
+    mark_to_rejoin(&node.config, node.disk.clone(), node.other_peers()).await;
     node.fail(LOST_ENTRIES.into());
 }
 

@@ -41,7 +41,7 @@ use crate::{
     raft::{Consensus, check_membership},
     recovery::AppliedState,
     repair::StartingNode,
-    repair_task, scrub_task,
+    repair_task, rollback, scrub_task,
     searches::Searches,
     session_task,
     sessions::{Leases, SuspendDetector},
@@ -138,6 +138,9 @@ impl Cluster {
         join::check_first_chunk(&journal, &**disk)?;
         join::persist_identity(&identity, origin, recovered.fresh, &**disk)?;
         applied_state.log_recovery(&identity, &recovered, begun.elapsed());
+        if origin == Origin::Known {
+            parts.refuse_older_copy(&applied_state, &journal).await?;
+        }
         let disk = disk.clone();
         let cluster = parts.into_cluster(identity, applied_state, journal).await?;
         cluster.enter(origin).await?;
@@ -247,6 +250,18 @@ impl Parts {
                 opened => return Ok(opened?),
             }
         }
+    }
+
+    /// Fails if the other members know that this node had more entries than its log has.
+    async fn refuse_older_copy(&self, applied_state: &AppliedState, journal: &Journal) -> Result<(), StartError> {
+        let mut peers: BTreeSet<String> = self.config.join.iter().cloned().collect();
+        peers.extend(applied_state.view.state().members.values().map(|member| member.peer.clone()));
+        peers.remove(&self.peer);
+        if !rollback::is_rolled_back(&self.links, &peers, journal).await {
+            return Ok(());
+        }
+        rollback::mark_to_rejoin(&self.config, self.disk.clone(), peers).await;
+        Err(StartError::Failed(rollback::LOST_ENTRIES.into()))
     }
 
     /// Starts consensus and assembles the node. Peers are answered from then on.

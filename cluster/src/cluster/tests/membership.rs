@@ -264,7 +264,11 @@ async fn a_node_restored_from_an_older_copy_stops_and_the_leader_does_not() {
     cluster.settle().await;
     cluster.kill(restored).await;
     let newest = cluster.disks.insert(restored, disk_of(older)).unwrap().image();
+    // No member can be asked at its start.
+    let others: Vec<_> = cluster.nodes.keys().map(|nth| format!("n{nth}")).collect();
+    cluster.net.partition(&[&format!("n{restored}")], &[&others[0], &others[1]]);
     cluster.revive(restored).await;
+    cluster.net.heal();
     cluster
         .until("the restored node has stopped", |cluster| cluster.nodes[&restored].stopped().borrow().is_some())
         .await;
@@ -286,18 +290,23 @@ async fn a_node_restored_from_an_older_copy_stops_and_the_leader_does_not() {
 #[tokio::test(start_paused = true)]
 async fn p8_a_rolled_back_directory_comes_back_as_a_learner_at_its_next_start() {
     let mut cluster = TestCluster::bootstrapped(17, 3).await;
-    let leader = cluster.leader().unwrap();
-    let nth = 1 + leader % 3;
-    let (former, older) = (cluster.nodes[&nth].me(), cluster.disks[&nth].image());
-    for id in 0..100 {
-        cluster.append(leader, id).await.unwrap();
+    let nth = cluster.leader().unwrap();
+    for id in 0..95 {
+        cluster.append(nth, id).await.unwrap();
     }
-    cluster.settle().await;
+    let (former, older) = (cluster.nodes[&nth].me(), cluster.disks[&nth].image());
+    for id in 95..100 {
+        cluster.append(nth, id).await.unwrap();
+    }
+    pass(Duration::from_secs(1)).await;
     cluster.kill(nth).await;
+    // It has acknowledged nothing to the next leader.
+    cluster.until("another node leads", |cluster| cluster.leader().is_some()).await;
+    let leader = cluster.leader().unwrap();
     cluster.disks.insert(nth, disk_of(older));
-    cluster.revive(nth).await;
-    cluster.until("it has stopped", |cluster| cluster.nodes[&nth].stopped().borrow().is_some()).await;
-    cluster.kill(nth).await;
+    let config = cluster.config(nth);
+    let why = cluster.start(config).await.unwrap_err().to_string();
+    assert!(why.contains("older copy") && why.contains("joins again"), "{why}");
 
     cluster.revive(nth).await;
     let member = cluster.nodes[&nth].me();
