@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evener_core::clocks;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use crate::cluster::Cluster;
 
@@ -20,7 +20,7 @@ pub(crate) async fn watch(node: Cluster) {
         if off && may_transfer && node.leads() && transfer_away(&node).await {
             transferred = Some(Instant::now());
         }
-        sleep(node.config.raft.heartbeat / 2).await;
+        sleep_until(node.next_tick(node.config.raft.heartbeat / 2)).await;
     }
 }
 

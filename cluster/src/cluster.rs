@@ -16,6 +16,7 @@ use std::{
         Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 use evener_core::{
@@ -26,7 +27,7 @@ use evener_core::{
 };
 use evener_store::{Disk, EventReader, Identity, Journal};
 use parking_lot::{MappedRwLockReadGuard, Mutex};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 pub use self::{backup::LogCut, member_status::StatusProvider};
@@ -93,6 +94,8 @@ pub struct Inner {
     pub(crate) blocking_disks: watch::Sender<BTreeSet<NodeId>>,
     /// The description of damage in the log that the last repair has left.
     pub(crate) unrepaired: Mutex<Option<String>>,
+    /// When the node started.
+    pub(crate) begun: Instant,
     /// The log's clock.
     pub(crate) clock: Arc<LogClock>,
     /// How many milliseconds this machine's wall clock is ahead of the majority's, if known.
@@ -297,6 +300,13 @@ impl Cluster {
     #[must_use]
     pub fn unrepaired_damage(&self) -> Option<String> {
         self.unrepaired.lock().clone()
+    }
+
+    /// Returns the next multiple of `period` since the start of the node. Periodic tasks wait for these, so that they
+    /// wake the thread together: waking it is most of what an idle node costs.
+    pub(crate) fn next_tick(&self, period: Duration) -> Instant {
+        let (now, period) = (Instant::now(), period.max(Duration::from_millis(1)));
+        now + period - Duration::from_nanos_u128((now - self.begun).as_nanos() % period.as_nanos())
     }
 
     /// Returns the addresses of the other members.

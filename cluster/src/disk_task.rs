@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use evener_core::id::NodeId;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use crate::{
     cluster::Cluster,
@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// How often the free space is measured.
-const MEASURE_EVERY: Duration = Duration::from_millis(200);
+const MEASURE_EVERY: Duration = Duration::from_millis(250);
 /// How long after its last answer a voter is still known to have space.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -44,7 +44,7 @@ pub(crate) async fn run(node: Cluster) {
                 tracing::warn!(%error, "failed to transfer leadership to another node");
             }
         }
-        sleep(MEASURE_EVERY).await;
+        sleep_until(node.next_tick(MEASURE_EVERY)).await;
     }
 }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use evener_core::id::NodeId;
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::sleep_until;
 
 use crate::{cluster::Cluster, heartbeat::Heartbeat, isolation::Promise, message::Kind};
 
@@ -27,7 +27,7 @@ pub(crate) async fn run(node: Cluster) {
                 asking.lock().remove(&member);
             });
         }
-        sleep(node.config.raft.heartbeat).await;
+        sleep_until(node.next_tick(node.config.raft.heartbeat)).await;
     }
 }
 

@@ -14,11 +14,11 @@ use crate::{
     membership::{self, MembershipStep},
 };
 
-/// Waits for `wait`, or until this node is no longer the leader in this term.
-async fn pause(node: &Cluster, term: Term, wait: Duration) {
+/// Waits for the next tick of this period, or until this node is no longer the leader in this term.
+async fn pause(node: &Cluster, term: Term, period: Duration) {
     let mut leadership = node.leadership();
     let lost = leadership.wait_for(|now| !now.is_led_by(node.me(), term));
-    let _ = tokio::time::timeout(wait, lost).await;
+    let _ = tokio::time::timeout_at(node.next_tick(period), lost).await;
 }
 
 /// Counts leases while this node is the leader, until the node stops.
@@ -35,7 +35,7 @@ pub(crate) async fn count_leases(node: Cluster) {
                     tracing::debug!(%error, "failed to expire a session");
                 }
             }
-            pause(&node, term, node.config.lease / 50).await;
+            pause(&node, term, node.config.lease / 40).await;
         }
         node.leases.lock().end_term();
     }

@@ -7,7 +7,7 @@ use std::{mem, sync::atomic::Ordering::Relaxed};
 use evener_core::id::{NodeId, Term};
 use tokio::{
     task::JoinHandle,
-    time::{Instant, timeout},
+    time::{Instant, timeout_at},
 };
 
 use crate::{
@@ -42,7 +42,9 @@ pub(crate) async fn run(node: Cluster) {
         }
         publish(&node, leadership);
         election.replace_unresponsive_leader(&node, &raft_status, now);
-        if timeout(raft.heartbeat / 2, led_otherwise(&mut changes, (term, leader))).await == Ok(false) {
+        if timeout_at(node.next_tick(raft.heartbeat / 2), led_otherwise(&mut changes, (term, leader))).await
+            == Ok(false)
+        {
             return;
         }
     }

@@ -12,7 +12,7 @@ use evener_store::{Disk, EventReader, Identity, Journal, JournalSettings, OpenEr
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, watch},
-    time::{Instant, sleep},
+    time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -194,7 +194,7 @@ impl Cluster {
         self.spawn(session_task::run);
         self.spawn(|node| async move {
             loop {
-                sleep(WATERMARK_SYNC).await;
+                sleep_until(node.next_tick(WATERMARK_SYNC)).await;
                 node.journal.sync_watermark();
             }
         });
@@ -321,6 +321,7 @@ impl Parts {
             blocking_disks: watch::Sender::new(BTreeSet::new()),
             clock,
             unrepaired: Mutex::default(),
+            begun: Instant::now(),
             ahead: Mutex::default(),
             wall,
             stop,

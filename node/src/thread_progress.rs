@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// How often the threads report progress, and how often it is checked.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The threads count as stuck after this time without progress: longer than a thread waits on a loaded machine.
 pub(crate) const STUCK_AFTER: Duration = Duration::from_secs(5);
 
