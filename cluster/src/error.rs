@@ -38,6 +38,8 @@ pub enum ErrorReason {
     DiskReserve,
     /// The conditions of an append take too long to check.
     ConditionBudget,
+    /// The only copy of the log is damaged.
+    Damaged,
 }
 
 /// Why a request to the cluster failed, or why its outcome is unknown.

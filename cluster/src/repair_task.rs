@@ -15,6 +15,9 @@ use crate::{
 
 /// The delay before a repair that has failed is tried again.
 const REPAIR_PAUSE: Duration = Duration::from_secs(5);
+/// The most chunks that stay unsealed because the first of them is damaged: their verdicts are in memory, and in every
+/// checkpoint.
+const UNSEALED_CHUNKS_MAX: usize = 16;
 
 /// Repairs damaged chunks until the node stops.
 pub(crate) async fn run(node: Cluster) {
@@ -27,6 +30,7 @@ pub(crate) async fn run(node: Cluster) {
         for chunk in node.journal.damaged_chunks() {
             match repair(&node, chunk).await {
                 Ok(()) => tracing::warn!(file = chunk_file(chunk), "repaired a damaged chunk of the log"),
+                Err(Failure::Retry(why)) if waits_too_long(&node, chunk) => return node.fail(why),
                 Err(Failure::Retry(why)) => drop(unrepaired.insert(why)),
                 Err(Failure::Stop(why)) => return node.fail(why),
             }
@@ -40,6 +44,13 @@ pub(crate) async fn run(node: Cluster) {
             let _ = timeout(REPAIR_PAUSE, found.notified()).await;
         }
     }
+}
+
+/// Returns whether too many chunks wait for the repair of this one. A single node refuses appends instead.
+fn waits_too_long(node: &Cluster, chunk: LogIndex) -> bool {
+    let chunks = node.journal.chunks();
+    let unsealed = chunks.iter().skip_while(|info| info.first < chunk).take_while(|info| info.hash.is_none());
+    unsealed.count() > UNSEALED_CHUNKS_MAX && !node.other_peers().is_empty()
 }
 
 /// Why a chunk was not repaired.
@@ -67,15 +78,11 @@ async fn repair(node: &Cluster, chunk: LogIndex) -> Result<(), Failure> {
         damage = left;
     }
     if Some(damage.frame.unwrap_or(chunk)) > node.journal.last_final() {
-        return Err(needs_start(chunk, "the damaged entry is not committed"));
+        return Err(needs_start(node, chunk, "the damaged entry is not committed"));
     }
-    // It might not start again, and then its intact events could not be exported.
     if others.is_empty() {
         let Damage { file, offset, found, .. } = damage;
-        return Err(Failure::Retry(format!(
-            "{file} is damaged at offset {offset}: {found}; no other member has a copy: export the events that are \
-             newer than the latest backup while this node runs, then restore that backup with `evener restore`"
-        )));
+        return Err(no_copy(&format!("{file} is damaged at offset {offset}: {found}")));
     }
     Err(match survey(&node.links, &node.identity, &node.peer, &mut others, &damage).await {
         Finding::Waiting(why) => Failure::Retry(why + &failure),
@@ -91,7 +98,11 @@ async fn patch(node: &Cluster, chunk: LogIndex) -> Result<Option<Damage>, Failur
     if let Err(error) = patched
         && info(node, chunk).is_some_and(|info| info.hash.is_none())
     {
-        return Err(needs_start(chunk, &Damage::of(&error).map_or(error.to_string(), |damage| damage.found.clone())));
+        return Err(needs_start(
+            node,
+            chunk,
+            &Damage::of(&error).map_or(error.to_string(), |damage| damage.found.clone()),
+        ));
     }
     let journal = node.journal.clone();
     let verified = blocking::run(move || journal.verify_chunk(chunk).map(|()| journal.seal_full_chunks())).await;
@@ -103,7 +114,19 @@ fn info(node: &Cluster, chunk: LogIndex) -> Option<ChunkInfo> {
     node.journal.chunks().into_iter().find(|info| info.first == chunk)
 }
 
-fn needs_start(chunk: LogIndex, why: &str) -> Failure {
+/// The failure of the only member. It keeps running: it might not start again, and then its intact events could not be
+/// exported.
+fn no_copy(damage: &str) -> Failure {
+    Failure::Retry(format!(
+        "{damage}; no other member has a copy: export the events that are newer than the latest backup while this node \
+         runs, then restore that backup with `evener restore`"
+    ))
+}
+
+fn needs_start(node: &Cluster, chunk: LogIndex, why: &str) -> Failure {
+    if node.other_peers().is_empty() {
+        return no_copy(&format!("{} is damaged: {why}", chunk_file(chunk)));
+    }
     Failure::Stop(format!(
         "{} is damaged, and cannot be repaired while the node runs: {why}; start the node again: it first copies the \
          chunk from the other members",

@@ -300,6 +300,9 @@ impl From<evener_cluster::Error> for ApiError {
             (None, _) if reason == Some(ErrorReason::ConditionBudget) => {
                 Self::new(&codes::LIMIT, message).hint("a condition searches only the events from its marker on")
             }
+            (None, _) if reason == Some(ErrorReason::Damaged) => {
+                Self::new(&codes::UNREADABLE, message).hint("see \"Data may be damaged\" in the runbook")
+            }
             (None, Theirs::Invalid) => Self::new(&codes::INVALID_CHANGE, message),
             (None, Theirs::Conflict) => Self::new(&codes::EXISTS, message),
             // Another node may accept what this one refuses because it is not the leader or has stopped.
@@ -309,7 +312,7 @@ impl From<evener_cluster::Error> for ApiError {
                 let code = match reason {
                     Some(ErrorReason::DiskReserve) => &codes::DISK_RESERVE,
                     Some(ErrorReason::NoLeader) => &codes::NO_LEADER,
-                    Some(ErrorReason::ConditionBudget) | None => &codes::OVERLOADED,
+                    Some(ErrorReason::ConditionBudget | ErrorReason::Damaged) | None => &codes::OVERLOADED,
                 };
                 Self::new(code, message)
             }

@@ -34,7 +34,7 @@ pub fn last_committed(disk: &dyn Disk) -> Option<LogIndex> {
 ///
 /// The disk fails.
 pub fn patch_at_rest(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64, last: LogIndex) -> io::Result<bool> {
-    let mut patch = Patch::find(disk, chunk, chunk_bytes, last, |_| None)?;
+    let mut patch = Patch::find(disk, chunk, chunk_bytes, last, &[], |_| None)?;
     patch.writes.truncate(patch.before_intact);
     let repairs = !patch.writes.is_empty();
     disk.perform(patch.into_ops())?;
@@ -52,12 +52,14 @@ pub(crate) struct Patch {
 
 impl Patch {
     /// Finds the invalid frames up to `last`, which must be committed, and takes each from memory or from the copy of
-    /// the chunk. Ends at the first one that neither has.
+    /// the chunk. Ends at the first one that neither has. `ends` are the offsets at which the frames end, as far as
+    /// they are known: a lost write may have left a frame that was truncated since, which has a valid checksum.
     pub(crate) fn find(
         disk: &dyn Disk,
         chunk: LogIndex,
         chunk_bytes: u64,
         last: LogIndex,
+        ends: &[u32],
         in_memory: impl Fn(LogIndex) -> Option<Frame>,
     ) -> io::Result<Self> {
         let file = chunk_file(chunk);
@@ -71,11 +73,15 @@ impl Patch {
         }
         let (mut offset, mut index) = (CHUNK_HEADER_BYTES as u64, chunk);
         while index <= last && !is_full(offset, chunk_bytes) {
-            let frame = if let Some(frame) = frame_at(&mut own, offset, index)? {
+            let end = ends.get((index.0 - chunk.0) as usize);
+            let fits = |frame: &Frame| end.is_none_or(|end| u64::from(*end) == offset + frame.bytes() as u64);
+            let frame = if let Some(frame) = frame_at(&mut own, offset, index)?.filter(fits) {
                 before_intact = writes.len();
                 frame
             } else {
-                let Some(frame) = frame_at(&mut copy, offset, index)?.or_else(|| in_memory(index)) else { break };
+                let Some(frame) = frame_at(&mut copy, offset, index)?.filter(fits).or_else(|| in_memory(index)) else {
+                    break;
+                };
                 let mut bytes = Vec::new();
                 frame.encode(FrameLocation { chunk, offset }, &mut bytes);
                 writes.push(Op::Write { file: file.clone(), offset, bytes: bytes.into() });

@@ -84,7 +84,7 @@ impl Cluster {
                 Checked::Passed(stamp) => stamp,
             };
             // A repeated append that is already stored was answered above.
-            self.check_disk_reserve()?;
+            self.check_disk()?;
             let (index, outcomes) = self.proposer.propose(Group::append(&request, &stamp)).await?;
             match outcomes.into_iter().next() {
                 Some(Outcome::Appended(appended)) => return Ok(appended),
@@ -154,8 +154,16 @@ impl Cluster {
         (!blocking.is_empty()).then(|| disk_reserve::refusal(&self.names_of(&blocking), *self.disk_status.borrow()))
     }
 
-    /// Refuses an append while the disk reserve is reached.
-    pub(super) fn check_disk_reserve(&self) -> Result<(), Error> {
+    /// Refuses an append while the disk reserve is reached, or if the only copy of the log is damaged in a chunk that
+    /// is not sealed: a start would end before that.
+    pub(super) fn check_disk(&self) -> Result<(), Error> {
+        if let Some(why) = self.unrepaired_damage().filter(|_| self.other_peers().is_empty()) {
+            let damaged = self.journal.damaged_chunks();
+            if self.journal.chunks().iter().any(|chunk| chunk.hash.is_none() && damaged.contains(&chunk.first)) {
+                let refused = Error::new(Class::Refused, format!("appends are refused: {why}"));
+                return Err(Error { reason: Some(ErrorReason::Damaged), ..refused });
+            }
+        }
         self.append_refusal().map_or(Ok(()), |why| Err(disk_reserve::refused(why)))
     }
 }

@@ -26,7 +26,7 @@ impl Cluster {
         let commands = self.checked(context, emits)?;
         self.check_levels(&commands)?;
         if commands.iter().filter_map(Command::append).any(|append| !append.events.is_empty()) {
-            self.check_disk_reserve()?;
+            self.check_disk()?;
         }
         let settings = &self.config.proposer;
         let together = commands_of(&sizes, settings.entry_bytes_max, settings.entry_commands_max);

@@ -170,10 +170,10 @@ async fn p8_a_corrupt_snapshot_is_not_used_and_all_events_are_read() {
     for _ in 0..=JournalSettings::RECENT_BYTES_MAX / 900_000 {
         node.append("other", [Text("x".repeat(900_000))]).await.unwrap();
     }
+    account.save("other.v1", Position(8), &"another one").await.unwrap();
     corrupt(&disk, b"the text of the snapshot");
     assert_eq!(found(&account.read("text.v1").await.unwrap()), (None, 10));
-    account.save("text.v1", Position(8), &"another one").await.unwrap();
-    assert_eq!(account.read("text.v1").await.unwrap().events.len(), 1, "the next one is used");
+    assert_eq!(account.read("other.v1").await.unwrap().events.len(), 1, "an intact one is used");
 }
 
 /// Changes one bit of the frame that has this text.

@@ -68,7 +68,8 @@ impl Journal {
     pub fn patch_chunk(&self, first: LogIndex, done: Done) {
         let Inner { disk, chunk_bytes, .. } = &*self.inner;
         let Some(last) = self.last_final() else { return done(Ok(())) };
-        match Patch::find(&**disk, first, *chunk_bytes, last, |index| self.get_recent(index)) {
+        let ends = self.inner.writer.lock().log.chunk_mut(first).map(|chunk| chunk.ends.clone()).unwrap_or_default();
+        match Patch::find(&**disk, first, *chunk_bytes, last, &ends, |index| self.get_recent(index)) {
             Ok(patch) => self.submit_repair(patch.into_ops(), done),
             Err(error) => done(Err(error)),
         }

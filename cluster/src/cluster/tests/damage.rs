@@ -235,3 +235,47 @@ async fn p8_the_only_node_reports_damage_and_keeps_its_other_events_readable() {
     assert!(node.unrepaired_damage().unwrap().contains(&file) && node.status().stopped.is_none());
     assert!(!cluster.can_read(1) && node.events().get(ContextId::DEFAULT, Position(99)).is_ok());
 }
+
+#[tokio::test(start_paused = true)]
+async fn p1_the_only_node_keeps_running_and_refuses_appends_if_its_open_chunk_is_damaged() {
+    for is_missing in [false, true] {
+        let cluster = TestCluster::filled(82, 1, cold).await;
+        let (node, file) = (&cluster.nodes[&1], cluster.chunk(0));
+        if is_missing {
+            cluster.disks[&1].perform(vec![Op::Remove { file: file.clone() }]).unwrap();
+        } else {
+            cluster.flip(1, &file, FIRST_FRAME);
+        }
+        pass(Duration::from_secs(30)).await;
+        let why = cluster.append(1, 1_000).await.unwrap_err().message;
+        assert!(why.contains(&file) && why.contains("export the events"), "{why}");
+        assert!(node.status().stopped.is_none() && node.events().get(ContextId::DEFAULT, Position(0)).is_ok());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p10_a_node_stops_if_many_chunks_wait_for_the_repair_of_its_open_chunk() {
+    let mut cluster = TestCluster::filled(83, 3, cold).await;
+    let file = cluster.chunk(0);
+    cluster.kill(3).await;
+    (1..=2).for_each(|nth| cluster.flip(nth, &file, FIRST_FRAME));
+    let stopped = || cluster.nodes.values().find_map(|node| node.status().stopped);
+    for id in (1_000..3_000).take_while(|_| stopped().is_none()) {
+        let _ = cluster.append(1, id).await;
+        pass(Duration::from_millis(50)).await;
+    }
+    assert!(stopped().unwrap().contains(&file));
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_a_frame_that_a_lost_write_has_left_is_replaced_and_no_other() {
+    let cluster = TestCluster::filled(84, 1, |_| {}).await;
+    let journal = &cluster.nodes[&1].journal;
+    let chunk = journal.chunks().last().unwrap().first;
+    let mut stale = journal.get_recent(chunk).unwrap();
+    stale.payload = stale.payload.slice(..stale.payload.len() / 2);
+    let (offset, mut bytes) = (evener_store::chunk::CHUNK_HEADER_BYTES as u64, Vec::new());
+    stale.encode(evener_store::frame::FrameLocation { chunk, offset }, &mut bytes);
+    cluster.disks[&1].perform(vec![Op::Write { file: chunk_file(chunk), offset, bytes: bytes.into() }]).unwrap();
+    cluster.until_repaired(1).await;
+}
