@@ -20,13 +20,17 @@ mod tests;
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use evener_core::{
     append::{self, Appended},
     id::{ContextId, Position},
 };
 use futures::future::{BoxFuture, join_all};
 use reqwest::StatusCode;
-use tokio::time::Instant;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout_at},
+};
 
 use crate::{
     codes,
@@ -54,6 +58,9 @@ const NO_ANSWER_HINT: &str = "its process may be stopped, or its machine overloa
                            several, the next one is tried";
 /// The default time for which a request is retried.
 const RETRY_TIME: Duration = Duration::from_secs(15);
+/// The most appends with conditions that are in flight; further ones wait. Each has a connection, of which a server has
+/// a limited number for all clients.
+const LONE_APPENDS_MAX: usize = 64;
 
 /// Several servers of one cluster. A clone shares connections and batches.
 #[derive(Clone, Debug)]
@@ -63,6 +70,8 @@ pub struct Client {
     servers: Servers,
     retry_time: RetryTime,
     queue: Arc<std::sync::OnceLock<BatchQueue>>,
+    /// Has [`LONE_APPENDS_MAX`] permits.
+    alone: Arc<Semaphore>,
 }
 
 impl Client {
@@ -84,6 +93,7 @@ impl Client {
             servers: Servers::parse(urls)?,
             retry_time: RetryTime::UpTo(RETRY_TIME),
             queue: Arc::default(),
+            alone: Arc::new(Semaphore::new(LONE_APPENDS_MAX)),
         })
     }
 
@@ -116,15 +126,25 @@ impl Client {
             let (server, answer) = if request.conditions.is_empty() && queue.is_running() {
                 queue.append(message.clone(), retries.until()).await
             } else {
-                let server: Arc<str> = self.servers.current().into();
-                let answers = Box::pin(self.append_to(&server, retries.until(), message.clone(), 1)).await;
-                (server, answers.and_then(|mut answers| answers.pop().expect("each append is answered")))
+                Box::pin(self.append_alone(message.clone(), retries.until())).await
             };
             match answer {
                 Ok(appended) => return Ok(appended),
                 Err(error) => Box::pin(retries.next(error, &server, &self.servers)).await?,
             }
         }
+    }
+
+    /// Sends an append once, on a connection of its own; returns the server and the result.
+    async fn append_alone(&self, message: Bytes, until: Option<Instant>) -> (Arc<str>, Result<Appended, ApiError>) {
+        let latest = until.unwrap_or_else(|| Instant::now() + ATTEMPT_TIMEOUT);
+        let Ok(_slot) = timeout_at(latest, self.alone.acquire()).await else {
+            let why = format!("{LONE_APPENDS_MAX} other appends with conditions of this client are not answered yet");
+            return (Arc::default(), Err(ApiError::new(&codes::OVERLOADED, why)));
+        };
+        let server: Arc<str> = self.servers.current().into();
+        let answers = self.append_to(&server, until, message, 1).await;
+        (server, answers.and_then(|mut answers| answers.pop().expect("each append is answered")))
     }
 
     /// Reads events, from one consistent view even if servers fail on the way.

@@ -308,3 +308,36 @@ async fn an_unknown_outcome_of_a_batch_stays_unknown_after_a_refusal() {
     let error = client.with_retry_time(CHECK_AFTER / 4).append(&append::Request::default()).await.unwrap_err();
     assert_eq!(error.exit_code(), 5, "{error}");
 }
+
+#[tokio::test]
+async fn p10_appends_with_conditions_take_a_limited_number_of_connections() {
+    /// Counts the appends that it has at the same time.
+    struct Slow(parking_lot::Mutex<(usize, usize)>);
+    impl Answers for Slow {
+        fn call(&self, _: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
+            Box::pin(async {
+                let count = |(now, most): &mut (usize, usize)| (*now, *most) = (*now + 1, (*now + 1).max(*most));
+                count(&mut self.0.lock());
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                self.0.lock().0 -= 1;
+                Ok(Reply::Many(vec![Ok(Appended { first: Position(0), next: Position(1), repeated: false })]))
+            })
+        }
+    }
+    let slow = Arc::new(Slow(parking_lot::Mutex::default()));
+    let client = Client::connect(&serve_small(slow.clone()).await).unwrap();
+    let request = append::Request { conditions: vec![append::Condition::default()], ..one(0) };
+    assert!(join_all((0..3 * LONE_APPENDS_MAX).map(|_| client.append(&request))).await.iter().all(Result::is_ok));
+    assert!(slow.0.lock().1 <= LONE_APPENDS_MAX);
+}
+
+#[tokio::test]
+async fn an_append_that_ends_its_stream_fails_no_other_of_its_batch() {
+    let client = Client::connect(&empty().await).unwrap();
+    let expect = append::Expect { stream: "s".into(), at: append::Expected::NoStream };
+    let (wrong, right) = (append::Request { expect: vec![expect; 140_000], ..one(0) }, one(1));
+    let batch = [&wrong, &right].map(requests::append).concat().into();
+    let answers = client.append_to(&client.server(), None, batch, 2).await.unwrap();
+    let may_repeat: Vec<_> = answers.iter().map(|answer| answer.as_ref().unwrap_err().may_repeat()).collect();
+    assert_eq!(may_repeat, [false, true], "{answers:?}");
+}

@@ -114,7 +114,13 @@ impl Connection {
                 }
                 Ok(Some(Answer::Error(error))) => answers.push(Err(error.into())),
                 Ok(None) => return Err(CallError::Broken("the stream of appends ended".into())),
-                Err(CallError::Refused(error)) => answers.resize(count, Err(error)),
+                Err(CallError::Refused(error)) if error.may_repeat() => answers.resize(count, Err(error)),
+                Err(CallError::Refused(error)) => {
+                    // The server has read nothing after the append that it refuses.
+                    let unread = ApiError::new(&codes::OVERLOADED, "another append of its batch has ended the stream");
+                    answers.push(Err(error));
+                    answers.resize(count, Err(unread));
+                }
                 Err(error) => return Err(error),
             }
         }
