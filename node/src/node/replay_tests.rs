@@ -224,3 +224,26 @@ async fn the_context_of_a_replay_survives_a_split_and_a_merge() {
     let line = |order| format!("count {order} {} {:?}", order < 300, (order < 300).then_some("bug"));
     assert_eq!(lines, (100..310).map(line).collect::<Vec<_>>());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_processor_that_starts_at_a_time_handles_the_later_events_and_none_as_a_replay() {
+    let (story, time) = (Story::default(), Arc::new(Mutex::new(None)));
+    let (state, start) = (story.clone(), time.clone());
+    let program = move |node: super::NodeBuilder| match start.lock().unwrap().clone() {
+        Some(time) => node.processor(Processor::new("p").on(count).start(Start::Time(time)).with_state(state.clone())),
+        None => node,
+    };
+    let mut cluster = crate::testing::TestCluster::start(1, program).await.unwrap();
+    for order in 0..3 {
+        tokio::time::sleep(10.secs()).await;
+        cluster.node(1).append("orders", [Paid { order }]).await.unwrap();
+    }
+    let second = cluster.node(1).read(Criteria::ANY).await.unwrap().events[1].recorded;
+    *time.lock().unwrap() = Some(crate::describe::time_text(second));
+    cluster.crash(1).await;
+    cluster.restart(1).await.unwrap();
+    cluster.node(1).caught_up("p").await.unwrap();
+    let mut lines = story.take();
+    lines.sort();
+    assert_eq!(lines, ["count 1 false None", "count 2 false None"]);
+}

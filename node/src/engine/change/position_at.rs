@@ -22,7 +22,8 @@ use crate::{
 ///
 /// The time lies in the future, or the log cannot be read.
 pub(super) async fn position_at(engine: &Engine, context: ContextId, time: Timestamp) -> Result<Position, ApiError> {
-    if time > engine.cluster().wall_time() {
+    // The log's time may be ahead of the wall clock, and the time of each of its events is past.
+    if time > engine.cluster().log_time() {
         let message = format!("{} is a time in the future", time_text(time));
         let hint = "`head` is the position of the next event";
         return Err(ApiError::new(&codes::INVALID_CHANGE, message).hint(hint));
