@@ -344,7 +344,7 @@ impl TestCluster {
 
     /// Returns the events that a processor has set aside.
     pub async fn dead_letters(&self, name: &str) -> Vec<DeadLetter> {
-        match self.client().ask(&Request::DeadLetters(name.into())).await {
+        match self.client().ask(&Request::DeadLetters(name.into(), None)).await {
             Ok(Reply::DeadLetters(letters)) => letters,
             other => panic!("unexpected reply for the letters of {name}: {other:?}"),
         }

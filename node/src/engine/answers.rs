@@ -50,7 +50,9 @@ impl Engine {
                 Ok(Reply::Processor(found))
             }
             Request::Busiest(name) => busiest::list(self, &name).await.map(Reply::Busiest),
-            Request::DeadLetters(name) => self.found(|| letters::list(self, &name)).await.map(Reply::DeadLetters),
+            Request::DeadLetters(name, sequence) => {
+                self.found(|| letters::list(self, &name, sequence.as_deref())).await.map(Reply::DeadLetters)
+            }
             Request::Contexts => Ok(Reply::Contexts(node_status::contexts(&self.cluster().state()))),
             Request::Status => Ok(Reply::Status(Box::new(node_status::status(self)))),
             Request::ClusterStatus => Ok(Reply::Cluster(Box::new(node_status::cluster(self).await))),

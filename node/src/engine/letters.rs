@@ -28,27 +28,29 @@ const LISTED_MAX: usize = 1_024;
 /// The most letters of all sequences that an answer has, beside the first one of each.
 const ALL_LISTED_MAX: usize = 16_384;
 
-/// Lists them by sequence.
-pub(super) fn list(engine: &Engine, name: &str) -> Result<Vec<DeadLetter>, ApiError> {
+/// Lists them by sequence: all, or those of one sequence in each component.
+pub(super) fn list(engine: &Engine, name: &str, sequence: Option<&str>) -> Result<Vec<DeadLetter>, ApiError> {
     let now = Now::of(engine.cluster());
     let state = engine.cluster().state();
     let Some(processor) = state.processor(name) else {
         return Err(ApiError::new(&codes::UNKNOWN_PROCESSOR, format!("there is no processor {name}")));
     };
-    Ok(of_processor(processor, |due| now.due_text(due), |node| state.name_of(node)))
+    Ok(of_processor(processor, sequence, |due| now.due_text(due), |node| state.name_of(node)))
 }
 
 /// Lists those of a processor. The functions return the text of a time and the name of a node.
 pub(crate) fn of_processor(
     processor: &Processor,
+    sequence: Option<&str>,
     due_text: impl Fn(Timestamp) -> String,
     name_of: impl Fn(NodeId) -> String,
 ) -> Vec<DeadLetter> {
-    let listed_max = (ALL_LISTED_MAX / processor.set_aside.len().max(1)).clamp(1, LISTED_MAX);
+    let wanted = processor.set_aside.iter().filter(|(key, _)| sequence.is_none_or(|name| key.name == name));
+    let listed_max = (ALL_LISTED_MAX / wanted.clone().count().max(1)).clamp(1, LISTED_MAX);
     let sequencing = &processor.definition.sequencing;
     let component =
         |id: ComponentId| Some(ComponentName { name: sequencing.component_name(id)?.to_owned(), number: id.0 });
-    let letters = processor.set_aside.iter().map(|(key, aside)| DeadLetter {
+    let letters = wanted.map(|(key, aside)| DeadLetter {
         sequence: key.name.clone(),
         unnamed: key.name.is_empty().then(|| unnamed(sequencing.of_component(key.component))),
         component: component(key.component),

@@ -31,8 +31,8 @@ pub enum Request {
     Processors,
     /// Show one processor.
     Processor(String),
-    /// List the events that a processor has set aside.
-    DeadLetters(String),
+    /// List the events that a processor has set aside; only those of the sequence with this name, if one is given.
+    DeadLetters(String, Option<String>),
     /// Lists the sequences of a processor that have the most of the latest events.
     Busiest(String),
     /// List all contexts.

@@ -444,7 +444,7 @@ async fn set_aside_events_are_listed_retried_and_dropped() {
     assert_eq!(shown.segments[0].attempt, Some(1));
     assert_eq!(shown.segments[0].reason.as_deref(), Some("the sequence 'case-3' is set aside: boom"));
     assert_eq!((shown.segments[0].set_aside, shown.segments[0].state.as_str()), (shown.set_aside, "caught-up"));
-    let list = async || match engine.call(Request::DeadLetters("p".into())).await {
+    let list = async || match engine.call(Request::DeadLetters("p".into(), None)).await {
         Ok(Reply::DeadLetters(letters)) => letters,
         other => panic!("{other:?}"),
     };

@@ -122,6 +122,7 @@ fn query(verb: Verb) -> &'static [(&'static str, &'static str)] {
             ("stream", "string"),
         ],
         Verb::Tracked => &[("context", "string")],
+        Verb::DeadLetters => &[("sequence", "string")],
         Verb::Operations => &[
             ("processor", "string"),
             ("node", "string"),

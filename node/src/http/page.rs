@@ -108,7 +108,7 @@ async fn snapshot(api: &SharedApi) -> Result<serde_json::Value, ApiError> {
     let mut dead_letters = BTreeMap::new();
     for processor in processors.iter().filter(|processor| processor.set_aside.sequences > 0) {
         // It may have been deleted in the meantime.
-        let asked = Request::DeadLetters(processor.name.clone());
+        let asked = Request::DeadLetters(processor.name.clone(), None);
         if let Ok(Reply::DeadLetters(mut letters)) = api.answers.call(asked).await {
             letters.truncate(SEQUENCES_SHOWN_MAX);
             dead_letters.insert(processor.name.clone(), letters);

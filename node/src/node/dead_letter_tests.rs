@@ -155,3 +155,13 @@ async fn p6_keys_that_fail_delay_no_others_and_finish_in_order() {
         assert!(of_key.is_sorted() && of_key.len() as u64 == EVENTS / KEYS, "{key}: {of_key:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_sequence_is_shown_with_its_letters() {
+    let processor = Processor::new("books").on(book).with_state(Seen::default());
+    let node = Node::ephemeral().processor(processor).start().await.unwrap();
+    node.append("a", [(1, -5), (2, -5), (2, 7)].map(|(order, cents)| Paid { order, cents })).await.unwrap();
+    let all = set_aside(&node, 3).await;
+    assert_eq!(node.dead_letters("books").show("2").await.unwrap(), all[1..]);
+    assert_eq!(node.dead_letters("books").show("3").await.unwrap(), []);
+}

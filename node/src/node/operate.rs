@@ -162,7 +162,20 @@ impl DeadLetters {
     /// # Errors
     /// If there is no such processor, or the node cannot answer.
     pub async fn list(&self) -> Result<Vec<DeadLetter>, ApiError> {
-        match self.node.ask(Request::DeadLetters(self.name.clone())).await? {
+        self.ask(None).await
+    }
+
+    /// Returns the sequence of this name with its first thousand letters, its cause and its latest attempts: once for
+    /// each component that has set it aside. [`Node::read`] has the event at the position of a letter.
+    ///
+    /// # Errors
+    /// If there is no such processor, or the node cannot answer.
+    pub async fn show(&self, sequence: impl Into<String>) -> Result<Vec<DeadLetter>, ApiError> {
+        self.ask(Some(sequence.into())).await
+    }
+
+    async fn ask(&self, sequence: Option<String>) -> Result<Vec<DeadLetter>, ApiError> {
+        match self.node.ask(Request::DeadLetters(self.name.clone(), sequence)).await? {
             Reply::DeadLetters(letters) => Ok(letters),
             _ => Err(unexpected_reply()),
         }

@@ -66,7 +66,12 @@ impl Call {
             }
             Verb::Processors => none(Request::Processors),
             Verb::Processor => none(Request::Processor(self.name()?)),
-            Verb::DeadLetters => none(Request::DeadLetters(self.name()?)),
+            Verb::DeadLetters => {
+                let mut query = query::Query::parse(&self.query)?;
+                let sequence = query.any_text("sequence")?;
+                query.finish()?;
+                Ok(Request::DeadLetters(self.name()?, sequence))
+            }
             Verb::Busiest => none(Request::Busiest(self.name()?)),
             Verb::Contexts => none(Request::Contexts),
             Verb::Status => none(Request::Status),
@@ -101,7 +106,11 @@ impl Call {
             }
             Request::Processors => (Verb::Processors, Self::default()),
             Request::Processor(name) => (Verb::Processor, path(name)),
-            Request::DeadLetters(name) => (Verb::DeadLetters, path(name)),
+            Request::DeadLetters(name, sequence) => {
+                let mut call = path(name);
+                sequence.iter().for_each(|sequence| query::push(&mut call.query, "sequence", sequence));
+                (Verb::DeadLetters, call)
+            }
             Request::Busiest(name) => (Verb::Busiest, path(name)),
             Request::Contexts => (Verb::Contexts, Self::default()),
             Request::Status => (Verb::Status, Self::default()),

@@ -52,6 +52,11 @@ impl Query {
         self.raw(name).map(|value| given(name, &value)).transpose()
     }
 
+    /// Takes a string that may be empty.
+    pub fn any_text(&mut self, name: &'static str) -> Result<Option<String>, ApiError> {
+        self.raw(name).map(|value| decoded(&value)).transpose()
+    }
+
     /// Takes a number.
     pub fn number(&mut self, name: &'static str) -> Result<Option<u64>, ApiError> {
         let Some(text) = self.text(name)? else { return Ok(None) };

@@ -2,6 +2,7 @@
 
 mod edit;
 mod show;
+mod why;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -47,6 +48,14 @@ pub(super) enum Command {
         #[command(flatten)]
         server: Server,
     },
+    /// Summarize why sequences are set aside: each cause once, the most frequent first
+    Why {
+        /// Name of the processor
+        #[arg(value_parser = name())]
+        name: String,
+        #[command(flatten)]
+        server: Server,
+    },
     /// Edit the payload that handlers receive for a set-aside event
     ///
     /// The event in the log does not change; `show` prints both payloads. The failing event of a sequence is retried
@@ -61,6 +70,9 @@ pub(super) enum Command {
     /// Skip the failing event of sequences, and continue with the next
     Skip(GivenUp),
     /// Drop all set-aside events of sequences without handling them
+    ///
+    /// Nothing that is set aside expires by itself. To expire old sequences, run this regularly with --older-than.
+    #[command(visible_alias = "expire")]
     Drop(GivenUp),
 }
 
@@ -117,6 +129,7 @@ impl Command {
             Self::Show { name, sequence, component, server } => {
                 show::show(&name, &sequence, component.as_deref(), &server)
             }
+            Self::Why { name, server } => why::show(&name, &server),
             Self::Edit(edit) => edit.run(),
             Self::Retry(Retried { which, changing }) => {
                 let (name, action, selection) = which.describe("retry", &changing.server)?;
@@ -217,18 +230,21 @@ fn each(sequences: &str, count: u64) -> String {
     if count == 1 { sequences.to_owned() } else { format!("each of {sequences}") }
 }
 
-/// Requests the sequences that a processor has set aside.
-async fn listed(client: &Client, name: &str) -> Result<Vec<DeadLetter>, ApiError> {
-    match leaderless::request(client, &Request::DeadLetters(name.to_owned())).await? {
+/// Requests the sequences that a processor has set aside: all, or those of one name.
+async fn listed(client: &Client, name: &str, sequence: Option<&str>) -> Result<Vec<DeadLetter>, ApiError> {
+    match leaderless::request(client, &Request::DeadLetters(name.to_owned(), sequence.map(str::to_owned))).await? {
         Reply::DeadLetters(letters) => Ok(letters),
         _ => unreachable!("dead letters are answered with dead letters"),
     }
 }
 
-fn list(name: &str, server: &Server) -> Result<(), ApiError> {
+fn all_sequences(name: &str, server: &Server) -> Result<Vec<DeadLetter>, ApiError> {
     let client = server.client()?;
-    let letters = block_on(async { listed(&client, name).await });
-    let letters = letters.map_err(|error| error.doing("failed to list what is set aside"))?;
+    block_on(listed(&client, name, None)).map_err(|error| error.doing("failed to list what is set aside"))
+}
+
+fn list(name: &str, server: &Server) -> Result<(), ApiError> {
+    let letters = all_sequences(name, server)?;
     server.format().show(&letters, || text(name, &letters))
 }
 

@@ -122,7 +122,7 @@ impl Answers for Small {
                 }
                 Asked::Processors => Ok(Reply::Processors(vec![])),
                 Asked::Contexts => Ok(Reply::Contexts(vec![])),
-                Asked::DeadLetters(_) => Ok(Reply::DeadLetters(vec![])),
+                Asked::DeadLetters(..) => Ok(Reply::DeadLetters(vec![])),
                 Asked::Busiest(_) => Ok(Reply::Busiest(vec![])),
                 Asked::Change(change) => {
                     let operation = change.operation;

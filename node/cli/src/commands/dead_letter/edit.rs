@@ -68,9 +68,9 @@ impl Edit {
 fn check_is_one(server: &Server, processor: &str, sequence: &str) -> Result<(), ApiError> {
     let client = server.client()?;
     // The edit itself reports a processor that does not exist.
-    let Ok(letters) = block_on(async { listed(&client, processor).await }) else { return Ok(()) };
-    let same = letters.iter().filter(|letter| letter.sequence == sequence);
-    let components: Vec<&str> = same.filter_map(|letter| Some(letter.component.as_ref()?.name.as_str())).collect();
+    let Ok(letters) = block_on(listed(&client, processor, Some(sequence))) else { return Ok(()) };
+    let components: Vec<&str> =
+        letters.iter().filter_map(|letter| Some(letter.component.as_ref()?.name.as_str())).collect();
     if components.len() < 2 {
         return Ok(());
     }

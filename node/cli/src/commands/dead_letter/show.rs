@@ -27,7 +27,7 @@ pub(super) fn show(name: &str, sequence: &str, component: Option<&str>, server: 
     let client = server.client()?;
     let most = if server.format() == Format::Table { BEHIND_SHOWN_MAX + 1 } else { usize::MAX };
     let found = block_on(async {
-        let aside = find(listed(&client, name).await?, name, sequence, component)?;
+        let aside = find(listed(&client, name, Some(sequence)).await?, name, sequence, component)?;
         let context = context(&client, name).await?;
         let letters = aside.letters.iter().take(most);
         // An event that cannot be read is left out; the others are shown.

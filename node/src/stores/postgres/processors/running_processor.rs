@@ -132,7 +132,8 @@ impl RunningProcessor {
     pub async fn dead_letters(&self) -> Result<Vec<DeadLetter>, ApiError> {
         let change = self.table.begin().await.map_err(|error| unavailable(&error))?;
         let processor = change.state.processors.get(&self.table.id);
-        let letters = processor.map(|processor| dead_letters_of(processor, rfc3339, |node| format!("program {node}")));
+        let letters =
+            processor.map(|processor| dead_letters_of(processor, None, rfc3339, |node| format!("program {node}")));
         letters.ok_or_else(deleted)
     }
 
