@@ -82,6 +82,7 @@
 //! ```
 //!
 //! `testing::TestCluster` is a cluster of several such nodes, which a test can crash, cut off and restart.
+//! `testing::Scenario` tests one processor: given these events, when these follow, then it emits those.
 //!
 //! # Logging
 //!

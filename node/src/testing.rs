@@ -2,7 +2,10 @@
 //!
 //! [`Node::ephemeral`](crate::Node::ephemeral) is a single node. A [`TestCluster`] has several, which a test can crash,
 //! partition and restart. Both run the real code on simulated disks and a simulated network, and use the clock of the
-//! test's runtime: if that is paused, a test never waits in real time.
+//! test's runtime: if that is paused, a test never waits in real time. A [`Scenario`] tests one processor: given these
+//! events, when these follow, then it emits those.
+
+mod scenario;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,6 +21,8 @@ use crate::{
     node::{Environment, Node, NodeBuilder},
     settings::{Address, Settings},
 };
+
+pub use scenario::{Scenario, ScenarioResult};
 
 /// A cluster in memory, whose nodes are numbered from 1.
 ///

@@ -1,0 +1,234 @@
+//! Tests of one processor in the form given, when, then.
+
+use std::{fmt::Debug, future::IntoFuture, time::Duration};
+
+use evener_core::{append::Request, criteria::Criteria};
+use futures::future::BoxFuture;
+use uuid::Uuid;
+
+use crate::{
+    Processor, RawEvent, codes,
+    engine::{self, DeadLetter},
+    error::ApiError,
+    event::Stored,
+    handler::{Encoded, Event, encode},
+    node::Node,
+    stores::EventStore,
+};
+
+/// The time between two looks at the processor.
+const POLL: Duration = Duration::from_millis(50);
+/// How long a processor may take for the events of a step, with all its retries.
+const STEP_WAIT: Duration = Duration::from_secs(3_600);
+
+/// A test of a processor on a node in memory. Awaiting it runs the processor and returns the [`ScenarioResult`].
+///
+/// An event that fails is retried until it is set aside for good, so run it with `#[tokio::test(start_paused = true)]`.
+///
+/// ```
+/// use evener::{prelude::*, testing::Scenario};
+///
+/// #[derive(Event, Serialize, Deserialize)]
+/// #[event(name = "order.placed.v1", key = order)]
+/// struct Placed { order: u32, cents: i64 }
+///
+/// #[derive(Debug, PartialEq, Event, Serialize, Deserialize)]
+/// #[event(name = "order.billed.v1", key = order)]
+/// struct Billed { order: u32 }
+///
+/// async fn bill(Placed { order, cents }: Placed, emit: Emit) -> Result {
+///     if cents < 0 {
+///         return Err(Error::set_aside("a negative amount"));
+///     }
+///     emit.append("bills", [Billed { order }])
+/// }
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() {
+/// # tokio::time::pause();
+/// Scenario::of(Processor::new("billing").on(bill))
+///     .given("orders", [Placed { order: 1, cents: 100 }])
+///     .when("orders", [Placed { order: 2, cents: -5 }, Placed { order: 3, cents: 80 }])
+///     .await
+///     .then_emitted([Billed { order: 3 }])
+///     .then_set_aside("2", "a negative amount");
+/// # }
+/// ```
+///
+/// # Panics
+/// If the node does not start, a given event is set aside, or a segment stalls.
+#[must_use = "nothing runs until this is awaited"]
+pub struct Scenario {
+    processor: Processor,
+    given: Vec<RawEvent>,
+    when: Vec<RawEvent>,
+}
+
+/// What a processor did with the events of a [`Scenario::when`].
+pub struct ScenarioResult {
+    node: Node,
+    emitted: Vec<Stored>,
+    set_aside: Vec<DeadLetter>,
+}
+
+impl Scenario {
+    /// Begins a test of this processor.
+    pub const fn of(processor: Processor) -> Self {
+        Self { processor, given: Vec::new(), when: Vec::new() }
+    }
+
+    /// Adds events of a stream that are handled first. What they emit is not part of the outcome.
+    pub fn given<E: Event>(mut self, stream: &str, events: impl IntoIterator<Item = E>) -> Self {
+        self.given.extend(encoded(stream, events));
+        self
+    }
+
+    /// Adds events of a stream that are appended once the given ones are handled.
+    pub fn when<E: Event>(mut self, stream: &str, events: impl IntoIterator<Item = E>) -> Self {
+        self.when.extend(encoded(stream, events));
+        self
+    }
+
+    async fn run(self) -> Result<ScenarioResult, ApiError> {
+        let node = Node::ephemeral().processor(self.processor).start().await?;
+        let given = step(&node, self.given).await?;
+        assert!(given.set_aside.is_empty(), "a given event was set aside: {}", given.causes());
+        step(&node, self.when).await
+    }
+}
+
+impl IntoFuture for Scenario {
+    type Output = ScenarioResult;
+    type IntoFuture = BoxFuture<'static, ScenarioResult>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async { self.run().await.unwrap_or_else(|error| panic!("failed to run the scenario: {error}")) })
+    }
+}
+
+impl ScenarioResult {
+    /// Asserts that no event was set aside.
+    #[track_caller]
+    pub fn then_handled(&self) -> &Self {
+        assert!(self.set_aside.is_empty(), "events were set aside: {}", self.causes());
+        self
+    }
+
+    /// Asserts that the handlers emitted exactly these events of the types of `E`, in this order. Events that different
+    /// sequences emit have no fixed order.
+    #[track_caller]
+    pub fn then_emitted<E: Event + Debug + PartialEq>(&self, events: impl IntoIterator<Item = E>) -> &Self {
+        let of_type = self.emitted.iter().filter(|stored| E::READS.contains(&stored.event.kind.as_str()));
+        let decode = |stored| Encoded::from(stored).decode::<E>().unwrap_or_else(|error| panic!("{error}"));
+        let (emitted, expected): (Vec<E>, Vec<E>) = (of_type.flat_map(decode).collect(), events.into_iter().collect());
+        assert!(emitted == expected, "emitted {emitted:?}, expected {expected:?}; set aside: {}", self.causes());
+        self
+    }
+
+    /// Asserts that the sequence of this name was set aside, with this text in its cause.
+    #[track_caller]
+    pub fn then_set_aside(&self, sequence: &str, cause: &str) -> &Self {
+        let is_meant = |aside: &DeadLetter| aside.sequence == sequence && aside.cause.contains(cause);
+        let causes = self.causes();
+        assert!(self.set_aside.iter().any(is_meant), "'{sequence}' is not set aside by '{cause}'; set aside: {causes}");
+        self
+    }
+
+    /// Returns the node, which still runs the processor.
+    #[must_use]
+    pub const fn node(&self) -> &Node {
+        &self.node
+    }
+
+    fn causes(&self) -> String {
+        let causes: Vec<_> =
+            self.set_aside.iter().map(|aside| format!("'{}': {}", aside.sequence, aside.cause)).collect();
+        if causes.is_empty() { "nothing".to_owned() } else { causes.join("; ") }
+    }
+}
+
+fn encoded<E: Event>(stream: &str, events: impl IntoIterator<Item = E>) -> Vec<RawEvent> {
+    let raw = |event: E| {
+        let raw = encode(&event, Uuid::now_v7(), "/evener/test", Some(stream));
+        raw.unwrap_or_else(|error| panic!("failed to encode a {}: {error}", event.name()))
+    };
+    events.into_iter().map(raw).collect()
+}
+
+/// Appends events, and waits until the only processor has handled all events or set them aside for good.
+async fn step(node: &Node, events: Vec<RawEvent>) -> Result<ScenarioResult, ApiError> {
+    let context = status(node).await?.context();
+    let appended = EventStore::append(node, Request { context, events, ..Request::default() }).await?;
+    let begun = tokio::time::Instant::now();
+    loop {
+        let processor = status(node).await?;
+        let is_passed = processor.segments.iter().all(|segment| segment.token >= processor.head);
+        if is_passed && processor.set_aside.dead == processor.set_aside.sequences {
+            let emitted = node.read(Criteria::ANY).context(&context.to_string()).from(appended.next);
+            let (emitted, set_aside) = (emitted.await?.events, node.dead_letters(processor.name).list().await?);
+            return Ok(ScenarioResult { node: node.clone(), emitted, set_aside });
+        }
+        let reason = processor.segments.iter().find_map(|segment| segment.reason.as_deref());
+        assert!(
+            begun.elapsed() < STEP_WAIT,
+            "{} does not finish: {}",
+            processor.name,
+            reason.unwrap_or(&processor.state)
+        );
+        // Retries wait ever longer.
+        tokio::time::sleep(POLL.max(begun.elapsed() / 10)).await;
+    }
+}
+
+async fn status(node: &Node) -> Result<engine::Processor, ApiError> {
+    match node.ask(engine::Request::Processors).await? {
+        engine::Reply::Processors(mut all) if !all.is_empty() => Ok(all.swap_remove(0)),
+        _ => Err(ApiError::new(&codes::BUG, "the node has not created the processor")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    use super::*;
+    use crate::prelude::*;
+
+    #[derive(Debug, PartialEq, Event, Serialize, Deserialize)]
+    #[event(name = "counted.v1", key = key)]
+    struct Counted {
+        key: u32,
+        left: i32,
+    }
+
+    async fn count_down(Counted { key, left }: Counted, Attempt(attempt): Attempt, emit: Emit) -> Result {
+        match left {
+            ..0 => Err(Error::retry("it is negative")),
+            2 if attempt < 3 => Err(Error::retry("not yet")),
+            0 => Ok(()),
+            _ => emit.append("s", [Counted { key, left: left - 1 }]),
+        }
+    }
+
+    fn scenario() -> Scenario {
+        Scenario::of(Processor::new("p").context("c").on(count_down)).given("s", [Counted { key: 1, left: 1 }])
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_outcome_has_all_that_follows_from_the_last_step_and_other_expectations_fail() {
+        let outcome = scenario().when("s", [Counted { key: 2, left: 2 }, Counted { key: 3, left: -1 }]).await;
+        outcome.then_emitted([1, 0].map(|left| Counted { key: 2, left })).then_set_aside("3", "negative");
+        let wrong: [fn(&ScenarioResult) -> &ScenarioResult; 3] = [
+            ScenarioResult::then_handled,
+            |outcome| outcome.then_emitted([Counted { key: 2, left: 1 }]),
+            |outcome| outcome.then_set_aside("2", ""),
+        ];
+        assert!(wrong.iter().all(|then| catch_unwind(AssertUnwindSafe(|| then(&outcome))).is_err()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    #[should_panic(expected = "a given event was set aside: '4': it is negative")]
+    async fn a_given_event_must_be_handled() {
+        scenario().given("s", [Counted { key: 4, left: -1 }]).await;
+    }
+}
