@@ -19,6 +19,8 @@ async fn the_benchmarks_of_processors_report_their_results() {
     let process = bench("process --events 500 --nodes 1").await;
     assert_eq!(process["rows"].as_array().unwrap().len(), 7, "{process}");
     assert_eq!(bench("set-aside --sequences 10 --events 500").await["sequences"], 10);
+    let segments = bench("segments --segments 100 --for 100ms").await;
+    assert_eq!((&segments["moved"], &segments["moved_min"]), (&25.into(), &25.into()), "{segments}");
     let takeover = bench("takeover --rounds 1 --scenario owner-frozen").await;
     assert!(takeover["rows"][0]["claims_changed"].as_u64() >= Some(5), "{takeover}");
 }

@@ -77,7 +77,22 @@ impl Latencies {
 
 /// Returns the memory of a process in megabytes; 0 if the system does not report it.
 pub(super) fn memory_mb(process: u32) -> u64 {
-    reported(process, "status", "VmRSS:") / 1_024
+    memory_kib(process) / 1_024
+}
+
+/// Returns the memory of a process in KiB; 0 if the system does not report it.
+pub(super) fn memory_kib(process: u32) -> u64 {
+    reported(process, "status", "VmRSS:")
+}
+
+/// Returns how often the present threads of these processes have waited and were woken.
+pub(super) fn wake_ups(processes: &[u32]) -> u64 {
+    let of = |process: &u32| -> u64 {
+        let threads = std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+        let files = threads.map(|thread| format!("task/{}/status", thread.file_name().display()));
+        files.map(|file| reported(*process, &file, "voluntary_ctxt_switches:")).sum()
+    };
+    processes.iter().map(of).sum()
 }
 
 /// Rounds to three decimals.

@@ -14,6 +14,7 @@ mod meter;
 mod process;
 mod programs;
 mod read;
+mod segments;
 mod set_aside;
 mod takeover;
 mod timed_load;
@@ -38,6 +39,7 @@ pub(crate) use load::Load;
 pub(crate) use process::{Load as ProcessLoad, ProcessRow, Work, processors};
 pub(crate) use programs::answer_events;
 pub(crate) use read::{ReadRow, run_read};
+pub(crate) use segments::SegmentsResults;
 pub(crate) use set_aside::{SetAsideResults, set_aside_processors};
 pub(crate) use takeover::{Scenario, TakeoverResults};
 pub(crate) use timed_load::timed_processor;
@@ -211,6 +213,27 @@ pub(crate) async fn run_set_aside(
 ) -> Result<Option<SetAsideResults>, String> {
     with_nodes(program, 3, &["--failing".into()], async |nodes| set_aside::measure(nodes, sequences, events).await)
         .await
+}
+
+/// Measures what idle segments cost, each line for `time`, and how fast a new node gets its share of them. Returns
+/// `None` if interrupted.
+///
+/// # Errors
+///
+/// If the run fails.
+pub(crate) async fn run_segments(
+    program: &Path,
+    segments: u32,
+    time: Duration,
+) -> Result<Option<SegmentsResults>, String> {
+    let (mut interrupt, folder) = (Interrupt::listen(), temporary_folder()?);
+    let mut nodes = Nodes::new(program, folder.path(), 4)?;
+    let measured = tokio::select! {
+        measured = segments::measure(&mut nodes, program, segments, time) => measured.map(Some),
+        () = interrupt.next() => Ok(None),
+    };
+    nodes.stop().await;
+    measured
 }
 
 /// Starts nodes with the processors that `flags` select, measures, and stops them. Returns `None` if interrupted.

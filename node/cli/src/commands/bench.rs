@@ -14,8 +14,9 @@ use super::{
     serve,
 };
 use crate::bench::{
-    Options, ProcessLoad, ProcessRow, ResultLine, Scenario, SetAsideResults, TakeoverResults, Work, answer_events,
-    compare, processors, run, run_process, run_set_aside, run_takeover, set_aside_processors, timed_processor,
+    Options, ProcessLoad, ProcessRow, ResultLine, Scenario, SegmentsResults, SetAsideResults, TakeoverResults, Work,
+    answer_events, compare, processors, run, run_process, run_segments, run_set_aside, run_takeover,
+    set_aside_processors, timed_processor,
 };
 use evener::{codes, error::ApiError};
 
@@ -37,6 +38,8 @@ pub(super) enum Command {
     Handover(TakeoverArgs),
     /// Benchmark what a healthy event costs while many sequences are set aside, against a processor without failures
     SetAside(SetAsideArgs),
+    /// Benchmark what idle segments cost, against a cluster without them, and how fast a new node gets its share
+    Segments(SegmentsArgs),
     /// Benchmark appends, queries, memory and the start of a node as its log grows
     Growth(log::Args),
     /// Benchmark appends with conditions, and the latency of other appends meanwhile
@@ -152,6 +155,20 @@ pub(super) struct SetAsideArgs {
     output: Option<Format>,
 }
 
+/// The arguments of `bench segments`.
+#[derive(Debug, clap::Args)]
+pub(super) struct SegmentsArgs {
+    /// Number of segments
+    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = bounded::<16_384>)]
+    segments: usize,
+    /// Duration of each measurement of the idle cluster
+    #[arg(long = "for", value_name = "TIME", default_value = "10s", value_parser = measured_time)]
+    time: Duration,
+    /// Output format
+    #[arg(short, long, value_name = "FORMAT")]
+    output: Option<Format>,
+}
+
 /// A node with the handler of a benchmark
 #[derive(Debug, clap::Args)]
 pub(super) struct NodeArgs {
@@ -195,6 +212,7 @@ impl Command {
             Self::Takeover(args) => args.run(&Scenario::ALL),
             Self::Handover(args) => args.run(&Scenario::PLANNED),
             Self::SetAside(args) => args.run(),
+            Self::Segments(args) => args.run(),
             Self::Growth(args) => args.growth(),
             Self::Condition(args) => args.condition(),
             Self::Read(args) => args.read(),
@@ -260,6 +278,32 @@ impl SetAsideArgs {
             )
         })
     }
+}
+
+impl SegmentsArgs {
+    fn run(self) -> Result<(), ApiError> {
+        let results = block_on(async { Ok(run_segments(&program()?, self.segments as u32, self.time).await) })?;
+        let results = results.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)?;
+        self.output.unwrap_or(Format::Table).show(&results, || segments_text(&results))
+    }
+}
+
+fn segments_text(results: &SegmentsResults) -> String {
+    let rows = results.rows.iter().map(|row| {
+        let (cpu, memory) = (format!("{:.1} %", row.cpu_percent), format!("{} MB", row.memory_kib / 1_024));
+        [count(row.segments.into()), cpu, count(row.wake_ups_per_s as u64), count(row.entries), memory]
+    });
+    format!(
+        "{}\nThese are three idle nodes together. A segment adds {} bytes to each.\n\
+         A fourth node had its share {:.1} s after its start; {} segments moved, and at least {} had to.\n\
+         The machine was idle for {:.0} % of the time.\n",
+        table(["SEGMENTS", "OF A CORE", "WAKE-UPS/S", "LOG ENTRIES", "MEMORY"], rows),
+        count(results.bytes_per_segment),
+        results.even_s,
+        count(results.moved as u64),
+        count(results.moved_min.into()),
+        results.idle_share * 100.0
+    )
 }
 
 fn takeover_text(TakeoverResults { rows, idle_share }: &TakeoverResults) -> String {
