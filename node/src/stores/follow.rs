@@ -95,8 +95,9 @@ pub struct Source<'s> {
 /// sources, the least one is copied first, and that of the first source if they are equal. The events of one source
 /// keep their order.
 ///
-/// While a source has no new event, a smaller one may still come from it. So the others wait for it, each event for at
-/// most `patience`. An event that comes later than that is copied after greater ones.
+/// The next event of each source is its watermark: no event passes it. While a source has no new event, a smaller one
+/// may still come from it. So the others wait for it, each event for at most `patience`; then the source counts as
+/// idle. An event that comes later than that is copied after greater ones.
 ///
 /// Sources can be added and removed between two calls: each continues where its name has come to.
 ///

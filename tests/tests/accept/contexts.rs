@@ -70,3 +70,20 @@ async fn a_processor_of_a_merged_context_handles_the_events_of_all_in_order() {
     assert!(shown.contains("orders, payments"), "{shown}");
     cluster.run_ok(&["context", "merge", "sales", "default", "--remove"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_events_of_several_clusters_are_copied_in_the_order_of_their_times() {
+    let [mut berlin, mut paris, mut here] = [(); 3].map(|()| TestCluster::new(EVENER));
+    for cluster in [&mut berlin, &mut paris, &mut here] {
+        cluster.add_node("n1", &[]).await;
+    }
+    for (nth, cluster) in [&paris, &berlin, &berlin, &paris].into_iter().enumerate() {
+        cluster.run_ok(&["append", &format!("s{nth}"), "--type", "t.v1"]).await;
+    }
+    let mut copy = tokio::process::Command::new(EVENER);
+    copy.args(["copy", &berlin.url("n1"), &here.url("n1"), "--follow", "berlin", "--patience", "5s", "--and"]);
+    let _copy = copy.arg(format!("paris={}", paris.url("n1"))).kill_on_drop(true).spawn().unwrap();
+    let copied = here.run_ok(&["tail", "--from", "0", "--limit", "4", "-o", "ndjson"]).await;
+    let stream = |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["subject"].clone();
+    assert_eq!(copied.lines().map(stream).collect::<Vec<_>>(), ["s0", "s1", "s2", "s3"]);
+}

@@ -7,14 +7,14 @@ use std::{
 };
 
 use super::{
-    args::ReadArgs,
+    args::{ReadArgs, duration},
     block_on,
     output::{count, some},
 };
 use evener::{
     ContextId, Node, codes,
     error::ApiError,
-    stores::{Copied, EventStore, InContext, Read, copy, follow, recorded_name},
+    stores::{Copied, EventStore, InContext, Read, Source, copy, follow_all, recorded_name},
 };
 
 /// Events that are copied before the progress may be printed.
@@ -53,6 +53,15 @@ pub(super) struct Args {
     /// the destination as --context.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["to", "limit"])]
     follow: Option<String>,
+    /// Follow another store too, under a name of its own; can be repeated
+    ///
+    /// The events of all stores are copied in the order of their recorded times. Stores can be added and removed
+    /// between two runs: each continues where its name has come to.
+    #[arg(long = "and", value_name = "NAME=STORE", requires = "follow", value_parser = named_store)]
+    others: Vec<(String, String)>,
+    /// How long an event waits for an earlier one of a store that has no new events; later ones are copied out of order
+    #[arg(long, value_name = "TIME", default_value = "1s", requires = "others", value_parser = duration)]
+    patience: Duration,
     #[command(flatten)]
     read_args: ReadArgs,
 }
@@ -74,8 +83,20 @@ impl Args {
                          recorded as {recorded}",
                         self.source
                     );
+                    let mut stores = vec![(name, source.clone())];
+                    for (name, url) in &self.others {
+                        stores.push((name, open(url).await?));
+                    }
+                    let sources = stores.iter().map(|(name, store)| Source {
+                        name: String::clone(name),
+                        store: &**store,
+                        read: read.clone(),
+                    });
+                    let sources: Vec<_> = sources.collect();
+                    let following =
+                        follow_all(&sources, &*destination, self.patience, |a, b| a.recorded.cmp(&b.recorded));
                     tokio::select! {
-                        ended = follow(&*source, read, &*destination, name) => ended.map(|never| match never {}),
+                        ended = following => ended.map(|never| match never {}),
                         never = report(&*source, &*destination, context, &recorded) => match never {},
                     }
                 }
@@ -98,6 +119,12 @@ impl Args {
         eprintln!("{events} read: {new} new, {known} already present; --from {next} continues");
         Ok(())
     }
+}
+
+fn named_store(text: &str) -> Result<(String, String), String> {
+    let parts = text.split_once('=').filter(|(name, _)| !name.is_empty() && !name.contains("://"));
+    let (name, url) = parts.ok_or("it must be a name and a store, such as paris=http://paris:4750")?;
+    Ok((name.to_owned(), url.to_owned()))
 }
 
 /// Prints from time to time how far the copy with this name has come, if it has, or why it waits.
