@@ -105,6 +105,12 @@ const LETTERS = [
   ['cause', (d) => d.cause, 'wide cause'],
   ['', () => 'open', 'action'],
 ];
+const BUSIEST = [
+  ['sequence', (b) => [b.unnamed ?? b.sequence, b.component].filter(Boolean).join(' of '), 'name'],
+  ['segment', (b) => b.segment, 'n'],
+  ['events', (b) => number(b.events), 'n'],
+  ['share', (b) => `${(b.share * 100).toFixed(1)} %`, 'n'],
+];
 const OPERATIONS = [
   ['when', (o) => new Date(o.recorded).toLocaleString()],
   ['verb', (o) => o.kind, 'name'],
@@ -122,6 +128,18 @@ function details(parent, label) {
   make('summary', '', element);
   make('table', '', element).setAttribute('aria-label', label);
   return element;
+}
+
+/** Loads the busiest sequences when their list is opened: a node reads thousands of events to count them. */
+async function showBusiest(element) {
+  if (!element.open) return;
+  const [, list, note] = element.children;
+  const response = await fetch(`/processors/${encodeURIComponent(element.dataset.processor)}/busiest`).catch(() => null);
+  const answer = await response?.json().catch(() => null);
+  const rows = Array.isArray(answer) ? answer : [];
+  table(list, BUSIEST, rows);
+  list.hidden = rows.length === 0;
+  text(note, Array.isArray(answer) ? `Of the latest events, as of ${at(Date.now())}.` : answer?.message ?? 'The node does not answer.');
 }
 
 /** Shows a replay that has not ended. */
@@ -159,9 +177,14 @@ function showProcessor(article, processor, letters, history) {
     const aside = details(article, 'set-aside sequences');
     aside.open = true;
     make('p', 'note', aside);
+    const busiest = details(article, 'busiest sequences');
+    text(busiest.firstChild, 'busiest sequences');
+    make('p', 'note', busiest);
+    busiest.addEventListener('toggle', () => showBusiest(busiest));
     details(article, 'last operations');
   }
-  const [title, replay, definition, map, segments, aside, operations] = article.children;
+  const [title, replay, definition, map, segments, aside, busiest, operations] = article.children;
+  if (busiest.dataset.processor !== processor.name) [busiest.open, busiest.dataset.processor] = [false, processor.name];
   const [name, state, skipped] = title.children;
   text(name, processor.name);
   const [word, kind] = stateOf(processor);

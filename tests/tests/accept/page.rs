@@ -36,8 +36,15 @@ async fn the_page_shows_nodes_processors_and_what_is_set_aside() {
     cluster.run_ok(&create).await;
     cluster.run_ok(&["append", "case-7", "--type", "t", "--data", "1"]).await;
     cluster.wait_for("mails", "set aside", |processor| processor.set_aside.dead == 1).await;
+    // A replay that does not advance.
+    cluster.run_ok(&["processor", "create", "totals", "--exec", "true", "--type", "other"]).await;
+    cluster.wait_passed("totals").await;
+    cluster.run_ok(&["processor", "pause", "totals"]).await;
+    cluster.run_ok(&["processor", "reset", "totals", "--to", "beginning", "--yes"]).await;
+    cluster.run_ok(&["processor", "create", "totals@2", "--exec", "true", "--type", "other"]).await;
     let Some(page) = content(&cluster, &cluster.url("n1")).await else { return };
-    for part in ["n1", "n2", "n3", "mails", "case-7", "the service is closed", "open the sequence case-7"] {
+    let aside = ["n1", "n2", "n3", "mails", "case-7", "the service is closed", "open the sequence case-7"];
+    for part in aside.into_iter().chain(["replayed 0 of 1", ">totals@2<", ">busiest sequences<"]) {
         assert!(page.contains(part), "{part} is missing in:\n{page}");
     }
 }
