@@ -8,12 +8,15 @@ import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import grpc
 
 from .v1 import evener_pb2 as pb
 from .v1.evener_pb2_grpc import EventsStub
+
+if TYPE_CHECKING:
+    from .work import Reset
 
 OPTIONS = [
     # Events may have a megabyte, and a page has at least one.
@@ -248,15 +251,21 @@ class Client:
         credits: int = 16,
         concurrency: int = 1,
         stop: threading.Event | None = None,
+        before_replay: Callable[[Reset], Any] | None = None,
+        after_replay: Callable[[Reset], Any] | None = None,
     ) -> None:
         """Handles the events of a processor that was created with `--remote`, until `stop` is set or Ctrl-C.
 
         See `evener.work`. The program is connected to all servers, and handles up to `credits` events of each at a
         time, `concurrency` of them of one segment. Name every node: each delivers only the events of its own segments.
-        """
-        from .work import work
 
-        work(self._servers, processor, handler, credits, concurrency, stop or threading.Event())
+        After a reset, `before_replay` runs before any event is handled, and `after_replay` when the replay has ended.
+        Each runs at least once, in one of the connected programs, and is retried if it raises an exception.
+        """
+        from .work import Handlers, work
+
+        handlers = Handlers(handler, before_replay, after_replay)
+        work(self._servers, processor, handlers, credits, concurrency, stop or threading.Event())
 
     def close(self) -> None:
         """Closes the connections."""

@@ -4,7 +4,7 @@ The handler is called with a `Delivery`. If it returns, the event is handled; if
 becomes of the event; after any other exception, which is logged, it is retried. Events of one segment are handled one
 after the other, and those of different segments in threads beside each other. With a `concurrency`, so are events of
 one segment that may be handled in any order. A handler may be an `async` function: each call has an event loop of its
-own.
+own. The hooks of a replay are called in the same way with a `Reset`, and are retried after any exception.
 """
 
 from __future__ import annotations
@@ -56,10 +56,33 @@ class Delivery:
     context: Any
 
 
-class _Unfinished:
-    """The handlers that ran when their connection was lost, by segment.
+@dataclass(frozen=True)
+class Reset:
+    """The reset of a processor, as the hooks of its replay receive it."""
 
-    Their events are delivered again, maybe by another server. Events of these segments wait for them.
+    #: The position from which events are handled again.
+    start: int
+    #: The number of the reset, from 1. It stays the same if a hook is retried.
+    generation: int
+    #: The fence to pass to a database: a handler from before the reset, which may still run, has a lower epoch.
+    epoch: int
+    #: The context that was given with the reset, or None.
+    context: Any
+
+
+@dataclass(frozen=True)
+class Handlers:
+    """The functions of a program: its handler of events, and its hooks."""
+
+    event: Callable[[Delivery], Any]
+    before_replay: Callable[[Reset], Any] | None
+    after_replay: Callable[[Reset], Any] | None
+
+
+class _Unfinished:
+    """The handlers and hooks that ran when their connection was lost, by segment.
+
+    Their events are delivered again, maybe by another server. Events of these segments wait for them, and so do hooks.
     """
 
     def __init__(self) -> None:
@@ -86,7 +109,7 @@ class _Unfinished:
 def work(
     servers: list[Server],
     processor: str,
-    handler: Callable[[Delivery], None],
+    handlers: Handlers,
     credits: int,
     concurrency: int,
     stop: threading.Event,
@@ -98,11 +121,12 @@ def work(
     """
     if min(credits, concurrency) < 1:
         raise ValueError(f"`credits` is {credits} and `concurrency` is {concurrency}: both must be at least 1")
-    offer = pb.Offer(processor=processor, credits=credits, concurrency=concurrency)
+    hooks = handlers.before_replay is not None or handlers.after_replay is not None
+    offer = pb.Offer(processor=processor, credits=credits, concurrency=concurrency, hooks=hooks)
     unfinished = _Unfinished()
     with ThreadPoolExecutor(len(servers)) as connections:
         ends = [
-            connections.submit(_connected, server, offer, handler, stop, unfinished) for server in servers
+            connections.submit(_connected, server, offer, handlers, stop, unfinished) for server in servers
         ]
         try:
             stop.wait()
@@ -113,21 +137,21 @@ def work(
         end.result()
 
 
-def _connected(server: Server, offer: pb.Offer, handler, stop: threading.Event, unfinished) -> None:
+def _connected(server: Server, offer: pb.Offer, handlers, stop: threading.Event, unfinished) -> None:
     try:
-        _reconnect(server, offer, handler, stop, unfinished)
+        _reconnect(server, offer, handlers, stop, unfinished)
     finally:
         # After an error the other connections end, too, and `work` raises it.
         stop.set()
 
 
-def _reconnect(server, offer, handler, stop, unfinished) -> None:
+def _reconnect(server, offer, handlers, stop, unfinished) -> None:
     # Each loss of the connection is logged once, and so is a server that does not answer from the beginning.
     connected = threading.Event()
     connected.set()
     while not stop.is_set():
         try:
-            _serve(server, offer, handler, stop, connected, unfinished)
+            _serve(server, offer, handlers, stop, connected, unfinished)
         except grpc.RpcError as failed:
             error = server.error(failed)
             if isinstance(error, EvenerError) and not error.is_temporary:
@@ -138,7 +162,7 @@ def _reconnect(server, offer, handler, stop, unfinished) -> None:
             stop.wait(RECONNECT_WAIT)
 
 
-def _serve(server, offer, handler, stop, connected, unfinished) -> None:
+def _serve(server, offer, handlers, stop, connected, unfinished) -> None:
     requests: queue.SimpleQueue[pb.WorkRequest | None] = queue.SimpleQueue()
     requests.put(pb.WorkRequest(offer=offer))
     ended = threading.Event()
@@ -155,16 +179,22 @@ def _serve(server, offer, handler, stop, connected, unfinished) -> None:
 
     watching = threading.Thread(target=stopping)
     watching.start()
-    handling, running = ThreadPoolExecutor(offer.credits), {}
+    # A hook takes no credit, so it needs a thread of its own.
+    handling, running = ThreadPoolExecutor(offer.credits + 1), {}
     try:
         for response in ProcessingStub(server.channel).Work(outgoing()):
             server.was_reached = True
             connected.set()
+            running = {handled: segment for handled, segment in running.items() if not handled.done()}
             if response.HasField("delivery"):
                 delivery = response.delivery
-                running = {handled: segment for handled, segment in running.items() if not handled.done()}
                 earlier = unfinished.of(delivery.segment)
-                running[handling.submit(_handle, delivery, handler, requests, earlier)] = delivery.segment
+                running[handling.submit(_handle, delivery, handlers.event, requests, earlier)] = delivery.segment
+            elif response.HasField("hook"):
+                hook = response.hook
+                running[handling.submit(_run_hook, hook, handlers, requests, unfinished.all())] = hook.segment
+            elif response.HasField("accepted") and offer.hooks and not response.accepted.hooks:
+                raise RuntimeError(f"the node at {server.address} is too old to run replay hooks; upgrade it")
     finally:
         # The connection is opened again at once, however long a handler takes.
         unfinished.add(running)
@@ -178,11 +208,22 @@ async def _result(handled: Awaitable[None]) -> None:
     await handled
 
 
+def _call(function: Callable[[Any], Any], argument: Delivery | Reset) -> None:
+    result = function(argument)
+    if inspect.isawaitable(result):
+        asyncio.run(_result(result))
+
+
+def _context(message: pb.Delivery | pb.Hook) -> Any:
+    return json.loads(message.context) if message.HasField("context") else None
+
+
 def _handle(delivery: pb.Delivery, handler, answers: queue.SimpleQueue, earlier: list[Future]) -> None:
     wait(earlier)
     verdict, cause = pb.Answer.VERDICT_HANDLED, ""
     try:
-        handled = handler(
+        _call(
+            handler,
             Delivery(
                 event=Event._of(delivery.event),
                 segment=delivery.segment,
@@ -191,11 +232,9 @@ def _handle(delivery: pb.Delivery, handler, answers: queue.SimpleQueue, earlier:
                 lent=delivery.lent,
                 attempt=delivery.attempt,
                 replaying=delivery.replaying,
-                context=json.loads(delivery.context) if delivery.HasField("context") else None,
-            )
+                context=_context(delivery),
+            ),
         )
-        if inspect.isawaitable(handled):
-            asyncio.run(_result(handled))
     except SetAside as error:
         verdict, cause = pb.Answer.VERDICT_SET_ASIDE, str(error)
     except Skip as error:
@@ -204,6 +243,23 @@ def _handle(delivery: pb.Delivery, handler, answers: queue.SimpleQueue, earlier:
     except BaseException as error:  # noqa: BLE001: whatever the handler raises is its failure
         log.exception("the handler failed, and the event at position %s is retried", delivery.event.position)
         verdict, cause = pb.Answer.VERDICT_RETRY, repr(error)
+    answers.put(_answer(delivery.delivery, verdict, cause))
+
+
+def _run_hook(hook: pb.Hook, handlers: Handlers, answers: queue.SimpleQueue, earlier: list[Future]) -> None:
+    wait(earlier)
+    function = handlers.after_replay if hook.after else handlers.before_replay
+    verdict, cause = pb.Answer.VERDICT_HANDLED, ""
+    try:
+        if function is not None:
+            _call(function, Reset(getattr(hook, "from"), hook.generation, hook.epoch, _context(hook)))
+    except BaseException as error:  # noqa: BLE001: whatever the hook raises is its failure
+        log.exception("the hook %s failed, and is retried", "after_replay" if hook.after else "before_replay")
+        verdict, cause = pb.Answer.VERDICT_RETRY, repr(error)
+    answers.put(_answer(hook.number, verdict, cause))
+
+
+def _answer(number: int, verdict: int, cause: str) -> pb.WorkRequest:
     # Protobuf refuses lone surrogates, which JSON may have.
     cause = cause[:CAUSE_LENGTH_MAX].encode("utf-8", "replace").decode()
-    answers.put(pb.WorkRequest(answer=pb.Answer(delivery=delivery.delivery, verdict=verdict, cause=cause)))
+    return pb.WorkRequest(answer=pb.Answer(delivery=number, verdict=verdict, cause=cause))

@@ -2,11 +2,12 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { type ServiceError } from "@grpc/grpc-js";
+import { type ClientReadableStream, type ServiceError } from "@grpc/grpc-js";
 
 import { converted, EvenerError, isRepeatable } from "./error.js";
 import { identified, message, type Event } from "./event.js";
-import { connect, reachable, unary, type Server } from "./proto.js";
+import type * as pb from "./messages.js";
+import { connect, reachable, received, unary, type Server } from "./proto.js";
 import { Reading } from "./reading.js";
 import { work, type Handler, type WorkOptions } from "./work.js";
 
@@ -64,20 +65,21 @@ export class Client {
   /** Appends events: all or none. */
   async append(appended: Event | Event[], { unless, marker, expect = {} }: Conditions = {}): Promise<Appended> {
     const conditional = unless !== undefined || marker !== undefined;
-    const expectations = Object.entries(expect).map(([stream, revision]) =>
+    const expectations = Object.entries(expect).map(([stream, revision]): pb.Expectation =>
       revision === null ? { stream, noStream: true } : { stream, revision },
     );
     // Repeating it with the same ids stores the events once.
     const given = [appended].flat().map(identified);
     const events = given.map(message);
-    const request = {
+    const request: pb.AppendRequest = {
       events,
       conditions: conditional ? [{ criteria: criteria(unless), marker: marker ?? 0 }] : [],
       expectations,
     };
     const bytes = events.reduce((sum, { json, binary }) => sum + (json ?? binary ?? "").length, 0);
     const timeout = ANSWER_TIMEOUT + bytes / BYTES_PER_MS_MIN;
-    const append = (server: Server) => unary(server.events, "append", request, timeout);
+    const append = (server: Server) =>
+      unary<pb.AppendResponse>(timeout, (options, done) => server.events.append(request, options, done));
     try {
       const { first = 0, next = 0, alreadyStored = false } = await this.repeated(append);
       return { first, next, alreadyStored };
@@ -89,12 +91,14 @@ export class Client {
 
   /** Reads existing events. */
   read<Data = any>({ types, tags, ...rest }: Options = {}): Reading<Data> {
-    return new Reading(() => this.pages("read", { criteria: criteria({ types, tags }), ...rest }), false);
+    const request: pb.ReadRequest = { criteria: criteria({ types, tags }), ...rest };
+    return new Reading(() => this.pages((server) => server.events.read(request)), false);
   }
 
   /** Reads existing events and then new ones, without an end. */
   tail<Data = any>({ types, tags, ...rest }: Omit<Options, "backwards" | "limit"> = {}): Reading<Data> {
-    return new Reading(() => this.pages("tail", { criteria: criteria({ types, tags }), ...rest }), true);
+    const request: pb.TailRequest = { criteria: criteria({ types, tags }), ...rest };
+    return new Reading(() => this.pages((server) => server.events.tail(request)), true);
   }
 
   /**
@@ -111,10 +115,10 @@ export class Client {
   }
 
   /** Yields the pages of a read. It begins when the first one is wanted, at the first server that answers. */
-  private async *pages(method: "read" | "tail", request: object): AsyncGenerator<any> {
+  private async *pages<Page>(begin: (server: Server) => ClientReadableStream<Page>): AsyncGenerator<Page> {
     const { server, call, pages, first } = await this.repeated(async (server) => {
-      const call = server.events[method](request);
-      const pages = call[Symbol.asyncIterator]();
+      const call = begin(server);
+      const pages = received(call);
       return { server, call, pages, first: await pages.next() };
     });
     try {
@@ -152,6 +156,6 @@ export class Client {
   }
 }
 
-function criteria({ types = [], tags = [] }: Criteria = {}): Criteria[] {
+function criteria({ types = [], tags = [] }: Criteria = {}): pb.Criterion[] {
   return types.length + tags.length > 0 ? [{ types, tags }] : [];
 }

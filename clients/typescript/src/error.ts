@@ -3,6 +3,7 @@
 import { status, type ServiceError } from "@grpc/grpc-js";
 
 import { type Event } from "./event.js";
+import type * as pb from "./messages.js";
 import { decodeError, type Server } from "./proto.js";
 
 /** How the details of a failed call begin if there was no connection to send it on. */
@@ -19,13 +20,13 @@ export class EvenerError extends Error {
   /** Of a failed append: its events with their ids. If it may have been stored, repeat it with them: it is stored once. */
   events?: Event[];
 
-  constructor(error: Record<string, any>) {
-    super(`${error.message} (${error.code}); ${error.hint}`);
+  constructor({ code = "", class: kind, message = "", hint = "" }: pb.Error) {
+    super(`${message} (${code}); ${hint}`);
     this.name = "EvenerError";
-    this.code = error.code;
-    this.hint = error.hint;
-    this.isConflict = error.class === "CLASS_CONFLICT";
-    this.isTemporary = error.class === "CLASS_OVERLOADED" || error.class === "CLASS_UNKNOWN";
+    this.code = code;
+    this.hint = hint;
+    this.isConflict = kind === "CLASS_CONFLICT";
+    this.isTemporary = kind === "CLASS_OVERLOADED" || kind === "CLASS_UNKNOWN";
   }
 }
 
@@ -38,7 +39,7 @@ export function converted(error: ServiceError, server: Server): Error {
   }
   if (!isRepeatable(error)) return error;
   // If there was a connection, the server may have received the call.
-  const kind = UNSENT.test(error.details)
+  const kind: pb.Error = UNSENT.test(error.details)
     ? { code: "EV0601", class: "CLASS_OVERLOADED" }
     : { code: "EV0401", class: "CLASS_UNKNOWN" };
   const message = `no answer from ${server.address}: ${error.details.replace(/\.? Resolution note:.*/, "")}`;

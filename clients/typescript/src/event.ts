@@ -2,6 +2,8 @@
 
 import { randomUUID } from "node:crypto";
 
+import type * as pb from "./messages.js";
+
 /** An event to append. `data` is any JSON value, or a `Uint8Array`. */
 export interface Event<Data = any> {
   type: string;
@@ -36,26 +38,26 @@ export function identified(event: Event): Event {
   return { ...event, id: event.id ?? randomUUID() };
 }
 
-/** The message of an event, with its payload in one of these. */
-interface Message extends Record<string, unknown> {
-  json?: Uint8Array;
-  binary?: Uint8Array;
+/** Returns the message of an event. */
+export function message(event: Event): pb.Event {
+  const { data, extensions = {}, source = "typescript", ...rest } = event;
+  const values = Object.entries(extensions).map(([name, value]) => [name, JSON.stringify(value)] as const);
+  return { ...rest, ...payload(data), source, extensions: Object.fromEntries(values) };
 }
 
-/** Returns the message of an event. */
-export function message(event: Event): Message {
-  const { data, extensions = {}, id, source = "typescript", tags = [], ...rest } = event;
-  const payload =
-    data === undefined ? {} : data instanceof Uint8Array ? { binary: data } : { json: Buffer.from(JSON.stringify(data)) };
-  const values = Object.entries(extensions).map(([name, value]) => [name, JSON.stringify(value)]);
-  return { ...rest, ...payload, id, source, tags, extensions: Object.fromEntries(values) };
+function payload(data: unknown): pb.Event {
+  if (data === undefined) return {};
+  return data instanceof Uint8Array ? { binary: data } : { json: Buffer.from(JSON.stringify(data)) };
 }
 
 /** Returns the event of a message. */
-export function stored({ event, position, revision, recordedMs }: any): StoredEvent {
+export function stored({ event, position = 0, revision, recordedMs = 0 }: pb.StoredEvent = {}): StoredEvent {
+  if (!event) throw new Error(`the server sent no event for position ${position}`);
   const { json, binary, extensions = {}, dataContentType: _, dataSchema: __, ...rest } = event;
-  const values = Object.entries<string>(extensions).map(([name, value]) => [name, JSON.parse(value)]);
+  const { id = "", source = "", type = "" } = rest;
+  const values = Object.entries(extensions).map(([name, value]) => [name, JSON.parse(value)] as const);
   const data = json === undefined ? binary : JSON.parse(json.toString());
-  const place = { position: position ?? 0, recordedMs: recordedMs ?? 0, ...(revision === undefined ? {} : { revision }) };
-  return { ...rest, ...place, ...(data === undefined ? {} : { data }), extensions: Object.fromEntries(values) };
+  const place = { position, recordedMs, ...(revision === undefined ? {} : { revision }) };
+  const given = data === undefined ? {} : { data };
+  return { ...rest, id, source, type, ...place, ...given, extensions: Object.fromEntries(values) };
 }

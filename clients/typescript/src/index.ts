@@ -4,4 +4,4 @@ export { Client, type Appended, type Conditions, type Criteria, type Options } f
 export { EvenerError } from "./error.js";
 export { type Event, type StoredEvent } from "./event.js";
 export { Reading } from "./reading.js";
-export { SetAside, Skip, type Delivery, type Handler, type WorkOptions } from "./work.js";
+export { SetAside, Skip, type Delivery, type Handler, type Hook, type Reset, type WorkOptions } from "./work.js";

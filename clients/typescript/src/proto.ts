@@ -4,7 +4,11 @@ import { fileURLToPath } from "node:url";
 
 import * as grpc from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
-import protobuf from "protobufjs";
+
+import type { ProtoGrpcType } from "./generated/evener.js";
+import type { EventsClient } from "./generated/evener/v1/Events.js";
+import type { ProcessingClient } from "./generated/evener/v1/Processing.js";
+import type * as pb from "./messages.js";
 
 const FILE = fileURLToPath(new URL("../proto/evener.proto", import.meta.url));
 /** Events may have a megabyte, and a page has at least one. */
@@ -20,17 +24,17 @@ const CONNECT_TIMEOUT = 2000;
 /** How long a server that was not reached may take to fail a call, which says why. */
 const CAUSE_TIMEOUT = 500;
 
-const loaded = grpc.loadPackageDefinition(loadSync(FILE, { longs: Number, enums: String, arrays: true }));
-const { Events, Processing } = (loaded as any).evener.v1;
-const errorType = protobuf.loadSync(FILE).lookupType("evener.v1.Error");
+// The script `generate` in `package.json` must have the same options, or the types do not match the messages.
+const definition = loadSync(FILE, { longs: Number, enums: String, arrays: true });
+const { v1 } = (grpc.loadPackageDefinition(definition) as unknown as ProtoGrpcType).evener;
 
 /** The connections to one server. */
 export interface Server {
   address: string;
   /** Whether there ever was a connection. */
   wasReached: boolean;
-  events: any;
-  processing: any;
+  events: EventsClient;
+  processing: ProcessingClient;
 }
 
 /** Connects to `host:port` when the first call is made. */
@@ -41,13 +45,15 @@ export function connect(address: string): Server {
     "grpc.keepalive_time_ms": PING_WAIT,
     "grpc.keepalive_timeout_ms": PING_WAIT,
   };
-  const of = (Service: any) => new Service(address, grpc.credentials.createInsecure(), options);
-  return { address, wasReached: false, events: of(Events), processing: of(Processing) };
+  const credentials = grpc.credentials.createInsecure();
+  const events = new v1.Events(address, credentials, options);
+  const processing = new v1.Processing(address, credentials, options);
+  return { address, wasReached: false, events, processing };
 }
 
 /** Decodes the error in the metadata of a failed call. */
-export function decodeError(bytes: Buffer): Record<string, any> {
-  return errorType.toObject(errorType.decode(bytes), { longs: Number, enums: String });
+export function decodeError(bytes: Buffer): pb.Error {
+  return v1.Error.deserialize(bytes);
 }
 
 /**
@@ -59,8 +65,11 @@ export async function reachable(server: Server): Promise<void> {
     return;
   }
   // Only a call says why there is no connection.
-  const failed = await unary(server.events, "head", {}, CAUSE_TIMEOUT).catch((error: grpc.ServiceError) => error);
-  if (failed.code === grpc.status.UNAVAILABLE) throw failed;
+  await unary(CAUSE_TIMEOUT, (options, done) => server.events.head({}, options, done)).catch(
+    (failed: grpc.ServiceError) => {
+      if (failed.code === grpc.status.UNAVAILABLE) throw failed;
+    },
+  );
   const details = `No connection was accepted for ${CONNECT_TIMEOUT / 1000} s`;
   throw Object.assign(new Error(details), { code: grpc.status.UNAVAILABLE, details });
 }
@@ -79,9 +88,16 @@ async function isConnected(channel: grpc.ChannelInterface, deadline: number): Pr
 }
 
 /** Calls a method with one request and one answer, which must arrive within this time, in milliseconds. */
-export function unary(service: any, method: string, request: object, timeout: number): Promise<any> {
+export function unary<Answer>(
+  timeout: number,
+  call: (options: grpc.CallOptions, done: grpc.requestCallback<Answer>) => void,
+): Promise<Answer> {
   return new Promise((resolve, reject) => {
-    const answered = (error: grpc.ServiceError | null, answer: any) => (error ? reject(error) : resolve(answer));
-    service[method](request, { deadline: Date.now() + timeout }, answered);
+    call({ deadline: Date.now() + timeout }, (error, answer) => (error ? reject(error) : resolve(answer!)));
   });
+}
+
+/** Returns the messages of a stream with their type: the stream's own iterator yields `any`. */
+export function received<Message>(call: grpc.ClientReadableStream<Message>): AsyncIterableIterator<Message> {
+  return call[Symbol.asyncIterator]();
 }

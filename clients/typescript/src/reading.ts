@@ -1,6 +1,7 @@
 /** The events of a read. */
 
 import { stored, type StoredEvent } from "./event.js";
+import type * as pb from "./messages.js";
 
 /**
  * The events of a read, in order. At its end `marker` is set: the condition of an append that is based on the read. Each
@@ -10,7 +11,7 @@ export class Reading<Data = any> implements AsyncIterable<StoredEvent<Data>> {
   marker?: number;
 
   constructor(
-    private readonly pages: () => AsyncGenerator<any>,
+    private readonly pages: () => AsyncGenerator<pb.ReadResponse | pb.TailResponse>,
     private readonly isTail: boolean,
   ) {}
 

@@ -7,7 +7,8 @@ import { type ServiceError } from "@grpc/grpc-js";
 
 import { converted, EvenerError } from "./error.js";
 import { stored, type StoredEvent } from "./event.js";
-import { reachable, type Server } from "./proto.js";
+import type * as pb from "./messages.js";
+import { reachable, received, type Server } from "./proto.js";
 
 /** Wait before a broken connection is opened again, in milliseconds. */
 const RECONNECT_WAIT = 1000;
@@ -40,6 +41,21 @@ export interface Delivery<Data = any> {
  */
 export type Handler<Data = any> = (delivery: Delivery<Data>) => void | Promise<void>;
 
+/** The reset of a processor, as the hooks of its replay receive it. */
+export interface Reset {
+  /** The position from which events are handled again. */
+  from: number;
+  /** The number of the reset, from 1. It stays the same if a hook is retried. */
+  generation: number;
+  /** The fence to pass to a database: a handler from before the reset, which may still run, has a lower epoch. */
+  epoch: number;
+  /** The context that was given with the reset. */
+  context?: any;
+}
+
+/** A hook of a replay. It runs at least once, in one of the connected programs, and is retried after any error. */
+export type Hook = (reset: Reset) => void | Promise<void>;
+
 export interface WorkOptions {
   /** How many events of each server are handled at a time. */
   credits?: number;
@@ -47,23 +63,30 @@ export interface WorkOptions {
   concurrency?: number;
   /** Ends the work once it is aborted and everything is answered. By default Ctrl-C and SIGTERM do. */
   signal?: AbortSignal;
+  /** The hook that runs after a reset, before any event is handled. */
+  beforeReplay?: Hook;
+  /** The hook that runs when the replay has ended. New events are handled meanwhile. */
+  afterReplay?: Hook;
 }
 
-/** What a program tells a server first. */
-type Offer = { processor: string; credits: number; concurrency: number };
+/** The functions of a program: its handler of events, and its hooks. */
+type Handlers = { event: Handler; beforeReplay?: Hook; afterReplay?: Hook };
 
 /**
- * The handlers that ran when their connection was lost, by segment. Their events are delivered again, maybe by another
- * server, and events of these segments wait for them.
+ * The handlers and hooks that ran when their connection was lost, by segment. Their events are delivered again, maybe
+ * by another server. Events of these segments wait for them, and so do hooks.
  */
 type Unfinished = Map<number, Promise<unknown>>;
+
+/** The error if a server lacks a feature that the program needs: connecting again will not help. */
+class Unsupported extends Error {}
 
 /** Connects to all servers, and returns once the work has ended. */
 export async function work(
   servers: Server[],
   processor: string,
   handler: Handler,
-  { credits = 16, concurrency = 1, signal }: WorkOptions,
+  { credits = 16, concurrency = 1, signal, beforeReplay, afterReplay }: WorkOptions,
 ): Promise<void> {
   const [stop, unfinished]: [AbortController, Unfinished] = [new AbortController(), new Map()];
   const abort = () => stop.abort();
@@ -72,8 +95,9 @@ export async function work(
   signal?.addEventListener("abort", abort);
   if (signal?.aborted) abort();
   try {
-    const offer = { processor, credits, concurrency };
-    await Promise.all(servers.map((server) => connected(server, offer, handler, stop.signal, unfinished)));
+    const offer: pb.Offer = { processor, credits, concurrency, hooks: Boolean(beforeReplay ?? afterReplay) };
+    const handlers = { event: handler, beforeReplay, afterReplay };
+    await Promise.all(servers.map((server) => connected(server, offer, handlers, stop.signal, unfinished)));
     await Promise.all(unfinished.values());
   } finally {
     // After a permanent error of one server, the others end too.
@@ -85,8 +109,8 @@ export async function work(
 
 async function connected(
   server: Server,
-  offer: Offer,
-  handler: Handler,
+  offer: pb.Offer,
+  handlers: Handlers,
   stop: AbortSignal,
   unfinished: Unfinished,
 ) {
@@ -96,10 +120,10 @@ async function connected(
   while (!stop.aborted) {
     try {
       await reachable(server);
-      if (!stop.aborted) await serve(server, offer, handler, stop, answered, unfinished);
+      if (!stop.aborted) await serve(server, offer, handlers, stop, answered, unfinished);
     } catch (failed) {
       const error = converted(failed as ServiceError, server);
-      if (error instanceof EvenerError && !error.isTemporary) throw error;
+      if (error instanceof Unsupported || (error instanceof EvenerError && !error.isTemporary)) throw error;
       const why = `${offer.processor} is not connected to ${server.address}, and tries again: ${error.message}`;
       if (!isReported) console.warn(why);
       isReported = true;
@@ -110,29 +134,36 @@ async function connected(
 
 async function serve(
   server: Server,
-  offer: Offer,
-  handler: Handler,
+  offer: pb.Offer,
+  handlers: Handlers,
   stop: AbortSignal,
   answered: () => void,
   unfinished: Unfinished,
 ) {
   const call = server.processing.work();
-  const end = () => call.write({ stop: {} });
-  call.write({ offer });
+  // After a lost connection nobody waits for an answer.
+  const send = (request: pb.WorkRequest) => void (call.writableEnded || call.write(request));
+  const end = () => send({ stop: {} });
+  send({ offer });
   stop.addEventListener("abort", end);
   const running = new Map<Promise<void>, number>();
-  const handle = async (delivery: any) => {
-    await unfinished.get(delivery.segment ?? 0);
-    const answer = await verdict(delivery, handler);
-    // After a lost connection nobody waits for the answer.
-    if (!call.writableEnded) call.write({ answer });
+  const start = (segment: number, earlier: unknown[], run: () => Promise<pb.Answer>) => {
+    const handling = Promise.all(earlier)
+      .then(async () => send({ answer: await run() }))
+      .finally(() => running.delete(handling));
+    running.set(handling, segment);
   };
   try {
-    for await (const { delivery } of call) {
+    for await (const { accepted, delivery, hook } of received(call)) {
       answered();
-      if (!delivery) continue;
-      const handling = handle(delivery).finally(() => running.delete(handling));
-      running.set(handling, delivery.segment ?? 0);
+      if (delivery) {
+        const { segment = 0 } = delivery;
+        start(segment, [unfinished.get(segment)], () => handle(delivery, handlers.event));
+      } else if (hook) {
+        start(hook.segment ?? 0, [...unfinished.values()], () => runHook(hook, handlers));
+      } else if (accepted && offer.hooks && !accepted.hooks) {
+        throw new Unsupported(`the node at ${server.address} is too old to run replay hooks; upgrade it`);
+      }
     }
   } finally {
     for (const [handling, segment] of running) {
@@ -143,20 +174,35 @@ async function serve(
   }
 }
 
-async function verdict(message: any, handler: Handler): Promise<object> {
-  const { delivery, event, context, segment = 0, mask = 0, epoch = 0, attempt = 1, replaying = false } = message;
-  const answer = (verdict: string, cause = "") => ({ delivery, verdict: `VERDICT_${verdict}`, cause });
+async function handle(message: pb.Delivery, handler: Handler): Promise<pb.Answer> {
+  const { delivery, event, segment = 0, mask = 0, epoch = 0, attempt = 1, replaying = false } = message;
   try {
-    const given = context === undefined ? {} : { context: JSON.parse(context) };
-    await handler({ event: stored(event), segment, mask, epoch, attempt, replaying, ...given });
-    return answer("HANDLED");
+    await handler({ event: stored(event), segment, mask, epoch, attempt, replaying, ...contextOf(message) });
+    return { delivery, verdict: "VERDICT_HANDLED" };
   } catch (error) {
     const cause = textOf(error);
-    if (error instanceof SetAside) return answer("SET_ASIDE", cause);
-    if (error instanceof Skip) return answer("SKIP", cause);
-    console.error(`the handler failed, and the event at position ${event.position ?? 0} is retried: ${shown(error)}`);
-    return answer("RETRY", cause);
+    if (error instanceof SetAside) return { delivery, verdict: "VERDICT_SET_ASIDE", cause };
+    if (error instanceof Skip) return { delivery, verdict: "VERDICT_SKIP", cause };
+    console.error(`the handler failed, and the event at position ${event?.position ?? 0} is retried: ${shown(error)}`);
+    return { delivery, verdict: "VERDICT_RETRY", cause };
   }
+}
+
+async function runHook(message: pb.Hook, handlers: Handlers): Promise<pb.Answer> {
+  const { number: delivery, after, from = 0, generation = 0, epoch = 0 } = message;
+  const name = after ? "afterReplay" : "beforeReplay";
+  try {
+    await handlers[name]?.({ from, generation, epoch, ...contextOf(message) });
+    return { delivery, verdict: "VERDICT_HANDLED" };
+  } catch (error) {
+    console.error(`the hook ${name} failed, and is retried: ${shown(error)}`);
+    return { delivery, verdict: "VERDICT_RETRY", cause: textOf(error) };
+  }
+}
+
+/** Returns an object with the context of the reset, if one was given. */
+function contextOf({ context }: pb.Delivery | pb.Hook): { context?: unknown } {
+  return context === undefined ? {} : { context: JSON.parse(context) };
 }
 
 /** Returns the text of anything that a handler throws, in valid UTF-8: a text that was cut may end in half a character. */

@@ -7,10 +7,11 @@ use std::{
     process::Stdio,
 };
 
-use evener_tests::test_cluster::{TestCluster, pause, signal};
+use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause, signal};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::Command,
+    time::timeout,
 };
 
 use super::EVENER;
@@ -105,6 +106,62 @@ async fn the_python_client_reports_what_would_go_wrong_silently() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/python_client.py");
     let output = Command::new(python).arg(script).env("EVENER_URI", cluster.url("n1")).output().await.unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// Prints its events and the hooks of a replay. The first attempt of `before_replay` fails.
+const HOOKS_PROGRAM: &str = "
+import sys
+from evener import Client
+
+attempts = 0
+
+def before(reset):
+    global attempts
+    attempts += 1
+    print('before', attempts, reset.start, reset.generation, reset.context['why'], flush=True)
+    if attempts == 1:
+        raise RuntimeError('not yet')
+
+async def after(reset):
+    print('after', reset.start, reset.generation, reset.context['why'], flush=True)
+
+def handle(delivery):
+    print('replayed' if delivery.replaying else 'handled', delivery.event.position, flush=True)
+
+Client(sys.argv[1]).work('hooked', handle, before_replay=before, after_replay=after)
+";
+
+/// Runs a program that handles the processor `hooked`, resets the processor, and checks what the program prints.
+pub(super) async fn check_replay_hooks(cluster: &TestCluster, program: &mut Command) {
+    cluster.run_ok(&["processor", "create", "hooked", "--remote", "--segments", "1"]).await;
+    for _ in 0..3 {
+        cluster.run_ok(&["append", "s", "--type", "credited", "--data", "{}"]).await;
+    }
+    let running = program.arg(cluster.url("n1")).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    cluster.wait_passed("hooked").await;
+    let context = r#"{"why":"schema"}"#;
+    cluster.run_ok(&["processor", "reset", "hooked", "--to", "1", "--replay-context", context, "--yes"]).await;
+    cluster
+        .wait_for("hooked", "replayed", |processor| {
+            processor.replay.as_ref().is_some_and(|replay| replay.phase == "ended")
+        })
+        .await;
+    signal(&running, "-INT").await;
+    let output = timeout(TIMEOUT, running.wait_with_output()).await.unwrap().unwrap();
+    assert!(output.status.success(), "it ends when it has answered everything");
+    let printed = String::from_utf8(output.stdout).unwrap();
+    let first_run = "handled 0\nhandled 1\nhandled 2\n";
+    let replay = "before 1 1 1 schema\nbefore 2 1 1 schema\nreplayed 1\nreplayed 2\nafter 1 1 schema\n";
+    assert_eq!(printed, format!("{first_run}{replay}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hooks_in_python_run_before_and_after_a_replay_and_are_retried() {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &[]).await;
+    let client = client_copy(cluster.folder(), "python").await;
+    let Some(python) = python_with(cluster.folder(), &[&client]).await else { return };
+    check_replay_hooks(&cluster, Command::new(python).arg("-c").arg(HOOKS_PROGRAM)).await;
 }
 
 /// Handles events slowly, and prints the position of each when it is done.

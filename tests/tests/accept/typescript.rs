@@ -11,7 +11,7 @@ use tokio::{
 
 use super::{
     EVENER,
-    python::{NODES, client_copy, first_program},
+    python::{NODES, check_replay_hooks, client_copy, first_program},
 };
 
 /// Appends on a condition that holds once, and prints what came of it.
@@ -78,16 +78,51 @@ console.log((await reading.all()).length, (await reading.all()).length);
 client.close();
 "#;
 
+/// Prints its events and the hooks of a replay. The first attempt of `beforeReplay` fails.
+const HOOKS: &str = r#"
+import { Client } from "evener";
+
+const client = new Client(process.argv[2]);
+let attempts = 0;
+const beforeReplay = ({ from, generation, context }) => {
+  console.log(`before ${++attempts} ${from} ${generation} ${context.why}`);
+  if (attempts === 1) throw new Error("not yet");
+};
+const afterReplay = async ({ from, generation, context }) => console.log(`after ${from} ${generation} ${context.why}`);
+const handler = ({ event, replaying }) => console.log(`${replaying ? "replayed" : "handled"} ${event.position}`);
+await client.work("hooked", handler, { beforeReplay, afterReplay });
+client.close();
+"#;
+
+/// Returns the folder of a built copy of the client; `None` if npm or the dependencies are not available.
+async fn installed_client(folder: &Path) -> Option<String> {
+    let client = client_copy(folder, "typescript").await;
+    let install = ["install", "--ignore-scripts", "--include=dev", "--no-audit", "--no-fund", "--loglevel=error"];
+    let installed = Command::new("npm").args(install).current_dir(&client).output().await;
+    if !installed.as_ref().is_ok_and(|output| output.status.success()) {
+        eprintln!("skipped: npm install: {installed:?}");
+        return None;
+    }
+    // The build is a step of its own, so that a type error fails the test instead of skipping it.
+    let built = Command::new("npm").args(["run", "prepare"]).current_dir(&client).output().await.unwrap();
+    assert!(built.status.success(), "{built:?}");
+    Some(client)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hooks_in_javascript_run_before_and_after_a_replay_and_are_retried() {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &[]).await;
+    let Some(client) = installed_client(cluster.folder()).await else { return };
+    let path = Path::new(&client).join("hooks.mjs");
+    std::fs::write(&path, HOOKS).unwrap();
+    check_replay_hooks(&cluster, Command::new("node").arg(path)).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn programs_in_javascript_append_on_conditions_and_handle_events() {
     let cluster = TestCluster::three_nodes(EVENER, &[]).await;
-    let client = client_copy(cluster.folder(), "typescript").await;
-    let install = ["install", "--no-audit", "--no-fund", "--loglevel=error"];
-    let installed = Command::new("npm").args(install).current_dir(&client).output().await;
-    match installed {
-        Ok(output) if output.status.success() => {}
-        other => return eprintln!("skipped: npm install: {other:?}"),
-    }
+    let Some(client) = installed_client(cluster.folder()).await else { return };
     let node = async |program: &str, file: &str| {
         let path = Path::new(&client).join(file);
         std::fs::write(&path, program).unwrap();
