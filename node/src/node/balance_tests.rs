@@ -56,3 +56,13 @@ async fn p7_no_node_owns_more_segments_than_it_takes_and_the_others_share_the_re
     cluster.restart(1).await.unwrap();
     wait_for(cluster.node(1), even).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn p7_nodes_own_segments_in_proportion_to_their_weights() {
+    let started = |node: NodeBuilder| {
+        let weigh = |settings: &mut Settings| settings.weight = settings.name[1..].parse().unwrap();
+        node.set(weigh).processor(Processor::new("totals").on_any(ignore).segments(12))
+    };
+    let cluster = TestCluster::start(3, started).await.unwrap();
+    wait_for(cluster.node(1), |cluster| segments(cluster) == [2, 4, 6]).await;
+}

@@ -63,13 +63,31 @@ async fn a_change_that_is_requested_everywhere_at_once_is_made_once() {
         case.make_at_once(&cluster, [Uuid::new_v4(); 3]).await;
         cluster.wait_for("p", "changed once", |processor| processor.segments.len() == segments).await;
     }
+    let others = [vec![case::move_to("p", 0, "n2")], case::of_whole("p")];
+    for case in others.iter().flatten().filter(|case| !case.deletes()) {
+        let (id, before) = (Uuid::new_v4(), operations(&cluster).await);
+        let answers = case.make_at_once(&cluster, [id; 3]).await;
+        assert!(answers.iter().all(|answer| answer.changed == answers[0].changed), "{answers:?}");
+        assert_eq!(operations(&cluster).await, before + 1, "{answers:?}");
+    }
     // Requests with different ids wait for the change that is pending.
     let (segment, lock) = block_a_segment(&cluster).await;
     let answers = merge("busy", segment).make_at_once(&cluster, [(); 3].map(|()| Uuid::new_v4())).await;
     assert_eq!(answers.map(|answer| answer.state), [OperationState::Waiting; 3]);
     split("busy", segment).assert_refused(&cluster, "EV0303", "is being split or merged").await;
+    // Changes of the whole processor do not wait for it, and do not end it.
+    for case in case::of_whole("busy").iter().filter(|case| !case.deletes()) {
+        case.make_at_once(&cluster, [(); 3].map(|()| Uuid::new_v4())).await;
+    }
     std::fs::remove_file(lock).unwrap();
     cluster.wait_for("busy", "merged", |processor| processor.segments.len() == 1).await;
+}
+
+/// Returns the number of changes that the cluster has made.
+async fn operations(cluster: &TestCluster) -> usize {
+    let server = cluster.url(&cluster.leader().await);
+    let listed = cluster.run_ok(&["operations", "--limit", "100", "-o", "json", "--server", &server]).await;
+    serde_json::from_str::<Vec<Value>>(&listed).unwrap().len()
 }
 
 #[tokio::test(flavor = "multi_thread")]

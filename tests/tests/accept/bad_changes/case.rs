@@ -49,6 +49,11 @@ impl Case {
         [serde_json::from_str(&cli.unwrap()).unwrap(), http.unwrap(), rust.unwrap()]
     }
 
+    /// Returns whether it deletes something.
+    pub(super) fn deletes(&self) -> bool {
+        self.method == Method::DELETE
+    }
+
     /// Makes the change in Rust.
     pub(super) async fn by_rust(&self, cluster: &TestCluster, operation: Uuid) -> Result<Operation, ApiError> {
         let change = Change { operation, ..Change::new(self.what.clone()) };
@@ -162,18 +167,22 @@ pub(super) fn of_sequence(name: &str) -> Vec<Case> {
 
 /// Returns every change of a processor, of its segments and of its sequences.
 pub(super) fn of_processor(name: &str) -> Vec<Case> {
+    of_whole(name).into_iter().chain(of_segment(name, 0)).chain(of_sequence(name)).collect()
+}
+
+/// Returns every change of a processor as a whole.
+pub(super) fn of_whole(name: &str) -> Vec<Case> {
     let edit = What::EditProcessor(name.into(), DefinitionEdit { concurrency: Some(2), ..DefinitionEdit::default() });
-    let whole = [
+    vec![
         processor("pause", name, "", json!({}), What::Pause(name.into())),
         processor("resume", name, "", json!({}), What::Resume(name.into())),
         processor("throttle", name, "--rate 5", json!({"rate": 5}), What::Throttle(name.into(), Some(5))),
         processor("edit", name, "--concurrency 2", json!({"concurrency": 2}), edit),
-        scale(name, 1, 2),
+        scale(name, 1, 4),
         reset(name, "beginning", ""),
         promote(name, 1),
         delete(format!("processor delete {name} --yes"), format!("/processors/{name}"), What::Delete(name.into())),
-    ];
-    whole.into_iter().chain(of_segment(name, 0)).chain(of_sequence(name)).collect()
+    ]
 }
 
 /// Returns every change of the context `c`.
