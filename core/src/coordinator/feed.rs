@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::{Bounds, Coordinator, Effect, ProcessorView, owned_segment::OwnedSegment};
 use crate::{
-    id::{Epoch, Position},
+    id::Position,
     letter::truncate,
     segment::{Segment, SegmentSet},
     time::Moment,
@@ -59,17 +59,6 @@ impl Coordinator {
             let stalled = view.segments.get(id).and_then(|segment| segment.stalled);
             if owned.from < self.head {
                 owned.stall(now, position, stalled, &cause);
-            }
-        }
-    }
-
-    /// Blocks the segments that share events with `part` and were claimed up to `epoch`, at their next event.
-    pub(super) fn unable(&mut self, now: Moment, part: Segment, epoch: Epoch, cause: &str) {
-        let Some(view) = &self.view else { return };
-        let cause = truncate(cause, view.cause_bytes_max);
-        for (id, owned) in &mut self.segments {
-            if owned.epoch <= epoch && owned.segment.overlaps(part) {
-                owned.stall(now, owned.from, view.segments.get(id).and_then(|segment| segment.stalled), &cause);
             }
         }
     }

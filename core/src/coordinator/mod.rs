@@ -51,7 +51,7 @@ use crate::{
     command::{Emission, Progress, RefusalReason, Stale},
     id::{Epoch, LogIndex, NodeId, Position, ProcessorId, SegmentId},
     letter::SequenceKey,
-    segment::{Segment, SegmentSet},
+    segment::SegmentSet,
     time::Moment,
     worker::{EventNames, Report, SetAsideSequence, SetAsideSequences, Settings, Work},
 };
@@ -145,15 +145,6 @@ pub enum Input<T> {
         /// The first of these events.
         position: Position,
         /// Why they have no names.
-        cause: String,
-    },
-    /// Events of a part cannot be handled, whether or not there are any.
-    Unable {
-        /// The part.
-        part: Segment,
-        /// The latest claim for which this holds. A reset, which ends it, renews all claims.
-        epoch: Epoch,
-        /// Why they cannot be handled.
         cause: String,
     },
     /// A worker reports.
@@ -290,7 +281,6 @@ impl Coordinator {
             Input::Head(head) => self.head = self.head.max(head),
             Input::Block { from, to, works } => self.block(now, from, to, works, &mut effects),
             Input::Unnamed { position, cause } => self.unnamed(now, position, &cause),
-            Input::Unable { part, epoch, cause } => self.unable(now, part, epoch, &cause),
             Input::Report(worker, report) => self.report(worker, report),
             Input::WorkerPaused(worker) => {
                 if let Some(owned) = self.segment_of_worker(worker) {

@@ -49,7 +49,9 @@ impl State {
                 processor.renew_claims(&mut self.issued, index);
                 processor.changed = index;
                 self.mark_changed(index);
-                return Outcome::Changed(stalled as u64);
+                // Segments without events are not stalled in the log, and continue too.
+                let least = u64::from(level >= FeatureLevel::MANY_SEQUENCES);
+                return Outcome::Changed(least.max(stalled as u64));
             }
         };
         processor.replaces_rows |= to != ResetTo::ReplayEnd;

@@ -494,6 +494,8 @@ impl State {
             let why = segment.reason.as_ref().map(describe::halt);
             if [STALLED, PREPARING].contains(&segment.phase) {
                 still.push(self.standstill(&segment, why.clone().unwrap_or_default(), segment.until));
+            } else if let Some(reason) = self.database.reason(segment.epoch) {
+                still.push(self.standstill(&segment, reason, None));
             } else if let Some((cause, _)) = &self.refusal {
                 still.push(self.standstill(&segment, format!("the log refuses its progress: {cause}"), None));
             }

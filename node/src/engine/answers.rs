@@ -72,7 +72,7 @@ impl Engine {
     }
 
     /// Collects what the owners of segments report about one processor, or about all.
-    async fn reported_by_owners(&self, of: Option<&str>) -> OfProcessors {
+    pub(super) async fn reported_by_owners(&self, of: Option<&str>) -> OfProcessors {
         let reported = self.status_of(|state, node| {
             let processors = state.processors.values();
             let mut meant =

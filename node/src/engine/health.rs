@@ -1,9 +1,9 @@
 //! The health of a node: whether it can answer, and what operators should look at.
 
-use evener_core::state::State;
+use evener_core::{coordinator::STALLED, id::SegmentId, state::State};
 
 use super::{Unowned, leader, local::Engine, node_status::unowned, votes};
-use crate::{health::Check, log_writer};
+use crate::{health::Check, log_writer, status::Standstill};
 
 /// The check of processors.
 const PROCESSORS: &str = "processors";
@@ -19,8 +19,9 @@ fn damage(chunks: usize) -> Option<String> {
     (chunks > 0).then(|| format!("{chunks} chunks of the log are damaged: {why}"))
 }
 
-/// Returns why segments of processors make no progress, if any: the first one, and how many there are.
-fn standstill(state: &State) -> Option<String> {
+/// Returns why segments of processors make no progress, if any: the first one, and how many there are. `own` are the
+/// reports of this node on its segments.
+fn standstill(state: &State, own: &[Standstill]) -> Option<String> {
     let stalled = state.processors.values().flat_map(|processor| {
         let shares = processor.segments.iter().filter(|_| !processor.role.is_released());
         let stalled = shares.filter_map(|(segment, share)| Some((segment, share.stalled.as_ref()?)));
@@ -32,7 +33,15 @@ fn standstill(state: &State) -> Option<String> {
     let unowned = unowned(state).into_iter();
     let unowned =
         unowned.map(|Unowned { processor, segment, reason }| format!("{processor}/{segment} has no owner: {reason}"));
-    let mut all = stalled.chain(unowned);
+    let is_in_log = |still: &Standstill| {
+        let share = state.processor(&still.processor).and_then(|known| known.segments.get(&SegmentId(still.segment)));
+        share.is_some_and(|share| share.stalled.is_some())
+    };
+    let own = own.iter().filter(|still| still.state == STALLED && !is_in_log(still));
+    let own = own.map(|Standstill { processor, segment, reason, .. }| {
+        format!("{processor}/{segment} is stalled: {}", reason.lines().next().unwrap_or_default())
+    });
+    let mut all = stalled.chain(own).chain(unowned);
     let first = all.next()?;
     match all.count() {
         0 => Some(first),
@@ -57,7 +66,9 @@ impl Engine {
         // Dropped log lines do not make it refuse requests.
         let log = Check { name: "log", vital: false, trouble: None, note: log_writer::trouble() };
         // Other processors continue, and this node can answer.
-        let processors = Check { name: PROCESSORS, vital: false, trouble: None, note: standstill(&cluster.state()) };
+        let own = self.board().standstills();
+        let processors =
+            Check { name: PROCESSORS, vital: false, trouble: None, note: standstill(&cluster.state(), &own) };
         let check = |name, vital, trouble| Check { name, vital, trouble, note: None };
         vec![
             check("node", true, stopped.map(|why| format!("it has stopped: {why}"))),

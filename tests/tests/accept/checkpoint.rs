@@ -180,19 +180,18 @@ async fn a_database_that_is_ahead_of_a_restored_backup_is_reported_until_a_reset
     assert!(reason.contains(" > 100: ") && reason.contains("reset ledger --to head --tokens-beyond-head"), "{reason}");
     let health = restored.get("r1", "/healthz?verbose").await;
     assert!(health.contains("WARN processors: ledger/") && health.contains("token beyond head: 1"), "{health}");
-    // Segments stall one after the other.
     let stalled = |processor: &Processor| processor.segments.iter().filter(|it| it.state == "stalled").count();
     let measured = restored.gauge("r1", "evener_segments_stalled", "ledger").await;
-    let shown = stalled(&processor).max(1)..=stalled(&restored.processor("ledger").await);
-    assert!(shown.contains(&measured), "{measured} stalled segments in the metric, {shown:?} in the status");
+    assert_eq!(measured, stalled(&processor));
+    assert!(processor.segments.iter().all(|segment| segment.waits_with.is_none()), "there is no event to skip");
+    let reset = ["processor", "reset", "ledger", "--to", "head", "--tokens-beyond-head"];
+    let tried = restored.run_ok(&[&reset[..], &["--dry-run"]].concat()).await;
+    assert!(tried.contains(&format!("{measured} stalled segment")), "{tried}");
     // The positions from 100 on get other events.
     import(&restored, 200..300).await;
     let pool = Database::Sqlite(SqlitePool::connect(&url).await.unwrap());
     assert!(pool.entries().await.iter().filter(|(position, _)| *position >= 100).count() <= 50, "nothing is mixed");
 
-    let reset = ["processor", "reset", "ledger", "--to", "head", "--tokens-beyond-head"];
-    let tried = restored.run_ok(&[&reset[..], &["--dry-run"]].concat()).await;
-    assert!(tried.contains("stalled segment"), "{tried}");
     restored.run_ok(&[&reset[..], &["--yes"]].concat()).await;
     wait_done(&restored).await;
     assert_eq!(restored.gauge("r1", "evener_segments_stalled", "ledger").await, 0);

@@ -1,7 +1,13 @@
 //! Resets, and the number of events that a reset affects.
 
 use evener_cluster::SearchPhase;
-use evener_core::{command, id::Position, processor::Processor, replay::ResetTo};
+use evener_core::{
+    command,
+    coordinator::STALLED,
+    id::{Epoch, Position},
+    processor::{Processor, Share},
+    replay::ResetTo,
+};
 use evener_store::{
     EventReader,
     events::{Query, ReadError},
@@ -42,7 +48,10 @@ pub(super) async fn reset(
         return Ok(done);
     }
     if to == ResetTo::TokensBeyondHead {
-        let stalled = processor(engine, &name)?.segments.values().filter(|share| share.stalled.is_some()).count();
+        let reported = engine.reported_by_owners(Some(&name)).await.standstills;
+        let is_reported = |epoch: Epoch| reported.iter().any(|still| still.epoch == epoch.0 && still.state == STALLED);
+        let is_stalled = |share: &&Share| share.stalled.is_some() || is_reported(share.claim.epoch);
+        let stalled = processor(engine, &name)?.segments.values().filter(is_stalled).count();
         let plural = if stalled == 1 { "" } else { "s" };
         let why = format!("{stalled} stalled segment{plural} would continue; nothing was changed");
         return Ok(Done { changed: Some(stalled as u64), why: Some(why), ..done });
