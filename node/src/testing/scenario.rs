@@ -56,7 +56,7 @@ const STEP_WAIT: Duration = Duration::from_secs(3_600);
 /// ```
 ///
 /// # Panics
-/// If the node does not start, a given event is set aside, or a segment stalls.
+/// If the node does not start, a given event is set aside or skipped, or a segment stalls.
 #[must_use = "nothing runs until this is awaited"]
 pub struct Scenario {
     processor: Processor,
@@ -69,6 +69,7 @@ pub struct ScenarioResult {
     node: Node,
     emitted: Vec<Stored>,
     set_aside: Vec<DeadLetter>,
+    skipped: u64,
 }
 
 impl Scenario {
@@ -93,6 +94,7 @@ impl Scenario {
         let node = Node::ephemeral().processor(self.processor).start().await?;
         let given = step(&node, self.given).await?;
         assert!(given.set_aside.is_empty(), "a given event was set aside: {}", given.causes());
+        assert!(given.skipped == 0, "a given event has failed and was skipped");
         step(&node, self.when).await
     }
 }
@@ -107,10 +109,17 @@ impl IntoFuture for Scenario {
 }
 
 impl ScenarioResult {
-    /// Asserts that no event was set aside.
+    /// Asserts that no event was set aside or skipped.
     #[track_caller]
     pub fn then_handled(&self) -> &Self {
         assert!(self.set_aside.is_empty(), "events were set aside: {}", self.causes());
+        self.then_skipped(0)
+    }
+
+    /// Asserts that this many events have failed and were skipped.
+    #[track_caller]
+    pub fn then_skipped(&self, events: u64) -> &Self {
+        assert!(self.skipped == events, "{} events were skipped, expected {events}", self.skipped);
         self
     }
 
@@ -166,7 +175,7 @@ async fn step(node: &Node, events: Vec<RawEvent>) -> Result<ScenarioResult, ApiE
         if is_passed && processor.set_aside.dead == processor.set_aside.sequences {
             let emitted = node.read(Criteria::ANY).context(&context.to_string()).from(appended.next);
             let (emitted, set_aside) = (emitted.await?.events, node.dead_letters(processor.name).list().await?);
-            return Ok(ScenarioResult { node: node.clone(), emitted, set_aside });
+            return Ok(ScenarioResult { node: node.clone(), emitted, set_aside, skipped: processor.skipped });
         }
         let reason = processor.segments.iter().find_map(|segment| segment.reason.as_deref());
         assert!(
@@ -206,6 +215,7 @@ mod tests {
             ..0 => Err(Error::retry("it is negative")),
             2 if attempt < 3 => Err(Error::retry("not yet")),
             0 => Ok(()),
+            100.. => Err(Error::skip("it is too large")),
             _ => emit.append("s", [Counted { key, left: left - 1 }]),
         }
     }
@@ -224,6 +234,12 @@ mod tests {
             |outcome| outcome.then_set_aside("2", ""),
         ];
         assert!(wrong.iter().all(|then| catch_unwind(AssertUnwindSafe(|| then(&outcome))).is_err()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    #[should_panic(expected = "1 events were skipped, expected 0")]
+    async fn a_skipped_event_is_not_handled() {
+        scenario().when("s", [Counted { key: 4, left: 100 }]).await.then_skipped(1).then_handled();
     }
 
     #[tokio::test(start_paused = true)]
