@@ -58,6 +58,7 @@ pub(super) struct Args {
     /// The events of all stores are copied in the order of their recorded times. Stores can be added and removed
     /// between two runs: each continues where its name has come to.
     #[arg(long = "and", value_name = "NAME=STORE", requires = "follow", value_parser = named_store)]
+    #[arg(conflicts_with_all = ["from", "to", "limit"])]
     others: Vec<(String, String)>,
     /// How long an event waits for an earlier one of a store that has no new events; later ones are copied out of order
     #[arg(long, value_name = "TIME", default_value = "1s", requires = "others", value_parser = duration)]
