@@ -66,3 +66,14 @@ async fn p7_nodes_own_segments_in_proportion_to_their_weights() {
     let cluster = TestCluster::start(3, started).await.unwrap();
     wait_for(cluster.node(1), |cluster| segments(cluster) == [2, 4, 6]).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_change_is_done_only_once_the_node_that_answers_shows_it() {
+    let started = |node: NodeBuilder| node.processor(Processor::new("p").on_any(ignore).segments(1));
+    let cluster = TestCluster::start(3, started).await.unwrap();
+    for nth in 1..30 {
+        let processor = cluster.node(1 + nth % 3).processor("p");
+        assert_eq!(processor.split(None).await.unwrap().state, crate::engine::OperationState::Done);
+        assert_eq!(processor.status().await.unwrap().segments.len() as u32, nth + 1);
+    }
+}
