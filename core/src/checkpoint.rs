@@ -25,8 +25,8 @@
 //! **Letters that are not [listed](crate::letter::Unlisted)** may lack a record although `next` has passed them. They
 //! get one once they are listed: nothing handles them before. A replay does handle them, and if it is cancelled before
 //! the log learns of that, they are set aside again. So a replay writes a record for each of them that it handles.
-//! This covers a processor's own letters. A version that is promoted while it is behind also inherits letters, which
-//! its earlier claims do not know: if its replay is cancelled, it may handle the last of them again.
+//! A version that is promoted while it is behind also inherits letters, which its earlier claims do not know. If some
+//! of them are not listed, it cannot cancel its replay.
 //!
 //! **Other logs.** The database may outlive the log. Rows of a deleted processor do not apply to a new one with the
 //! same name. After a [restore](Restored) from a backup, the database can have the effects of events that the log no

@@ -119,8 +119,8 @@ impl FeatureLevel {
     /// From this level on commands and webhooks can handle several events of a segment at the same time.
     pub const CONCURRENCY: Self = Self(10);
     /// From this level on more than 65,536 sequences can be set aside, and a letter that is queued behind others does
-    /// not count as a change of its processor. A promotion also takes account of letters that a reset has dropped,
-    /// and accepting tokens beyond the head always counts as a change.
+    /// not count as a change of its processor. A promotion also takes account of letters that a reset has dropped
+    /// or that are not listed, and accepting tokens beyond the head always counts as a change.
     pub const MANY_SEQUENCES: Self = Self(11);
     /// The level of this build.
     pub const CURRENT: Self = Self::MANY_SEQUENCES;

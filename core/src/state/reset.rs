@@ -36,6 +36,9 @@ impl State {
                 return invalid(Invalid::ResetBeyondHead { position, head });
             }
             ResetTo::At(position) => processor.move_tokens(position, &mut dropped),
+            ResetTo::ReplayEnd if level >= FeatureLevel::MANY_SEQUENCES && processor.inherits_unlisted(&dropped) => {
+                return invalid(Invalid::NoReplay(name.into()));
+            }
             ResetTo::ReplayEnd => match processor.end_replay() {
                 Some(skipped) => {
                     processor.set_aside_again(&dropped, now);
@@ -152,6 +155,13 @@ impl Processor {
         self.set_aside.retain(|_, set_aside| !set_aside.letters.is_empty());
         self.count_letters();
         moved
+    }
+
+    /// Returns whether it catches up after a promotion, not a reset, and has inherited letters that are not listed. Its
+    /// [database](crate::checkpoint) has no records of those that it has handled, so they must not be set aside again.
+    fn inherits_unlisted(&self, dropped: &Dropped) -> bool {
+        self.replay.as_ref().is_some_and(|replay| replay.phase == ReplayPhase::Ended)
+            && dropped.values().any(|letters| letters.once_unlisted().next().is_some())
     }
 
     /// Moves all tokens to the end of the replay; returns the number of positions skipped, or `None` if none replays.

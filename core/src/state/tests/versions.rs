@@ -209,6 +209,21 @@ fn an_event_that_the_replaced_version_has_set_aside_is_new_for_the_other_one() {
     assert!(log.state.processor("p").unwrap().replay.as_ref().unwrap().dropped.is_empty());
 }
 
+#[test]
+fn p5_a_version_that_has_inherited_unlisted_letters_cannot_skip_them() {
+    for is_listed in [true, false] {
+        let mut log = set_up(OnError::SetAside, 3);
+        let letter = set_aside(&log, "s1", 1, 1);
+        pass(&mut log, "p", 3, vec![letter]);
+        let set_aside = log.state.processors.values_mut().flat_map(|processor| processor.set_aside.values_mut());
+        set_aside.filter(|_| !is_listed).for_each(|aside| assert!(aside.letters.push_unlisted(Position(2), false)));
+        create(&mut log, 2);
+        log.change(Change::Promote("p".into(), Promote { force: true, leave_letters: true, version: None }));
+        let expected = if is_listed { Outcome::Changed(3) } else { refused(Invalid::NoReplay("p".into())) };
+        assert_eq!(log.change(Change::Reset("p".into(), ResetTo::ReplayEnd, None)), expected);
+    }
+}
+
 /// Returns version 2 in place, reset while the second of three events was set aside, and version 3 behind it.
 fn reset_with_a_letter() -> Log {
     let mut log = set_up(OnError::SetAside, 3);
