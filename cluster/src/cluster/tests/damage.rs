@@ -1,6 +1,6 @@
 //! P8: damage that no copy of a sealed chunk repairs: in the open chunk, in the other files, and on a majority.
 
-use evener_store::{chunk::chunk_file, disk::Op, events::Query};
+use evener_store::{ChunkInfo, chunk::chunk_file, disk::Op, events::Query};
 
 use super::*;
 use crate::verify::verify_directory;
@@ -59,7 +59,11 @@ impl TestCluster {
         loop {
             assert_eq!(self.nodes[&nth].status().stopped, None);
             let damage = verify_directory(&self.disks[&nth]).unwrap().unwrap().log.damage;
-            if damage.is_empty() && self.can_read(nth) {
+            // At rest, a chunk without its footer is one that a start seals.
+            let mut sealed = self.nodes[&nth].journal.chunks().into_iter().filter(|chunk| chunk.hash.is_some());
+            let has_footer =
+                |chunk: ChunkInfo| self.disks[&nth].len(&chunk_file(chunk.first)).unwrap() == Some(chunk.bytes);
+            if damage.is_empty() && sealed.all(has_footer) && self.can_read(nth) {
                 return;
             }
             assert!(begun.elapsed() < TEST_TIMEOUT, "n{nth} is never repaired: {damage:?}");
