@@ -28,7 +28,7 @@ pub(crate) struct Args {
     /// Wait only for the events before this position, such as the `next` of an append
     #[arg(long, value_name = "POSITION", value_parser = number::<u64>)]
     position: Option<u64>,
-    /// Exit with status 9 if events are set aside or were ever skipped
+    /// Also wait for retries that were requested, and exit with status 9 if events are set aside or were ever skipped
     #[arg(long)]
     strict: bool,
     #[command(flatten)]
@@ -56,7 +56,10 @@ impl Args {
                         None => heads(&client, &processors).await?,
                     }),
                 };
-                Ok(condition(&processors, heads))
+                Ok(match condition(&processors, heads) {
+                    Condition::Met if strict => processors.iter().find_map(retrying).unwrap_or(Condition::Met),
+                    condition => condition,
+                })
             };
             wait_args.wait(&client, "caught up", check).await
         })?;
@@ -127,6 +130,17 @@ fn condition_of(processor: &Processor, head: Position) -> Condition {
             Condition::Blocked(format!("{name}/{id} is {state}{why}{again} (see: evener processor show {name})"))
         }
     }
+}
+
+/// Returns what to wait for if a processor has set-aside events that are due and were not tried yet.
+fn retrying(processor: &Processor) -> Option<Condition> {
+    let is_untried = |segment: &Segment| {
+        segment.set_aside.sequences > 0
+            && segment.attempt == Some(0)
+            && segment.retry_at.is_some()
+            && !is_stalled(segment)
+    };
+    processor.segments.iter().any(is_untried).then(|| Condition::Unmet(format!("{} retries events", processor.name)))
 }
 
 /// Returns whether a lagging segment needs more than time.
@@ -229,6 +243,16 @@ mod tests {
         system.definition = serde_json::json!({"context": "system"});
         let heads = Heads::from([(ContextId::DEFAULT, Position(99)), (system.context(), HEAD)]);
         assert_eq!(condition(&[system], &heads), Condition::Met);
+    }
+
+    #[test]
+    fn a_requested_retry_is_waited_for_until_it_has_failed() {
+        for (state, attempt, waits) in [("caught-up", 0, true), ("caught-up", 1, false), ("paused", 0, false)] {
+            let mut retried = processor(state, &[(state, 0)]);
+            let segment = &mut retried.segments[0];
+            (segment.set_aside.sequences, segment.attempt, segment.retry_at) = (1, Some(attempt), Some("now".into()));
+            assert_eq!(retrying(&retried).is_some(), waits, "{state}, attempt {attempt}");
+        }
     }
 
     #[test]
