@@ -139,7 +139,7 @@ async function showBusiest(element) {
   const rows = Array.isArray(answer) ? answer : [];
   table(list, BUSIEST, rows);
   list.hidden = rows.length === 0;
-  text(note, Array.isArray(answer) ? `Of the latest events, as of ${at(Date.now())}.` : answer?.message ?? 'The node does not answer.');
+  text(note, Array.isArray(answer) ? `Of at most the latest 16,384 events, as of ${at(Date.now())}.` : answer?.message ?? 'The node does not answer.');
 }
 
 /** Shows a replay that has not ended. */

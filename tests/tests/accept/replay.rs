@@ -149,5 +149,5 @@ async fn p10_a_refused_reset_gives_its_reason_and_changes_nothing() {
     let after = cluster.processor("totals").await;
     assert!(after.replay.is_none() && after.segments.iter().all(|segment| segment.token == 10), "{after:?}");
     let (_, stderr) = cluster.run_err(&["processor", "reset", "totals", "--to", "beginning"]).await;
-    assert!(stderr.contains("it would handle 10 events again, and there is no terminal to ask at"), "{stderr}");
+    assert!(stderr.contains("it would handle 10 events again; there is no terminal to confirm it"), "{stderr}");
 }

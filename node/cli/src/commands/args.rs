@@ -194,7 +194,7 @@ impl DestructiveArgs {
         }
         let losses = losses(action, what, &trial);
         if !(std::io::stdin().is_terminal() && std::io::stderr().is_terminal()) {
-            return Err(ApiError::new(&codes::NOT_CONFIRMED, format!("{losses}, and there is no terminal to ask at")));
+            return Err(ApiError::new(&codes::NOT_CONFIRMED, format!("{losses}; there is no terminal to confirm it")));
         }
         eprint!("{losses}. Continue? [y/N] ");
         let mut answer = String::new();
@@ -211,10 +211,10 @@ fn losses(action: &str, what: &What, trial: &Operation) -> String {
     let (touched, events) = (trial.changed.unwrap_or(0), trial.events.unwrap_or(0));
     let (sequences, lost) = (some(touched, "sequence"), some(events, "event"));
     match what {
-        What::Delete(_) if events == 0 => format!("{action} discards its progress"),
-        What::Delete(_) => format!("{action} discards its progress and {lost} set aside"),
-        What::Drop(..) => format!("{action} discards {lost} of {sequences}"),
-        What::Skip(..) => format!("{action} discards {lost}, the first of each of {sequences}"),
+        What::Delete(_) if events == 0 => format!("{action}: this discards its progress"),
+        What::Delete(_) => format!("{action}: this discards its progress and {lost} set aside"),
+        What::Drop(..) => format!("{action}: this discards {lost} of {sequences}"),
+        What::Skip(..) => format!("{action}: this discards {lost}, the first of each of {sequences}"),
         What::Reset(..) => match trial.why.as_deref().and_then(|why| why.split(';').next()) {
             Some(touched) => format!("{action}: {touched}"),
             None => action.to_owned(),

@@ -196,7 +196,7 @@ fn outcome_line(verb: &str, name: &str, operation: &Operation) -> String {
     let touched = operation.changed.unwrap_or(0);
     let sequences = some(touched, "sequence");
     if touched == 0 {
-        return format!("{name} has set no such sequence aside\n");
+        return format!("no set-aside sequence of {name} matches; nothing was changed\n");
     }
     let lost = operation.events.map(|events| some(events, "event"));
     if operation.dry_run {
@@ -310,7 +310,7 @@ mod tests {
             "it would skip 2 events, the first of each of 2 sequences of totals; nothing was changed\n"
         );
         assert_eq!(line("drop", 3, true), "it would drop 900 events, of 3 sequences of totals; nothing was changed\n");
-        assert_eq!(line("retry", 0, false), "totals has set no such sequence aside\n");
+        assert_eq!(line("retry", 0, false), "no set-aside sequence of totals matches; nothing was changed\n");
     }
 
     #[test]

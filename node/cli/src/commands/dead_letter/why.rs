@@ -16,7 +16,9 @@ use evener::{engine::DeadLetter, error::ApiError};
 struct Cause {
     /// The cause of the first of them.
     cause: String,
-    /// The name of that sequence.
+    /// The beginning that the causes of all of them share, for `retry --cause`.
+    common: String,
+    /// The name of the first sequence.
     example: String,
     sequences: u64,
     /// How many of them wait for an operator.
@@ -37,8 +39,10 @@ fn causes(set_aside: &[DeadLetter]) -> Vec<Cause> {
     for aside in set_aside {
         let known = causes.entry(without_numbers(&aside.cause)).or_insert_with(|| {
             let (cause, example) = (aside.cause.clone(), called(aside));
-            Cause { cause, example, sequences: 0, dead: 0, events: 0, last_failed_at: None }
+            Cause { common: cause.clone(), cause, example, sequences: 0, dead: 0, events: 0, last_failed_at: None }
         });
+        let same = known.common.chars().zip(aside.cause.chars()).take_while(|(a, b)| a == b);
+        known.common = same.map(|(letter, _)| letter).collect();
         known.sequences += 1;
         known.dead += u64::from(aside.state == "dead");
         known.events += aside.count;
@@ -59,12 +63,13 @@ fn text(name: &str, causes: &[Cause]) -> String {
     if causes.is_empty() {
         return format!("{name} has set nothing aside\n");
     }
-    let rows = causes.iter().map(|Cause { cause, example, sequences, dead, events, last_failed_at }| {
-        let failed_at = maybe(last_failed_at.as_deref());
-        [count(*sequences), count(*dead), count(*events), failed_at, example.clone(), cause.clone()]
+    let rows = causes.iter().map(|Cause { cause, common, example, sequences, dead, events, last_failed_at }| {
+        let cause = if common == cause || common.is_empty() { cause.clone() } else { format!("{common}…") };
+        [count(*sequences), count(*dead), count(*events), maybe(last_failed_at.as_deref()), example.clone(), cause]
     });
     let next = format!(
-        "\nCauses that differ only in numbers count as one. After a fix: evener dead-letter retry {name} --cause TEXT\n"
+        "\nCauses that differ only in numbers count as one. After a fix, retry the sequences whose cause has a text: \
+         evener dead-letter retry {name} --cause TEXT\n"
     );
     table(["sequences", "dead", "events", "last failure", "example", "cause"], rows) + &wrapped(&next)
 }
@@ -84,7 +89,7 @@ mod tests {
             serde_json::from_value(aside).unwrap()
         });
         let found = causes(&all);
-        let found: Vec<_> = found.iter().map(|it| (&it.cause[..], it.sequences, it.dead, it.events)).collect();
-        assert_eq!(found, [("no account 17", 2, 2, 6), ("the database is down", 1, 0, 3)]);
+        let found: Vec<_> = found.iter().map(|it| (&it.common[..], it.sequences, it.dead, it.events)).collect();
+        assert_eq!(found, [("no account ", 2, 2, 6), ("the database is down", 1, 0, 3)]);
     }
 }
