@@ -143,7 +143,8 @@ pub enum Refusal {
         /// Ids that exist with other content, and their positions.
         other: Vec<(Uuid, Position)>,
     },
-    /// The check is older than the tail that `apply` keeps: the append must be checked again.
+    /// The check is older than the tail that `apply` keeps, or than an event with one of the ids: the append must be
+    /// checked again.
     Retry,
     /// A limit is exceeded.
     Limit(LimitExceeded),
@@ -243,28 +244,50 @@ pub fn check(history: &impl History, limits: &Limits, request: &Request) -> Chec
     Checked::Passed(Stamp { checked_to, heads })
 }
 
-/// Evaluates a checked append at its place in the log, from memory. `Ok(None)` means that its events are to be stored
-/// now.
+/// Evaluates a checked append at its place in the log, from memory. `Ok` means that its events are to be stored now.
+///
+/// # Errors
+///
+/// The reason for the refusal. It is [`Refusal::Retry`] if the check is older than the tail, or if one of the ids was
+/// stored since: only a check compares the content of events.
+pub fn evaluate(tail: &Tail, append: &Append<impl EventContent>) -> Result<(), Refusal> {
+    let is_stored = |id| tail.id(id, append.checked_to).is_some();
+    let mut events = append.events.iter();
+    if append.checked_to < tail.start()
+        || events.any(|event| is_stored(event.id()) || event.bare_id().is_some_and(is_stored))
+    {
+        return Err(Refusal::Retry);
+    }
+    preconditions_hold(tail, append)
+}
+
+/// Evaluates a checked append against a tail with digests, which also recognizes repetitions. `Ok(None)` means that its
+/// events are to be stored now.
 ///
 /// # Errors
 ///
 /// The reason for the refusal; [`Refusal::Retry`] if the check is older than the tail.
-pub fn evaluate<E: EventContent>(tail: &Tail, append: &Append<E>) -> Result<Option<Appended>, Refusal> {
+pub fn evaluate_with_digests<E: EventContent>(tail: &Tail, append: &Append<E>) -> Result<Option<Appended>, Refusal> {
     if append.checked_to < tail.start() {
         return Err(Refusal::Retry);
     }
     let stored = |event: &E| {
-        if let Some((position, digest)) = tail.id(event.id()) {
+        if let Some((position, digest)) = tail.id(event.id(), Position(0)) {
             return Some((position, digest == event.digest()));
         }
         // The same event was appended through a member that ran an older build a moment ago.
         let bare = event.bare_id()?;
-        let (position, digest) = tail.id(bare)?;
+        let (position, digest) = tail.id(bare, Position(0))?;
         (digest == event.bare_digest(bare)).then_some((position, true))
     };
     if let Some(appended) = repetition(&append.events, append.events.iter().map(stored).collect())? {
         return Ok(Some(appended));
     }
+    preconditions_hold(tail, append).map(|()| None)
+}
+
+/// Evaluates the conditions and expected revisions of an append against the events since its check.
+fn preconditions_hold<E>(tail: &Tail, append: &Append<E>) -> Result<(), Refusal> {
     for (nth, condition) in (0..).zip(&append.conditions) {
         let from = condition.marker.max(append.checked_to);
         if let Some((position, kind)) = tail.last_match(&condition.criteria, from) {
@@ -279,7 +302,7 @@ pub fn evaluate<E: EventContent>(tail: &Tail, append: &Append<E>) -> Result<Opti
             return Err(wanted.refused(actual));
         }
     }
-    Ok(None)
+    Ok(())
 }
 
 impl Expected {
@@ -394,10 +417,12 @@ pub fn within(limits: &Limits, request: &Request) -> Result<(), Refusal> {
     }
     let source_bytes = tracking.as_ref().map_or(0, |tracking| tracking.source.len());
     LimitExceeded::check(LimitName::NameBytes, limits.name_bytes_max, source_bytes, || Measured::TrackedSource)?;
-    let mut ids: Vec<Uuid> = events.iter().map(|event| event.id).collect();
-    ids.sort_unstable();
-    if let Some(twice) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(Refusal::SameIdTwice(twice[0]));
+    if events.len() > 1 {
+        let mut ids: Vec<u128> = events.iter().map(|event| event.id.as_u128()).collect();
+        ids.sort_unstable();
+        if let Some(twice) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
+            return Err(Refusal::SameIdTwice(Uuid::from_u128(twice[0])));
+        }
     }
     for (nth, event) in events.iter().enumerate() {
         event.within(limits, nth)?;

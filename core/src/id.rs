@@ -122,8 +122,11 @@ impl FeatureLevel {
     /// not count as a change of its processor. A promotion also takes account of letters that a reset has dropped
     /// or that are not listed, and accepting tokens beyond the head always counts as a change.
     pub const MANY_SEQUENCES: Self = Self(11);
+    /// From this level on an append is checked again if one of its ids was stored since its check, so that events are
+    /// applied without a digest of their content.
+    pub const RECHECKS: Self = Self(12);
     /// The level of this build.
-    pub const CURRENT: Self = Self::MANY_SEQUENCES;
+    pub const CURRENT: Self = Self::RECHECKS;
 }
 
 /// A cluster, chosen once when it is created.

@@ -224,7 +224,13 @@ impl State {
         if !context.merges.is_empty() {
             return invalid(Invalid::MergedContext(context.name.clone()));
         }
-        match append::evaluate(&context.tail, append) {
+        let has_digests = self.level < FeatureLevel::RECHECKS;
+        let evaluated = if has_digests {
+            append::evaluate_with_digests(&context.tail, append)
+        } else {
+            append::evaluate(&context.tail, append).map(|()| None)
+        };
+        match evaluated {
             Err(refusal) => Outcome::AppendRefused(refusal),
             Ok(Some(appended)) => Outcome::Appended(appended),
             Ok(None) => {
@@ -234,7 +240,9 @@ impl State {
                     return Outcome::AppendRefused(Refusal::untracked(tracking, error));
                 }
                 let first = context.tail.head();
-                append.events.iter().for_each(|event| context.tail.push(event, tail_events, tail_bytes));
+                for event in &append.events {
+                    context.tail.push(event, if has_digests { event.digest() } else { 0 }, tail_events, tail_bytes);
+                }
                 context.appended = index;
                 let next = context.tail.head();
                 self.forget_beyond_limits();
@@ -251,12 +259,6 @@ impl State {
             Some(Context { merges, .. }) if !merges.is_empty() => merge::head(merges, own),
             _ => own(context),
         }
-    }
-
-    /// Returns the digest of an event that was added a moment ago; `None` once the tail has forgotten it.
-    #[must_use]
-    pub fn digest(&self, context: ContextId, position: Position) -> Option<u64> {
-        self.contexts.get(&context)?.tail.digest(position)
     }
 
     /// Returns the name of a member, or `node N` for a node that is not a member.

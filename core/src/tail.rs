@@ -10,7 +10,6 @@ use uuid::Uuid;
 use crate::{
     criteria::{Criteria, Matcher},
     event::{Event, EventContent},
-    hash,
     id::Position,
 };
 
@@ -22,6 +21,14 @@ use texts::TextQueue;
 const UNPREPARED_COMPARISONS_MAX: usize = 256;
 /// Stands for no event where a position is expected: no event can have it.
 const NOWHERE: Position = Position(u64::MAX);
+/// An odd number whose bits have no pattern.
+const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// Returns a number of which each bit depends on all bits of these two.
+const fn folded_product(one: u64, other: u64) -> u64 {
+    let product = one as u128 * other as u128;
+    product as u64 ^ (product >> 64) as u64
+}
 
 /// The latest events of a context, in the form that conditions need.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -50,6 +57,8 @@ struct Summary {
     digest: u64,
     /// The number of its texts.
     texts: u32,
+    /// What it counts for the limit of bytes.
+    bytes: u32,
     /// The number of the texts that were added before them.
     first_text: u64,
     /// The latest earlier event whose id is in the same bucket.
@@ -62,7 +71,7 @@ struct Summary {
 pub struct TailEntry {
     /// Its id.
     pub id: Uuid,
-    /// The digest of its content.
+    /// The digest of its content; 0 from [`FeatureLevel::RECHECKS`](crate::id::FeatureLevel::RECHECKS) on.
     pub digest: u64,
     /// Its stream.
     pub stream: Option<String>,
@@ -72,12 +81,10 @@ pub struct TailEntry {
     pub tags: Vec<String>,
 }
 
-/// Returns the bytes that an event with these texts takes in memory, as counted for the limit: the same on every node,
-/// whatever the machine.
-fn bytes_of<'t>(texts: impl Iterator<Item = &'t str>) -> u64 {
-    const EACH: usize = 128;
-    texts.fold(EACH, |sum, text| sum + text.len() + 32) as u64
-}
+/// The bytes that an event takes in memory beside its texts, and each text beside its own, as counted for the limit:
+/// the same on every node, whatever the machine.
+const EVENT_BYTES: usize = 128;
+const TEXT_BYTES: usize = 32;
 
 /// What a checkpoint keeps of a tail; the rest follows from it.
 #[derive(Clone, Serialize, Deserialize)]
@@ -141,8 +148,8 @@ impl Tail {
     }
 
     /// Adds an event at [`head`](Self::head), and drops the oldest ones if there are more events or bytes than these.
-    pub fn push(&mut self, event: &impl EventContent, events_max: u32, bytes_max: u32) {
-        self.add(event.id(), event.digest(), event.kind(), event.stream(), event.tags());
+    pub fn push(&mut self, event: &impl EventContent, digest: u64, events_max: u32, bytes_max: u32) {
+        self.add(event.id(), digest, event.kind(), event.stream(), event.tags());
         while self.events.len() > events_max as usize || self.bytes > u64::from(bytes_max) {
             self.forget_oldest().expect("a tail beyond its limit has an event");
         }
@@ -154,30 +161,29 @@ impl Tail {
         digest: u64,
         kind: &'t str,
         stream: Option<&'t str>,
-        tags: impl Iterator<Item = &'t str> + Clone,
+        tags: impl Iterator<Item = &'t str>,
     ) {
-        let texts = [kind].into_iter().chain(stream).chain(tags);
         self.bare += usize::from(!Event::may_be_derived(id));
-        self.bytes += bytes_of(texts.clone());
         let first_text = self.events.back().map_or(0, |last| last.first_text + u64::from(last.texts));
-        let before = self.texts.len();
-        texts.for_each(|text| self.texts.push(text));
-        let texts = u32::try_from(self.texts.len() - before).expect("an event has less than 2^32 tags");
-        let event = Summary { id, digest, texts, first_text, same_bucket: NOWHERE, has_stream: stream.is_some() };
-        let at = self.head();
-        self.events.push_back(event);
-        if self.events.len() > self.buckets.len() {
+        let (mut texts, mut bytes) = (0, EVENT_BYTES);
+        [kind].into_iter().chain(stream).chain(tags).for_each(|text| {
+            self.texts.push(text);
+            (texts, bytes) = (texts + 1, bytes + TEXT_BYTES + text.len());
+        });
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.bytes += u64::from(bytes);
+        if self.events.len() >= self.buckets.len() {
             self.fill_buckets();
-        } else {
-            let bucket = self.bucket(id);
-            self.events[(at.0 - self.start.0) as usize].same_bucket = mem::replace(&mut self.buckets[bucket], at);
         }
+        let (bucket, at, has_stream) = (self.bucket(id), self.head(), stream.is_some());
+        let same_bucket = mem::replace(&mut self.buckets[bucket], at);
+        self.events.push_back(Summary { id, digest, texts, bytes, first_text, same_bucket, has_stream });
     }
 
     /// Distributes all events over two to four times as many buckets.
     fn fill_buckets(&mut self) {
         self.buckets = vec![NOWHERE; 2 * self.events.len().next_power_of_two()];
-        self.seed = self.buckets.as_ptr() as u64;
+        self.seed = folded_product(self.buckets.as_ptr() as u64, ODD);
         for nth in 0..self.events.len() {
             let bucket = self.bucket(self.events[nth].id);
             let at = Position(self.start.0 + nth as u64);
@@ -187,13 +193,15 @@ impl Tail {
 
     /// Returns the bucket of an id; the number of buckets is a power of two.
     fn bucket(&self, id: Uuid) -> usize {
-        hash::xxh64(id.as_bytes(), self.seed) as usize & (self.buckets.len() - 1)
+        let (high, low) = id.as_u64_pair();
+        let mixed = folded_product(high ^ self.seed, low ^ self.seed.wrapping_mul(ODD));
+        folded_product(mixed, ODD) as usize & (self.buckets.len() - 1)
     }
 
     /// Forgets the oldest event and returns its bytes; `None` if it remembers none.
     pub(crate) fn forget_oldest(&mut self) -> Option<u64> {
-        let bytes = bytes_of(self.texts_of(self.events.front()?));
         let oldest = self.events.pop_front()?;
+        let bytes = u64::from(oldest.bytes);
         self.texts.remove(oldest.texts as usize);
         self.bytes -= bytes;
         self.bare -= usize::from(!Event::may_be_derived(oldest.id));
@@ -235,26 +243,23 @@ impl Tail {
         (self.events.len() as u64, self.bytes)
     }
 
-    /// Returns the position of a remembered event with this id, and the digest of the event.
+    /// Returns the position of a remembered event at or after `from` with this id, and the digest of the event.
     #[must_use]
-    pub fn id(&self, id: Uuid) -> Option<(Position, u64)> {
+    #[inline]
+    pub fn id(&self, id: Uuid, from: Position) -> Option<(Position, u64)> {
         if self.bare == 0 && !Event::may_be_derived(id) {
             return None;
         }
         let mut at = if self.buckets.is_empty() { NOWHERE } else { self.buckets[self.bucket(id)] };
-        while let Some(event) = self.at(at) {
+        while at >= from
+            && let Some(event) = self.at(at)
+        {
             if event.id == id {
                 return Some((at, event.digest));
             }
             at = event.same_bucket;
         }
         None
-    }
-
-    /// Returns the digest of the remembered event at a position.
-    #[must_use]
-    pub fn digest(&self, position: Position) -> Option<u64> {
-        self.at(position).map(|event| event.digest)
     }
 
     /// Returns the remembered event at a position.
@@ -301,10 +306,11 @@ mod tests {
     #[test]
     fn the_oldest_events_are_removed_beyond_the_limit() {
         let mut tail = Tail::default();
-        (0..10).for_each(|n| tail.push(&event(n), 4, u32::MAX));
+        (0..10).for_each(|n| tail.push(&event(n), 7, 4, u32::MAX));
         assert_eq!((tail.start(), tail.head()), (Position(6), Position(10)));
-        assert_eq!(tail.id(Uuid::from_u128(5)), None);
-        assert_eq!(tail.id(Uuid::from_u128(6)), Some((Position(6), event(6).digest())));
+        assert_eq!(tail.id(Uuid::from_u128(5), Position(0)), None);
+        assert_eq!(tail.id(Uuid::from_u128(6), Position(6)), Some((Position(6), 7)));
+        assert_eq!(tail.id(Uuid::from_u128(6), Position(7)), None);
         assert_eq!(tail.of_stream("s", Position(8)), 2);
         assert_eq!(tail.of_stream("s", Position(0)), 4);
         assert_eq!(tail.of_stream("s", Position(10)), 0);
@@ -319,10 +325,10 @@ mod tests {
         let id = |n: u128| if n.is_multiple_of(2) { n } else { n << 64 };
         for n in 0..6_000_u128 {
             let events_max = [4_000, 10, 700][n as usize / 2_000];
-            tail.push(&event(id(n)), events_max, u32::MAX);
+            tail.push(&event(id(n)), 0, events_max, u32::MAX);
             if n % 97 == 0 || n % 2_000 < 3 {
                 for known in 0..=n {
-                    let found = tail.id(Uuid::from_u128(id(known))).map(|(position, _)| position);
+                    let found = tail.id(Uuid::from_u128(id(known)), Position(0)).map(|(position, _)| position);
                     assert_eq!(found, Some(Position(known as u64)).filter(|position| *position >= tail.start()));
                 }
             }
@@ -335,12 +341,12 @@ mod tests {
     fn p10_events_with_many_tags_are_removed_sooner() {
         let mut tail = Tail::default();
         let tags = alloc::vec!["t".repeat(200); 64];
-        (0..1_000).for_each(|n| tail.push(&Event { tags: tags.clone(), ..event(n) }, 16_384, 1 << 20));
+        (0..1_000).for_each(|n| tail.push(&Event { tags: tags.clone(), ..event(n) }, 0, 16_384, 1 << 20));
         assert_eq!(tail.head(), Position(1_000));
-        let kept: u64 = tail.events.iter().map(|event| bytes_of(tail.texts_of(event))).sum();
+        let kept = tail.size().0 * (128 + 66 * 32 + 2 + 64 * 200);
         assert_eq!(kept, tail.bytes, "the counted bytes are those of the events");
         assert!((1 << 19..=1 << 20).contains(&kept), "{kept}");
-        tail.push(&Event { tags, ..event(1_000) }, 16_384, 100);
+        tail.push(&Event { tags, ..event(1_000) }, 0, 16_384, 100);
         assert_eq!((tail.start(), tail.bytes), (Position(1_001), 0), "even one alone may be too much");
     }
 
@@ -348,7 +354,7 @@ mod tests {
     fn prepared_criteria_match_the_same_events_in_a_long_tail() {
         let mut tail = Tail::default();
         let tags = |n: u128| alloc::vec![alloc::format!("tag={}", n % 7)];
-        (0..100).for_each(|n| tail.push(&Event { tags: tags(n), ..event(n) }, 1_000, u32::MAX));
+        (0..100).for_each(|n| tail.push(&Event { tags: tags(n), ..event(n) }, 0, 1_000, u32::MAX));
         let item = |n: u128| Criterion { types: alloc::vec!["t".into()], tags: tags(n) };
         for (criteria, found) in [
             (Criteria(alloc::vec![item(3)]), Some(94)),
@@ -363,7 +369,7 @@ mod tests {
     #[test]
     fn a_tail_restored_from_a_checkpoint_is_unchanged() {
         let mut tail = Tail::default();
-        (0..10).for_each(|n| tail.push(&event(n), 4, u32::MAX));
+        (0..10).for_each(|n| tail.push(&event(n), 7, 4, u32::MAX));
         assert_eq!(Tail::try_from(Remembered::from(tail.clone())), Ok(tail));
     }
 }

@@ -75,12 +75,14 @@ impl Cluster {
         if request.conditions.iter().any(|condition| condition.marker > head) {
             Box::pin(self.barrier()).await?;
         }
+        let mut is_late = false;
         loop {
             // The check runs outside apply, against the state applied here. A request refused now would be refused
             // at its place in the log too, because history only grows.
             let stamp = match self.check(&request, deadline).await? {
                 Checked::Answered(appended) => return Ok(appended),
                 Checked::Refused(refusal) => return Err(refusal.into()),
+                Checked::Passed(_) if is_late => return Err(Refusal::Retry.into()),
                 Checked::Passed(stamp) => stamp,
             };
             // A repeated append that is already stored was answered above.
@@ -88,9 +90,12 @@ impl Cluster {
             let (index, outcomes) = self.proposer.propose(Group::append(&request, &stamp)).await?;
             match outcomes.into_iter().next() {
                 Some(Outcome::Appended(appended)) => return Ok(appended),
-                // Too many entries lie between the check and the append's place: check again, up to that place.
-                Some(Outcome::AppendRefused(Refusal::Retry)) if Instant::now() < deadline => {
-                    self.applied_state.view.wait_applied(index).await;
+                // Too many entries lie between the check and the append's place, or one with the same id, which may be
+                // an earlier attempt: check again, up to that place.
+                Some(Outcome::AppendRefused(Refusal::Retry)) => {
+                    let applied = Box::pin(timeout_at(deadline, self.applied_state.view.wait_applied(index))).await;
+                    applied.map_err(|_| Error::unknown("this node has not received the append's entry in time"))?;
+                    is_late = Instant::now() >= deadline;
                     if !request.conditions.is_empty() {
                         with_later_markers(request.to_mut(), &stamp);
                     }

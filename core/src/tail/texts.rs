@@ -19,10 +19,12 @@ pub(super) struct TextQueue {
 }
 
 impl TextQueue {
-    pub(super) fn len(&self) -> usize {
+    #[cfg(test)]
+    fn len(&self) -> usize {
         self.ends.len()
     }
 
+    #[inline]
     pub(super) fn push(&mut self, text: &str) {
         self.joined.push_str(text);
         self.ends.push_back(self.origin + self.joined.len() as u64);

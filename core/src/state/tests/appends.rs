@@ -11,7 +11,7 @@ use crate::{
     command::{Command, Outcome},
     criteria::{Criteria, Criterion},
     event::Event,
-    id::{ContextId, Position, Revision},
+    id::{ContextId, FeatureLevel, Position, Revision},
     limits::Limits,
     naive::NaiveHistory,
 };
@@ -68,6 +68,7 @@ proptest! {
         requests in prop::collection::vec((request(), 0_usize..6), 1..80),
         tail_events in 1_u32..20,
         tail_bytes in 200_u32..8_000,
+        events_with_digests in 0_usize..40,
     ) {
         let mut log = Log::of(1);
         (log.state.limits.tail_events, log.state.limits.tail_bytes) = (tail_events, tail_bytes);
@@ -82,8 +83,13 @@ proptest! {
             }
             while flight.len() > in_flight_max {
                 let (request, append) = flight.pop_front().expect("there is one more than allowed");
+                let has_digests = history.0.len() < events_with_digests;
+                log.state.level = if has_digests { FeatureLevel::MANY_SEQUENCES } else { FeatureLevel::RECHECKS };
+                let is_too_old = append.checked_to < log.state.contexts[&ContextId::DEFAULT].tail.start();
                 let outcome = log.apply(Command::Append(append));
                 if outcome == Outcome::AppendRefused(Refusal::Retry) {
+                    let is_stored = |event: &Event| history.0.iter().any(|stored| stored.id == event.id);
+                    prop_assert!(is_too_old || (!has_digests && request.events.iter().any(is_stored)));
                     continue;
                 }
                 let expected = match history.append(&request) {

@@ -8,14 +8,14 @@
 //! ```
 //!
 //! So conditions that read far back do not delay other appends: with the lock, they are only compared with the events
-//! since then. The rules are those of the log: [`check`] with the events of the database, and [`evaluate`] with those
+//! since then. The rules are those of the log: [`check`] with the events of the database, and [`evaluate_with_digests`] with those
 //! of the group.
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 use evener_core::{
-    append::{Append, Appended, Checked, Refusal, Request, check, evaluate},
-    event::Event,
+    append::{Append, Appended, Checked, Refusal, Request, check, evaluate_with_digests},
+    event::{Event, EventContent},
     id::{ContextId, Revision},
     tail::Tail,
 };
@@ -96,7 +96,7 @@ impl<'r> Group<'r> {
             Checked::Answered(appended) => return Ok(appended),
             Checked::Refused(refusal) => return Err(refusal),
         };
-        if let Some(appended) = evaluate(&self.tail, &Append::new(request.clone(), stamp))? {
+        if let Some(appended) = evaluate_with_digests(&self.tail, &Append::new(request.clone(), stamp))? {
             return Ok(appended);
         }
         if let Some(tracking) = &request.tracking {
@@ -111,7 +111,7 @@ impl<'r> Group<'r> {
                 *events += 1;
                 Revision(*events - 1)
             });
-            self.tail.push(event, u32::MAX, u32::MAX);
+            self.tail.push(event, event.digest(), u32::MAX, u32::MAX);
             self.events.push((event, revision));
         }
         Ok(Appended { first, next: self.tail.head(), repeated: false })
