@@ -1,5 +1,5 @@
 //! Work that a node does on its data directory beside the log, on threads for blocking work: sealing full chunks, which
-//! reads them, and writing index files, which may take minutes if large ones are merged.
+//! may read them, and writing index files, which may take minutes if large ones are merged.
 
 use std::mem;
 

@@ -159,7 +159,7 @@ impl AppliedState {
         if let Some(journal) = &self.journal {
             let has_full_chunk = journal.record(verdicts);
             if has_full_chunk {
-                // Elsewhere, since it reads the chunk, and the proposers of this batch wait for their answers.
+                // Elsewhere, since it may read the chunk, and the proposers of this batch wait for their answers.
                 let journal = journal.clone();
                 self.background.start(move || journal.seal_full_chunks());
             }

@@ -284,8 +284,10 @@ const GIVEN_UUID: u16 = 10;
 
 /// Returns the UUID whose canonical form is `text`, if any.
 fn canonical_uuid(text: &str) -> Option<Uuid> {
-    let id = Uuid::try_parse(text).ok()?;
-    (*id.hyphenated().encode_lower(&mut Uuid::encode_buffer()) == *text).then_some(id)
+    // Other forms of a UUID have other lengths.
+    let bytes: &[u8; uuid::fmt::Hyphenated::LENGTH] = text.as_bytes().try_into().ok()?;
+    let has_upper_case = bytes.iter().fold(false, |found, byte| found | byte.is_ascii_uppercase());
+    Uuid::try_parse_ascii(bytes).ok().filter(|_| !has_upper_case)
 }
 
 const fn number_of(kind: DataKind) -> u8 {

@@ -8,6 +8,7 @@ use std::{io, sync::Arc};
 
 use bytes::Bytes;
 
+mod direct;
 mod file;
 mod job_queue;
 
@@ -50,6 +51,15 @@ pub enum Op {
         offset: u64,
         /// The bytes.
         bytes: Bytes,
+    },
+    /// Writes bytes as [`Op::Write`] does, where only zeros follow them in the file. A disk may write those again.
+    Append {
+        /// The file.
+        file: String,
+        /// The offset of the first byte.
+        offset: u64,
+        /// The bytes, one part after the other.
+        parts: Vec<Bytes>,
     },
     /// Makes the file's content and length durable.
     SyncData {

@@ -254,8 +254,8 @@ impl Journal {
         false
     }
 
-    /// Seals the full chunks, the oldest first. Reads each of them; the disk thread writes the footers. A damaged
-    /// chunk and those after it stay open until it is repaired.
+    /// Seals the full chunks, the oldest first. May read them; the disk thread writes the footers. A chunk that is
+    /// known to be damaged, and those after it, stay open until it is repaired.
     pub fn seal_full_chunks(&self) {
         let _in_order = self.inner.sealing.lock();
         loop {
@@ -406,6 +406,8 @@ struct SealInput {
     ends: Vec<u32>,
     terms: Vec<(LogIndex, Term)>,
     verdicts: Vec<Verdict>,
+    /// The hash of the header and the frames; `None` if they have to be read.
+    hash: Option<Xxh3>,
 }
 
 /// Returns the number of the oldest chunk that is to be sealed.
@@ -419,14 +421,15 @@ fn full_chunk(writer: &Writer, chunk_bytes: u64) -> Option<usize> {
 
 fn begin_sealing(writer: &mut Writer, chunk_bytes: u64, damaged: &BTreeSet<LogIndex>) -> Option<SealInput> {
     let at = full_chunk(writer, chunk_bytes).filter(|at| !damaged.contains(&writer.log.chunks[*at].first))?;
-    let Writer { log, verdicts, .. } = writer;
+    let Writer { log, verdicts, hashes, .. } = writer;
     let chunk = &mut log.chunks[at];
     chunk.phase = Phase::Sealing;
     let (first, next, ends) = (chunk.first, chunk.next(), chunk.ends.clone());
+    let hash = hashes.take(first, chunk.end());
     let oldest = verdicts.front().map_or(first, |verdict| verdict.index);
     let skip = (first.0 - oldest.0) as usize;
     let verdicts = verdicts.iter().skip(skip).take(ends.len()).cloned().collect();
-    Some(SealInput { first, ends, terms: log.terms_in(first, next), verdicts })
+    Some(SealInput { first, ends, terms: log.terms_in(first, next), verdicts, hash })
 }
 
 /// Callbacks with their results, to be called once the writer is unlocked.
@@ -513,7 +516,7 @@ impl Inner {
         let (first, end, file) = (chunk.first, chunk.end(), chunk_file(chunk.first));
         let read = self.read_bytes(&file, end, (bytes - end) as usize)?;
         let footer = footer::decode(first, end, &read).map_err(|found| Damage::new(&file, end, found))?;
-        let sealing = SealInput { first, ends: chunk.ends, terms: footer.terms, verdicts: footer.verdicts };
+        let sealing = SealInput { first, ends: chunk.ends, terms: footer.terms, verdicts: footer.verdicts, hash: None };
         let (made, _) = self.footer_of(&sealing)?;
         if made != read {
             return Err(Damage::new(&file, end, "its footer does not match its frames").into());
@@ -521,9 +524,9 @@ impl Inner {
         Ok(())
     }
 
-    /// Reads a chunk, checks each frame, and encodes its footer.
+    /// Encodes the footer of a chunk. Unless its hash is known, reads it and checks each frame.
     fn footer_of(&self, sealing: &SealInput) -> io::Result<(Vec<u8>, u128)> {
-        let hash = self.hash_frames(sealing.first, &sealing.ends)?;
+        let hash = sealing.hash.clone().map_or_else(|| self.hash_frames(sealing.first, &sealing.ends), Ok)?;
         footer::encode(sealing.first, &sealing.ends, &sealing.terms, &sealing.verdicts, hash).map_err(io::Error::other)
     }
 

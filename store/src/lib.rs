@@ -11,6 +11,7 @@ pub mod disk;
 pub mod error;
 
 pub mod chunk;
+mod chunk_hashes;
 mod footer;
 pub mod frame;
 mod varint;

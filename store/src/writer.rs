@@ -27,6 +27,7 @@ use evener_core::id::{LogIndex, Term};
 use crate::{
     checkpoint::SavedCheckpoint,
     chunk::{CHUNK_DIR, chunk_file, create, encode_header},
+    chunk_hashes::ChunkHashes,
     disk::{Done, Op},
     error::stopped_error,
     frame::{Frame, FrameLocation, PAYLOAD_BYTES_MAX},
@@ -39,8 +40,8 @@ use crate::{
 /// Bytes of one group of frames. A torn write is at most this long, so this also bounds the tail that may be truncated
 /// at a start.
 pub const GROUP_BYTES_MAX: usize = 2 << 20;
-/// A longer payload is written by a call of its own, which takes less time than copying it next to the others.
-const COPIED_BYTES_MAX: usize = 32 << 10;
+/// A longer payload is passed to the disk as it is, and not copied next to the others.
+const COPIED_BYTES_MAX: usize = 1 << 10;
 
 /// A request to the writer, or a report.
 pub(crate) enum Input {
@@ -90,6 +91,8 @@ pub(crate) struct Writer {
     pub applied_next: Option<LogIndex>,
     /// Why the writer has stopped, if it has.
     pub failed: Option<String>,
+    /// The hashes of what was written to unsealed chunks.
+    pub hashes: ChunkHashes,
     chunk_bytes: u64,
     queue: VecDeque<Group>,
     in_flight: Option<Group>,
@@ -163,6 +166,7 @@ impl Writer {
             verdicts: VecDeque::new(),
             applied_next: None,
             failed: None,
+            hashes: ChunkHashes::default(),
             chunk_bytes,
             queue: VecDeque::new(),
             in_flight: None,
@@ -391,7 +395,7 @@ impl Writer {
                     ops.push(self.watermark.write());
                     self.written_watermark = self.watermark;
                 }
-                append.writes.drain(..).for_each(|chunk_write| chunk_write.ops(self.chunk_bytes, &mut ops));
+                append.writes.drain(..).for_each(|write| write.ops(self.chunk_bytes, &mut self.hashes, &mut ops));
             }
             // It covers all groups that have finished.
             Work::Ops(_, OnDone::WatermarkSynced) => {
@@ -484,19 +488,17 @@ impl ChunkWrite {
         self.location.offset + (self.parts.iter().map(Bytes::len).sum::<usize>() + self.bytes.len()) as u64
     }
 
-    fn ops(self, chunk_bytes: u64, ops: &mut Vec<Op>) {
-        let (end, Self { location, parts, bytes }) = (self.end(), self);
-        let (file, fresh, mut offset) = (chunk_file(location.chunk), location.offset == 0, location.offset);
+    fn ops(self, chunk_bytes: u64, hashes: &mut ChunkHashes, ops: &mut Vec<Op>) {
+        let (end, Self { location, mut parts, bytes }) = (self.end(), self);
+        let (file, fresh, offset) = (chunk_file(location.chunk), location.offset == 0, location.offset);
         // Space is allocated before bytes are written, also for a last frame that exceeds the size of a chunk, so that
         // a write in place never waits for space.
         if fresh || end > chunk_bytes {
             ops.push(create(location.chunk, chunk_bytes.max(end)));
         }
-        for bytes in parts.into_iter().chain([bytes.into()]).filter(|bytes| !bytes.is_empty()) {
-            let next = offset + bytes.len() as u64;
-            ops.push(Op::Write { file: file.clone(), offset, bytes });
-            offset = next;
-        }
+        parts.push(bytes.into());
+        hashes.add(location, &parts);
+        ops.push(Op::Append { file: file.clone(), offset, parts });
         ops.push(Op::SyncData { file });
         if fresh {
             ops.push(Op::SyncDir { dir: CHUNK_DIR.into() });

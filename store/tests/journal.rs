@@ -84,7 +84,7 @@ fn appends_queued_behind_a_group_become_one_write_and_one_sync() {
     scheduler.run();
     let ops = disk.recorded();
     let in_chunks = |file: &str| file.starts_with("chunks/");
-    let writes = ops.iter().filter(|op| matches!(op, Op::Write { file, .. } if in_chunks(file))).count();
+    let writes = ops.iter().filter(|op| matches!(op, Op::Append { file, .. } if in_chunks(file))).count();
     let syncs = ops.iter().filter(|op| matches!(op, Op::SyncData { .. })).count();
     assert_eq!((writes, syncs), (2, 2), "the first frame, then all the others: {ops:?}");
     assert_eq!(*list.lock().unwrap(), (0..500).collect::<Vec<_>>(), "all completed, in order");
@@ -100,7 +100,8 @@ fn a_group_is_bounded() {
     let list = Arc::default();
     journal.append((0..20).map(big).collect(), completion(&list, 1)).unwrap();
     scheduler.run();
-    let longest = disk.recorded().iter().map(|op| if let Op::Write { bytes, .. } = op { bytes.len() } else { 0 }).max();
+    let bytes = |op: &Op| if let Op::Append { parts, .. } = op { parts.iter().map(Bytes::len).sum() } else { 0 };
+    let longest = disk.recorded().iter().map(bytes).max().filter(|longest| *longest > 0);
     assert!(longest.unwrap() <= evener_store::GROUP_BYTES_MAX, "{longest:?}");
     assert_eq!((journal.durable(), list.lock().unwrap().len()), (Some(LogIndex(19)), 1));
 }

@@ -288,6 +288,10 @@ impl Layout for AppendEntriesRequest<Types> {
     const WHAT: &'static str = "request to append entries";
 
     fn put(&self, to: &mut BytesMut) {
+        // More than the values of the request or of an entry take, so that payloads are copied once.
+        const VALUES_BYTES: usize = 64;
+        let payload = |entry: &Entry| if let EntryPayload::Normal(it) = &entry.payload { it.bytes.len() } else { 0 };
+        to.reserve(self.entries.iter().fold(VALUES_BYTES, |bytes, entry| bytes + VALUES_BYTES + payload(entry)));
         self.vote.put(to);
         put_maybe(self.prev_log_id.as_ref(), to);
         put_maybe(self.leader_commit.as_ref(), to);

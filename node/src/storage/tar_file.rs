@@ -243,7 +243,7 @@ impl Disk for TarFile {
                 Op::SyncData { .. } => self.file.sync_data()?,
                 // The names are in the headers.
                 Op::SyncDir { .. } => {}
-                Op::Create { .. } | Op::Truncate { .. } | Op::Rename { .. } | Op::Remove { .. } => {
+                Op::Create { .. } | Op::Append { .. } | Op::Truncate { .. } | Op::Rename { .. } | Op::Remove { .. } => {
                     return Err(only_grows());
                 }
             }

@@ -6,18 +6,22 @@ use std::{
     io,
     os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     thread,
     time::{Duration, Instant},
 };
 
+use bytes::Bytes;
 use rustix::{
     buffer::spare_capacity,
     fs::{FallocateFlags, FlockOperation},
     io::Errno,
 };
 
-use super::{Disk, Done, Op, Space, job_queue::JobQueue};
+use super::{Disk, Done, Op, Space, direct::DirectFile, job_queue::JobQueue};
 use crate::error::{Damage, OpenError};
 
 /// The longest read that allocates its memory before the length of the file is known.
@@ -46,6 +50,10 @@ struct Directory {
     /// Whether operations are performed: a directory that is only verified must not change.
     writable: bool,
     open: Mutex<HashMap<String, Arc<File>>>,
+    /// The file of the last append, as long as nothing else has changed it.
+    direct: Mutex<Option<DirectFile>>,
+    /// Whether the file system has refused direct writes.
+    needs_cache: AtomicBool,
     /// None for a directory that is only read and has no such file.
     _lock: Option<File>,
 }
@@ -105,7 +113,8 @@ impl FileDisk {
     }
 
     fn directory(path: PathBuf, writable: bool, lock: Option<File>) -> Arc<Directory> {
-        Arc::new(Directory { path, writable, open: Mutex::default(), _lock: lock })
+        let (open, direct, needs_cache) = Default::default();
+        Arc::new(Directory { path, writable, open, direct, needs_cache, _lock: lock })
     }
 
     /// Returns the path of the directory.
@@ -253,10 +262,14 @@ impl Directory {
         }
         match op {
             Op::Create { file, preallocate } => self.create(&file, preallocate),
-            Op::Write { file, offset, bytes } => self.open_file(&file)?.write_all_at(&bytes, offset),
-            Op::SyncData { file } => self.open_file(&file)?.sync_data(),
+            Op::Write { file, offset, bytes } => self.change_file(&file)?.write_all_at(&bytes, offset),
+            Op::Append { file, offset, parts } => self.append(&file, offset, &parts),
+            Op::SyncData { file } => {
+                let direct = self.direct().as_ref().filter(|direct| direct.name == file).map(|it| it.file.clone());
+                direct.map_or_else(|| self.open_file(&file), Ok)?.sync_data()
+            }
             Op::SyncDir { dir } => self.sync_dir(&dir),
-            Op::Truncate { file, len } => self.open_file(&file)?.set_len(len),
+            Op::Truncate { file, len } => self.change_file(&file)?.set_len(len),
             Op::Rename { from, to } => {
                 let renamed = fs::rename(self.path.join(&from), self.path.join(&to));
                 self.close_file(&from);
@@ -272,6 +285,49 @@ impl Directory {
                 }
             }
         }
+    }
+
+    /// Appends without the page cache if that is possible.
+    fn append(&self, file: &str, offset: u64, parts: &[Bytes]) -> io::Result<()> {
+        if !self.needs_cache.load(Relaxed) {
+            match self.append_directly(file, offset, parts) {
+                Ok(true) => return Ok(()),
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                    tracing::debug!(%error, "the file system has no direct writes; using the page cache for the log");
+                    self.needs_cache.store(true, Relaxed);
+                }
+                Err(error) => return Err(error),
+                Ok(false) => {}
+            }
+        }
+        self.change_file(file)?.write_all_at(&parts.concat(), offset)
+    }
+
+    /// Returns whether it has written the bytes.
+    fn append_directly(&self, file: &str, offset: u64, parts: &[Bytes]) -> io::Result<bool> {
+        let mut last = self.direct();
+        let mut direct = match last.take().filter(|direct| direct.ends_at(file, offset)) {
+            Some(direct) => direct,
+            None => match DirectFile::open(&self.path, file, &*self.open_file(file)?, offset) {
+                Ok(direct) => direct,
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Err(error),
+                // The file may be damaged, which a read reports, and which is repaired while the log goes on.
+                Err(_) => return Ok(false),
+            },
+        };
+        let is_written = direct.append(parts)?;
+        *last = Some(direct);
+        Ok(is_written)
+    }
+
+    fn direct(&self) -> MutexGuard<'_, Option<DirectFile>> {
+        self.direct.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Opens a file to change it otherwise than by an append.
+    fn change_file(&self, file: &str) -> io::Result<Arc<File>> {
+        self.direct().take_if(|direct| direct.name == file);
+        self.open_file(file)
     }
 
     fn create(&self, file: &str, preallocate: u64) -> io::Result<()> {
@@ -318,6 +374,7 @@ impl Directory {
     }
 
     fn close_file(&self, file: &str) {
+        self.direct().take_if(|direct| direct.name == file);
         let closed = self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(file);
         // Without the lock, which the writer of the log needs: closing a removed file frees its blocks.
         drop(closed);
@@ -357,6 +414,9 @@ fn describe(op: &Op) -> String {
     match op {
         Op::Create { file, .. } => format!("create {file}"),
         Op::Write { file, offset, bytes } => format!("write {} bytes at {offset} of {file}", bytes.len()),
+        Op::Append { file, offset, parts } => {
+            format!("write {} bytes at {offset} of {file}", parts.iter().map(Bytes::len).sum::<usize>())
+        }
         Op::SyncData { file } => format!("sync {file}"),
         Op::SyncDir { dir } => format!("sync the directory '{dir}'"),
         Op::Truncate { file, len } => format!("truncate {file} to {len} bytes"),
@@ -368,8 +428,6 @@ fn describe(op: &Op) -> String {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc::channel;
-
-    use bytes::Bytes;
 
     use super::*;
 

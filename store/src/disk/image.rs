@@ -67,6 +67,7 @@ impl DiskImage {
                 }
             }
             Op::Write { file, offset, bytes } => self.file(&file)?.write(offset, &bytes),
+            Op::Append { file, offset, parts } => self.file(&file)?.write(offset, &parts.concat()),
             Op::SyncData { file } => self.file(&file)?.sync(),
             Op::SyncDir { dir } => self.sync_dir(&dir),
             Op::Truncate { file, len } => self.file(&file)?.change(FileChange::Len(len)),
@@ -117,6 +118,7 @@ impl DiskImage {
         let (file, end) = match op {
             Op::Create { file, preallocate } => (file, *preallocate),
             Op::Write { file, offset, bytes } => (file, offset + bytes.len() as u64),
+            Op::Append { file, offset, parts } => (file, offset + parts.iter().map(|it| it.len() as u64).sum::<u64>()),
             Op::Truncate { file, len } => (file, *len),
             Op::SyncData { .. } | Op::SyncDir { .. } | Op::Rename { .. } | Op::Remove { .. } => return 0,
         };

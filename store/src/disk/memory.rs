@@ -130,7 +130,7 @@ impl Shared {
             }
         }
         match &op {
-            Op::Write { .. } => self.writes.fetch_add(1, Ordering::Relaxed),
+            Op::Write { .. } | Op::Append { .. } => self.writes.fetch_add(1, Ordering::Relaxed),
             Op::SyncData { .. } => self.syncs.fetch_add(1, Ordering::Relaxed),
             _ => 0,
         };

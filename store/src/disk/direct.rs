@@ -1,0 +1,158 @@
+//! Appends that bypass the page cache (`O_DIRECT`), for the log.
+//!
+//! They take no memory from the cache, which is left to the index and to events that are read. They also allow writing
+//! zeros ahead at little cost: a sync of blocks that were only allocated has to write metadata too, and takes twice as
+//! long as one of blocks that were written before.
+
+use std::{fs::File, io, os::unix::fs::FileExt, path::Path, sync::Arc};
+
+use bytes::Bytes;
+
+/// The alignment of offsets, lengths and memory.
+const BLOCK_BYTES: usize = 4 << 10;
+/// Zeros are written ahead only by shorter appends: they double the bytes that the disk writes.
+const SHORT_APPEND_BYTES: usize = 32 << 10;
+/// The zeros that are written at a time.
+const ZEROS_BYTES: u64 = 256 << 10;
+
+/// The file that is being appended to.
+pub(super) struct DirectFile {
+    /// Its name in the data directory.
+    pub name: String,
+    pub file: Arc<File>,
+    /// The end of its last whole block.
+    len: u64,
+    /// The end of the last append.
+    end: u64,
+    /// The bytes before `end` in the same block.
+    last_block: Vec<u8>,
+    /// The end of the blocks that were written.
+    written: u64,
+    buffer: Vec<u8>,
+}
+
+impl DirectFile {
+    /// Opens a file for appends from `end` on. `cached` is the same file, opened as usual.
+    pub(super) fn open(directory: &Path, name: &str, cached: &File, end: u64) -> io::Result<Self> {
+        let file = open_direct(&directory.join(name))?;
+        let len = file.metadata()?.len() / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
+        let mut last_block = vec![0; (end % BLOCK_BYTES as u64) as usize];
+        let start = end - last_block.len() as u64;
+        cached.read_exact_at(&mut last_block, start)?;
+        Ok(Self { name: name.to_owned(), file: Arc::new(file), len, end, last_block, written: end, buffer: Vec::new() })
+    }
+
+    /// Returns whether an append at this place follows the last one.
+    pub(super) fn ends_at(&self, name: &str, offset: u64) -> bool {
+        self.name == name && self.end == offset
+    }
+
+    /// Writes the whole blocks that have these bytes. Returns `false`, and writes nothing, if the file would grow.
+    pub(super) fn append(&mut self, parts: &[Bytes]) -> io::Result<bool> {
+        let bytes: usize = parts.iter().map(Bytes::len).sum();
+        let (from, end) = (self.end - self.last_block.len() as u64, self.end + bytes as u64);
+        let mut to = end.next_multiple_of(BLOCK_BYTES as u64);
+        if to > self.len {
+            return Ok(false);
+        }
+        if to > self.written && bytes < SHORT_APPEND_BYTES {
+            to = self.len.min(to + ZEROS_BYTES);
+        }
+        let (buffer, len) = (&mut self.buffer, (to - from) as usize);
+        buffer.clear();
+        buffer.reserve(len + BLOCK_BYTES);
+        let start = buffer.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
+        buffer.resize(start, 0);
+        buffer.extend_from_slice(&self.last_block);
+        parts.iter().for_each(|part| buffer.extend_from_slice(part));
+        self.last_block.clear();
+        self.last_block.extend_from_slice(&buffer[buffer.len() - (end % BLOCK_BYTES as u64) as usize..]);
+        buffer.resize(start + len, 0);
+        self.file.write_all_at(&buffer[start..], from)?;
+        (self.end, self.written) = (end, self.written.max(to));
+        Ok(true)
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn open_direct(path: &Path) -> io::Result<File> {
+    use rustix::fs::{Mode, OFlags, open};
+    Ok(open(path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty())?.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn open_direct(_: &Path) -> io::Result<File> {
+    Err(io::ErrorKind::InvalidInput.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+    use crate::disk::{Disk, FileDisk, Op};
+
+    /// What happens to a file that is appended to.
+    #[derive(Clone, Debug)]
+    enum Step {
+        Append(Vec<usize>),
+        /// The last bytes are written again.
+        Patch(usize),
+        /// The last bytes are removed, and others of the same length are written in place.
+        Replace(usize),
+        /// The last bytes are removed.
+        Truncate(usize),
+    }
+
+    fn steps() -> impl Strategy<Value = Vec<Step>> {
+        let length = || prop_oneof![8 => 0..600_usize, 1 => Just(BLOCK_BYTES), 1 => 0..3 * SHORT_APPEND_BYTES];
+        let step = prop_oneof![
+            6 => vec(length(), 1..3).prop_map(Step::Append),
+            1 => length().prop_map(Step::Patch),
+            1 => length().prop_map(Step::Replace),
+            1 => length().prop_map(Step::Truncate),
+        ];
+        vec(step, 1..25)
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(48))]
+
+        /// The file is read after each step, so that its end is in the page cache while it is written.
+        #[test]
+        fn p1_appends_equal_writes_in_place(steps in steps(), len in 0..400_000_usize) {
+            let home = tempfile::tempdir().unwrap();
+            let (disk, name) = (FileDisk::open(home.path()).unwrap(), || "chunks/a".to_owned());
+            let create = || Op::Create { file: name(), preallocate: len as u64 };
+            disk.perform(vec![create()]).unwrap();
+            let mut model: Vec<u8> = Vec::new();
+            for (byte, step) in (1..).zip(steps) {
+                let (file, end) = (name(), model.len());
+                let mut ops = Vec::new();
+                match step {
+                    Step::Append(lengths) => {
+                        let part = |len| (0..len).map(|nth| byte ^ nth as u8).collect::<Bytes>();
+                        let parts: Vec<Bytes> = lengths.into_iter().map(part).collect();
+                        model.extend(parts.concat());
+                        ops.push(Op::Append { file, offset: end as u64, parts });
+                    }
+                    Step::Patch(last) | Step::Replace(last) | Step::Truncate(last) => {
+                        let from = end.saturating_sub(last);
+                        model.truncate(from);
+                        if !matches!(step, Step::Patch(_)) {
+                            ops.extend([Op::Truncate { file: name(), len: from as u64 }, create()]);
+                        }
+                        if !matches!(step, Step::Truncate(_)) {
+                            model.resize(end, byte);
+                            ops.push(Op::Write { file, offset: from as u64, bytes: model[from..].to_vec().into() });
+                        }
+                    }
+                }
+                disk.perform(ops).unwrap();
+                let mut expected = model.clone();
+                expected.resize(len.max(model.len()), 0);
+                prop_assert!(std::fs::read(home.path().join(name())).unwrap() == expected, "after step {}", byte);
+            }
+        }
+    }
+}
