@@ -139,13 +139,14 @@ impl AppliedState {
         index: LogIndex,
         recorded: Timestamp,
         entry: &Entry<impl EventContent>,
+        payload: &[u8],
         outcomes: &[Outcome],
     ) {
         // First, since a merged context does not have later events of a context that was removed from it.
         if entry.commands.iter().any(changes_merged) {
             self.update_merged();
         }
-        self.index.apply(index, recorded, entry, outcomes);
+        self.index.apply(index, recorded, entry, payload, outcomes);
     }
 
     /// Records that entries were applied: the journal may seal their chunks, and the applied mark advances. Starts a
@@ -368,7 +369,7 @@ mod tests {
             let entry = Entry { proposed: Timestamp(index), context, commands: vec![command] };
             let (outcomes, verdict) = state.view.apply(Term(1), LogIndex(index), &entry);
             assert!(!matches!(outcomes[0], Outcome::Refused(_)), "{outcomes:?}");
-            state.index_events(LogIndex(index), verdict.recorded, &entry, &outcomes);
+            state.index_events(LogIndex(index), verdict.recorded, &entry, &[], &outcomes);
             heads.push(state.index.head(all));
             assert_eq!(heads.last(), Some(&state.view.with_state(|state, _| state.head(all))), "after entry {index}");
         }

@@ -2,7 +2,8 @@
 //!
 //! A read returns the matching events of a range, from either end, page by page. Each page has the position to
 //! continue from and a *marker*: the position up to which the reader has seen all matching events, to be used in the
-//! condition of an append. Only frames with matching events are read, adjacent ones together.
+//! condition of an append. Only frames with matching events are read, adjacent ones together, and of a long frame only
+//! the parts that have them.
 //!
 //! Processors read all events, as [`Block`]s, which are shared by all processors of a node. Their events are decoded
 //! when a handler needs them.
@@ -10,6 +11,7 @@
 mod blocks;
 mod last_entries;
 mod log_event;
+mod long_entry;
 mod packed;
 
 use std::{io, sync::Arc};
@@ -25,6 +27,7 @@ use evener_core::{
 use self::{
     blocks::{BlockCache, BlockEvents},
     last_entries::LastEntries,
+    long_entry::LongEntry,
     packed::Packer,
 };
 use crate::{
@@ -352,7 +355,7 @@ impl EventReader {
         })
     }
 
-    /// Passes the events at `locations` to `take`, each with the payload of its entry and its own bytes in it, until
+    /// Passes the events at `locations` to `take`, each with the bytes that were read and its own among them, until
     /// `take` returns that it has enough; returns how many are left. Fetches about `bytes_max` at a time.
     fn fetch_each(
         &self,
@@ -362,6 +365,17 @@ impl EventReader {
     ) -> Result<usize, ReadError> {
         let mut rest = locations;
         while let Some(first) = rest.first() {
+            if let Some(events) = self.read_few(rest) {
+                for event in events {
+                    let EventLocation { position, index, .. } = rest[0];
+                    let taken = take(&rest[0], &event, &event);
+                    rest = &rest[1..];
+                    if taken.map_err(|source| ReadError::Decode { position, index, source })? {
+                        return Ok(rest.len());
+                    }
+                }
+                continue;
+            }
             for (index, entry) in self.read_payloads(rest, bytes_max)? {
                 let broken = |position, source| ReadError::Decode { position, index, source };
                 let here = rest.iter().take_while(|location| location.index == index).count();
@@ -398,6 +412,14 @@ impl EventReader {
             }
         }
         Ok(0)
+    }
+
+    /// Reads the events of the first location's entry one by one, if they are a small part of it.
+    fn read_few(&self, locations: &[EventLocation]) -> Option<Vec<Bytes>> {
+        let index = locations.first()?.index;
+        let wanted = locations.iter().take_while(|location| location.index == index);
+        let mut entry = LongEntry::open(&self.journal, &self.index, index, wanted.clone().count())?;
+        wanted.map(|location| entry.event(location)).collect()
     }
 
     /// Reads the payload of the first location's entry, and those of the following locations that are close.

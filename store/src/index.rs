@@ -46,6 +46,7 @@ pub use self::{
     view::IndexView,
 };
 
+pub(crate) mod checksums;
 mod file;
 mod files;
 mod filter;
@@ -54,11 +55,14 @@ mod locations;
 mod memory;
 mod merged;
 mod name;
+mod name_table;
 mod pages;
 mod part;
 mod postings;
+mod records;
 mod select;
-mod sharded_map;
+mod slots;
+mod source;
 mod table;
 mod view;
 mod write;
@@ -174,13 +178,20 @@ pub enum ApplyError {
 }
 
 impl Index {
-    /// Adds the events of the entry that `apply` stored. `recorded` is the state's time after it. An entry that is
-    /// already indexed changes nothing, so that a log can be replayed from an older checkpoint.
+    /// Adds the events of the entry that `apply` stored, which has this payload. `recorded` is the state's time after
+    /// it. An entry that is already indexed changes nothing, so that a log can be replayed from an older checkpoint.
     ///
     /// # Panics
     ///
     /// If events before it are missing, because the caller applied entries out of order.
-    pub fn apply(&self, index: LogIndex, recorded: Timestamp, entry: &Entry<impl EventContent>, outcomes: &[Outcome]) {
+    pub fn apply(
+        &self,
+        index: LogIndex,
+        recorded: Timestamp,
+        entry: &Entry<impl EventContent>,
+        payload: &[u8],
+        outcomes: &[Outcome],
+    ) {
         debug_assert_eq!(entry.commands.len(), outcomes.len(), "every command has its outcome");
         let mut stored = Vec::new();
         for (command, (value, outcome)) in (0..).zip(entry.commands.iter().zip(outcomes)) {
@@ -192,7 +203,8 @@ impl Index {
                 stored.push(IndexedAppend { first, command, events: &append.events });
             }
         }
-        self.add(index, recorded, entry.context, &stored).expect("entries are applied in the order of the log");
+        self.add(index, recorded, entry.context, payload, &stored)
+            .expect("entries are applied in the order of the log");
     }
 
     /// Adds the events of a payload that a verdict accepts, without evaluating the conditions again.
@@ -209,7 +221,7 @@ impl Index {
         payload: &[u8],
     ) -> Result<(), ApplyError> {
         let broken = |source| ApplyError::Payload { index, source };
-        let payload = Payload::parse(payload).map_err(broken)?;
+        let (bytes, payload) = (payload, Payload::parse(payload).map_err(broken)?);
         let mut appends: Vec<(u32, Vec<EncodedEvent<'_>>)> = Vec::with_capacity(accepted.len());
         for &command in accepted {
             let found = payload.events(command as usize).map_err(broken)?;
@@ -226,7 +238,7 @@ impl Index {
             IndexedAppend { first, command: *command, events }
         });
         let stored: Vec<_> = stored.collect();
-        self.add(index, recorded, payload.context, &stored)
+        self.add(index, recorded, payload.context, bytes, &stored)
     }
 
     fn add(
@@ -234,6 +246,7 @@ impl Index {
         index: LogIndex,
         recorded: Timestamp,
         context: ContextId,
+        payload: &[u8],
         stored: &[IndexedAppend<'_, impl EventContent>],
     ) -> Result<(), ApplyError> {
         let (Some(first), Some(last)) = (stored.first(), stored.last()) else { return Ok(()) };
@@ -244,6 +257,7 @@ impl Index {
         }
         if first.first == head {
             parts.recent.add(index, recorded, context, stored);
+            parts.recent.checksums.extend(checksums::of_payload(index, payload));
             parts.heads.insert(context, Position(last.first.0 + last.events.len() as u64));
         }
         Ok(())
@@ -330,11 +344,7 @@ impl Index {
             let parts = self.0.parts.read();
             let known = parts.recent.contexts.get(&context);
             let recent = known.and_then(|known| known.stream_events(stream.text, bound));
-            (
-                recent.map(|(events, earlier)| (events, earlier.get().copied())),
-                parts.recent.first,
-                parts.complete.clone(),
-            )
+            (recent.map(|(events, known)| (events, known.earlier())), parts.recent.first, parts.complete.clone())
         };
         let (events, earlier) = match recent {
             None => return events_in(&complete, context, stream, bound),
@@ -344,7 +354,7 @@ impl Index {
         let parts = self.0.parts.read();
         let recent = parts.recent.contexts.get(&context).filter(|_| parts.recent.first == first);
         if let Some((_, known)) = recent.and_then(|recent| recent.stream_events(stream.text, bound)) {
-            known.get_or_init(|| earlier);
+            known.set_earlier(earlier);
         }
         Ok(events + earlier)
     }
@@ -378,13 +388,11 @@ fn events_in(parts: &[CompletePart], context: ContextId, stream: &Name<'_>, boun
             CompletePart::Memory(part) => {
                 let found = part.contexts.get(&context).and_then(|part| part.stream_events(stream.text, bound));
                 let Some((events, known)) = found else { continue };
-                let earlier = match known.get() {
-                    Some(earlier) => *earlier,
-                    None => *known.get_or_init({
-                        let earlier = events_in(&parts[..nth], context, stream, Position(u64::MAX))?;
-                        move || earlier
-                    }),
+                let earlier = match known.earlier() {
+                    Some(earlier) => earlier,
+                    None => events_in(&parts[..nth], context, stream, Position(u64::MAX))?,
                 };
+                known.set_earlier(earlier);
                 return Ok(events + earlier);
             }
             CompletePart::File(part) => {

@@ -35,9 +35,12 @@ use crate::{
 };
 
 mod kinds;
+mod locate;
 #[cfg(test)]
 mod tests;
 mod versioned;
+
+pub(crate) use locate::read_event;
 
 const ENTRY: &str = "an entry";
 const APPEND: &str = "an append";

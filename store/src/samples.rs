@@ -151,7 +151,7 @@ impl Log {
     pub(crate) fn index(&self) -> Index {
         let built = Index::default();
         for (index, recorded, entry, outcomes) in &self.entries {
-            built.apply(*index, *recorded, entry, outcomes);
+            built.apply(*index, *recorded, entry, &encode_entry(entry), outcomes);
         }
         built
     }

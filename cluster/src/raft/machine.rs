@@ -62,7 +62,7 @@ impl Machine {
         let entry: Entry<EncodedEvent<'_>> = payload::read_entry(&payload.bytes)
             .map_err(|error| io::Error::other(format!("failed to apply entry {index} of the log: {error}")))?;
         let (outcomes, verdict) = self.applied_state.view.apply(term, index, &entry);
-        self.applied_state.index_events(index, verdict.recorded, &entry, &outcomes);
+        self.applied_state.index_events(index, verdict.recorded, &entry, &payload.bytes, &outcomes);
         Ok((outcomes, verdict))
     }
 

@@ -2,11 +2,12 @@
 //! another log is built again.
 //!
 //! For each context the file has, one after the other: the appends with their locations, the number of each event in
-//! its stream, the ids of the events, the postings of all names, the names, and a filter. Then come the contents, which
-//! list the offsets, and a last page that locates the contents.
+//! its stream, the ids of the events, the postings of all names, the names, and two filters. Then come the
+//! [checksums](super::checksums) of long entries, the contents, which list the offsets, and a last page that locates
+//! the contents.
 //!
-//! All but the contents and the filter are [tables](super::table). The filter is in memory. It contains the ids and the
-//! streams, because those of each new event are looked up. The filters of small files also contain the other names:
+//! All but the contents and the filters are [tables](super::table). The filters are in memory. They contain the ids and
+//! the streams, because those of each new event are looked up. The filters of small files also contain the other names:
 //! there are many small files, and a lookup would read each of them.
 
 use std::{
@@ -25,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::{
+    checksums::BlockChecksum,
     filter::Filter,
     id_key::WantedId,
     locations::{AppendLocation, EventLocation},
@@ -32,6 +34,7 @@ use super::{
     pages::{self, CONTENT_BYTES, DIRECTORY, PAGE_BYTES, PageFile, number},
     part::Part,
     postings::{Ordinal, PostingsList},
+    records::Sorted,
     table::{Columns, List, Place, Record, Table},
 };
 use crate::{
@@ -42,9 +45,9 @@ use crate::{
 
 pub(super) const MAGIC: &[u8; 8] = b"EVNRINDX";
 /// The version of the format. A file of another version is built again.
-pub(super) const VERSION: u32 = 5;
+pub(super) const VERSION: u32 = 6;
 /// The bytes of a filter that are read at a time.
-const FILTER_BYTES: u64 = 1 << 20;
+const FILTER_BYTES: u64 = 256 << 10;
 /// Files that were merged less often have all their names in the filter. The others have most of the events, and there
 /// are seldom more than ten.
 const FILTERED_LEVELS: u8 = 2;
@@ -75,6 +78,7 @@ pub(super) struct Contents {
     /// How often its events were merged into a larger file.
     pub level: u8,
     pub contexts: Vec<ContextContents>,
+    pub checksums: Place,
 }
 
 /// The places of the records of one context.
@@ -91,10 +95,10 @@ pub(super) struct ContextContents {
     pub ids: Place,
     pub postings: Place,
     pub names: Place,
-    /// The number of names that are streams.
-    pub streams: u64,
-    /// The offset of the filter and its bytes.
-    pub filter: (u64, u64),
+    /// The offset of the filter of ids, and its bytes.
+    pub id_filter: (u64, u64),
+    /// The same of the filter of names.
+    pub name_filter: (u64, u64),
 }
 
 /// Returns whether the filters of a file of this level have its tags and types, too.
@@ -149,6 +153,12 @@ impl Record for IdRecord {
     }
 }
 
+impl Sorted for IdRecord {
+    fn order(&self) -> u128 {
+        self.key.into()
+    }
+}
+
 /// A name and the number of its first posting; the next name's first posting ends its postings.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NameRecord {
@@ -170,11 +180,18 @@ impl Record for NameRecord {
     }
 }
 
+impl Sorted for NameRecord {
+    fn order(&self) -> u128 {
+        self.key.number()
+    }
+}
+
 /// An open index file.
 pub(super) struct FilePart {
     file: Arc<PageFile>,
     pub contents: FileRange,
     pub contexts: Vec<FileContext>,
+    pub checksums: Table<BlockChecksum>,
     /// Whether a larger file replaces it.
     obsolete: AtomicBool,
 }
@@ -204,14 +221,15 @@ impl FilePart {
         }
         let contents = file.read(offset, len as usize)?;
         let contents: Contents = codec::take("the contents of an index file", &contents).map_err(io::Error::other)?;
-        let Contents { cluster, first: from, next: to, term, level, contexts } = contents;
+        let Contents { cluster, first: from, next: to, term, level, contexts, checksums } = contents;
         if (from, to) != (first, next) {
             return Err(damage("it is the index of other entries"));
         }
         let contexts = contexts.into_iter().map(|contents| FileContext::open(&file, contents, level));
         let contexts = contexts.collect::<io::Result<_>>()?;
         let contents = FileRange { cluster, first, next, term, level };
-        Ok(Self { file, contents, contexts, obsolete: AtomicBool::new(false) })
+        let checksums = Table::open(&file, checksums)?;
+        Ok(Self { file, contents, contexts, checksums, obsolete: AtomicBool::new(false) })
     }
 
     /// Returns its events of a context.
@@ -262,27 +280,33 @@ pub(super) struct FileContext {
     /// The postings of all names, one name after the other.
     pub postings: Table<Ordinal>,
     pub names: Table<NameRecord>,
-    filter: Filter,
+    id_filter: Filter,
+    name_filter: Filter,
     filters_names: bool,
+}
+
+/// Reads the filter with this offset and length.
+fn read_filter(file: &PageFile, (start, len): (u64, u64)) -> io::Result<Filter> {
+    if len > file.pages * PAGE_BYTES as u64 {
+        return Err(Damage::new(&file.file, 0, "its filter is longer than the file").into());
+    }
+    let mut filter = Filter::with_capacity(len);
+    for from in (0..len).step_by(FILTER_BYTES as usize) {
+        filter.extend(&file.read(start + from, FILTER_BYTES.min(len - from) as usize)?);
+    }
+    Ok(filter)
 }
 
 impl FileContext {
     fn open(file: &Arc<PageFile>, contents: ContextContents, level: u8) -> io::Result<Self> {
-        let (start, len) = contents.filter;
-        if len > file.pages * PAGE_BYTES as u64 {
-            return Err(Damage::new(&file.file, 0, "its filter is longer than the file").into());
-        }
-        let mut filter = Filter::with_capacity(len);
-        for from in (0..len).step_by(FILTER_BYTES as usize) {
-            filter.extend(&file.read(start + from, FILTER_BYTES.min(len - from) as usize)?);
-        }
         Ok(Self {
             appends: Table::open(file, contents.appends)?,
             revisions: Table::open(file, contents.revisions)?,
             ids: Table::open(file, contents.ids)?,
             postings: Table::open(file, contents.postings)?,
             names: Table::open(file, contents.names)?,
-            filter,
+            id_filter: read_filter(file, contents.id_filter)?,
+            name_filter: read_filter(file, contents.name_filter)?,
             filters_names: filters_names(level),
             contents,
         })
@@ -317,7 +341,7 @@ impl NameSearch<'_> {
     /// Returns the number of a name and its record.
     pub(super) fn find(&mut self, key: NameKey, kind: NameKind) -> io::Result<Option<(u64, NameRecord)>> {
         let is_filtered = self.part.filters_names || kind == NameKind::Stream;
-        if is_filtered && !self.part.filter.may_contain(key.0) {
+        if is_filtered && !self.part.name_filter.may_contain(key.0) {
             return Ok(None);
         }
         let mut nth = self.names.lower_bound(0, self.names.len(), key.0)?;
@@ -381,7 +405,7 @@ impl Part for FileContext {
 
     fn with_ids(&self, ids: &[WantedId], found: &mut Vec<(usize, Position)>) -> io::Result<()> {
         // First the filter for all of them: the processor loads the memory for several keys at the same time.
-        let passed: SmallVec<[bool; 256]> = ids.iter().map(|id| self.filter.may_match(&id.probe)).collect();
+        let passed: SmallVec<[bool; 256]> = ids.iter().map(|id| self.id_filter.may_match(&id.probe)).collect();
         for (nth, &WantedId { key, .. }) in ids.iter().enumerate().filter(|(nth, _)| passed[*nth]) {
             let mut records = self.ids.list();
             let mut at = records.lower_bound(0, records.len(), key)?;

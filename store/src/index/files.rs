@@ -18,7 +18,9 @@ use super::{
     memory::MemoryPart,
     name::{NameKey, NameKind},
     pages::{self, DIRECTORY, UNFINISHED},
-    write::{SortedContext, Source, write_file},
+    records::Records,
+    source::{SortedContext, Source},
+    write::{Sources, write_file},
 };
 use crate::{
     disk::{Disk, Op, Space},
@@ -46,7 +48,7 @@ const FREE_SHARE: u64 = 50;
 /// The most events in a file: smaller than what an ordinal can count.
 const FILE_EVENTS_MAX: u64 = 1 << 31;
 /// The bytes of the log that are read at once to build the index.
-const READ_BYTES: usize = 4 << 20;
+const READ_BYTES: usize = 1 << 20;
 
 /// The place and the origin of index files.
 #[derive(Clone)]
@@ -435,8 +437,9 @@ impl Files {
             sorted.push((*context, SortedContext::new(known, before)?));
         }
         let contexts = sorted.iter().map(|(context, sorted)| (*context, vec![sorted as &dyn Source]));
-        let contexts: Vec<_> = contexts.collect();
-        write_file(&self.disk, &self.stopped, self.range(part.first, part.next, 0)?, &contexts)
+        let sources =
+            Sources { contexts: contexts.collect(), checksums: vec![Records::of(part.checksums.iter().copied())] };
+        write_file(&self.disk, &self.stopped, self.range(part.first, part.next, 0)?, sources)
     }
 
     /// Returns whether the disk has space for the merged file beside the merged ones, and as much again for the log. An
@@ -462,9 +465,10 @@ impl Files {
             let known = parts.iter().filter_map(|part| part.context(context));
             (context, known.map(|part| part as &dyn Source).collect())
         };
-        let contexts: Vec<(ContextId, Vec<&dyn Source>)> = contexts.into_iter().map(sources).collect();
+        let contexts = contexts.into_iter().map(sources).collect();
+        let checksums = parts.iter().map(|part| part.checksums.records()).collect();
         let next = parts.last().map_or(first, |part| part.contents.next);
-        write_file(&self.disk, &self.stopped, self.range(first, next, level)?, &contexts)
+        write_file(&self.disk, &self.stopped, self.range(first, next, level)?, Sources { contexts, checksums })
     }
 
     fn range(&self, first: LogIndex, next: LogIndex, level: u8) -> io::Result<FileRange> {

@@ -1,12 +1,12 @@
-//! A Bloom filter of hashes, split into blocks of 32 bytes, so that a lookup touches one cache line. With ten bits for
-//! each key about one in eighty absent keys is reported as present, with six bits one in fifteen.
+//! A Bloom filter of hashes, split into blocks of 32 bytes, so that a lookup touches one cache line. With eight bits for
+//! each key about one in thirty absent keys is reported as present, with ten one in ninety, with sixteen one in 750.
 
 /// Words of 64 bits in a block.
 const WORDS: usize = 4;
 /// The bytes of a block.
 pub(super) const BLOCK_BYTES: usize = WORDS * 8;
-/// The bits that a key sets in its block: the best number for six bits for each key, and good for ten.
-const BITS_SET: u32 = 5;
+/// The bits that a key sets in its block: the best number for ten bits for each key.
+const BITS_SET: u32 = 6;
 /// The bits of a hash that choose a bit of a block.
 const PLACE_BITS: u32 = (BLOCK_BYTES * 8).ilog2();
 
@@ -65,9 +65,11 @@ impl Filter {
         })
     }
 
+    #[inline]
     pub(super) fn insert(&mut self, key: u64) {
-        let block = self.block(key);
-        places(key).for_each(|(word, bit)| self.0[block].0[word] |= bit);
+        let at = self.block(key);
+        let block = &mut self.0[at].0;
+        places(key).for_each(|(word, bit)| block[word] |= bit);
     }
 
     /// Returns whether the key may have been inserted.
@@ -91,6 +93,7 @@ impl Filter {
 }
 
 /// Returns the bits of a key in its block, each with its word.
+#[inline]
 fn places(key: u64) -> impl Iterator<Item = (usize, u64)> {
     // The upper bits chose the block. An odd factor spreads the lower ones over the whole number.
     let mixed = key.rotate_left(32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -109,7 +112,7 @@ mod tests {
     #[test]
     fn every_inserted_key_is_found_and_few_others() {
         let key = |nth: u64| xxh3_64(&nth.to_le_bytes());
-        for (bits_per_key, wrong_max) in [(10, 1_500), (6, 8_000)] {
+        for (bits_per_key, wrong_max) in [(16, 250), (10, 1_400), (8, 3_600)] {
             let mut filter = Filter::new(10_000, bits_per_key);
             (0..10_000).for_each(|nth| filter.insert(key(nth)));
             let bytes: Vec<u8> = filter.bytes().flatten().collect();

@@ -24,7 +24,6 @@ pub(super) const fn filtered(key: u64) -> u64 {
 /// An id that is searched for in all parts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WantedId {
-    pub id: Uuid,
     pub key: u64,
     pub probe: Probe,
 }
@@ -32,6 +31,6 @@ pub(super) struct WantedId {
 impl WantedId {
     pub(super) fn new(id: Uuid) -> Self {
         let key = key_of(id);
-        Self { id, key, probe: Probe::new(filtered(key)) }
+        Self { key, probe: Probe::new(filtered(key)) }
     }
 }

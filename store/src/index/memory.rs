@@ -1,29 +1,29 @@
 //! A part of the index in memory: the newest events, until they are written to a file.
 
-use std::{collections::BTreeMap, io, sync::OnceLock};
+use std::{collections::BTreeMap, hash::BuildHasher, io};
 
 use evener_core::{
     event::{Event, EventContent},
     id::{ContextId, LogIndex, Position},
     time::Timestamp,
 };
-use smallvec::SmallVec;
-use uuid::Uuid;
+use hashbrown::DefaultHashBuilder;
 
 use super::{
-    id_key::WantedId,
+    checksums::BlockChecksum,
+    id_key::{WantedId, key_of},
     locations::{EventLocation, EventLocations},
     name::{Name, NameKind},
+    name_table::{KnownName, NameTable},
     part::Part,
-    postings::{Ordinal, Postings, PostingsList, ordinal, rank},
-    sharded_map::ShardedMap,
+    postings::{Ordinal, PostingsList, ordinal, rank},
+    slots::Slots,
 };
 
-/// The events whose items are loaded into the cache of the processor together.
-const EVENTS_AT_ONCE: usize = 32;
-
-/// A name. A short one is in its map, which saves an allocation, and a load from memory for each lookup.
-type Text = SmallVec<[u8; 24]>;
+/// The names that are loaded into the cache of the processor together, at least.
+const NAMES_AT_ONCE: usize = 128;
+/// The same for ids.
+const IDS_AT_ONCE: usize = 128;
 
 /// An append to add to the index.
 #[derive(Debug)]
@@ -47,44 +47,24 @@ pub(super) struct MemoryPart {
     pub events: usize,
     /// The contexts of these events.
     pub contexts: BTreeMap<ContextId, MemoryContext>,
+    /// The checksums of its long entries, in order.
+    pub checksums: Vec<BlockChecksum>,
 }
 
 /// The events of one context.
 #[derive(Debug, Default)]
 pub(super) struct MemoryContext {
     first: Position,
-    events: u64,
-    locations: EventLocations,
-    streams: ShardedMap<Text, StreamPostings>,
-    tags: ShardedMap<Text, Postings>,
-    types: ShardedMap<Text, Postings>,
-    ids: ShardedMap<IdBytes, Ordinal>,
+    pub locations: EventLocations,
+    pub names: NameTable,
+    /// The key of each event's id.
+    pub id_keys: Vec<u64>,
+    /// The events by these keys.
+    ids: Slots,
+    /// Random for each part, so that a client cannot choose many ids with similar hashes.
+    hasher: DefaultHashBuilder,
     /// Whether an id exists that cannot be derived from a source and a given id.
     has_underived_ids: bool,
-}
-
-/// The events of a stream.
-#[derive(Debug)]
-pub(super) struct StreamPostings {
-    postings: Postings,
-    /// The number of its events in earlier parts, once it is known.
-    earlier: OnceLock<u64>,
-}
-
-/// A UUID as bytes, without padding in the map.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct IdBytes([u8; 16]);
-
-impl AsRef<[u8]> for IdBytes {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
-}
-
-impl From<&Self> for IdBytes {
-    fn from(id: &Self) -> Self {
-        *id
-    }
 }
 
 impl MemoryPart {
@@ -115,70 +95,47 @@ impl MemoryContext {
     }
 
     fn add(&mut self, index: LogIndex, recorded: Timestamp, appends: &[IndexedAppend<'_, impl EventContent>]) {
-        let start = self.first.0;
+        let (start, first) = (self.first.0, self.id_keys.len());
         self.locations.add(index, recorded, appends.iter().map(|added| (added.first.0 - start, added.command)));
-        let first = ordinal(self.events);
+        let mut postings = Vec::with_capacity(2 * NAMES_AT_ONCE);
         for added in appends {
             assert_eq!(added.first, self.head(), "positions have no gaps");
-            self.events += added.events.len() as u64;
-        }
-        let events: Vec<_> = (first..ordinal(self.events)).zip(appends.iter().flat_map(|added| added.events)).collect();
-        events.chunks(EVENTS_AT_ONCE).for_each(|events| self.add_events(events));
-    }
-
-    /// Adds events with their numbers.
-    fn add_events(&mut self, events: &[(Ordinal, &impl EventContent)]) {
-        let numbered = events.iter().copied();
-        self.streams.preload(events.iter().filter_map(|(_, event)| event.stream()), |known| known.postings.last());
-        self.tags.preload(events.iter().flat_map(|(_, event)| event.tags()), Postings::last);
-        self.ids.preload(events.iter().map(|(_, event)| event.id()), |at| *at);
-        for (at, stream) in numbered.clone().filter_map(|(at, event)| Some((at, event.stream()?))) {
-            let new = || (StreamPostings { postings: Postings::new(at), earlier: OnceLock::new() }, ());
-            self.streams.upsert(stream.as_bytes(), |known| known.postings.push(at), new);
-        }
-        for (at, event) in numbered.clone() {
-            let new = || (Postings::new(at), ());
-            for tag in event.tags() {
-                self.tags.upsert(tag.as_bytes(), |postings| postings.push(at), new);
+            for event in added.events {
+                let (names, at) = (&self.names, ordinal(self.id_keys.len() as u64));
+                postings.push(names.posting(NameKind::Type, event.kind(), at));
+                postings.extend(event.stream().map(|stream| names.posting(NameKind::Stream, stream, at)));
+                postings.extend(event.tags().map(|tag| names.posting(NameKind::Tag, tag, at)));
+                if postings.len() >= NAMES_AT_ONCE {
+                    self.names.add(&postings);
+                    postings.clear();
+                }
+                self.has_underived_ids |= !Event::may_be_derived(event.id());
+                self.id_keys.push(key_of(event.id()));
             }
-            self.types.upsert(event.kind().as_bytes(), |postings| postings.push(at), new);
         }
-        for (at, event) in numbered {
-            self.has_underived_ids |= !Event::may_be_derived(event.id());
-            let id = IdBytes(event.id().into_bytes());
-            self.ids.upsert(&id, |_| debug_assert!(false, "ids are unique (P3)"), || (at, ()));
-        }
-    }
-
-    /// Returns the number of events of a stream before `bound` in this part, and in earlier parts if it is known;
-    /// `None` if the part has none.
-    pub(super) fn stream_events(&self, stream: &str, bound: Position) -> Option<(u64, &OnceLock<u64>)> {
-        let known = self.streams.get(stream.as_bytes())?;
-        let events = rank(known.postings.as_slice(), bound.0.saturating_sub(self.first.0)) as u64;
-        (events > 0).then_some((events, &known.earlier))
-    }
-
-    /// Returns where its events are.
-    pub(super) const fn event_locations(&self) -> &EventLocations {
-        &self.locations
-    }
-
-    /// Returns its names of a kind with their events, in no particular order.
-    pub(super) fn names(&self, kind: NameKind) -> Box<dyn Iterator<Item = (&[u8], &[Ordinal])> + '_> {
-        let names = match kind {
-            NameKind::Stream => {
-                return Box::new(self.streams.iter().map(|(name, known)| (&**name, known.postings.as_slice())));
+        self.names.add(&postings);
+        let Self { id_keys, ids, hasher, .. } = self;
+        let mut at = ordinal(first as u64);
+        for keys in id_keys[first..].chunks(IDS_AT_ONCE) {
+            ids.preload(keys.iter().map(|key| hash(hasher, *key)));
+            for key in keys {
+                ids.insert(hash(hasher, *key), at);
+                at += 1;
             }
-            NameKind::Tag => &self.tags,
-            NameKind::Type => &self.types,
-        };
-        Box::new(names.iter().map(|(name, postings)| (&**name, postings.as_slice())))
+        }
     }
 
-    /// Returns the ids of its events, in no particular order.
-    pub(super) fn ids(&self) -> impl Iterator<Item = (Uuid, Ordinal)> {
-        self.ids.iter().map(|(id, at)| (Uuid::from_bytes(id.0), *at))
+    /// Returns the number of events of a stream before `bound` in this part, and the stream; `None` if there are none.
+    pub(super) fn stream_events(&self, stream: &str, bound: Position) -> Option<(u64, &KnownName)> {
+        let known = self.names.get(NameKind::Stream, stream)?;
+        let events = rank(&known.postings, bound.0.saturating_sub(self.first.0)) as u64;
+        (events > 0).then_some((events, known))
     }
+}
+
+#[inline]
+fn hash(hasher: &DefaultHashBuilder, id_key: u64) -> u32 {
+    (hasher.hash_one(id_key) >> 32) as u32
 }
 
 impl Part for MemoryContext {
@@ -187,16 +144,11 @@ impl Part for MemoryContext {
     }
 
     fn head(&self) -> Position {
-        Position(self.first.0 + self.events)
+        Position(self.first.0 + self.id_keys.len() as u64)
     }
 
     fn postings(&self, name: &Name<'_>) -> io::Result<PostingsList<'_>> {
-        let found = match name.kind {
-            NameKind::Stream => self.streams.get(name.text.as_bytes()).map(|known| &known.postings),
-            NameKind::Tag => self.tags.get(name.text.as_bytes()),
-            NameKind::Type => self.types.get(name.text.as_bytes()),
-        };
-        Ok(PostingsList::Memory(found.map_or(&[], Postings::as_slice)))
+        Ok(PostingsList::Memory(self.names.get(name.kind, name.text).map_or(&[], |known| &known.postings)))
     }
 
     fn locations(&self, ordinals: &mut dyn Iterator<Item = Ordinal>) -> io::Result<Vec<EventLocation>> {
@@ -208,9 +160,11 @@ impl Part for MemoryContext {
     }
 
     fn with_ids(&self, ids: &[WantedId], found: &mut Vec<(usize, Position)>) -> io::Result<()> {
-        for (nth, WantedId { id, .. }) in ids.iter().enumerate() {
-            let at = self.ids.get(&IdBytes(id.into_bytes()));
-            found.extend(at.map(|at| (nth, Position(self.first.0 + u64::from(*at)))));
+        self.ids.preload(ids.iter().map(|id| hash(&self.hasher, id.key)));
+        for (nth, &WantedId { key, .. }) in ids.iter().enumerate() {
+            for at in self.ids.find(hash(&self.hasher, key)).filter(|at| self.id_keys[*at as usize] == key) {
+                found.push((nth, Position(self.first.0 + u64::from(at))));
+            }
         }
         Ok(())
     }

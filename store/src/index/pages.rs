@@ -137,37 +137,32 @@ impl PageFile {
 
     /// Reads `len` bytes at an offset and checks every page that they are in.
     pub(super) fn read(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-        // Tables extend it.
-        let mut content = Vec::with_capacity(len + PAGE_BYTES);
-        let (mut page, mut skip) = (offset / CONTENT_BYTES as u64, (offset % CONTENT_BYTES as u64) as usize);
-        while content.len() < len {
-            let pages = (skip + len - content.len()).div_ceil(CONTENT_BYTES).min(WRITE_BYTES / PAGE_BYTES);
-            if page + pages as u64 > self.pages {
-                let found = "an index of events refers to bytes after the end of the file";
-                return Err(Damage::new(&self.file, self.pages * PAGE_BYTES as u64, found).into());
-            }
-            read_pages(&*self.disk, &self.file, page, pages, |found| {
-                let wanted = &found[skip..];
-                content.extend_from_slice(&wanted[..wanted.len().min(len - content.len())]);
-                skip = 0;
-            })?;
-            page += pages as u64;
+        let (page, skip) = (offset / CONTENT_BYTES as u64, (offset % CONTENT_BYTES as u64) as usize);
+        let pages = if len == 0 { 0 } else { (skip + len).div_ceil(CONTENT_BYTES) };
+        if page + pages as u64 > self.pages {
+            let found = "an index of events refers to bytes after the end of the file";
+            return Err(Damage::new(&self.file, self.pages * PAGE_BYTES as u64, found).into());
         }
-        Ok(content)
+        let mut bytes = read_pages(&*self.disk, &self.file, page, pages)?;
+        for nth in 1..pages {
+            bytes.copy_within(nth * PAGE_BYTES..nth * PAGE_BYTES + CONTENT_BYTES, nth * CONTENT_BYTES);
+        }
+        bytes.truncate(skip + len);
+        bytes.drain(..skip.min(bytes.len()));
+        Ok(bytes)
     }
 }
 
-/// Reads pages, checks them, and passes on the content of each.
-fn read_pages(disk: &dyn Disk, file: &str, first: u64, count: usize, mut take: impl FnMut(&[u8])) -> io::Result<()> {
+/// Reads whole pages and checks them.
+fn read_pages(disk: &dyn Disk, file: &str, first: u64, count: usize) -> io::Result<Vec<u8>> {
     let bytes = disk.read(file, first * PAGE_BYTES as u64, count * PAGE_BYTES)?;
     for (page, whole) in (first..).zip(bytes.chunks_exact(PAGE_BYTES)) {
         let (content, sum) = whole.split_at(CONTENT_BYTES);
         if checksum(file, page, content) != sum {
             return Err(Damage::new(file, page * PAGE_BYTES as u64, "the checksum of a page does not match").into());
         }
-        take(content);
     }
-    Ok(())
+    Ok(bytes)
 }
 
 /// Reads and checks every page of a file; returns its length.
@@ -178,7 +173,7 @@ pub(super) fn verify(disk: &dyn Disk, file: &str) -> io::Result<u64> {
     }
     let (pages, step) = (len / PAGE_BYTES as u64, WRITE_BYTES / PAGE_BYTES);
     for first in (0..pages).step_by(step) {
-        read_pages(disk, file, first, step.min((pages - first) as usize), |_| {})?;
+        read_pages(disk, file, first, step.min((pages - first) as usize))?;
     }
     Ok(len)
 }

@@ -22,34 +22,7 @@ pub(super) fn ordinal(nth: u64) -> Ordinal {
 }
 
 /// Ascending ordinals in memory. Most streams have few events in a part, and four need no allocation.
-#[derive(Clone, Debug)]
-pub(super) struct Postings(SmallVec<[Ordinal; 4]>);
-
-impl Postings {
-    /// Creates postings with one ordinal.
-    pub(super) fn new(first: Ordinal) -> Self {
-        Self(SmallVec::from_buf_and_len([first; 4], 1))
-    }
-
-    /// Appends an ordinal, unless it equals the last one: an event may repeat a tag.
-    #[inline]
-    pub(super) fn push(&mut self, ordinal: Ordinal) {
-        debug_assert!(self.last() <= ordinal, "postings only grow");
-        if self.last() != ordinal {
-            self.0.push(ordinal);
-        }
-    }
-
-    #[inline]
-    pub(super) fn last(&self) -> Ordinal {
-        *self.0.last().expect("postings are never empty")
-    }
-
-    /// Returns all ordinals in order.
-    pub(super) fn as_slice(&self) -> &[Ordinal] {
-        &self.0
-    }
-}
+pub(super) type Postings = SmallVec<[Ordinal; 4]>;
 
 /// Returns the number of ordinals before `bound`.
 pub(super) fn rank(ordinals: &[Ordinal], bound: u64) -> usize {

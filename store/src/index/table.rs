@@ -5,11 +5,14 @@
 //! found by their number, and a number takes only as many bits as it needs among its neighbours. In memory are the
 //! number and the key of the first record of each block: a search reads one block.
 
-use std::{io, marker::PhantomData, sync::Arc};
+use std::{io, marker::PhantomData, mem, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::pages::{CONTENT_BYTES, PAGE_BYTES, PageFile, PageWriter, number};
+use super::{
+    pages::{CONTENT_BYTES, PAGE_BYTES, PageFile, PageWriter, number},
+    records::Records,
+};
 use crate::error::Damage;
 
 /// The most columns of a record.
@@ -75,28 +78,47 @@ struct Pending<R> {
     records: Vec<R>,
     least: Columns,
     greatest: Columns,
+    /// For each column the greatest difference that fits into its present bits.
+    ranges: Columns,
+    /// The records that fit into a page with these bits.
+    records_max: usize,
 }
 
 impl<R: Record> Pending<R> {
     const fn new() -> Self {
-        Self { records: Vec::new(), least: [u64::MAX; COLUMNS_MAX], greatest: [0; COLUMNS_MAX] }
+        let (least, zeros) = ([u64::MAX; COLUMNS_MAX], [0; COLUMNS_MAX]);
+        Self { records: Vec::new(), least, greatest: zeros, ranges: zeros, records_max: RECORDS_MAX }
     }
 
     /// Adds a record, unless the block would be longer than a page.
-    #[inline]
+    #[inline(always)]
     fn add(&mut self, record: R) -> bool {
-        let numbers = record.columns();
-        let range = |nth: usize| self.greatest[nth].max(numbers[nth]) - self.least[nth].min(numbers[nth]);
-        let (bits, records) = ((0..R::COLUMNS).map(|nth| width(range(nth))).sum(), self.records.len() + 1);
-        let fits = block_bytes(R::COLUMNS, bits, records) <= CONTENT_BYTES && records <= RECORDS_MAX;
+        let (mut least, mut greatest, mut is_wider) = (self.least, self.greatest, false);
+        for (nth, number) in record.columns().into_iter().enumerate().take(R::COLUMNS) {
+            (least[nth], greatest[nth]) = (least[nth].min(number), greatest[nth].max(number));
+            is_wider |= greatest[nth] - least[nth] > self.ranges[nth];
+        }
+        if is_wider {
+            self.widen(least, greatest);
+        }
+        let fits = self.records.len() < self.records_max;
         if fits {
-            for (nth, number) in numbers.iter().enumerate().take(R::COLUMNS) {
-                self.least[nth] = self.least[nth].min(*number);
-                self.greatest[nth] = self.greatest[nth].max(*number);
-            }
+            self.least[..R::COLUMNS].copy_from_slice(&least[..R::COLUMNS]);
+            self.greatest[..R::COLUMNS].copy_from_slice(&greatest[..R::COLUMNS]);
             self.records.push(record);
         }
         fits
+    }
+
+    /// Gives the columns enough bits for these numbers.
+    #[cold]
+    fn widen(&mut self, least: Columns, greatest: Columns) {
+        let mut bits = 0;
+        for nth in 0..R::COLUMNS {
+            let width = width(greatest[nth] - least[nth]);
+            (self.ranges[nth], bits) = (((1_u128 << width) - 1) as u64, bits + width);
+        }
+        self.records_max = RECORDS_MAX.min((CONTENT_BYTES - block_bytes(R::COLUMNS, 0, 0)) * 8 / bits);
     }
 
     /// Returns the bytes of the block, and starts another one.
@@ -122,7 +144,7 @@ impl<R: Record> Pending<R> {
             }
         }
         bytes.extend_from_slice(&word.to_le_bytes()[..bits.div_ceil(8)]);
-        (self.least, self.greatest) = ([u64::MAX; COLUMNS_MAX], [0; COLUMNS_MAX]);
+        *self = Self { records: mem::take(&mut self.records), ..Self::new() };
         bytes
     }
 }
@@ -138,39 +160,58 @@ const fn block_bytes(columns: usize, bits: usize, records: usize) -> usize {
 }
 
 /// Writes a table.
-pub(super) fn put_table<R: Record>(
-    out: &mut PageWriter<'_>,
-    records: impl Iterator<Item = io::Result<R>>,
-) -> io::Result<Place> {
-    let (mut pending, mut fences, mut count, mut offset) = (Pending::<R>::new(), Vec::new(), 0, None);
-    for record in records {
-        let record = record?;
-        if !pending.add(record) {
-            if offset.is_none() {
-                out.pad()?;
-                offset = Some(out.offset());
-            }
-            fences.push(Fence { nth: count, key: pending.records[0].columns()[0] });
-            count += pending.records.len() as u64;
-            let mut block = pending.take();
-            block.resize(CONTENT_BYTES, 0);
-            out.put(&block)?;
-            let fits = pending.add(record);
-            debug_assert!(fits, "a record is shorter than a page");
+pub(super) struct TableWriter<'o, 'd, R> {
+    out: &'o mut PageWriter<'d>,
+    pending: Pending<R>,
+    fences: Vec<Fence>,
+    /// The records of the blocks that are written.
+    written: u64,
+    /// The offset of the first block, once it is written.
+    offset: Option<u64>,
+}
+
+impl<'o, 'd, R: Record> TableWriter<'o, 'd, R> {
+    pub(super) const fn new(out: &'o mut PageWriter<'d>) -> Self {
+        Self { out, pending: Pending::new(), fences: Vec::new(), written: 0, offset: None }
+    }
+
+    #[inline(always)]
+    pub(super) fn push(&mut self, record: R) -> io::Result<()> {
+        if self.pending.add(record) { Ok(()) } else { self.begin_block(record) }
+    }
+
+    /// Writes the full block, and begins the next one with this record.
+    #[cold]
+    fn begin_block(&mut self, record: R) -> io::Result<()> {
+        if self.offset.is_none() {
+            self.out.pad()?;
+            self.offset = Some(self.out.offset());
         }
+        let mut block = self.take_block();
+        block.resize(CONTENT_BYTES, 0);
+        let fits = self.pending.add(record);
+        debug_assert!(fits, "a record is shorter than a page");
+        self.out.put(&block)
     }
-    let offset = offset.unwrap_or_else(|| out.offset());
-    if let Some([key, ..]) = pending.records.first().map(R::columns) {
-        fences.push(Fence { nth: count, key });
-        count += pending.records.len() as u64;
-        out.put(&pending.take())?;
+
+    fn take_block(&mut self) -> Vec<u8> {
+        let Some([key, ..]) = self.pending.records.first().map(R::columns) else { return Vec::new() };
+        self.fences.push(Fence { nth: self.written, key });
+        self.written += self.pending.records.len() as u64;
+        self.pending.take()
     }
-    let bytes = out.offset() - offset;
-    for Fence { nth, key } in fences {
-        out.put(&nth.to_le_bytes())?;
-        out.put(&key.to_le_bytes())?;
+
+    /// Writes the last block and the fences.
+    pub(super) fn finish(mut self) -> io::Result<Place> {
+        let (offset, block) = (self.offset.unwrap_or_else(|| self.out.offset()), self.take_block());
+        self.out.put(&block)?;
+        let bytes = self.out.offset() - offset;
+        for Fence { nth, key } in self.fences {
+            self.out.put(&nth.to_le_bytes())?;
+            self.out.put(&key.to_le_bytes())?;
+        }
+        Ok(Place { records: self.written, offset, bytes })
     }
-    Ok(Place { records: count, offset, bytes })
 }
 
 /// An open table.
@@ -220,9 +261,15 @@ impl<R: Record> Table<R> {
     }
 
     /// Returns all records in order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = io::Result<R>> {
+    pub(super) fn records(&self) -> Records<'_, R> {
         let mut list = List { step: SEQUENTIAL, ..self.list() };
-        (0..self.len()).map(move |nth| list.get(nth))
+        Records::new(move |batch| {
+            if list.block.to < list.len {
+                list.enter(list.block.to)?;
+                batch.extend((list.block.from..list.block.to).map(|nth| list.record(nth)));
+            }
+            Ok(())
+        })
     }
 }
 
@@ -265,13 +312,19 @@ impl<R: Record> List<'_, R> {
     pub(super) fn get(&mut self, nth: u64) -> io::Result<R> {
         debug_assert!(nth < self.len);
         self.enter(self.first + nth)?;
-        let mut bit = self.block.bit + (self.first + nth - self.block.from) as usize * self.block.bits;
+        Ok(self.record(self.first + nth))
+    }
+
+    /// Returns a record of this block.
+    #[inline(always)]
+    fn record(&self, nth: u64) -> R {
+        let mut bit = self.block.bit + (nth - self.block.from) as usize * self.block.bits;
         let mut columns = Columns::default();
         for (column, number) in columns.iter_mut().enumerate().take(R::COLUMNS) {
             *number = self.number(column, bit);
             bit += self.block.widths[column];
         }
-        Ok(R::from_columns(columns))
+        R::from_columns(columns)
     }
 
     /// Returns the first record in `[low, high)` whose key is not before `key`, or `high`. The records are sorted.
@@ -304,9 +357,10 @@ impl<R: Record> List<'_, R> {
     }
 
     /// Returns the number of a column that begins with this bit of the window.
+    #[inline(always)]
     fn number(&self, column: usize, bit: usize) -> u64 {
-        let Block { least, widths, .. } = &self.block;
-        let word = self.window[bit / 8..bit / 8 + WORD_BYTES].try_into().expect("the window ends with a word of zeros");
+        let (Block { least, widths, .. }, rest) = (&self.block, &self.window[bit / 8..]);
+        let word = rest.first_chunk().copied().unwrap_or_else(|| padded(rest));
         let more = u128::from_le_bytes(word) >> (bit % 8) & ((1 << widths[column]) - 1);
         least[column].wrapping_add(more as u64)
     }
@@ -324,20 +378,20 @@ impl<R: Record> List<'_, R> {
         let next = self.block.nth + 1;
         let is_next = starts_before(next) && !starts_before(next + 1);
         let nth = if is_next { next } else { fences.partition_point(|fence| fence.nth <= record).saturating_sub(1) };
-        let held = self.window.len() / CONTENT_BYTES;
+        let held = self.window.len().div_ceil(CONTENT_BYTES);
         if !(self.loaded..self.loaded + held).contains(&nth) {
             let from = (nth * CONTENT_BYTES) as u64;
             let len = place.bytes.saturating_sub(from).min((self.step * CONTENT_BYTES) as u64) as usize;
             self.window = file.read(place.offset + from, len)?;
-            // So that the last block counts as held, and that a word can be read at its last bit.
-            self.window.resize(len.next_multiple_of(CONTENT_BYTES) + WORD_BYTES, 0);
             self.loaded = nth;
         }
         let to = fences.get(nth + 1).map_or(place.records, |next| next.nth);
         let at = (nth - self.loaded) * CONTENT_BYTES;
-        let block = Block::parse(&self.window[at..at + CONTENT_BYTES], R::COLUMNS).filter(|(_, records)| {
-            fences.get(nth).is_some_and(|fence| fence.nth + records == to && (fence.nth..to).contains(&record))
-        });
+        let block = Block::parse(&self.window[at..self.window.len().min(at + CONTENT_BYTES)], R::COLUMNS).filter(
+            |(_, records)| {
+                fences.get(nth).is_some_and(|fence| fence.nth + records == to && (fence.nth..to).contains(&record))
+            },
+        );
         let Some((block, records)) = block else {
             let page = (place.offset / CONTENT_BYTES as u64 + nth as u64) * PAGE_BYTES as u64;
             return Err(Damage::new(&file.file, page, "a block of a table is not as its place says").into());
@@ -347,10 +401,18 @@ impl<R: Record> List<'_, R> {
     }
 }
 
+/// Returns the last bytes of a window as a word.
+#[cold]
+fn padded(rest: &[u8]) -> [u8; WORD_BYTES] {
+    let mut word = [0; WORD_BYTES];
+    word[..rest.len()].copy_from_slice(rest);
+    word
+}
+
 impl Block {
     /// Reads the start of a block; returns it with the number of its records, or `None` if they do not fit.
     fn parse(bytes: &[u8], columns: usize) -> Option<(Self, u64)> {
-        let (count, rest) = bytes.split_at(COUNT_BYTES);
+        let (count, rest) = bytes.split_at_checked(COUNT_BYTES)?;
         let records = number(count);
         let mut block = Self { bit: (COUNT_BYTES + columns * COLUMN_BYTES) * 8, ..Self::default() };
         for (nth, column) in rest.chunks_exact(COLUMN_BYTES).take(columns).enumerate() {
@@ -415,7 +477,9 @@ mod tests {
         let (disk, stopped): (Arc<dyn Disk>, _) = (Arc::new(MemoryDisk::new()), AtomicBool::new(false));
         let mut out = PageWriter::create(&*disk, &stopped, "index/table".into()).unwrap();
         out.put(b"before").unwrap();
-        let place = put_table(&mut out, records.iter().copied().map(Ok)).unwrap();
+        let mut table = TableWriter::new(&mut out);
+        records.iter().for_each(|record| table.push(*record).unwrap());
+        let place = table.finish().unwrap();
         out.finish().unwrap();
         Table::open(&Arc::new(PageFile::open(disk, "index/table".into()).unwrap()), place).unwrap()
     }
@@ -436,7 +500,9 @@ mod tests {
             records.sort_by_key(|record| record.0[0]);
             let table = written(&records);
             prop_assert_eq!(table.len(), len);
-            prop_assert_eq!(&table.iter().collect::<io::Result<Vec<_>>>().unwrap(), &records);
+            let mut all = Vec::new();
+            table.records().try_for_each(|record| { all.push(record); Ok(()) }).unwrap();
+            prop_assert_eq!(&all, &records);
             let mut list = table.list();
             for ([one, other], more) in searches.into_iter().filter(|_| !records.is_empty()) {
                 let (one, other) = (one.index(records.len()), other.index(records.len()));

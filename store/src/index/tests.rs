@@ -142,7 +142,7 @@ proptest! {
         let index = index.with_journal(journal.clone());
         let mut view = index.view();
         for (nth, (at, recorded, entry, outcomes)) in log.entries.iter().enumerate() {
-            index.apply(*at, *recorded, entry, outcomes);
+            index.apply(*at, *recorded, entry, &encode_entry(entry), outcomes);
             if nth < moment {
                 view = index.view();
             }
@@ -190,7 +190,7 @@ proptest! {
         }
         // The log can be replayed from an older checkpoint.
         for (index, recorded, entry, outcomes) in &log.entries {
-            rebuilt.apply(*index, *recorded, entry, outcomes);
+            rebuilt.apply(*index, *recorded, entry, &encode_entry(entry), outcomes);
         }
         prop_assert_eq!(rebuilt.head(ContextId(0)), applied.head(ContextId(0)));
     }
@@ -234,7 +234,7 @@ fn files_that_were_written_during_a_long_merge_are_merged_later() {
     let index = Index::open_with(Arc::new(MemoryDisk::new()), CLUSTER, &nothing, SIZES).unwrap();
     let index = index.with_journal(log.journal());
     for (at, recorded, entry, outcomes) in &log.entries {
-        index.apply(*at, *recorded, entry, outcomes);
+        index.apply(*at, *recorded, entry, &encode_entry(entry), outcomes);
         assert!(index.complete_recent_part(1));
     }
     index.write_files().unwrap();
@@ -258,7 +258,7 @@ fn files_are_merged_only_if_the_disk_has_space_and_a_failed_write_leaves_no_file
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     let index = Index::open_with(shared.clone(), CLUSTER, &nothing, SIZES).unwrap().with_journal(log.journal());
     for (at, recorded, entry, outcomes) in &log.entries {
-        index.apply(*at, *recorded, entry, outcomes);
+        index.apply(*at, *recorded, entry, &encode_entry(entry), outcomes);
     }
     assert!(index.complete_recent_part(1));
     disk.set_capacity(Some(1));

@@ -5,7 +5,12 @@ use std::io;
 use evener_core::id::LogIndex;
 
 use super::Journal;
-use crate::{frame::Frame, log::FrameSource, verdict::Verdict};
+use crate::{
+    chunk::chunk_file,
+    frame::{FRAME_HEADER_BYTES, Frame, FrameLocation},
+    log::FrameSource,
+    verdict::Verdict,
+};
 
 impl Journal {
     /// Reads the visible frames of `[from, to)` in order and without gaps: at least one if there is any, then as many
@@ -66,6 +71,19 @@ impl Journal {
                 return self.inner.noting_damage(location.chunk, frames);
             }
         }
+    }
+
+    /// Returns where the payload of an applied frame begins, and its length; `None` if the frame is in memory.
+    pub(crate) fn payload_on_disk(&self, index: LogIndex) -> Option<(FrameLocation, usize)> {
+        let source = self.inner.writer.lock().log.source(index, index.next(), 0);
+        let FrameSource::Chunk { location, len, .. } = source else { return None };
+        let offset = location.offset + FRAME_HEADER_BYTES as u64;
+        Some((FrameLocation { offset, ..location }, len - FRAME_HEADER_BYTES))
+    }
+
+    /// Reads bytes of a chunk, which the caller must check.
+    pub(crate) fn read_unchecked(&self, location: FrameLocation, len: usize) -> io::Result<Vec<u8>> {
+        self.inner.disk.read(&chunk_file(location.chunk), location.offset, len)
     }
 
     /// Reads the applied frames of `[from, to)` as [`Journal::read`] does, with their verdicts.

@@ -1,0 +1,151 @@
+//! What an index file is written from: a part in memory once it is sorted, or smaller files.
+
+use std::io;
+
+use super::{
+    file::{EventRevision, FileContext, IdRecord, NameRecord},
+    locations::AppendLocation,
+    memory::MemoryContext,
+    name::{NameKey, NameKind},
+    part::Part,
+    postings::Ordinal,
+    records::Records,
+};
+
+/// The records of one context in a part, in the order of an index file.
+pub(super) trait Source {
+    fn part(&self) -> &dyn Part;
+    fn appends(&self) -> Records<'_, AppendLocation>;
+    fn revisions(&self) -> Records<'_, EventRevision>;
+    fn ids(&self) -> Records<'_, IdRecord>;
+    fn names(&self) -> Records<'_, NameRecord>;
+    /// Returns the postings of its names, one name after the other.
+    fn postings(&self) -> Records<'_, Ordinal>;
+    fn postings_len(&self) -> u64;
+}
+
+/// A part in memory, sorted.
+pub(super) struct SortedContext<'p> {
+    part: &'p MemoryContext,
+    revisions: Vec<EventRevision>,
+    ids: Vec<IdRecord>,
+    names: Vec<NameRecord>,
+    postings: Vec<Ordinal>,
+}
+
+impl<'p> SortedContext<'p> {
+    /// Sorts a part. `earlier` returns the number of events of each of these streams before this part; their keys are
+    /// in ascending order.
+    pub(super) fn new(
+        part: &'p MemoryContext,
+        earlier: impl FnOnce(&[NameKey]) -> io::Result<Vec<u64>>,
+    ) -> io::Result<Self> {
+        let known = part.names.names();
+        // Until the postings are copied, `start` is the number of a name, and `stream_events` is 1 for a stream.
+        let names = (0..).zip(known).map(|(start, name)| {
+            let key = NameKey::of(name.kind, part.names.text_of(name));
+            NameRecord { key, start, stream_events: u64::from(name.kind == NameKind::Stream) }
+        });
+        let mut names = sorted(names.collect(), |name| name.key.0, |name| name.key);
+        let streams: Vec<NameKey> = names.iter().filter(|name| name.stream_events > 0).map(|name| name.key).collect();
+        let mut earlier = earlier(&streams)?.into_iter();
+        let mut postings = Vec::with_capacity(known.iter().map(|name| name.postings.len()).sum());
+        let mut revisions = vec![EventRevision(0); part.id_keys.len()];
+        for name in &mut names {
+            let events = &known[name.start as usize].postings;
+            name.start = postings.len() as u64;
+            postings.extend_from_slice(events);
+            if name.stream_events > 0 {
+                let earlier = earlier.next().expect("each stream has a number");
+                (earlier..).zip(events).for_each(|(nth, at)| revisions[*at as usize] = EventRevision(nth));
+                name.stream_events = earlier + events.len() as u64;
+            }
+        }
+        let ids = (0..).zip(&part.id_keys).map(|(at, key)| IdRecord { key: *key, at }).collect();
+        let ids = sorted(ids, |id| super::id_key::filtered(id.key), |id| *id);
+        Ok(Self { part, revisions, ids, names, postings })
+    }
+}
+
+/// Sorts records by `key`. `hash` is evenly distributed, and in the same order: by its upper bits, most records are put
+/// into their place without a comparison.
+fn sorted<R: Copy, K: Ord>(records: Vec<R>, hash: impl Fn(&R) -> u64, key: impl Fn(&R) -> K) -> Vec<R> {
+    let Some(&first) = records.first() else { return records };
+    let buckets = records.len().div_ceil(2);
+    let bucket = |record: &R| (((hash(record) >> 32) * buckets as u64) >> 32) as usize;
+    let (mut next, mut start) = (vec![0_u32; buckets], 0);
+    records.iter().for_each(|record| next[bucket(record)] += 1);
+    next.iter_mut().for_each(|count| (*count, start) = (start, start + *count));
+    let mut sorted = vec![first; records.len()];
+    for record in records {
+        let place = &mut next[bucket(&record)];
+        sorted[*place as usize] = record;
+        *place += 1;
+    }
+    let mut start = 0;
+    for end in next.into_iter().map(|end| end as usize) {
+        sorted[start..end].sort_unstable_by_key(&key);
+        start = end;
+    }
+    sorted
+}
+
+impl Source for SortedContext<'_> {
+    fn part(&self) -> &dyn Part {
+        self.part
+    }
+
+    fn appends(&self) -> Records<'_, AppendLocation> {
+        Records::of(self.part.locations.appends())
+    }
+
+    fn revisions(&self) -> Records<'_, EventRevision> {
+        Records::of(self.revisions.iter().copied())
+    }
+
+    fn ids(&self) -> Records<'_, IdRecord> {
+        Records::of(self.ids.iter().copied())
+    }
+
+    fn names(&self) -> Records<'_, NameRecord> {
+        Records::of(self.names.iter().copied())
+    }
+
+    fn postings(&self) -> Records<'_, Ordinal> {
+        Records::of(self.postings.iter().copied())
+    }
+
+    fn postings_len(&self) -> u64 {
+        self.postings.len() as u64
+    }
+}
+
+impl Source for FileContext {
+    fn part(&self) -> &dyn Part {
+        self
+    }
+
+    fn appends(&self) -> Records<'_, AppendLocation> {
+        self.appends.records()
+    }
+
+    fn revisions(&self) -> Records<'_, EventRevision> {
+        self.revisions.records()
+    }
+
+    fn ids(&self) -> Records<'_, IdRecord> {
+        self.ids.records()
+    }
+
+    fn names(&self) -> Records<'_, NameRecord> {
+        self.names.records()
+    }
+
+    fn postings(&self) -> Records<'_, Ordinal> {
+        self.postings.records()
+    }
+
+    fn postings_len(&self) -> u64 {
+        self.postings.len()
+    }
+}
