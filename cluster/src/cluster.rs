@@ -370,7 +370,11 @@ impl Cluster {
 
     /// Returns whether the entry that creates the cluster is applied here.
     pub(crate) fn is_bootstrapped(&self) -> bool {
-        let state = self.applied_state.view.state();
+        self.is_own(&self.applied_state.view.state())
+    }
+
+    /// Returns whether a state is that of this node's cluster.
+    pub(crate) fn is_own(&self, state: &State) -> bool {
         // The log of a restored cluster begins with the members of the old one.
         state.cluster == self.identity.cluster && !state.members.is_empty()
     }

@@ -178,7 +178,7 @@ impl EventReader {
 
     /// Returns the current state of the index.
     #[must_use]
-    pub fn view(&self) -> IndexView {
+    pub fn view(&self) -> IndexView<'_> {
         self.index.view()
     }
 

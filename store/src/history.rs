@@ -32,9 +32,9 @@ const IDS_AT_ONCE: usize = 256;
 pub const SHORT_CHECK_PROBES_MAX: usize = 8_192;
 
 /// A bounded search in the history up to the heads at its creation. Events added later are not visible.
-pub struct HistorySearch {
-    view: IndexView,
-    reader: EventReader,
+pub struct HistorySearch<'r> {
+    view: IndexView<'r>,
+    reader: &'r EventReader,
     probes_left: Cell<usize>,
     cancelled: Option<Arc<AtomicBool>>,
     error: RefCell<Option<ReadError>>,
@@ -42,10 +42,10 @@ pub struct HistorySearch {
     all_derived: Cell<Option<ContextId>>,
 }
 
-impl HistorySearch {
+impl<'r> HistorySearch<'r> {
     /// Creates a search of the current history with at most `probes_max` probes.
     #[must_use]
-    pub fn new(reader: EventReader, probes_max: usize) -> Self {
+    pub fn new(reader: &'r EventReader, probes_max: usize) -> Self {
         let probes_left = Cell::new(probes_max);
         Self {
             view: reader.view(),
@@ -90,7 +90,7 @@ impl HistorySearch {
     }
 }
 
-impl History for HistorySearch {
+impl History for HistorySearch<'_> {
     fn head(&self, context: ContextId) -> Position {
         self.view.head(context)
     }
@@ -172,16 +172,16 @@ mod tests {
     fn p10_a_short_check_ends_early_and_reports_it() {
         let reader = reader(8 * PROBES_MAX);
         let search =
-            |past: &HistorySearch, tags: &[&str]| past.last_match(ContextId::DEFAULT, &item(tags), Position(0));
+            |past: &HistorySearch<'_>, tags: &[&str]| past.last_match(ContextId::DEFAULT, &item(tags), Position(0));
         let last = Position(8 * PROBES_MAX as u64 - 1);
 
-        let short = HistorySearch::new(reader.clone(), PROBES_MAX);
+        let short = HistorySearch::new(&reader, PROBES_MAX);
         assert_eq!((search(&short, &["odd"]), short.is_exhausted()), (Some((last, "k".into())), false));
         assert_eq!((search(&short, &["odd", "even"]), short.is_exhausted()), (None, true));
         assert_eq!(search(&short, &["odd"]), None, "an exhausted search finds nothing more");
 
         let cancelled = Arc::new(AtomicBool::new(false));
-        let long = HistorySearch::new(reader, usize::MAX).until(cancelled.clone());
+        let long = HistorySearch::new(&reader, usize::MAX).until(cancelled.clone());
         assert_eq!((search(&long, &["odd", "even"]), long.is_exhausted()), (None, false));
         cancelled.store(true, Relaxed);
         assert_eq!((search(&long, &["odd"]), long.is_exhausted()), (None, true));

@@ -272,8 +272,8 @@ impl Index {
 
     /// Returns a view of the current history. Later additions are not visible in it.
     #[must_use]
-    pub fn view(&self) -> IndexView {
-        IndexView::new(self.clone(), self.0.parts.read().heads.clone())
+    pub fn view(&self) -> IndexView<'_> {
+        IndexView::new(self, &self.0.parts.read().heads)
     }
 
     /// Selects matching events from one end of the range, as far as one search step goes.

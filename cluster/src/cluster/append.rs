@@ -6,7 +6,7 @@ use evener_core::{
     append::{self, Appended, Checked, Refusal, Request, Stamp},
     command::{Outcome, RefusalReason},
     event::Event,
-    id::FeatureLevel,
+    id::{ContextId, FeatureLevel},
     limits::Limits,
     reason::{Invalid, NotFound},
 };
@@ -44,35 +44,21 @@ impl Cluster {
         let deadline = Instant::now() + self.config.proposer.deadline;
         // Rare waits are boxed: an append's future is moved several times on its way to a task, and would be
         // kilobytes long if it held all of them in place.
-        if !self.is_bootstrapped() {
-            Box::pin(self.wait_bootstrapped(deadline)).await?;
-        }
-        let context = request.context;
-        let exists = || self.applied_state.view.state().contexts.contains_key(&context);
-        if !exists() {
-            // It may have been created on another node a moment ago.
-            Box::pin(self.barrier()).await?;
-            if !exists() {
-                return Err(RefusalReason::NotFound(NotFound::Context(context)).into());
-            }
-        }
-        // Its head depends on other contexts, so that the log would record the refusal with a position that changes.
-        if let Some(context) = self.applied_state.view.state().contexts.get(&context)
-            && !context.merges.is_empty()
-        {
-            return Err(RefusalReason::Invalid(Invalid::MergedContext(context.name.clone())).into());
-        }
+        let level = match self.level_for(request.context)? {
+            Some(level) => level,
+            None => Box::pin(self.wait_for_context(request.context, deadline)).await?,
+        };
         if request.tracking.is_some() {
             self.check_level(FeatureLevel::VERSIONS)?;
         }
         let mut request = Cow::Borrowed(request);
-        if self.applied_state.view.state().level < FeatureLevel::SOURCE_IDS {
+        if level < FeatureLevel::SOURCE_IDS {
             let request = request.to_mut();
             request.events = take(&mut request.events).into_iter().map(Event::into_bare).collect();
         }
         // The marker may come from a read on a node that has applied more of the log than this one.
-        let head = self.events.head(context);
-        if request.conditions.iter().any(|condition| condition.marker > head) {
+        let marker = request.conditions.iter().map(|condition| condition.marker).max();
+        if marker.is_some_and(|marker| marker > self.events.head(request.context)) {
             Box::pin(self.barrier()).await?;
         }
         let mut is_late = false;
@@ -107,10 +93,32 @@ impl Cluster {
         }
     }
 
+    /// Returns the feature level if events can be appended to this context; `None` if it is not known here.
+    fn level_for(&self, context: ContextId) -> Result<Option<FeatureLevel>, Error> {
+        let state = self.applied_state.view.state();
+        match state.contexts.get(&context).filter(|_| self.is_own(&state)) {
+            // Its head depends on other contexts, so that the log would record the refusal with a position that changes.
+            Some(context) if !context.merges.is_empty() => {
+                Err(RefusalReason::Invalid(Invalid::MergedContext(context.name.clone())).into())
+            }
+            known => Ok(known.map(|_| state.level)),
+        }
+    }
+
+    /// Waits for a context that may have been created on another node a moment ago; returns the feature level.
+    async fn wait_for_context(&self, context: ContextId, deadline: Instant) -> Result<FeatureLevel, Error> {
+        self.wait_bootstrapped(deadline).await?;
+        if let Some(level) = self.level_for(context)? {
+            return Ok(level);
+        }
+        self.barrier().await?;
+        self.level_for(context)?.ok_or_else(|| RefusalReason::NotFound(NotFound::Context(context)).into())
+    }
+
     /// Checks an append against the state applied here. A check that reads far back continues on a search thread.
     async fn check(&self, request: &Request, deadline: Instant) -> Result<Checked, Error> {
         let limits = self.applied_state.view.state().limits;
-        let short = check_in(&HistorySearch::new(self.events.clone(), SHORT_CHECK_PROBES_MAX), &limits, request)?;
+        let short = check_in(&HistorySearch::new(&self.events, SHORT_CHECK_PROBES_MAX), &limits, request)?;
         if let Some(checked) = short {
             return Ok(checked);
         }
@@ -128,14 +136,14 @@ impl Cluster {
         for (queue, probes) in [(&self.searches, max.min(4 * PAGE_PROBES_MAX)), (&self.long_checks, max)] {
             let (events, request) = (self.events.clone(), request.clone());
             let check =
-                move |cancelled| check_in(&HistorySearch::new(events, probes).until(cancelled), &limits, &request);
+                move |cancelled| check_in(&HistorySearch::new(&events, probes).until(cancelled), &limits, &request);
             if let Some(checked) = queue.run(SearchPhase::Start, check).await?? {
                 return Ok(checked);
             }
         }
         // The probes differ between nodes, so another one may have stored an earlier attempt.
         self.barrier().await?;
-        if let Some(checked) = check_in(&HistorySearch::new(self.events.clone(), 0), &limits, &request)? {
+        if let Some(checked) = check_in(&HistorySearch::new(&self.events, 0), &limits, &request)? {
             return Ok(checked);
         }
         let message =
@@ -174,7 +182,7 @@ impl Cluster {
 }
 
 /// Checks an append; returns `None` if the search ended before the result was known.
-fn check_in(past: &HistorySearch, limits: &Limits, request: &Request) -> Result<Option<Checked>, ReadError> {
+fn check_in(past: &HistorySearch<'_>, limits: &Limits, request: &Request) -> Result<Option<Checked>, ReadError> {
     past.checked(match append::check(past, limits, request) {
         Checked::Passed(_) if past.is_exhausted() => None,
         // A refusal stays a refusal, whatever the rest of the history holds.

@@ -40,7 +40,7 @@ impl Cluster {
     /// Returns the commands as the log stores them: without events that it has already.
     fn checked(&self, context: ContextId, emits: Vec<Emit>) -> Result<Vec<Command>, Error> {
         let limits = self.applied_state.view.state().limits;
-        let past = HistorySearch::new(self.events.clone(), SHORT_CHECK_PROBES_MAX);
+        let past = HistorySearch::new(&self.events, SHORT_CHECK_PROBES_MAX);
         let check = |mut emit: Emit| {
             emit.append = new_events(&past, &limits, context, emit.append.events)?;
             Ok(Command::Emit(emit))
@@ -53,7 +53,7 @@ impl Cluster {
 /// Returns the append of those events that are not stored yet. The id of an emitted event follows from the event for
 /// which it was emitted, so one with the same id was emitted for the same event before a reset.
 fn new_events(
-    past: &HistorySearch,
+    past: &HistorySearch<'_>,
     limits: &Limits,
     context: ContextId,
     events: Vec<Event>,

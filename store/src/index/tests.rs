@@ -60,7 +60,7 @@ fn selected(index: &Index, wanted: &Wanted<'_>, from: u64, to: u64, max: usize) 
 }
 
 /// Returns the last match at or after `from`, in as many search steps as needed.
-fn last_match(view: &IndexView, context: ContextId, item: &Criterion, from: Position) -> Option<Position> {
+fn last_match(view: &IndexView<'_>, context: ContextId, item: &Criterion, from: Position) -> Option<Position> {
     let mut to = view.head(context);
     while from < to {
         let step = view.search_backward(context, item, from, to).unwrap();
@@ -287,7 +287,8 @@ fn events_missing_before_a_verdict_are_reported() {
 
 /// Returns everything that can be asked about the events of the log.
 fn answers(log: &Log, index: &Index, journal: &Journal) -> String {
-    let history = HistorySearch::new(EventReader::new(journal.clone(), index.clone()), usize::MAX);
+    let reader = EventReader::new(journal.clone(), index.clone());
+    let history = HistorySearch::new(&reader, usize::MAX);
     let mut answers = String::new();
     for context in [ContextId(0), ContextId(1)] {
         answers += &format!("{:?}\n", run_to_head(index, context, Position(0)));
@@ -313,7 +314,8 @@ fn p2_a_history_that_cannot_be_read_is_an_error() {
     let disk = Arc::new(FaultyDisk::new(DiskImage::default(), Arc::new(|job| job())));
     let journal = log.journal();
     let index = Index::open_with(disk.clone(), CLUSTER, &journal, SIZES).unwrap();
-    let history = HistorySearch::new(EventReader::new(journal, index), usize::MAX);
+    let reader = EventReader::new(journal, index);
+    let history = HistorySearch::new(&reader, usize::MAX);
     let item = Criterion { types: vec![], tags: vec!["a".into()] };
     assert_eq!(history.last_match(ContextId::DEFAULT, &item, Position(0)).unwrap().0, Position(19));
     history.checked(()).unwrap();

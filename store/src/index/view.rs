@@ -21,22 +21,21 @@ use super::{
 /// A view of the index up to the heads at its creation. Later additions are not visible, and each query locks the index
 /// only briefly, so a view can be kept for any time.
 #[derive(Clone, Debug)]
-pub struct IndexView {
-    index: Index,
-    heads: BTreeMap<ContextId, Position>,
+pub struct IndexView<'i> {
+    index: &'i Index,
+    /// In the order of the contexts. Each append takes a view, and most clusters have two contexts.
+    heads: SmallVec<[(ContextId, Position); 2]>,
 }
 
-impl IndexView {
-    pub(super) const fn new(index: Index, heads: BTreeMap<ContextId, Position>) -> Self {
-        Self { index, heads }
+impl<'i> IndexView<'i> {
+    pub(super) fn new(index: &'i Index, heads: &BTreeMap<ContextId, Position>) -> Self {
+        Self { index, heads: heads.iter().map(|(context, head)| (*context, *head)).collect() }
     }
-}
 
-impl IndexView {
     /// Returns the head of a context: the position of its next event.
     #[must_use]
     pub fn head(&self, context: ContextId) -> Position {
-        self.heads.get(&context).copied().unwrap_or_default()
+        self.heads.binary_search_by_key(&context, |(context, _)| *context).map_or(Position(0), |at| self.heads[at].1)
     }
 
     /// Returns the revision of a stream's last event, if any.
