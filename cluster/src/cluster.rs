@@ -45,6 +45,7 @@ use crate::{
     proposer::Proposer,
     raft::{Consensus, RaftStatus, Role},
     recovery::AppliedState,
+    repair_task::Unrepaired,
     searches::{SearchPhase, Searches},
     sessions::{Lease, Leases, SuspendDetector},
     status::Status,
@@ -93,7 +94,7 @@ pub struct Inner {
     /// The nodes whose disks have too little free space for more appends.
     pub(crate) blocking_disks: watch::Sender<BTreeSet<NodeId>>,
     /// The description of damage in the log that the last repair has left.
-    pub(crate) unrepaired: Mutex<Option<String>>,
+    pub(crate) unrepaired: Mutex<Option<Unrepaired>>,
     /// When the node started.
     pub(crate) begun: Instant,
     /// The log's clock.
@@ -299,7 +300,7 @@ impl Cluster {
     /// Describes damage in the log that no member could repair so far: where it is, on which nodes, and what to do.
     #[must_use]
     pub fn unrepaired_damage(&self) -> Option<String> {
-        self.unrepaired.lock().clone()
+        self.unrepaired.lock().as_ref().map(|damage| damage.why.clone())
     }
 
     /// Returns the next multiple of `period` since the start of the node. Periodic tasks wait for these, so that they

@@ -1,5 +1,6 @@
 //! Which members are damaged at the same place of the log (P8). A node that fails to repair its log asks all others.
-//! As long as one of them may have an intact copy, it keeps trying. If all are damaged there, it tells them so, because
+//! As long as one of them may have an intact copy, it keeps trying; if a majority is damaged, these nodes refuse appends
+//! meanwhile. They keep voting, since the member with the intact copy may need a leader to catch up. If all are damaged there, it tells them so, because
 //! it cannot be asked once it has stopped, and all stop.
 //!
 //! A node of an older version refuses the question, and so counts as one that may have an intact copy.
@@ -24,6 +25,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) enum Finding {
     /// Some member may have an intact copy.
     Waiting(String),
+    /// Some member may have an intact copy, but a majority is damaged at this place.
+    Majority(String),
     /// Every member is damaged at this place.
     Lost(String),
 }
@@ -47,10 +50,11 @@ pub(crate) async fn survey(
         }
     }
     let rest: Vec<_> = others.difference(&damaged).cloned().collect();
-    let share = if names.len() > rest.len() { "a majority" } else { "a part" };
+    let (share, finding): (_, fn(_) -> _) =
+        if names.len() > rest.len() { ("a majority", Finding::Majority) } else { ("a part", Finding::Waiting) };
     let (place, names) = (format!("{file} is damaged at offset {offset}"), Vec::from_iter(names).join(", "));
     if !rest.is_empty() {
-        return Finding::Waiting(format!(
+        return finding(format!(
             "{place} on {share} of the cluster ({names}), and the other members ({}) are unreachable or cannot repair \
              it; keep all data directories, and start or reconnect those members; if that does not help, restore the \
              latest backup with `evener restore`",

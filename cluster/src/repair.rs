@@ -178,8 +178,11 @@ impl StartingNode<'_> {
             };
             match finding {
                 Finding::Lost(why) => return Err(StartError::Failed(why)),
-                Finding::Waiting(why) if failures.insert(why.clone()) => tracing::error!("{why}"),
-                Finding::Waiting(_) => {}
+                Finding::Waiting(why) | Finding::Majority(why) => {
+                    if failures.insert(why.clone()) {
+                        tracing::error!("{why}");
+                    }
+                }
             }
             sleep(RETRY_DELAY).await;
         }

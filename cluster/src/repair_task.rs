@@ -30,13 +30,13 @@ pub(crate) async fn run(node: Cluster) {
         for chunk in node.journal.damaged_chunks() {
             match repair(&node, chunk).await {
                 Ok(()) => tracing::warn!(file = chunk_file(chunk), "repaired a damaged chunk of the log"),
-                Err(Failure::Retry(why)) if waits_too_long(&node, chunk) => return node.fail(why),
-                Err(Failure::Retry(why)) => drop(unrepaired.insert(why)),
+                Err(Failure::Retry(left)) if waits_too_long(&node, chunk) => return node.fail(left.why),
+                Err(Failure::Retry(left)) => drop(unrepaired.insert(left)),
                 Err(Failure::Stop(why)) => return node.fail(why),
             }
         }
-        unrepaired.difference(&logged).for_each(|why| tracing::error!("{why}"));
-        *node.unrepaired.lock() = unrepaired.first().cloned();
+        unrepaired.difference(&logged).for_each(|left| tracing::error!("{}", left.why));
+        *node.unrepaired.lock() = unrepaired.last().cloned();
         logged = unrepaired;
         if logged.is_empty() {
             found.notified().await;
@@ -53,10 +53,20 @@ fn waits_too_long(node: &Cluster, chunk: LogIndex) -> bool {
     unsealed.count() > UNSEALED_CHUNKS_MAX && !node.other_peers().is_empty()
 }
 
+/// Damage that could not be repaired yet. The worst is the greatest.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Unrepaired {
+    /// Whether this node refuses appends because of it: a majority is damaged at the same place, or the only copy of
+    /// the log is damaged in a chunk that is not sealed, so that a start would end before that.
+    pub stops_appends: bool,
+    /// The description for operators.
+    pub why: String,
+}
+
 /// Why a chunk was not repaired.
 enum Failure {
     /// A later attempt may succeed.
-    Retry(String),
+    Retry(Unrepaired),
     /// A running node cannot repair it.
     Stop(String),
 }
@@ -82,10 +92,11 @@ async fn repair(node: &Cluster, chunk: LogIndex) -> Result<(), Failure> {
     }
     if others.is_empty() {
         let Damage { file, offset, found, .. } = damage;
-        return Err(no_copy(&format!("{file} is damaged at offset {offset}: {found}")));
+        return Err(no_copy(node, chunk, &format!("{file} is damaged at offset {offset}: {found}")));
     }
     Err(match survey(&node.links, &node.identity, &node.peer, &mut others, &damage).await {
-        Finding::Waiting(why) => Failure::Retry(why + &failure),
+        Finding::Waiting(why) => Failure::Retry(Unrepaired { stops_appends: false, why: why + &failure }),
+        Finding::Majority(why) => Failure::Retry(Unrepaired { stops_appends: true, why: why + &failure }),
         Finding::Lost(why) => Failure::Stop(why),
     })
 }
@@ -96,7 +107,7 @@ async fn patch(node: &Cluster, chunk: LogIndex) -> Result<Option<Damage>, Failur
     let patched = blocking::write(move |done| journal.patch_chunk(chunk, done)).await;
     // A file that is missing or unreadable must be replaced, which is not possible while it is written.
     if let Err(error) = patched
-        && info(node, chunk).is_some_and(|info| info.hash.is_none())
+        && is_open(node, chunk)
     {
         return Err(needs_start(
             node,
@@ -107,25 +118,33 @@ async fn patch(node: &Cluster, chunk: LogIndex) -> Result<Option<Damage>, Failur
     let journal = node.journal.clone();
     let verified = blocking::run(move || journal.verify_chunk(chunk).map(|()| journal.seal_full_chunks())).await;
     let damage = verified.err().map(io::Error::downcast).transpose();
-    damage.map_err(|error| Failure::Retry(format!("failed to check the damaged {}: {error}", chunk_file(chunk))))
+    damage.map_err(|error| {
+        let why = format!("failed to check the damaged {}: {error}", chunk_file(chunk));
+        Failure::Retry(Unrepaired { stops_appends: node.other_peers().is_empty() && is_open(node, chunk), why })
+    })
 }
 
 fn info(node: &Cluster, chunk: LogIndex) -> Option<ChunkInfo> {
     node.journal.chunks().into_iter().find(|info| info.first == chunk)
 }
 
+fn is_open(node: &Cluster, chunk: LogIndex) -> bool {
+    info(node, chunk).is_some_and(|info| info.hash.is_none())
+}
+
 /// The failure of the only member. It keeps running: it might not start again, and then its intact events could not be
 /// exported.
-fn no_copy(damage: &str) -> Failure {
-    Failure::Retry(format!(
+fn no_copy(node: &Cluster, chunk: LogIndex, damage: &str) -> Failure {
+    let why = format!(
         "{damage}; no other member has a copy: export the events that are newer than the latest backup while this node \
          runs, then restore that backup with `evener restore`"
-    ))
+    );
+    Failure::Retry(Unrepaired { stops_appends: is_open(node, chunk), why })
 }
 
 fn needs_start(node: &Cluster, chunk: LogIndex, why: &str) -> Failure {
     if node.other_peers().is_empty() {
-        return no_copy(&format!("{} is damaged: {why}", chunk_file(chunk)));
+        return no_copy(node, chunk, &format!("{} is damaged: {why}", chunk_file(chunk)));
     }
     Failure::Stop(format!(
         "{} is damaged, and cannot be repaired while the node runs: {why}; start the node again: it first copies the \

@@ -167,15 +167,11 @@ impl Cluster {
         (!blocking.is_empty()).then(|| disk_reserve::refusal(&self.names_of(&blocking), *self.disk_status.borrow()))
     }
 
-    /// Refuses an append while the disk reserve is reached, or if the only copy of the log is damaged in a chunk that
-    /// is not sealed: a start would end before that.
+    /// Refuses an append while the disk reserve is reached, or because of damage that is not repaired.
     pub(super) fn check_disk(&self) -> Result<(), Error> {
-        if let Some(why) = self.unrepaired_damage().filter(|_| self.other_peers().is_empty()) {
-            let damaged = self.journal.damaged_chunks();
-            if self.journal.chunks().iter().any(|chunk| chunk.hash.is_none() && damaged.contains(&chunk.first)) {
-                let refused = Error::new(Class::Refused, format!("appends are refused: {why}"));
-                return Err(Error { reason: Some(ErrorReason::Damaged), ..refused });
-            }
+        if let Some(damage) = self.unrepaired.lock().as_ref().filter(|damage| damage.stops_appends) {
+            let refused = Error::new(Class::Refused, format!("appends are refused: {}", damage.why));
+            return Err(Error { reason: Some(ErrorReason::Damaged), ..refused });
         }
         self.append_refusal().map_or(Ok(()), |why| Err(disk_reserve::refused(why)))
     }

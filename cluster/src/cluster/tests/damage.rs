@@ -148,14 +148,14 @@ async fn p8_nodes_that_are_all_damaged_in_different_frames_of_a_chunk_repair_eac
 }
 
 #[tokio::test(start_paused = true)]
-async fn p8_a_damaged_majority_says_so_and_waits_for_the_intact_copy() {
+async fn p8_a_damaged_majority_refuses_appends_until_the_intact_copy_is_back() {
     let mut cluster = TestCluster::filled(75, 3, cold).await;
     let file = cluster.chunk(3);
     cluster.kill(3).await;
     (1..=2).for_each(|nth| cluster.flip(nth, &file, FIRST_FRAME));
     pass(Duration::from_secs(30)).await;
     for nth in 1..=2 {
-        let why = cluster.nodes[&nth].unrepaired_damage().unwrap();
+        let why = cluster.append(nth, 1_000).await.unwrap_err().message;
         assert!(
             [&file, "a majority of the cluster (n1, n2)", "n3:7000"].iter().all(|part| why.contains(part)),
             "{why}"
@@ -165,6 +165,9 @@ async fn p8_a_damaged_majority_says_so_and_waits_for_the_intact_copy() {
     for nth in 1..=2 {
         cluster.until_repaired(nth).await;
         assert_eq!(cluster.nodes[&nth].unrepaired_damage(), None);
+    }
+    for nth in 1..=2 {
+        cluster.append(nth, 1_000 + u128::from(nth)).await.unwrap();
     }
 }
 
@@ -264,8 +267,9 @@ async fn p10_a_node_stops_if_many_chunks_wait_for_the_repair_of_its_open_chunk()
     cluster.kill(3).await;
     (1..=2).for_each(|nth| cluster.flip(nth, &file, FIRST_FRAME));
     let stopped = || cluster.nodes.values().find_map(|node| node.status().stopped);
-    for id in (1_000..3_000).take_while(|_| stopped().is_none()) {
-        let _ = cluster.append(1, id).await;
+    // Appends are refused, but not other commands.
+    for _ in (0..4_000).take_while(|_| stopped().is_none()) {
+        let _ = cluster.nodes[&1].propose(Command::Remove(NodeId(99))).await;
         pass(Duration::from_millis(50)).await;
     }
     assert!(stopped().unwrap().contains(&file));

@@ -39,12 +39,10 @@ fn draw(files: &Files, rng: &mut Rng) -> (usize, usize) {
     (of.expect("the byte is in one of them"), nth)
 }
 
-/// Returns the content that a fault leaves; `None` if it changes nothing, or nothing could tell that it did: an older
-/// vote is a valid vote.
+/// Returns the content that a fault leaves; `None` if it changes nothing.
 fn damaged(files: &Files, older: &Files, (of, offset): (usize, usize), fault: Fault, rng: &mut Rng) -> Option<Vec<u8>> {
     let (name, bytes) = &files[of];
     let mut changed = bytes.clone();
-    let is_of_log = name.contains('/');
     match fault {
         Fault::FlippedBit => changed[offset] ^= 1 << rng.below(8),
         Fault::ZeroedPage => {
@@ -54,13 +52,12 @@ fn damaged(files: &Files, older: &Files, (of, offset): (usize, usize), fault: Fa
         }
         Fault::Truncated => changed.truncate(offset),
         Fault::Swapped => {
-            let directory = name.rsplit_once('/')?.0;
+            let directory = |file: &str| file.rsplit_once('/').map(|(directory, _)| directory.to_owned());
             let others: Vec<_> =
-                files.iter().filter(|(other, _)| other.starts_with(directory) && other != name).collect();
+                files.iter().filter(|(other, _)| directory(other) == directory(name) && other != name).collect();
             changed = others.get(rng.below(others.len().max(1) as u64) as usize)?.1.clone();
         }
-        Fault::Stale if is_of_log => changed = older.iter().find(|(other, _)| other == name)?.1.clone(),
-        Fault::Stale => return None,
+        Fault::Stale => changed = older.iter().find(|(other, _)| other == name)?.1.clone(),
     }
     (changed != *bytes).then_some(changed)
 }
@@ -150,5 +147,41 @@ async fn p8_random_faults_on_a_minority_are_found_and_repaired() {
     }
     for id in 0..events {
         assert_eq!(cluster.append(1, id.into()).await.unwrap(), Position(id), "nothing is lost");
+    }
+}
+
+/// The small files have so few of the bytes that a random fault seldom hits them.
+#[tokio::test(start_paused = true)]
+async fn p8_a_small_file_that_is_stale_or_swapped_loses_nothing() {
+    let mut cluster = TestCluster::configured(61, 3, damage::cold).await;
+    let mut events = 0_u64;
+    let mut append = async |cluster: &TestCluster, count| {
+        for _ in 0..count {
+            assert_eq!(cluster.append(1, events.into()).await.unwrap(), Position(events));
+            events += 1;
+        }
+        pass(Duration::from_secs(2)).await;
+        events
+    };
+    append(&cluster, 100).await;
+    let small = ["vote", "watermark", "checkpoint", "checkpoint.previous"];
+    for (file, other, runs) in (0..16).map(|nth| (small[nth % 4], small[(nth + nth / 8) % 4], nth / 4 % 2 == 0)) {
+        let older = cluster.files(2).into_iter().find(|(name, _)| name == other).unwrap().1;
+        // So that each of them changes.
+        let leader = cluster.nodes[&1].leadership.borrow().leader;
+        let next = [1, 3].map(|nth| cluster.nodes[&nth].me()).into_iter().find(|node| Some(*node) != leader);
+        cluster.nodes[&1].transfer(next.unwrap()).await.unwrap();
+        append(&cluster, 40).await;
+        if !runs {
+            cluster.kill(2).await;
+        }
+        cluster.replace(2, file, older);
+        if !runs {
+            cluster.start_again(2).await;
+        }
+        cluster.until_repaired(2).await;
+        let events = append(&cluster, 1).await;
+        cluster.same().await;
+        cluster.assert_whole(2, events).await;
     }
 }
