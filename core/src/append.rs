@@ -253,6 +253,7 @@ pub fn check(history: &impl History, limits: &Limits, request: &Request) -> Chec
 pub fn evaluate(tail: &Tail, append: &Append<impl EventContent>) -> Result<(), Refusal> {
     let is_stored = |id| tail.id(id, append.checked_to).is_some();
     let mut events = append.events.iter();
+    tail.preload(events.clone().map(EventContent::id), append.checked_to);
     if append.checked_to < tail.start()
         || events.any(|event| is_stored(event.id()) || event.bare_id().is_some_and(is_stored))
     {

@@ -2,7 +2,7 @@
 //! memory. It is part of the replicated state, so it is the same on every node.
 
 use alloc::{collections::VecDeque, string::String, vec, vec::Vec};
-use core::{fmt, mem};
+use core::{fmt, hint::black_box, mem};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -241,6 +241,16 @@ impl Tail {
     #[must_use]
     pub fn size(&self) -> (u64, u64) {
         (self.events.len() as u64, self.bytes)
+    }
+
+    /// Loads what [`id`](Self::id) will read for these ids into the cache of the processor. Each step is a short loop
+    /// without a branch on what it reads, so that the loads overlap.
+    pub(crate) fn preload(&self, ids: impl Iterator<Item = Uuid> + Clone, from: Position) {
+        let Some(last) = self.events.len().checked_sub(1) else { return };
+        let latest = ids.map(|id| self.buckets[self.bucket(id)]);
+        black_box(latest.clone().fold(0, |all, at| all ^ at.0));
+        let event = |at: Position| &self.events[last.min(at.max(from).0.saturating_sub(self.start.0) as usize)];
+        black_box(latest.fold(0, |all, at| all ^ event(at).id.as_u128() as u64 ^ event(at).same_bucket.0));
     }
 
     /// Returns the position of a remembered event at or after `from` with this id, and the digest of the event.

@@ -8,22 +8,21 @@ use evener_core::{
     time::Timestamp,
 };
 use hashbrown::DefaultHashBuilder;
+use smallvec::SmallVec;
 
 use super::{
     checksums::BlockChecksum,
     id_key::{WantedId, key_of},
     locations::{EventLocation, EventLocations},
     name::{Name, NameKind},
-    name_table::{KnownName, NameTable},
+    name_table::{KnownName, NAMES_AT_ONCE, NameTable},
     part::Part,
     postings::{Ordinal, PostingsList, ordinal, rank},
     slots::Slots,
 };
 
-/// The names that are loaded into the cache of the processor together, at least.
-const NAMES_AT_ONCE: usize = 128;
-/// The same for ids.
-const IDS_AT_ONCE: usize = 128;
+/// The ids that are loaded into the cache of the processor together.
+const IDS_AT_ONCE: usize = 256;
 
 /// An append to add to the index.
 #[derive(Debug)]
@@ -97,17 +96,17 @@ impl MemoryContext {
     fn add(&mut self, index: LogIndex, recorded: Timestamp, appends: &[IndexedAppend<'_, impl EventContent>]) {
         let (start, first) = (self.first.0, self.id_keys.len());
         self.locations.add(index, recorded, appends.iter().map(|added| (added.first.0 - start, added.command)));
-        let mut postings = Vec::with_capacity(2 * NAMES_AT_ONCE);
+        let mut postings = SmallVec::<[_; NAMES_AT_ONCE + 16]>::new();
         for added in appends {
             assert_eq!(added.first, self.head(), "positions have no gaps");
             for event in added.events {
                 let (names, at) = (&self.names, ordinal(self.id_keys.len() as u64));
                 postings.push(names.posting(NameKind::Type, event.kind(), at));
-                postings.extend(event.stream().map(|stream| names.posting(NameKind::Stream, stream, at)));
-                postings.extend(event.tags().map(|tag| names.posting(NameKind::Tag, tag, at)));
-                if postings.len() >= NAMES_AT_ONCE {
-                    self.names.add(&postings);
-                    postings.clear();
+                if let Some(stream) = event.stream() { postings.push(names.posting(NameKind::Stream, stream, at)); }
+                event.tags().for_each(|tag| postings.push(names.posting(NameKind::Tag, tag, at)));
+                while postings.len() >= NAMES_AT_ONCE {
+                    self.names.add(&postings[..NAMES_AT_ONCE]);
+                    postings.drain(..NAMES_AT_ONCE);
                 }
                 self.has_underived_ids |= !Event::may_be_derived(event.id());
                 self.id_keys.push(key_of(event.id()));

@@ -7,6 +7,7 @@ use std::{
 };
 
 use hashbrown::DefaultHashBuilder;
+use smallvec::SmallVec;
 
 use super::{
     name::NameKind,
@@ -14,29 +15,38 @@ use super::{
     slots::Slots,
 };
 
+/// The names that are loaded into the cache of the processor together.
+pub(super) const NAMES_AT_ONCE: usize = 256;
+/// The longest text that is stored with the rest of its name.
+const SHORT_BYTES_MAX: usize = 29;
+
 /// Streams, tags and types with their events.
 #[derive(Debug, Default)]
 pub(super) struct NameTable {
     numbers: Slots,
     names: Vec<KnownName>,
-    /// The texts of all names, one after the other.
+    /// The long texts, one after the other.
     texts: Vec<u8>,
     /// Random for each table, so that a client cannot choose many names with the same hash.
     hasher: DefaultHashBuilder,
 }
 
-/// A name in a table.
+/// A name in a table: one line of the processor's cache.
 #[derive(Debug)]
+#[repr(align(64))]
 pub(super) struct KnownName {
-    pub kind: NameKind,
     pub postings: Postings,
-    /// The last of the postings: reading it there would be another load from memory.
-    last: Ordinal,
-    /// The start of its text, and the length.
-    start: usize,
-    len: u32,
     /// One more than the number of its events in earlier parts; 0 until that is known.
     earlier: AtomicU64,
+    text: Text,
+}
+
+const _: () = assert!(size_of::<KnownName>() == 64);
+
+#[derive(Debug)]
+enum Text {
+    Short { kind: NameKind, len: u8, bytes: [u8; SHORT_BYTES_MAX] },
+    Long { kind: NameKind, start: usize, len: usize },
 }
 
 /// A name of an event, to be added.
@@ -70,53 +80,107 @@ impl NameTable {
 
     /// Adds postings in the order of their events. A name counts once for an event.
     pub(super) fn add(&mut self, postings: &[Posting<'_>]) {
-        self.preload(postings);
-        for posting in postings {
-            let Posting { kind, text, hash, at } = *posting;
-            match self.number_of(posting).map(|number| &mut self.names[number]) {
-                Some(name) if name.last == at => {}
-                Some(name) => {
-                    name.postings.push(at);
-                    name.last = at;
-                }
-                None => {
-                    let number = u32::try_from(self.names.len()).expect("a part has less than 2^32 names");
-                    self.numbers.insert(hash, number);
-                    let (postings, start) = (Postings::from_buf_and_len([at; 4], 1), self.texts.len());
-                    let len = u32::try_from(text.len()).expect("a name is shorter than an entry");
-                    self.names.push(KnownName { kind, postings, last: at, start, len, earlier: AtomicU64::new(0) });
-                    self.texts.extend_from_slice(text);
+        for postings in postings.chunks(NAMES_AT_ONCE) {
+            for (posting, likely) in postings.iter().zip(self.preload(postings)) {
+                let likely = Some(likely as usize).filter(|number| self.is_at(*number, posting));
+                match likely.or_else(|| self.number_of(posting)).map(|number| &mut self.names[number].postings) {
+                    Some(known) if known.last() == Some(&posting.at) => {}
+                    Some(known) => known.push(posting.at),
+                    None => self.insert(posting),
                 }
             }
         }
     }
 
-    /// Loads what [`add`](Self::add) will read into the cache of the processor. Each step is a short loop over all
-    /// names, so that their loads overlap.
-    fn preload(&self, postings: &[Posting<'_>]) {
+    /// Loads what [`add`](Self::add) will read into the cache of the processor, and returns the number that each name
+    /// probably has. Each step is a short loop over all names, so that their loads overlap.
+    fn preload(&self, postings: &[Posting<'_>]) -> SmallVec<[u32; NAMES_AT_ONCE]> {
         self.numbers.preload(postings.iter().map(|posting| posting.hash));
-        let names = || postings.iter().filter_map(|posting| self.names.get(self.numbers.guess(posting.hash) as usize));
-        black_box(names().fold(0, |all, name| all ^ name.postings.capacity() ^ name.len as usize));
-        black_box(names().fold(0, |all, name| all ^ self.texts.get(name.start).copied().unwrap_or(0)));
+        let likely = postings.iter().map(|posting| self.numbers.find(posting.hash).next().unwrap_or(u32::MAX));
+        let likely: SmallVec<_> = likely.collect();
+        let Some(last) = self.names.len().checked_sub(1) else { return likely };
+        let lists = || likely.iter().map(|number| &self.names[last.min(*number as usize)].postings);
+        black_box(lists().fold(0, |all, list| all ^ list.capacity()));
+        black_box(lists().fold(0, |all, list| all ^ list.last().copied().unwrap_or(0)));
+        likely
+    }
+
+    fn insert(&mut self, &Posting { kind, text, hash, at }: &Posting<'_>) {
+        let number = u32::try_from(self.names.len()).expect("a part has less than 2^32 names");
+        self.numbers.insert(hash, number);
+        let mut bytes = [0; SHORT_BYTES_MAX];
+        let text = if let Some(short) = bytes.get_mut(..text.len()) {
+            short.copy_from_slice(text);
+            Text::Short { kind, len: text.len() as u8, bytes }
+        } else {
+            self.texts.extend_from_slice(text);
+            Text::Long { kind, start: self.texts.len() - text.len(), len: text.len() }
+        };
+        let postings = Postings::from_buf_and_len([at; 4], 1);
+        self.names.push(KnownName { postings, earlier: AtomicU64::new(0), text });
     }
 
     #[inline]
+    fn is_at(&self, number: usize, wanted: &Posting<'_>) -> bool {
+        self.names.get(number).is_some_and(|name| self.text_of(name) == (wanted.kind, wanted.text))
+    }
+
     fn number_of(&self, wanted: &Posting<'_>) -> Option<usize> {
-        let is_wanted = |name: &KnownName| name.kind == wanted.kind && self.text_of(name) == wanted.text;
-        self.numbers.find(wanted.hash).map(|number| number as usize).find(|number| is_wanted(&self.names[*number]))
+        self.numbers.find(wanted.hash).map(|number| number as usize).find(|number| self.is_at(*number, wanted))
     }
 
     pub(super) fn get(&self, kind: NameKind, text: &str) -> Option<&KnownName> {
         self.number_of(&self.posting(kind, text, 0)).map(|number| &self.names[number])
     }
 
+    /// Returns the kind and the text of one of its names.
     #[inline]
-    pub(super) fn text_of(&self, name: &KnownName) -> &[u8] {
-        &self.texts[name.start..][..name.len as usize]
+    pub(super) fn text_of<'t>(&'t self, name: &'t KnownName) -> (NameKind, &'t [u8]) {
+        match &name.text {
+            Text::Short { kind, len, bytes } => (*kind, &bytes[..usize::from(*len)]),
+            Text::Long { kind, start, len } => (*kind, &self.texts[*start..][..*len]),
+        }
     }
 
     /// Returns all names by their numbers.
     pub(super) fn names(&self) -> &[KnownName] {
         &self.names
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+
+    const KINDS: [NameKind; 3] = [NameKind::Stream, NameKind::Tag, NameKind::Type];
+
+    proptest! {
+        #[test]
+        fn a_table_equals_a_map_even_if_hashes_collide(
+            names in vec((0..3_usize, "(a{26})?[ab]{0,5}", any::<bool>()), 0..600),
+            hashes in prop_oneof![Just(1), Just(u32::MAX)],
+            together in 1..400_usize,
+        ) {
+            let (mut table, mut expected, mut at) = (NameTable::default(), BTreeMap::<_, Vec<_>>::new(), 0);
+            let mut postings = Vec::new();
+            for (kind, text, is_of_next_event) in &names {
+                at += u32::from(*is_of_next_event);
+                let posting = table.posting(KINDS[*kind], text, at);
+                postings.push(Posting { hash: posting.hash & hashes, ..posting });
+                let events = expected.entry((*kind as u8, text.as_bytes())).or_default();
+                events.push(at);
+                events.dedup();
+            }
+            postings.chunks(together).for_each(|postings| table.add(postings));
+            let found = table.names().iter().map(|name| {
+                let (kind, text) = table.text_of(name);
+                ((kind as u8, text), name.postings.to_vec())
+            });
+            prop_assert_eq!((found.len(), found.collect::<BTreeMap<_, _>>()), (expected.len(), expected));
+        }
     }
 }

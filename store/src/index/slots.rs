@@ -22,16 +22,10 @@ impl Slots {
         ((u64::from(hash) * self.slots.len() as u64) >> 32) as usize
     }
 
-    /// Returns the number in the first slot of a hash, without a branch: usually the wanted one, if there is any.
-    #[inline]
-    pub(super) fn guess(&self, hash: u32) -> u32 {
-        (self.slots.get(self.place(hash)).copied().unwrap_or(0) as u32).saturating_sub(1)
-    }
-
     /// Loads the slots of these hashes into the cache of the processor.
     #[inline]
     pub(super) fn preload(&self, hashes: impl Iterator<Item = u32>) {
-        black_box(hashes.fold(0, |all, hash| all ^ self.guess(hash)));
+        black_box(hashes.fold(0, |all, hash| all ^ self.slots.get(self.place(hash)).copied().unwrap_or(0)));
     }
 
     /// Returns the numbers with this hash.

@@ -1,12 +1,14 @@
 //! What an index file is written from: a part in memory once it is sorted, or smaller files.
 
-use std::io;
+use std::{hint::black_box, io};
 
 use super::{
     file::{EventRevision, FileContext, IdRecord, NameRecord},
+    id_key::filtered,
     locations::AppendLocation,
     memory::MemoryContext,
     name::{NameKey, NameKind},
+    name_table::NAMES_AT_ONCE,
     part::Part,
     postings::Ordinal,
     records::Records,
@@ -43,15 +45,21 @@ impl<'p> SortedContext<'p> {
         let known = part.names.names();
         // Until the postings are copied, `start` is the number of a name, and `stream_events` is 1 for a stream.
         let names = (0..).zip(known).map(|(start, name)| {
-            let key = NameKey::of(name.kind, part.names.text_of(name));
-            NameRecord { key, start, stream_events: u64::from(name.kind == NameKind::Stream) }
+            let (kind, text) = part.names.text_of(name);
+            NameRecord { key: NameKey::of(kind, text), start, stream_events: u64::from(kind == NameKind::Stream) }
         });
         let mut names = sorted(names.collect(), |name| name.key.0, |name| name.key);
         let streams: Vec<NameKey> = names.iter().filter(|name| name.stream_events > 0).map(|name| name.key).collect();
         let mut earlier = earlier(&streams)?.into_iter();
         let mut postings = Vec::with_capacity(known.iter().map(|name| name.postings.len()).sum());
         let mut revisions = vec![EventRevision(0); part.id_keys.len()];
-        for name in &mut names {
+        for nth in 0..names.len() {
+            if nth % NAMES_AT_ONCE == 0 {
+                // So that these loads from memory overlap.
+                let next = names[nth..].iter().take(NAMES_AT_ONCE);
+                black_box(next.fold(0, |all, name| all ^ known[name.start as usize].postings.capacity()));
+            }
+            let name = &mut names[nth];
             let events = &known[name.start as usize].postings;
             name.start = postings.len() as u64;
             postings.extend_from_slice(events);
@@ -62,7 +70,7 @@ impl<'p> SortedContext<'p> {
             }
         }
         let ids = (0..).zip(&part.id_keys).map(|(at, key)| IdRecord { key: *key, at }).collect();
-        let ids = sorted(ids, |id| super::id_key::filtered(id.key), |id| *id);
+        let ids = sorted(ids, |id| filtered(id.key), |id| *id);
         Ok(Self { part, revisions, ids, names, postings })
     }
 }
