@@ -10,8 +10,9 @@ use bytes::Bytes;
 
 /// The alignment of offsets, lengths and memory.
 const BLOCK_BYTES: usize = 4 << 10;
-/// Zeros are written ahead only by shorter appends: they double the bytes that the disk writes.
-const SHORT_APPEND_BYTES: usize = 32 << 10;
+/// Zeros are written ahead only while appends are shorter on average: they double the bytes that the disk writes, and
+/// longer appends share the cost of metadata among more events.
+const SHORT_APPEND_BYTES: usize = 12 << 10;
 /// The zeros that are written at a time.
 const ZEROS_BYTES: u64 = 256 << 10;
 
@@ -28,6 +29,8 @@ pub(super) struct DirectFile {
     last_block: Vec<u8>,
     /// The end of the blocks that were written.
     written: u64,
+    /// The moving average of the bytes of an append.
+    average: usize,
     buffer: Vec<u8>,
 }
 
@@ -39,7 +42,7 @@ impl DirectFile {
         let mut last_block = vec![0; (end % BLOCK_BYTES as u64) as usize];
         let start = end - last_block.len() as u64;
         cached.read_exact_at(&mut last_block, start)?;
-        Ok(Self { name: name.to_owned(), file: Arc::new(file), len, end, last_block, written: end, buffer: Vec::new() })
+        Ok(Self { name: name.to_owned(), file: Arc::new(file), len, end, last_block, written: end, average: SHORT_APPEND_BYTES, buffer: Vec::new() })
     }
 
     /// Returns whether an append at this place follows the last one.
@@ -55,7 +58,8 @@ impl DirectFile {
         if to > self.len {
             return Ok(false);
         }
-        if to > self.written && bytes < SHORT_APPEND_BYTES {
+        self.average = (self.average * 15 + bytes) / 16;
+        if to > self.written && self.average < SHORT_APPEND_BYTES {
             to = self.len.min(to + ZEROS_BYTES);
         }
         let (buffer, len) = (&mut self.buffer, (to - from) as usize);
@@ -105,7 +109,7 @@ mod tests {
     }
 
     fn steps() -> impl Strategy<Value = Vec<Step>> {
-        let length = || prop_oneof![8 => 0..600_usize, 1 => Just(BLOCK_BYTES), 1 => 0..3 * SHORT_APPEND_BYTES];
+        let length = || prop_oneof![8 => 0..600_usize, 1 => Just(BLOCK_BYTES), 1 => 0..8 * SHORT_APPEND_BYTES];
         let step = prop_oneof![
             6 => vec(length(), 1..3).prop_map(Step::Append),
             1 => length().prop_map(Step::Patch),
