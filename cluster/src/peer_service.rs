@@ -1,6 +1,7 @@
 //! The service that answers requests of peers.
 
 use std::{
+    io,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -12,9 +13,10 @@ use evener_core::{
     reason::Existing,
 };
 use evener_store::codec::{self, decode_message, encode_message};
-use futures::{StreamExt, future::BoxFuture};
+use futures::{Stream, StreamExt, future::BoxFuture};
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
+use tokio::time::timeout;
 
 use crate::{
     admission,
@@ -24,7 +26,7 @@ use crate::{
     founding::Founding,
     handshake::{PeerIdentity, Purpose, Reason, Refused},
     isolation::Promise,
-    link::{Code, Refusal, Service, StreamReceiver, StreamSender},
+    link::{Code, Refusal, Service, StreamError, StreamReceiver, StreamSender},
     log_copy,
     message::Kind,
     messages::{Join, Joined, NodeInfo, TransferLeadership},
@@ -35,6 +37,8 @@ use crate::{
 
 /// The time limit for asking which node is at the address of a member.
 const INFO_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest delay of an answer that tells the leader nothing new.
+const REPEATED_ANSWER_DELAY: Duration = Duration::from_millis(20);
 
 /// Answers peers' requests once the node is set.
 #[derive(Default)]
@@ -152,15 +156,39 @@ impl Service for PeerService {
             }
             let questions = receiver.take_while(|item| std::future::ready(item.is_ok()));
             let questions = questions.filter_map(|item| std::future::ready(item.ok())).boxed();
-            let mut answers = node.consensus.serve_appends(questions);
+            let answers = node.consensus.serve_appends(questions);
             // The stream must not keep the node alive.
             drop(node);
-            while let Some(Ok(answer)) = answers.next().await {
-                if sender.send(answer).await.is_err() {
-                    return;
-                }
-            }
+            let _ = send_answers(answers, &mut sender).await;
         })
+    }
+}
+
+/// Sends the answers to a leader's entries. Every other request only reports a commit, and its answer equals the one
+/// before: since the leader does not wait for it, it is sent together with the next one, which saves a packet.
+async fn send_answers(
+    mut answers: impl Stream<Item = io::Result<Bytes>> + Unpin,
+    sender: &mut StreamSender,
+) -> Result<(), StreamError> {
+    let (mut last, mut held) = (Bytes::new(), None);
+    loop {
+        let next = match held {
+            Some(_) => timeout(REPEATED_ANSWER_DELAY, answers.next()).await,
+            None => Ok(answers.next().await),
+        };
+        let had_one = held.is_some();
+        if let Some(answer) = held.take() {
+            sender.send(answer).await?;
+        }
+        match next {
+            Ok(Some(Ok(answer))) if answer == last && !had_one => held = Some(answer),
+            Ok(Some(Ok(answer))) => {
+                last = answer.clone();
+                sender.send(answer).await?;
+            }
+            Ok(_) => return Ok(()),
+            Err(_) => {}
+        }
     }
 }
 

@@ -210,10 +210,17 @@ impl RaftNetworkV2<Types> for Client {
     {
         let asked = Arc::new(AtomicU64::new(0));
         let count = asked.clone();
-        let mut questions = input.fuse().map(move |request| {
+        let questions = input.fuse().then(move |request| {
             count.fetch_add(1, Relaxed);
-            (Term(request.vote.leader_id.term), request.to_bytes())
+            async move {
+                if request.entries.is_empty() {
+                    // It reports a commit. Those who wait for that on this node are answered first.
+                    tokio::task::yield_now().await;
+                }
+                (Term(request.vote.leader_id.term), request.to_bytes())
+            }
         });
+        let mut questions = questions.boxed();
         let (peers, acknowledged, target, class) =
             (self.peers.clone(), self.acknowledged.clone(), self.target, self.class);
         Box::pin(async move {

@@ -32,7 +32,8 @@ use crate::{
 /// Threads for Raft, links and sessions: one can respond while another computes. With one or two processors there is
 /// only one, as threads that wake each other take up to a tenth of the processor time.
 const CLUSTER_THREADS: usize = 2;
-/// Threads for requests and actors. They also read events from the disk, which may be slow.
+/// Threads for requests and actors. They also read events from the disk, which may be slow. With one or two processors,
+/// requests have a single thread of their own, for the same reason as Raft.
 const NODE_THREADS: usize = 2;
 /// How long a starting node waits for its promotion to a voter, if one is due.
 const PROMOTION_WAIT: Duration = Duration::from_secs(30);
@@ -52,7 +53,7 @@ pub(super) struct RunningNode {
     progress: Option<JoinHandle<()>>,
     drain_wait: Duration,
     /// The last field, so that the other fields are dropped first.
-    _threads: [Threads; 2],
+    _threads: [Threads; 3],
 }
 
 /// Assembles a node and starts it.
@@ -70,14 +71,14 @@ pub(super) async fn start(
     }
     let (threads, handlers) = threads(&settings, owns_threads)
         .map_err(|error| ApiError::new(&codes::START, format!("failed to start the node's threads: {error}")))?;
-    let [cluster_threads, node_threads] = &threads;
+    let [cluster_threads, node_threads, request_threads] = &threads;
     let (cell, metrics, remote) = (EngineCell::default(), Metrics::default(), RemotePrograms::default());
     let progress = owns_threads.then(|| ThreadProgress::of(node_threads));
     let listener = match &progress {
         Some(progress) => {
             let health = progress.clone().add_check_to(cell.health());
             let (cell, metrics, remote) = (cell.clone(), metrics.clone(), remote.clone());
-            Some(ClientListener::open(&settings, node_threads, cell, health, metrics, remote).await?)
+            Some(ClientListener::open(&settings, request_threads, cell, health, metrics, remote).await?)
         }
         None => None,
     };
@@ -168,13 +169,15 @@ fn chunk_size_notice(asked: Size, chunk_bytes: u64) -> Option<String> {
     })
 }
 
-fn threads(settings: &Settings, owns_threads: bool) -> std::io::Result<([Threads; 2], Handlers)> {
+fn threads(settings: &Settings, owns_threads: bool) -> std::io::Result<([Threads; 3], Handlers)> {
     if !owns_threads {
-        return Ok(([Threads::current(), Threads::current()], Handlers::current()));
+        return Ok(([Threads::current(), Threads::current(), Threads::current()], Handlers::current()));
     }
     let has_few_processors = std::thread::available_parallelism().is_ok_and(|processors| processors.get() <= 2);
     let cluster_threads = if has_few_processors { 1 } else { CLUSTER_THREADS };
-    let threads = [Threads::new("cluster", cluster_threads)?, Threads::new("node", NODE_THREADS)?];
+    let node_threads = Threads::new("node", NODE_THREADS)?;
+    let request_threads = if has_few_processors { Threads::new("requests", 1)? } else { node_threads.clone() };
+    let threads = [Threads::new("cluster", cluster_threads)?, node_threads, request_threads];
     Ok((threads, Handlers::new(settings.handler_threads())?))
 }
 
