@@ -42,7 +42,16 @@ impl DirectFile {
         let mut last_block = vec![0; (end % BLOCK_BYTES as u64) as usize];
         let start = end - last_block.len() as u64;
         cached.read_exact_at(&mut last_block, start)?;
-        Ok(Self { name: name.to_owned(), file: Arc::new(file), len, end, last_block, written: end, average: SHORT_APPEND_BYTES, buffer: Vec::new() })
+        Ok(Self {
+            name: name.to_owned(),
+            file: Arc::new(file),
+            len,
+            end,
+            last_block,
+            written: end,
+            average: SHORT_APPEND_BYTES,
+            buffer: Vec::new(),
+        })
     }
 
     /// Returns whether an append at this place follows the last one.

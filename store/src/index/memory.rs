@@ -102,7 +102,9 @@ impl MemoryContext {
             for event in added.events {
                 let (names, at) = (&self.names, ordinal(self.id_keys.len() as u64));
                 postings.push(names.posting(NameKind::Type, event.kind(), at));
-                if let Some(stream) = event.stream() { postings.push(names.posting(NameKind::Stream, stream, at)); }
+                if let Some(stream) = event.stream() {
+                    postings.push(names.posting(NameKind::Stream, stream, at));
+                }
                 event.tags().for_each(|tag| postings.push(names.posting(NameKind::Tag, tag, at)));
                 while postings.len() >= NAMES_AT_ONCE {
                     self.names.add(&postings[..NAMES_AT_ONCE]);

@@ -31,12 +31,25 @@ pub(crate) struct GrowthResults {
     pub last_to_first: f64,
     /// What conditions cost at the end.
     pub at_end: ConditionResults,
-    /// Microseconds to read ten events with a rare tag while no file is cached.
-    pub cold_rare_us: u64,
-    /// Microseconds to read 4 KiB of such a file.
-    pub cold_read_us: u64,
+    /// The queries while no file is cached, after the first line and after the last one.
+    pub cold: Vec<ColdRow>,
     /// The node as a process of its own.
     pub restarted: Restarted,
+}
+
+/// The queries of a [`GrowthRow`] while no file is cached.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct ColdRow {
+    /// Events in the log.
+    pub events: u64,
+    /// Microseconds to read ten events with a rare tag.
+    pub cold_rare_us: u64,
+    /// Microseconds to read ten events with a rare and a frequent tag.
+    pub cold_rare_and_frequent_us: u64,
+    /// Microseconds to search for a type that does not exist.
+    pub cold_absent_us: u64,
+    /// Microseconds to read 4 KiB of such a file.
+    pub cold_read_us: u64,
 }
 
 /// The measurements of a process that is started with the whole log.
@@ -93,15 +106,14 @@ pub(crate) async fn run_growth(
     mut report: impl FnMut(&GrowthRow),
 ) -> Result<GrowthResults, String> {
     let node = start(folder).await?;
-    let (mut rows, mut from, mut written) = (Vec::new(), 0, 0);
-    let absent = Criteria(vec![Criterion { types: vec!["bench.absent.v1".into()], tags: vec![] }]);
+    let (mut rows, mut cold, mut from, mut written) = (Vec::new(), Vec::new(), 0, 0);
     let mut random = SmallRng::seed_from_u64(u64::MAX);
     for percent in [1].into_iter().chain((10..=100).step_by(10)) {
         let (events, meter) = ((load.events * percent).div_ceil(100), Meter::start(&[]));
         load.append(&node, from, events).await?;
         let spent = meter.stop();
         written += spent.written;
-        let guarded = |_| node.append_raw([load.event(1, &mut random)]).unless(absent.clone(), Position(0));
+        let guarded = |_| node.append_raw([load.event(1, &mut random)]).unless(absent(), Position(0));
         let row = GrowthRow {
             events,
             appended_per_s: spent.per_second(events - from),
@@ -109,7 +121,7 @@ pub(crate) async fn run_growth(
             idle_share: spent.idle_share,
             rare_us: warm(|nth| ten_with(&node, &["audited"], nth, events)).await?,
             rare_and_frequent_us: warm(|nth| ten_with(&node, &["tenant=0", "audited"], nth, events)).await?,
-            absent_us: warm(|_| node.read(absent.clone()).local()).await?,
+            absent_us: warm(|_| node.read(absent()).local()).await?,
             condition_us: median(guarded).await?,
             memory_mb: memory_mb(std::process::id()),
             overhead_bytes: (disk::bytes_in(folder) / events).saturating_sub(load.event_bytes()),
@@ -117,23 +129,43 @@ pub(crate) async fn run_growth(
         };
         report(&row);
         rows.push(row);
+        if from == 0 {
+            cold.push(measure_cold(&node, events, folder).await?);
+        }
         from = events;
     }
     let at_end = condition::measure_all(&node, load, time, folder).await?;
     read_back(&node, 0, load.events).await?;
-    let cold_rare_us = median(|nth| {
-        disk::evict(folder);
-        ten_with(&node, &["audited"], nth, load.events)
-    });
-    let cold_rare_us = cold_rare_us.await?;
-    let cold_read_us = disk::cold_read_us(&folder.join("n1/chunks")).map_err(|error| error.to_string())?;
+    cold.push(measure_cold(&node, load.events, folder).await?);
     node.stop().await;
     let first = 10.0 / (1.0 / rows[0].appended_per_s + 9.0 / rows[1].appended_per_s);
     let last_to_first = rounded(rows[10].appended_per_s / first);
     let mut nodes = Nodes::new(program, folder, 1)?;
     let restarted = restart(&mut nodes, load, time).await;
     nodes.stop().await;
-    Ok(GrowthResults { rows, last_to_first, at_end, cold_rare_us, cold_read_us, restarted: restarted? })
+    Ok(GrowthResults { rows, last_to_first, at_end, cold, restarted: restarted? })
+}
+
+async fn measure_cold(node: &Node, events: u64, folder: &Path) -> Result<ColdRow, String> {
+    let cold = async |query: &dyn Fn(u64) -> Reading| {
+        let evicted = |nth| {
+            disk::evict(folder);
+            query(nth)
+        };
+        median(evicted).await
+    };
+    Ok(ColdRow {
+        events,
+        cold_rare_us: cold(&|nth| ten_with(node, &["audited"], nth, events)).await?,
+        cold_rare_and_frequent_us: cold(&|nth| ten_with(node, &["tenant=0", "audited"], nth, events)).await?,
+        cold_absent_us: cold(&|_| node.read(absent()).local()).await?,
+        cold_read_us: disk::cold_read_us(&folder.join("n1/chunks")).map_err(|error| error.to_string())?,
+    })
+}
+
+/// Returns criteria that no event matches.
+fn absent() -> Criteria {
+    Criteria(vec![Criterion { types: vec!["bench.absent.v1".into()], tags: vec![] }])
 }
 
 async fn restart(nodes: &mut Nodes, load: Load, time: Duration) -> Result<Restarted, String> {

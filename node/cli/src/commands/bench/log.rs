@@ -158,10 +158,13 @@ fn growth_line(row: &GrowthRow, with_heads: bool) -> String {
 }
 
 fn growth_text(results: &GrowthResults) -> String {
-    let GrowthResults { last_to_first, at_end, cold_rare_us, cold_read_us, restarted, .. } = results;
+    let GrowthResults { last_to_first, at_end, cold, restarted, .. } = results;
+    let cold = cold.iter().map(|row| {
+        [row.events, row.cold_rare_us, row.cold_rare_and_frequent_us, row.cold_absent_us, row.cold_read_us].map(count)
+    });
+    let cold = table(["EVENTS, NO FILE CACHED", "RARE TAG US", "+ FREQUENT US", "NO TYPE US", "RAW 4 KIB US"], cold);
     format!(
-        "\n{}The last tenth was appended {last_to_first:.2} times as fast as the first.\n\
-         Without cached files, the rare tag took {cold_rare_us} us, and a read of 4 KiB {cold_read_us} us.\n\
+        "\n{cold}\n\n{}The last tenth was appended {last_to_first:.2} times as fast as the first.\n\
          Started again in {} ms, with {} MB of memory; {} MB under load; ready {} ms after it was killed.\n",
         condition_text(at_end),
         restarted.start_ms,
