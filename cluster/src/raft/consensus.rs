@@ -25,7 +25,6 @@ use openraft::{
 use tokio::{sync::watch, time::timeout};
 
 use super::{
-    acknowledged::AcknowledgedEntries,
     layout::{Appended, Layout},
     log::Log,
     machine::Machine,
@@ -203,8 +202,7 @@ pub(crate) struct Consensus {
     raft: Raft,
     me: NodeId,
     seed: u64,
-    acknowledged: Arc<AcknowledgedEntries>,
-    peers: Arc<dyn Peers>,
+    network: Network,
     /// The last term for which a successor of an exited leader has asked this node for its vote with a shorter log.
     refused: Arc<watch::Sender<Term>>,
 }
@@ -221,11 +219,10 @@ impl Consensus {
     ) -> Result<Self, String> {
         let config = openraft_config(settings).map_err(|error| format!("failed to set up consensus: {error}"))?;
         let machine = Machine::new(applied_state);
-        let acknowledged = Arc::new(AcknowledgedEntries::default());
-        let network = Network::new(peers.clone(), acknowledged.clone());
-        let raft = seeded(seed, Raft::new(me.0, Arc::new(config), network, Log::new(journal), machine)).await;
+        let network = Network::new(peers);
+        let raft = seeded(seed, Raft::new(me.0, Arc::new(config), network.clone(), Log::new(journal), machine)).await;
         let raft = raft.map_err(|fatal| format!("failed to start consensus: {}", describe(&fatal)))?;
-        Ok(Self { raft, me, seed, acknowledged, peers, refused: Arc::default() })
+        Ok(Self { raft, me, seed, network, refused: Arc::default() })
     }
 
     /// Returns this member's node id.
@@ -252,12 +249,21 @@ impl Consensus {
 
     /// Returns the index up to which a node must have applied the log for a linearizable read. Requires a quorum.
     pub(crate) async fn read_index(&self) -> Result<LogIndex, WriteError> {
-        match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
-            Ok(read) => Ok(LogIndex(read.read_log_id().index())),
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
-                Err(WriteError::NotLeader(to.leader_id.map(NodeId)))
+        let (confirmations, metrics) = (&self.network.confirmations, self.raft.metrics());
+        let begun = confirmations.now();
+        // Each call sends heartbeats, and waits for what it takes for their answers.
+        loop {
+            let read = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(|error| match error {
+                RaftError::APIError(LinearizableReadError::ForwardToLeader(to)) => {
+                    WriteError::NotLeader(to.leader_id.map(NodeId))
+                }
+                error => WriteError::Unknown(error.to_string()),
+            })?;
+            let (id, membership) = (read.read_log_id(), metrics.borrow_watched().membership_config.clone());
+            let voters = membership.membership().get_joint_config();
+            if confirmations.has_quorum(self.me, voters, Term(id.committed_leader_id().term), begun) {
+                return Ok(LogIndex(id.index()));
             }
-            Err(error) => Err(WriteError::Unknown(error.to_string())),
         }
     }
 
@@ -268,7 +274,7 @@ impl Consensus {
 
     /// Returns whether a follower of this leader has lost entries that it acknowledged to it.
     pub(crate) fn has_lost_entries(&self, node: NodeId) -> bool {
-        self.acknowledged.has_lost_entries(node, self.status().term)
+        self.network.acknowledged.has_lost_entries(node, self.status().term)
     }
 
     /// Returns a receiver of status changes.
@@ -350,7 +356,7 @@ impl Consensus {
         let request = TransferLeaderRequest::<Types>::new(vote, me, None).to_bytes();
         let others = voters.into_iter().filter(|voter| *voter != self.me);
         let asked = others
-            .map(|voter| self.peers.clone().request(voter, ConnectionClass::Urgent, Call::Transfer, request.clone()));
+            .map(|voter| self.network.peers.clone().request(voter, ConnectionClass::Urgent, Call::Transfer, request.clone()));
         let _ = timeout(within, join_all(asked)).await;
         let _ = self.raft.trigger().elect(true).await;
     }
@@ -443,3 +449,6 @@ fn openraft_config(settings: &Settings) -> Result<openraft::Config, openraft::Co
     }
     .validate()
 }
+
+#[cfg(test)]
+mod tests;

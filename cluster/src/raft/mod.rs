@@ -2,6 +2,7 @@
 //! crate.
 
 mod acknowledged;
+mod confirmations;
 mod consensus;
 mod layout;
 mod log;

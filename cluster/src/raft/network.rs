@@ -5,12 +5,10 @@
 //! openraft.
 
 use std::{
+    collections::VecDeque,
     future::Future,
     io,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::Arc,
     time::Duration,
 };
 
@@ -27,9 +25,11 @@ use openraft::{
     },
     type_config::alias::SnapshotOf,
 };
+use parking_lot::Mutex;
 
 use super::{
     acknowledged::AcknowledgedEntries,
+    confirmations::{Confirmations, Moment},
     layout::{Appended, Layout},
     machine::SnapshotData,
     types::{RaftMember, Types, Vote},
@@ -105,19 +105,37 @@ pub(crate) trait Peers: Send + Sync + 'static {
 /// A stream that is being opened: fails, or yields answers until one of them fails.
 pub(crate) type Answers = BoxFuture<'static, io::Result<BoxStream<'static, io::Result<Bytes>>>>;
 
-/// Creates the clients of one node.
+/// Creates the clients of one node, and records what their peers answer.
+#[derive(Clone)]
 pub(super) struct Network {
-    peers: Arc<dyn Peers>,
-    acknowledged: Arc<AcknowledgedEntries>,
+    pub peers: Arc<dyn Peers>,
+    pub acknowledged: Arc<AcknowledgedEntries>,
+    pub confirmations: Arc<Confirmations>,
 }
 
 impl Network {
-    pub(super) fn new(peers: Arc<dyn Peers>, acknowledged: Arc<AcknowledgedEntries>) -> Self {
-        Self { peers, acknowledged }
+    pub(super) fn new(peers: Arc<dyn Peers>) -> Self {
+        Self { peers, acknowledged: Arc::default(), confirmations: Arc::default() }
     }
 
     fn client(&self, target: u64, class: ConnectionClass) -> Client {
-        Client { peers: self.peers.clone(), acknowledged: self.acknowledged.clone(), target: NodeId(target), class }
+        Client { network: self.clone(), target: NodeId(target), class }
+    }
+
+    /// Records a follower's answer to a request that was sent at this moment. One that lacks entries it held is
+    /// unreachable.
+    fn record(&self, target: NodeId, term: Term, sent: Moment, appended: &Appended) -> Result<(), RPCError<Types>> {
+        let Self { acknowledged, confirmations, .. } = self;
+        match appended {
+            Ok(matched) => acknowledged.record_held(target, term, matched.as_ref().map(|id| LogIndex(id.index))),
+            Err(StreamAppendError::Conflict(id)) if acknowledged.record_missing(target, term, LogIndex(id.index)) => {
+                return Err(unreachable(&io::Error::other("it has lost entries that it acknowledged")));
+            }
+            Err(StreamAppendError::Conflict(_)) => {}
+            Err(StreamAppendError::HigherVote(_)) => return Ok(()),
+        }
+        confirmations.record(target, term, sent);
+        Ok(())
     }
 }
 
@@ -135,8 +153,7 @@ impl RaftNetworkFactory<Types> for Network {
 
 /// Sends requests to one peer.
 pub(super) struct Client {
-    peers: Arc<dyn Peers>,
-    acknowledged: Arc<AcknowledgedEntries>,
+    network: Network,
     target: NodeId,
     class: ConnectionClass,
 }
@@ -153,23 +170,6 @@ async fn within<T>(wait: Duration, work: impl Future<Output = io::Result<T>>) ->
     }
 }
 
-/// Records the progress of a follower. One that lacks entries it held is unreachable.
-fn record_appended(
-    acknowledged: &AcknowledgedEntries,
-    target: NodeId,
-    term: Term,
-    appended: &Appended,
-) -> Result<(), RPCError<Types>> {
-    match appended {
-        Ok(matched) => acknowledged.record_held(target, term, matched.as_ref().map(|id| LogIndex(id.index))),
-        Err(StreamAppendError::Conflict(id)) if acknowledged.record_missing(target, term, LogIndex(id.index)) => {
-            return Err(unreachable(&io::Error::other("it has lost entries that it acknowledged")));
-        }
-        Err(StreamAppendError::Conflict(_) | StreamAppendError::HigherVote(_)) => {}
-    }
-    Ok(())
-}
-
 fn read<T: Layout>(bytes: Bytes) -> Result<T, RPCError<Types>> {
     T::from_bytes(bytes).map_err(|error| unreachable(&io::Error::other(error)))
 }
@@ -182,7 +182,7 @@ impl Client {
         question: &Q,
         wait: Duration,
     ) -> Result<Bytes, RPCError<Types>> {
-        within(wait, self.peers.clone().request(self.target, class, call, question.to_bytes())).await
+        within(wait, self.network.peers.clone().request(self.target, class, call, question.to_bytes())).await
     }
 }
 
@@ -194,9 +194,10 @@ impl RaftNetworkV2<Types> for Client {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let sent = self.network.confirmations.now();
         let answer = self.call(Call::Append, self.class, &rpc, option.soft_ttl()).await?;
         let appended = read::<Appended>(answer)?;
-        record_appended(&self.acknowledged, self.target, Term(rpc.vote.leader_id.term), &appended)?;
+        self.network.record(self.target, Term(rpc.vote.leader_id.term), sent, &appended)?;
         Ok(appended.into())
     }
 
@@ -208,10 +209,10 @@ impl RaftNetworkV2<Types> for Client {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        let asked = Arc::new(AtomicU64::new(0));
-        let count = asked.clone();
+        let unanswered = Arc::new(Mutex::new(VecDeque::new()));
+        let (sent, confirmations) = (unanswered.clone(), self.network.confirmations.clone());
         let questions = input.fuse().then(move |request| {
-            count.fetch_add(1, Relaxed);
+            sent.lock().push_back(confirmations.now());
             async move {
                 if request.entries.is_empty() {
                     // It reports a commit. Those who wait for that on this node are answered first.
@@ -221,18 +222,16 @@ impl RaftNetworkV2<Types> for Client {
             }
         });
         let mut questions = questions.boxed();
-        let (peers, acknowledged, target, class) =
-            (self.peers.clone(), self.acknowledged.clone(), self.target, self.class);
+        let (network, target, class) = (self.network.clone(), self.target, self.class);
         Box::pin(async move {
             // openraft waits after a failure only when it is asked for the next request: a stream that fails to open
             // without asking is reopened at once, in a busy loop.
             let Some((term, first)) = questions.next().await else { return Ok(stream::empty().boxed()) };
             let questions = stream::iter([first]).chain(questions.map(|(_, question)| question));
             let answers =
-                within(option.soft_ttl(), peers.stream(target, class, Call::Append, questions.boxed())).await?;
+                within(option.soft_ttl(), network.peers.clone().stream(target, class, Call::Append, questions.boxed())).await?;
             let stall = option.hard_ttl() * STALL_TTLS;
-            let record = Box::new(move |appended: &_| record_appended(&acknowledged, target, term, appended));
-            let state = AnswerStream { answers: answers.fuse(), record, asked, answered: 0, stall };
+            let state = AnswerStream { answers: answers.fuse(), network, target, term, unanswered, stall };
             Ok(stream::unfold(Some(state), AnswerStream::next).fuse().boxed())
         })
     }
@@ -284,24 +283,31 @@ const STALL_TTLS: u32 = 10;
 /// Answers as they arrive, and an error if they do not.
 struct AnswerStream {
     answers: futures::stream::Fuse<BoxStream<'static, io::Result<Bytes>>>,
-    record: Record,
-    asked: Arc<AtomicU64>,
-    answered: u64,
+    network: Network,
+    target: NodeId,
+    term: Term,
+    /// When the requests without an answer were sent.
+    unanswered: Arc<Mutex<VecDeque<Moment>>>,
     stall: Duration,
 }
 
-type Record = Box<dyn Fn(&Appended) -> Result<(), RPCError<Types>> + Send>;
 type Item = Result<StreamAppendResult<Types>, RPCError<Types>>;
 
 impl AnswerStream {
+    /// Reads and records the answer to the oldest request without one.
+    fn take(&self, answer: Bytes) -> Result<Appended, RPCError<Types>> {
+        let (appended, sent) = (read(answer)?, self.unanswered.lock().pop_front());
+        let sent = sent.ok_or_else(|| unreachable(&io::Error::other("the peer sent an answer without a request")))?;
+        self.network.record(self.target, self.term, sent, &appended).map(|()| appended)
+    }
+
     async fn next(state: Option<Self>) -> Option<(Item, Option<Self>)> {
         let mut state = state?;
         loop {
-            let waiting_since = state.answered;
             let answer = tokio::time::timeout(state.stall, state.answers.next()).await;
             return match answer {
                 // No answer is expected while there is no pending request.
-                Err(_) if state.asked.load(Relaxed) <= waiting_since => continue,
+                Err(_) if state.unanswered.lock().is_empty() => continue,
                 Err(_) => {
                     let error = io::Error::new(io::ErrorKind::TimedOut, "the peer stopped answering");
                     Some((Err(unreachable(&error)), None))
@@ -309,14 +315,11 @@ impl AnswerStream {
                 Ok(None) => None,
                 Ok(Some(Err(error))) => Some((Err(unreachable(&error)), None)),
                 Ok(Some(Ok(bytes))) => {
-                    match read::<Appended>(bytes).and_then(|read| (state.record)(&read).map(|()| read)) {
+                    match state.take(bytes) {
                         Err(error) => Some((Err(error), None)),
                         // A refusal is the last answer of a stream.
                         Ok(Err(refused)) => Some((Ok(Err(refused)), None)),
-                        Ok(Ok(matched)) => {
-                            state.answered += 1;
-                            Some((Ok(Ok(matched)), Some(state)))
-                        }
+                        Ok(Ok(matched)) => Some((Ok(Ok(matched)), Some(state))),
                     }
                 }
             };
