@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use evener::{
-    client::{Client, Line},
+    client::Client,
     codes,
     engine::{Consistency, Read},
 };
@@ -16,7 +16,6 @@ use evener_core::{
 };
 use evener_tests::test_cluster::TestCluster;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
-use serde_json::Value;
 use uuid::Uuid;
 
 use super::EVENER;
@@ -29,54 +28,70 @@ const BEHIND_MAX: u64 = 60;
 
 /// The outcome of one append.
 struct Outcome {
-    key: u64,
-    marker: u64,
+    event: Event,
+    conditions: Vec<Condition>,
     /// The position of the event, or that of the event because of which it was refused.
     decided: Result<u64, u64>,
 }
 
-fn tag(key: u64) -> String {
-    format!("key={key}")
+fn kind(random: &mut SmallRng) -> String {
+    format!("t{}", random.random_range(0..3))
+}
+
+/// Returns one of many tags, and sometimes one of a few.
+fn tags(random: &mut SmallRng) -> Vec<String> {
+    let group = random.random_bool(0.5).then(|| format!("group={}", random.random_range(0..2)));
+    [format!("key={}", random.random_range(0..KEYS))].into_iter().chain(group).collect()
+}
+
+/// Returns a condition with one or two items, and a marker of its own.
+fn condition(random: &mut SmallRng, head: Position) -> Condition {
+    let marker = Position(head.0.saturating_sub(random.random_range(0..BEHIND_MAX)));
+    let items = (0..random.random_range(1..=2)).map(|_| {
+        let types = (0..random.random_range(0..3)).map(|_| kind(random)).collect();
+        Criterion { types, tags: tags(random) }
+    });
+    Condition { criteria: Criteria(items.collect()), marker }
+}
+
+/// Returns whether the event at a position makes a condition fail.
+fn fails(condition: &Condition, log: &[Event], position: u64) -> bool {
+    let event = &log[position as usize];
+    let matches = |item: &Criterion| {
+        (item.types.is_empty() || item.types.contains(&event.kind)) && item.tags.iter().all(|tag| event.tags.contains(tag))
+    };
+    position >= condition.marker.0 && condition.criteria.0.iter().any(matches)
 }
 
 async fn write(client: Arc<Client>, seed: u64, appends: u64) -> Vec<Outcome> {
     let mut random = SmallRng::seed_from_u64(seed);
     let mut outcomes = Vec::new();
     for _ in 0..appends {
-        let key = random.random_range(0..KEYS);
         let head = client.head(ContextId::DEFAULT, Consistency::Local).await.unwrap();
-        let marker = Position(head.0.saturating_sub(random.random_range(0..BEHIND_MAX)));
-        let criteria = Criteria(vec![Criterion { types: Vec::new(), tags: vec![tag(key)] }]);
+        let conditions = (0..random.random_range(1..=2)).map(|_| condition(&mut random, head)).collect();
         let event = Event {
             id: Uuid::from_u128(random.random()),
             source: "/t".into(),
-            kind: "t".into(),
-            tags: vec![tag(key)],
+            kind: kind(&mut random),
+            tags: tags(&mut random),
             ..Event::default()
         };
-        let conditions = vec![Condition { criteria, marker }];
-        let decided = match client.append(&Request { conditions, events: vec![event], ..Request::default() }).await {
+        let request = Request { conditions, events: vec![event.clone()], ..Request::default() };
+        let decided = match client.append(&request).await {
             Ok(appended) => Ok(appended.first.0),
             Err(error) if error.is(&codes::CONDITION) => Err(error.conflict.unwrap().position.unwrap()),
             Err(error) => panic!("{error:?}"),
         };
-        outcomes.push(Outcome { key, marker: marker.0, decided });
+        outcomes.push(Outcome { event, conditions: request.conditions, decided });
     }
     outcomes
 }
 
-/// Returns the tag of each event of the log.
-async fn tags(cluster: &TestCluster) -> Vec<String> {
-    let mut reading = cluster.client().read(Read::default());
-    let mut tags = Vec::new();
-    while let Some(line) = reading.next().await.unwrap() {
-        if let Line::Event(position, json) = line {
-            assert_eq!(position.0, tags.len() as u64, "no position is left out");
-            let event: Value = serde_json::from_str(&json).unwrap();
-            tags.push(event["tags"].as_str().unwrap().to_owned());
-        }
-    }
-    tags
+/// Returns all events of the log.
+async fn events(cluster: &TestCluster) -> Vec<Event> {
+    let page = cluster.client().read(Read::default()).all().await.unwrap();
+    assert!(page.events.iter().zip(0..).all(|(stored, nth)| stored.position.0 == nth), "no position is left out");
+    page.events.into_iter().map(|stored| stored.event).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,22 +116,22 @@ async fn p2_each_condition_is_decided_exactly_although_leaders_are_killed() {
         outcomes.extend(writer.await.unwrap());
     }
 
-    let tags = tags(&cluster).await;
+    let log = events(&cluster).await;
     let accepted = outcomes.iter().filter(|outcome| outcome.decided.is_ok()).count();
-    assert_eq!(accepted, tags.len(), "every accepted append is stored, and no other");
+    assert_eq!(accepted, log.len(), "every accepted append is stored, and no other");
     assert!(accepted > outcomes.len() / 10 && accepted < outcomes.len() * 9 / 10, "{accepted} of {}", outcomes.len());
-    for Outcome { key, marker, decided } in outcomes {
-        let key = tag(key);
+    for Outcome { event, conditions, decided } in outcomes {
         match decided {
             Ok(position) => {
-                assert_eq!(tags[position as usize], key);
-                let since = marker.min(position)..position;
-                let between = since.clone().find(|between| tags[*between as usize] == key);
-                assert_eq!(between, None, "{key} was accepted at {position} with the marker {marker}");
+                assert_eq!(log[position as usize].given_id, Some(event.id.to_string()));
+                for condition in conditions {
+                    let between = (condition.marker.0..position).find(|between| fails(&condition, &log, *between));
+                    assert_eq!(between, None, "accepted at {position} with {condition:?}");
+                }
             }
             Err(position) => {
-                let is_one = position >= marker && tags[position as usize] == key;
-                assert!(is_one, "{key} was refused with the marker {marker} because of {position}");
+                let is_one = conditions.iter().any(|condition| fails(condition, &log, position));
+                assert!(is_one, "refused with {conditions:?} because of {position}");
             }
         }
     }
