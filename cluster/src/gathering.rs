@@ -76,7 +76,7 @@ mod tests {
     fn propose(context: u32) -> bool {
         let context = ContextId(context);
         let group = Group::new(context, &[Command::Drain(NodeId(1), SessionId::default())]);
-        gather(context, Proposal::new(group, false, Box::new(())).0).is_none()
+        gather(context, Proposal::new(group, false, Default::default()).0).is_none()
     }
 
     #[test]

@@ -61,6 +61,7 @@ mod cluster;
 
 mod background;
 mod blocking;
+mod capacity;
 mod damage_survey;
 mod join;
 mod log_copy;

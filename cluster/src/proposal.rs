@@ -14,6 +14,8 @@ use evener_core::{
 use evener_store::payload::EncodedCommand;
 use tokio::sync::oneshot;
 
+use crate::capacity::Reservation;
+
 /// The result of a proposal that is in the log: its position, and the outcome of each of its commands.
 pub(crate) type Decided = (LogIndex, Vec<Outcome>);
 
@@ -105,9 +107,6 @@ pub(crate) struct Proposal {
     /// Released when no caller waits any more.
     _room: Reservation,
 }
-
-/// A reservation that is released when it is dropped.
-pub(crate) type Reservation = Box<dyn Send + Sync>;
 
 /// The waiting end of a proposal.
 pub(crate) struct PendingProposal {
@@ -266,11 +265,11 @@ mod tests {
 
     #[test]
     fn a_proposal_is_either_sent_or_abandoned() {
-        let (proposal, waiting) = Proposal::new(group(), false, Box::new(()));
+        let (proposal, waiting) = Proposal::new(group(), false, Reservation::default());
         assert!(waiting.abandon(), "nothing was written");
         assert!(!proposal.mark_sent(), "and nothing will be");
 
-        let (mut proposal, waiting) = Proposal::new(group(), false, Box::new(()));
+        let (mut proposal, waiting) = Proposal::new(group(), false, Reservation::default());
         assert!(proposal.mark_sent());
         assert!(!waiting.abandon(), "it may be in the log");
         proposal.on_undecided(&ProposalResult::NotLeader(None));
@@ -283,7 +282,7 @@ mod tests {
     #[test]
     fn exactly_one_of_sending_and_abandoning_succeeds() {
         for _ in 0..2_000 {
-            let (proposal, waiting) = Proposal::new(group(), false, Box::new(()));
+            let (proposal, waiting) = Proposal::new(group(), false, Reservation::default());
             let barrier = std::sync::Barrier::new(2);
             let (sent, abandoned) = std::thread::scope(|scope| {
                 let sending = scope.spawn(|| {

@@ -7,10 +7,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
+    sync::Arc,
     time::Duration,
 };
 
@@ -29,6 +26,7 @@ use tokio::{
 };
 
 use crate::{
+    capacity::Capacity,
     config::Proposer as Settings,
     disk_reserve,
     error::{Class, Error, ErrorReason},
@@ -79,8 +77,7 @@ pub(crate) struct Proposer {
     queue: Mutex<Queue>,
     more: Notify,
     slots: Arc<Semaphore>,
-    commands: Arc<AtomicUsize>,
-    bytes: Arc<AtomicUsize>,
+    capacity: Arc<Capacity>,
 }
 
 impl Proposer {
@@ -104,8 +101,7 @@ impl Proposer {
             leadership,
             queue: Mutex::default(),
             more: Notify::new(),
-            commands: Arc::default(),
-            bytes: Arc::default(),
+            capacity: Arc::default(),
         });
         let runner = proposer.clone();
         tokio::spawn(async move {
@@ -191,7 +187,7 @@ impl Proposer {
 
     /// Returns the number of commands that wait or are under way.
     pub(crate) fn depth(&self) -> usize {
-        self.commands.load(Relaxed)
+        self.capacity.commands()
     }
 
     fn enqueue(&self, group: Group, local_only: bool) -> Result<PendingProposal, Error> {
@@ -208,11 +204,8 @@ impl Proposer {
                 format!("the command cannot be written to the log, because the nodes could not read it: {error}");
             return Err(Error::new(Class::Invalid, message));
         }
-        let room = CapacityPermit::take(&self.commands, commands, self.settings.commands_max)
-            .ok_or_else(|| Error::overloaded("proposer_commands_max", self.settings.commands_max))?;
-        let more = CapacityPermit::take(&self.bytes, bytes, self.settings.bytes_max)
-            .ok_or_else(|| Error::overloaded("proposer_bytes_max", self.settings.bytes_max))?;
-        let (proposal, waiting) = Proposal::new(group, local_only, Box::new((room, more)));
+        let room = self.capacity.reserve(commands, bytes, &self.settings)?;
+        let (proposal, waiting) = Proposal::new(group, local_only, room);
         let context = proposal.group.context;
         if let Some(proposal) = gathering::gather(context, proposal) {
             self.queue_all(vec![(context, proposal)]);
@@ -435,26 +428,6 @@ impl Proposer {
 /// Returns the result of groups that the leader did not answer.
 fn result_without_answer(error: RequestError) -> ProposalResult {
     if error.may_have_happened { ProposalResult::Unknown(error.why) } else { ProposalResult::NotLeader(None) }
-}
-
-/// A share of a bounded resource, released when dropped.
-struct CapacityPermit {
-    of: Arc<AtomicUsize>,
-    share: usize,
-}
-
-impl CapacityPermit {
-    fn take(of: &Arc<AtomicUsize>, share: usize, max: usize) -> Option<Self> {
-        let fits = |taken: usize| (taken + share <= max).then_some(taken + share);
-        of.fetch_update(Relaxed, Relaxed, fits).ok()?;
-        Some(Self { of: of.clone(), share })
-    }
-}
-
-impl Drop for CapacityPermit {
-    fn drop(&mut self) {
-        self.of.fetch_sub(self.share, Relaxed);
-    }
 }
 
 /// Encodes the results of groups for the node that sent them. If they are longer than a message, the groups are decided

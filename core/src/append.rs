@@ -30,10 +30,11 @@ pub trait History {
     fn last_match(&self, context: ContextId, item: &Criterion, from: Position) -> Option<(Position, String)>;
     /// Returns the position of the event with this id, and the digest of its content.
     fn event_id(&self, context: ContextId, id: Uuid) -> Option<(Position, u64)>;
-    /// Returns for each of these ids what [`event_id`](Self::event_id) returns. An index may find many of them faster
-    /// together.
-    fn event_ids(&self, context: ContextId, ids: &[Uuid]) -> Vec<Option<(Position, u64)>> {
-        ids.iter().map(|id| self.event_id(context, *id)).collect()
+    /// Returns what [`event_id`](Self::event_id) finds for the ids of these events, each with the number of its event.
+    /// An index may find many of them faster together.
+    fn event_ids(&self, context: ContextId, events: &[Event]) -> Vec<(usize, (Position, u64))> {
+        let found = events.iter().map(|event| self.event_id(context, event.id));
+        found.enumerate().filter_map(|(nth, found)| Some((nth, found?))).collect()
     }
     /// Returns the event at a position; `None` if it cannot be read. Called rarely, since it may read from disk.
     fn event_at(&self, context: ContextId, position: Position) -> Option<Event>;
@@ -214,9 +215,13 @@ pub fn check(history: &impl History, limits: &Limits, request: &Request) -> Chec
     if let Err(refusal) = within(limits, request) {
         return Checked::Refused(refusal);
     }
-    let ids: Vec<Uuid> = request.events.iter().map(|event| event.id).collect();
-    let found = request.events.iter().zip(history.event_ids(context, &ids));
-    match repetition(&request.events, found.map(|(event, found)| stored(history, context, event, found)).collect()) {
+    let mut found = history.event_ids(context, &request.events);
+    found.sort_unstable();
+    let stored = |(nth, event)| {
+        let same_id = found.binary_search_by_key(&nth, |(nth, _)| *nth).ok().map(|at| found[at].1);
+        stored(history, context, event, same_id)
+    };
+    match repetition(&request.events, request.events.iter().enumerate().map(stored)) {
         Ok(Some(appended)) => return Checked::Answered(appended),
         Ok(None) => {}
         Err(refusal) => return Checked::Refused(refusal),
@@ -281,7 +286,7 @@ pub fn evaluate_with_digests<E: EventContent>(tail: &Tail, append: &Append<E>) -
         let (position, digest) = tail.id(bare, Position(0))?;
         (digest == event.bare_digest(bare)).then_some((position, true))
     };
-    if let Some(appended) = repetition(&append.events, append.events.iter().map(stored).collect())? {
+    if let Some(appended) = repetition(&append.events, append.events.iter().map(stored))? {
         return Ok(Some(appended));
     }
     preconditions_hold(tail, append).map(|()| None)
@@ -368,9 +373,10 @@ fn stored(
 /// same.
 fn repetition<E: EventContent>(
     events: &[E],
-    found: Vec<Option<(Position, bool)>>,
+    found: impl Iterator<Item = Option<(Position, bool)>> + Clone,
 ) -> Result<Option<Appended>, Refusal> {
-    let Some(first) = found.iter().flatten().map(|(position, _)| *position).min() else { return Ok(None) };
+    let Some(first) = found.clone().flatten().map(|(position, _)| position).min() else { return Ok(None) };
+    let found: Vec<_> = found.collect();
     if (first.0..).zip(&found).all(|(place, found)| *found == Some((Position(place), true))) {
         return Ok(Some(Appended { first, next: Position(first.0 + events.len() as u64), repeated: true }));
     }

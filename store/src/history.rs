@@ -18,6 +18,7 @@ use evener_core::{
     event::{Event, EventContent},
     id::{ContextId, Position, Revision},
 };
+use smallvec::SmallVec;
 use uuid::Uuid;
 
 use crate::{
@@ -78,6 +79,15 @@ impl<'r> HistorySearch<'r> {
         self.error.take().map_or(Ok(result), Err)
     }
 
+    /// Returns the position and the digest of the events with these ids, each with the number of its id.
+    fn with_ids(&self, context: ContextId, ids: &[Uuid]) -> impl Iterator<Item = (usize, (Position, u64))> {
+        let candidates = self.read(self.view.with_ids(context, ids)).unwrap_or_default();
+        candidates.into_iter().filter_map(move |(nth, position)| {
+            let event = self.event_at(context, position).filter(|event| event.id == ids[nth])?;
+            Some((nth, (position, event.digest())))
+        })
+    }
+
     /// Returns what was read, or nothing after an error, which is kept for [`checked`](Self::checked).
     fn read<R>(&self, result: Result<R, impl Into<ReadError>>) -> Option<R> {
         match result {
@@ -121,21 +131,16 @@ impl History for HistorySearch<'_> {
             self.all_derived.set(Some(context));
             return None;
         }
-        self.event_ids(context, &[id]).pop()?
+        self.with_ids(context, &[id]).next().map(|(_, stored)| stored)
     }
 
-    fn event_ids(&self, context: ContextId, ids: &[Uuid]) -> Vec<Option<(Position, u64)>> {
-        let mut events = Vec::with_capacity(ids.len());
-        for ids in ids.chunks(IDS_AT_ONCE) {
-            let first = events.len();
-            events.resize(first + ids.len(), None);
-            for (nth, position) in self.read(self.view.with_ids(context, ids)).unwrap_or_default() {
-                if let Some(event) = self.event_at(context, position).filter(|event| event.id == ids[nth]) {
-                    events[first + nth] = Some((position, event.digest()));
-                }
-            }
+    fn event_ids(&self, context: ContextId, events: &[Event]) -> Vec<(usize, (Position, u64))> {
+        let mut found = Vec::new();
+        for (first, events) in (0..).step_by(IDS_AT_ONCE).zip(events.chunks(IDS_AT_ONCE)) {
+            let ids: SmallVec<[Uuid; 4]> = events.iter().map(|event| event.id).collect();
+            found.extend(self.with_ids(context, &ids).map(|(nth, stored)| (first + nth, stored)));
         }
-        events
+        found
     }
 
     fn event_at(&self, context: ContextId, position: Position) -> Option<Event> {

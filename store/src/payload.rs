@@ -120,6 +120,8 @@ pub fn read_entry<'p, E: From<EncodedEvent<'p>>>(payload: &'p [u8]) -> Result<En
 pub struct EncodedCommand {
     kind: u16,
     body: Bytes,
+    /// Whether it is an append of nothing but events that this process has encoded: all of these can be decoded.
+    is_own_events: bool,
 }
 
 impl EncodedCommand {
@@ -128,7 +130,7 @@ impl EncodedCommand {
     pub fn new(command: &Command) -> Self {
         let mut body = Vec::new();
         let kind = put_command(&mut body, command);
-        Self { kind, body: body.into() }
+        Self::from_parts(kind, body.into())
     }
 
     /// Encodes the append of a checked request without copying it.
@@ -141,13 +143,14 @@ impl EncodedCommand {
         let mut fields = Fields::default();
         put_tracking(&mut fields, tracking.as_ref());
         let kind = put_fields(&mut body, 0, &fields, KIND_APPEND, 0);
-        Self { kind, body: body.into() }
+        let is_own_events = conditions.is_empty() && expect.is_empty() && fields.is_empty();
+        Self { kind, body: body.into(), is_own_events }
     }
 
     /// Creates a command from the row and body that a peer sent. They are validated when they are decoded.
     #[must_use]
     pub const fn from_parts(kind: u16, body: Bytes) -> Self {
-        Self { kind, body }
+        Self { kind, body, is_own_events: false }
     }
 
     /// Returns its row and body.
@@ -169,6 +172,10 @@ impl EncodedCommand {
 
     /// Checks that it can be decoded. Every command is checked before it is proposed, because every node must read it.
     pub fn check(&self) -> Result<(), DecodeError> {
+        if self.is_own_events && self.body.len() <= MESSAGE_BYTES_MAX {
+            debug_assert_eq!(check_command(0, self.kind, &self.body), Ok(()));
+            return Ok(());
+        }
         check_command(0, self.kind, &self.body)
     }
 }
@@ -219,7 +226,7 @@ impl EntryBuilder {
         out.extend_from_slice(&context.0.to_le_bytes());
         out.extend_from_slice(&count32(self.len()).to_le_bytes());
         let mut end = 0;
-        for EncodedCommand { kind, body } in &self.commands {
+        for EncodedCommand { kind, body, .. } in &self.commands {
             end += body.len();
             out.extend_from_slice(&kind.to_le_bytes());
             out.extend_from_slice(&count32(end).to_le_bytes());

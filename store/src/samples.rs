@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use crate::{
     chunk::CHUNK_BYTES_MIN,
-    disk::MemoryDisk,
+    disk::{Disk, MemoryDisk},
     frame::{Frame, FrameKind},
     index::Index,
     journal::Journal,
@@ -158,8 +158,13 @@ impl Log {
 
     /// Returns its journal: partly sealed, partly in memory, with blank frames between the entries.
     pub(crate) fn journal(&self) -> Journal {
+        self.journal_on(Arc::new(MemoryDisk::new()))
+    }
+
+    /// Returns its journal on this disk.
+    pub(crate) fn journal_on(&self, disk: Arc<dyn Disk>) -> Journal {
         let settings = JournalSettings { chunk_bytes: CHUNK_BYTES_MIN, recent_bytes_max: 4_096 };
-        let (journal, _) = Journal::open(Arc::new(MemoryDisk::new()), settings).unwrap();
+        let (journal, _) = Journal::open(disk, settings).unwrap();
         let mut next = LogIndex(1);
         for (index, recorded, entry, outcomes) in &self.entries {
             let (mut frames, mut verdicts) = (Vec::new(), Vec::new());

@@ -355,8 +355,9 @@ impl Consensus {
         let Ok(Some((vote, voters))) = self.raft.with_raft_state(own).await else { return };
         let request = TransferLeaderRequest::<Types>::new(vote, me, None).to_bytes();
         let others = voters.into_iter().filter(|voter| *voter != self.me);
-        let asked = others
-            .map(|voter| self.network.peers.clone().request(voter, ConnectionClass::Urgent, Call::Transfer, request.clone()));
+        let asked = others.map(|voter| {
+            self.network.peers.clone().request(voter, ConnectionClass::Urgent, Call::Transfer, request.clone())
+        });
         let _ = timeout(within, join_all(asked)).await;
         let _ = self.raft.trigger().elect(true).await;
     }

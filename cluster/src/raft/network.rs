@@ -4,13 +4,7 @@
 //! use another connection class, so that no bulk data delays them. Every request ends within the time given by
 //! openraft.
 
-use std::{
-    collections::VecDeque,
-    future::Future,
-    io,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, future::Future, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use evener_core::id::{LogIndex, NodeId, Term};
@@ -229,7 +223,8 @@ impl RaftNetworkV2<Types> for Client {
             let Some((term, first)) = questions.next().await else { return Ok(stream::empty().boxed()) };
             let questions = stream::iter([first]).chain(questions.map(|(_, question)| question));
             let answers =
-                within(option.soft_ttl(), network.peers.clone().stream(target, class, Call::Append, questions.boxed())).await?;
+                within(option.soft_ttl(), network.peers.clone().stream(target, class, Call::Append, questions.boxed()))
+                    .await?;
             let stall = option.hard_ttl() * STALL_TTLS;
             let state = AnswerStream { answers: answers.fuse(), network, target, term, unanswered, stall };
             Ok(stream::unfold(Some(state), AnswerStream::next).fuse().boxed())

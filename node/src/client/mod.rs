@@ -304,6 +304,10 @@ impl Answers for Client {
         })
     }
 
+    fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
+        Box::pin(self.append(request))
+    }
+
     fn call_ref<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, Result<Reply, ApiError>> {
         match request {
             Request::Append(request) => Box::pin(async { self.append(request).await.map(Reply::Appended) }),

@@ -3,7 +3,10 @@
 
 use std::sync::Arc;
 
-use evener_core::{append, limits::Limits};
+use evener_core::{
+    append::{self, Appended},
+    limits::Limits,
+};
 use futures::future::{BoxFuture, join_all};
 use tokio::{runtime::Handle, time::timeout};
 
@@ -110,6 +113,10 @@ impl Engine {
 impl Answers for Engine {
     fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
         Box::pin(self.call(request))
+    }
+
+    fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
+        Box::pin(self.append(request))
     }
 
     fn call_ref<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, Result<Reply, ApiError>> {

@@ -3,7 +3,10 @@
 
 use std::sync::{Arc, OnceLock};
 
-use evener_core::limits::Limits;
+use evener_core::{
+    append::{self, Appended},
+    limits::Limits,
+};
 use futures::future::BoxFuture;
 
 use super::{Answers, Engine, Page, PageSize, Reply, Request};
@@ -44,6 +47,10 @@ impl EngineCell {
 impl Answers for EngineCell {
     fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
         self.engine().map_or_else(starting, |engine| Answers::call(engine, request))
+    }
+
+    fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
+        self.engine().map_or_else(starting, |engine| Answers::append(engine, request))
     }
 
     fn call_ref<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, Result<Reply, ApiError>> {

@@ -32,7 +32,10 @@ mod votes;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use evener_core::limits::Limits;
+use evener_core::{
+    append::{self, Appended},
+    limits::Limits,
+};
 use futures::future::BoxFuture;
 
 use crate::{codes, error::ApiError, event::PackedEvents};
@@ -73,6 +76,18 @@ pub use verbs::{Effect, TABLE, Verb, VerbEntry};
 pub trait Answers: Send + Sync + 'static {
     /// Answers one request.
     fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>>;
+
+    /// Answers an append that the caller keeps. Requests and replies of all kinds are large, and moving them would take
+    /// a part of the time of a short append.
+    #[doc(hidden)]
+    fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
+        Box::pin(async move {
+            match self.call(Request::Append(request.clone())).await? {
+                Reply::Appended(appended) => Ok(appended),
+                _ => Err(ApiError::new(&codes::BUG, "the request is not answered with positions")),
+            }
+        })
+    }
 
     /// Answers a request that the caller keeps, to repeat it.
     #[doc(hidden)]

@@ -12,10 +12,9 @@ use evener_core::{
 use futures::future::BoxFuture;
 use uuid::Uuid;
 
-use super::{Node, unexpected_reply};
+use super::Node;
 use crate::{
     RawEvent, cloudevent, codes,
-    engine::{self, Reply},
     error::ApiError,
     handler::{Event, encode},
 };
@@ -178,12 +177,12 @@ impl IntoFuture for Append {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let node = self.node.clone();
+        let Self { node, request, error, .. } = self;
+        let request = error.map_or_else(|| cloudevent::prepared(request), Err);
         Box::pin(async move {
-            match node.ask(engine::Request::Append(self.into_request()?)).await? {
-                Reply::Appended(appended) => Ok(appended),
-                _ => Err(unexpected_reply()),
-            }
+            let request = request.as_ref().map_err(ApiError::clone)?;
+            let appended = node.retrying(|| node.0.answers.append(request)).await?;
+            node.0.inline.wait(request, appended).await
         })
     }
 }

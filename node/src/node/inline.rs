@@ -234,7 +234,7 @@ impl InlineProcessors {
         }
     }
 
-    async fn wait(&self, request: &AppendRequest, appended: Appended) -> Result<Appended, ApiError> {
+    pub(super) async fn wait(&self, request: &AppendRequest, appended: Appended) -> Result<Appended, ApiError> {
         if inline::runs() {
             return Ok(appended);
         }

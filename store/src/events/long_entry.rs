@@ -59,3 +59,67 @@ impl<'j> LongEntry<'j> {
         Some(part.slice(start - from..end - from))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use evener_core::{
+        event::{DataKind, Event},
+        id::{ClusterId, ContextId, Position},
+    };
+
+    use super::*;
+    use crate::{
+        Damage, EventReader,
+        chunk::chunk_file,
+        disk::{Disk, MemoryDisk, Op},
+        events::ReadError,
+        samples::{Log, SampleCommand},
+    };
+
+    /// The events of each of three entries.
+    const EVENTS: u64 = 300;
+
+    /// Returns a log whose entries have about 150 KB.
+    fn log() -> Log {
+        let event = |nth: u64| {
+            let data = vec![nth as u8; if nth == 7 { 3 * BLOCK_BYTES } else { 450 }];
+            Event { kind: "it".into(), data_kind: DataKind::Binary, data, ..Event::default() }
+        };
+        let append = |from: u64| SampleCommand::Stored((from..from + EVENTS / 2).map(event).collect());
+        Log::new(vec![(0, vec![append(0), SampleCommand::NotAnAppend, append(EVENTS / 2)]); 3])
+    }
+
+    #[test]
+    fn p8_an_event_of_a_long_entry_is_read_alone_and_only_if_its_blocks_are_intact() {
+        let log = log();
+        for is_in_file in [false, true] {
+            let disk = Arc::new(MemoryDisk::new());
+            let journal = log.journal_on(disk.clone());
+            let index = Index::open(disk.clone(), ClusterId::default(), &journal).unwrap();
+            if is_in_file {
+                assert!(index.complete_recent_part(1));
+                index.write_files().unwrap();
+            }
+            let reader = EventReader::new(journal.clone(), index);
+            let is_read = |position: u64| match reader.get(ContextId::DEFAULT, Position(position)) {
+                Ok(stored) => {
+                    assert_eq!(stored.unwrap().event, log.history[0][position as usize].event);
+                    true
+                }
+                Err(ReadError::Io { source, .. }) if Damage::of(&source).is_some() => false,
+                Err(error) => panic!("{error:?}"),
+            };
+            assert!((0..3 * EVENTS).all(is_read));
+
+            let (start, len) = journal.payload_on_disk(log.history[0][EVENTS as usize].index).unwrap();
+            let (file, offset) = (chunk_file(start.chunk), start.offset + len as u64 * 3 / 4);
+            let bytes = vec![disk.read(&file, offset, 1).unwrap()[0] ^ 1].into();
+            disk.perform(vec![Op::Write { file, offset, bytes }]).unwrap();
+            let unreadable = (0..3 * EVENTS).filter(|position| !is_read(*position)).count();
+            assert!((1..=2 + BLOCK_BYTES / 450).contains(&unreadable), "only those of one block: {unreadable}");
+            assert!(journal.damaged_chunks().contains(&start.chunk), "it is reported, to be repaired");
+        }
+    }
+}

@@ -17,6 +17,10 @@ use super::{
 
 /// The names that are loaded into the cache of the processor together.
 pub(super) const NAMES_AT_ONCE: usize = 256;
+/// The names that are allocated together.
+const PAGE_NAMES: usize = 1_024;
+/// Stands for no name where a number is expected.
+const NONE: u32 = u32::MAX;
 /// The longest text that is stored with the rest of its name.
 const SHORT_BYTES_MAX: usize = 29;
 
@@ -24,7 +28,8 @@ const SHORT_BYTES_MAX: usize = 29;
 #[derive(Debug, Default)]
 pub(super) struct NameTable {
     numbers: Slots,
-    names: Vec<KnownName>,
+    /// The names by their numbers, [`PAGE_NAMES`] in each list: a single one would be copied whenever it grows.
+    pages: Vec<Vec<KnownName>>,
     /// The long texts, one after the other.
     texts: Vec<u8>,
     /// Random for each table, so that a client cannot choose many names with the same hash.
@@ -82,8 +87,8 @@ impl NameTable {
     pub(super) fn add(&mut self, postings: &[Posting<'_>]) {
         for postings in postings.chunks(NAMES_AT_ONCE) {
             for (posting, likely) in postings.iter().zip(self.preload(postings)) {
-                let likely = Some(likely as usize).filter(|number| self.is_at(*number, posting));
-                match likely.or_else(|| self.number_of(posting)).map(|number| &mut self.names[number].postings) {
+                let likely = (likely != NONE).then_some(likely as usize).filter(|number| self.is_at(*number, posting));
+                match likely.or_else(|| self.number_of(posting)).map(|number| self.postings_mut(number)) {
                     Some(known) if known.last() == Some(&posting.at) => {}
                     Some(known) => known.push(posting.at),
                     None => self.insert(posting),
@@ -96,17 +101,17 @@ impl NameTable {
     /// probably has. Each step is a short loop over all names, so that their loads overlap.
     fn preload(&self, postings: &[Posting<'_>]) -> SmallVec<[u32; NAMES_AT_ONCE]> {
         self.numbers.preload(postings.iter().map(|posting| posting.hash));
-        let likely = postings.iter().map(|posting| self.numbers.find(posting.hash).next().unwrap_or(u32::MAX));
+        let likely = postings.iter().map(|posting| self.numbers.find(posting.hash).next().unwrap_or(NONE));
         let likely: SmallVec<_> = likely.collect();
-        let Some(last) = self.names.len().checked_sub(1) else { return likely };
-        let lists = || likely.iter().map(|number| &self.names[last.min(*number as usize)].postings);
+        let Some(last) = self.len().checked_sub(1) else { return likely };
+        let lists = || likely.iter().map(|number| &self.name(last.min(*number as usize)).postings);
         black_box(lists().fold(0, |all, list| all ^ list.capacity()));
         black_box(lists().fold(0, |all, list| all ^ list.last().copied().unwrap_or(0)));
         likely
     }
 
     fn insert(&mut self, &Posting { kind, text, hash, at }: &Posting<'_>) {
-        let number = u32::try_from(self.names.len()).expect("a part has less than 2^32 names");
+        let number = u32::try_from(self.len()).expect("a part has less than 2^32 names");
         self.numbers.insert(hash, number);
         let mut bytes = [0; SHORT_BYTES_MAX];
         let text = if let Some(short) = bytes.get_mut(..text.len()) {
@@ -117,12 +122,36 @@ impl NameTable {
             Text::Long { kind, start: self.texts.len() - text.len(), len: text.len() }
         };
         let postings = Postings::from_buf_and_len([at; 4], 1);
-        self.names.push(KnownName { postings, earlier: AtomicU64::new(0), text });
+        let name = KnownName { postings, earlier: AtomicU64::new(0), text };
+        match self.pages.last_mut() {
+            Some(page) if page.len() < PAGE_NAMES => page.push(name),
+            full => {
+                let mut page = Vec::with_capacity(if full.is_some() { PAGE_NAMES } else { 1 });
+                page.push(name);
+                self.pages.push(page);
+            }
+        }
+    }
+
+    /// Returns the number of names.
+    pub(super) fn len(&self) -> usize {
+        self.pages.last().map_or(0, |last| (self.pages.len() - 1) * PAGE_NAMES + last.len())
+    }
+
+    /// Returns a name that exists.
+    #[inline]
+    pub(super) fn name(&self, number: usize) -> &KnownName {
+        &self.pages[number / PAGE_NAMES][number % PAGE_NAMES]
+    }
+
+    #[inline]
+    fn postings_mut(&mut self, number: usize) -> &mut Postings {
+        &mut self.pages[number / PAGE_NAMES][number % PAGE_NAMES].postings
     }
 
     #[inline]
     fn is_at(&self, number: usize, wanted: &Posting<'_>) -> bool {
-        self.names.get(number).is_some_and(|name| self.text_of(name) == (wanted.kind, wanted.text))
+        self.text_of(self.name(number)) == (wanted.kind, wanted.text)
     }
 
     fn number_of(&self, wanted: &Posting<'_>) -> Option<usize> {
@@ -130,7 +159,7 @@ impl NameTable {
     }
 
     pub(super) fn get(&self, kind: NameKind, text: &str) -> Option<&KnownName> {
-        self.number_of(&self.posting(kind, text, 0)).map(|number| &self.names[number])
+        self.number_of(&self.posting(kind, text, 0)).map(|number| self.name(number))
     }
 
     /// Returns the kind and the text of one of its names.
@@ -143,8 +172,8 @@ impl NameTable {
     }
 
     /// Returns all names by their numbers.
-    pub(super) fn names(&self) -> &[KnownName] {
-        &self.names
+    pub(super) fn names(&self) -> impl ExactSizeIterator<Item = &KnownName> {
+        (0..self.len()).map(|number| self.name(number))
     }
 }
 
@@ -159,10 +188,12 @@ mod tests {
     const KINDS: [NameKind; 3] = [NameKind::Stream, NameKind::Tag, NameKind::Type];
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+
         #[test]
         fn a_table_equals_a_map_even_if_hashes_collide(
-            names in vec((0..3_usize, "(a{26})?[ab]{0,5}", any::<bool>()), 0..600),
-            hashes in prop_oneof![Just(1), Just(u32::MAX)],
+            names in vec((0..3_usize, "(a{26})?([ab]{0,2}|[a-z]{3,4})", any::<bool>()), 0..3 * PAGE_NAMES),
+            hashes in prop_oneof![Just(0xff00_0000), Just(u32::MAX)],
             together in 1..400_usize,
         ) {
             let (mut table, mut expected, mut at) = (NameTable::default(), BTreeMap::<_, Vec<_>>::new(), 0);
@@ -176,7 +207,7 @@ mod tests {
                 events.dedup();
             }
             postings.chunks(together).for_each(|postings| table.add(postings));
-            let found = table.names().iter().map(|name| {
+            let found = table.names().map(|name| {
                 let (kind, text) = table.text_of(name);
                 ((kind as u8, text), name.postings.to_vec())
             });

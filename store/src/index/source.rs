@@ -42,25 +42,25 @@ impl<'p> SortedContext<'p> {
         part: &'p MemoryContext,
         earlier: impl FnOnce(&[NameKey]) -> io::Result<Vec<u64>>,
     ) -> io::Result<Self> {
-        let known = part.names.names();
+        let known = &part.names;
         // Until the postings are copied, `start` is the number of a name, and `stream_events` is 1 for a stream.
-        let names = (0..).zip(known).map(|(start, name)| {
-            let (kind, text) = part.names.text_of(name);
+        let names = (0..).zip(known.names()).map(|(start, name)| {
+            let (kind, text) = known.text_of(name);
             NameRecord { key: NameKey::of(kind, text), start, stream_events: u64::from(kind == NameKind::Stream) }
         });
         let mut names = sorted(names.collect(), |name| name.key.0, |name| name.key);
         let streams: Vec<NameKey> = names.iter().filter(|name| name.stream_events > 0).map(|name| name.key).collect();
         let mut earlier = earlier(&streams)?.into_iter();
-        let mut postings = Vec::with_capacity(known.iter().map(|name| name.postings.len()).sum());
+        let mut postings = Vec::with_capacity(known.names().map(|name| name.postings.len()).sum());
         let mut revisions = vec![EventRevision(0); part.id_keys.len()];
         for nth in 0..names.len() {
             if nth % NAMES_AT_ONCE == 0 {
                 // So that these loads from memory overlap.
                 let next = names[nth..].iter().take(NAMES_AT_ONCE);
-                black_box(next.fold(0, |all, name| all ^ known[name.start as usize].postings.capacity()));
+                black_box(next.fold(0, |all, name| all ^ known.name(name.start as usize).postings.capacity()));
             }
             let name = &mut names[nth];
-            let events = &known[name.start as usize].postings;
+            let events = &known.name(name.start as usize).postings;
             name.start = postings.len() as u64;
             postings.extend_from_slice(events);
             if name.stream_events > 0 {

@@ -3,11 +3,7 @@
 
 use std::sync::Arc;
 
-use evener::{
-    client::Client,
-    codes,
-    engine::{Consistency, Read},
-};
+use evener::{Node, client::Client, codes, engine::Consistency};
 use evener_core::{
     append::{Condition, Request},
     criteria::{Criteria, Criterion},
@@ -58,7 +54,8 @@ fn condition(random: &mut SmallRng, head: Position) -> Condition {
 fn fails(condition: &Condition, log: &[Event], position: u64) -> bool {
     let event = &log[position as usize];
     let matches = |item: &Criterion| {
-        (item.types.is_empty() || item.types.contains(&event.kind)) && item.tags.iter().all(|tag| event.tags.contains(tag))
+        (item.types.is_empty() || item.types.contains(&event.kind))
+            && item.tags.iter().all(|tag| event.tags.contains(tag))
     };
     position >= condition.marker.0 && condition.criteria.0.iter().any(matches)
 }
@@ -89,7 +86,7 @@ async fn write(client: Arc<Client>, seed: u64, appends: u64) -> Vec<Outcome> {
 
 /// Returns all events of the log.
 async fn events(cluster: &TestCluster) -> Vec<Event> {
-    let page = cluster.client().read(Read::default()).all().await.unwrap();
+    let page = Node::connect(&cluster.urls()).unwrap().read(Criteria::ANY).await.unwrap();
     assert!(page.events.iter().zip(0..).all(|(stored, nth)| stored.position.0 == nth), "no position is left out");
     page.events.into_iter().map(|stored| stored.event).collect()
 }

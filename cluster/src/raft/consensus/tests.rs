@@ -39,17 +39,29 @@ impl Followers {
 }
 
 impl Peers for Followers {
-    fn request(self: Arc<Self>, to: NodeId, _: ConnectionClass, call: Call, body: Bytes) -> BoxFuture<'static, io::Result<Bytes>> {
+    fn request(
+        self: Arc<Self>,
+        to: NodeId,
+        _: ConnectionClass,
+        call: Call,
+        body: Bytes,
+    ) -> BoxFuture<'static, io::Result<Bytes>> {
         Box::pin(self.answer(to, call, body))
     }
 
-    fn stream(self: Arc<Self>, to: NodeId, _: ConnectionClass, call: Call, bodies: BoxStream<'static, Bytes>) -> Answers {
+    fn stream(
+        self: Arc<Self>,
+        to: NodeId,
+        _: ConnectionClass,
+        call: Call,
+        bodies: BoxStream<'static, Bytes>,
+    ) -> Answers {
         Box::pin(async move { Ok(bodies.map(move |body| self.clone().answer(to, call, body)).buffered(8).boxed()) })
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn p1_answers_from_before_a_read_do_not_confirm_that_its_node_still_leads() {
+async fn p2_answers_from_before_a_read_do_not_confirm_that_its_node_still_leads() {
     let scheduler = Arc::new(|job: Box<dyn FnOnce() + Send>| drop(tokio::spawn(async move { job() })));
     let disk = Arc::new(FaultyDisk::new(DiskImage::default(), scheduler));
     let opened = AppliedState::open(disk, Default::default(), Default::default(), ClusterId::default(), |_| Ok(()));

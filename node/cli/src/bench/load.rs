@@ -34,7 +34,7 @@ impl Load {
     /// Returns an event with a stream, three tags and a payload that cannot be compressed.
     pub(super) fn event(&self, nth: u64, random: &mut SmallRng) -> RawEvent {
         // `format!` would take a tenth of the processor time of an append.
-        let named = |prefix: &str, number: u64| [prefix, itoa::Buffer::new().format(number)].concat();
+        let named = |prefix: &str, number: u64| String::with_capacity(16) + prefix + itoa::Buffer::new().format(number);
         let stream = random.random_range(0..self.streams);
         let mut tags = vec![named("tenant=", nth % 10), named("account=", stream), named("day=", nth / 100_000)];
         if nth.is_multiple_of(RARE) {

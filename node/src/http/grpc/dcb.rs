@@ -174,10 +174,7 @@ impl Service {
             events,
             ..append::Request::default()
         };
-        match self.0.answers.call_ref(&Asked::Append(append)).await? {
-            Reply::Appended(appended) => Ok(appended),
-            _ => Err(odd()),
-        }
+        self.0.answers.append(&append).await
     }
 }
 

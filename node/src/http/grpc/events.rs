@@ -129,10 +129,7 @@ impl Events for Service {
 }
 
 async fn append(api: &SharedApi, request: AppendRequest) -> Result<AppendResponse, ApiError> {
-    match api.answers.call_ref(&Asked::Append(values::append(request)?)).await? {
-        Reply::Appended(appended) => Ok(appended.into()),
-        _ => Err(odd()),
-    }
+    api.answers.append(&values::append(request)?).await.map(Into::into)
 }
 
 /// Groups the messages that have arrived together; `kib` returns how much was received since the last group. Ends after

@@ -31,12 +31,12 @@ pub(super) fn context(name: &str) -> ContextId {
 
 /// Returns the append that is requested.
 pub(super) fn append(request: evener::AppendRequest) -> Result<append::Request, ApiError> {
-    let evener::AppendRequest { events, conditions, expectations, context: name, tracking } = request;
-    let numbered = events.into_iter().enumerate().map(|(n, event)| {
-        self::event(event)
-            .map_err(|error| ApiError::new(&codes::BAD_EVENT, format!("event {n} of the append: {error}")))
-    });
-    let events = numbered.collect::<Result<Vec<_>, _>>()?;
+    let evener::AppendRequest { events: given, conditions, expectations, context: name, tracking } = request;
+    let mut events = Vec::with_capacity(given.len());
+    for (n, event) in given.into_iter().enumerate() {
+        let refused = |error| ApiError::new(&codes::BAD_EVENT, format!("event {n} of the append: {error}"));
+        events.push(self::event(event).map_err(refused)?);
+    }
     let condition = |condition: evener::Condition| append::Condition {
         criteria: criteria(condition.criteria),
         marker: Position(condition.marker),
