@@ -68,6 +68,7 @@ pub struct Inner {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) applied_state: AppliedState,
     pub(crate) events: EventReader,
+    pub(crate) quick_events: EventReader,
     pub(crate) searches: Searches,
     /// The checks of conditions that take seconds, one at a time.
     pub(crate) long_checks: Searches,
@@ -180,6 +181,13 @@ impl Cluster {
     #[must_use]
     pub fn events(&self) -> &EventReader {
         &self.events
+    }
+
+    /// Returns a reader for short reads on the caller's thread. If one fails, repeat it as a [search](Self::search),
+    /// which may repair the index.
+    #[must_use]
+    pub fn quick_events(&self) -> &EventReader {
+        &self.quick_events
     }
 
     /// Searches the events on a thread for blocking work.

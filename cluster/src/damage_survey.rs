@@ -25,7 +25,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) enum Finding {
     /// Some member may have an intact copy.
     Waiting(String),
-    /// Some member may have an intact copy, but a majority is damaged at this place.
+    /// Some member may have an intact copy, but at least half of them are damaged at this place.
     Majority(String),
     /// Every member is damaged at this place.
     Lost(String),
@@ -50,8 +50,9 @@ pub(crate) async fn survey(
         }
     }
     let rest: Vec<_> = others.difference(&damaged).cloned().collect();
-    let (share, finding): (_, fn(_) -> _) =
-        if names.len() > rest.len() { ("a majority", Finding::Majority) } else { ("a part", Finding::Waiting) };
+    let share = if names.len() > rest.len() { "a majority" } else { "a part" };
+    // The number of voters is odd, so half of the members may be most of them.
+    let finding = if names.len() >= rest.len() { Finding::Majority } else { Finding::Waiting };
     let (place, names) = (format!("{file} is damaged at offset {offset}"), Vec::from_iter(names).join(", "));
     if !rest.is_empty() {
         return finding(format!(

@@ -28,8 +28,7 @@ use tokio::{
 use crate::{
     capacity::Capacity,
     config::Proposer as Settings,
-    disk_reserve,
-    error::{Class, Error, ErrorReason},
+    error::{Class, Error},
     gathering::{self, Gathered},
     leadership::{Leadership, NoDecision},
     links::{Links, RequestError},
@@ -129,10 +128,7 @@ impl Proposer {
         match timeout_at(deadline, &mut waiting.result).await {
             Ok(Ok(ProposalResult::Decided(decided))) => Ok(decided),
             Ok(Ok(ProposalResult::Unknown(why))) => Err(Error::unknown(why)),
-            Ok(Ok(ProposalResult::Refused(why))) if why.starts_with(disk_reserve::REFUSAL) => {
-                Err(disk_reserve::refused(why))
-            }
-            Ok(Ok(ProposalResult::Refused(why))) => Err(Error::new(Class::Invalid, why)),
+            Ok(Ok(ProposalResult::Refused(why))) => Err(Error::refusal(why)),
             Ok(Ok(ProposalResult::NotLeader(_))) if let Some(no_decision) = &self.leadership.borrow().no_decision => {
                 Err(Error::no_majority(no_decision))
             }
@@ -160,7 +156,7 @@ impl Proposer {
         let malformed = || Error::new(Class::Invalid, "the proposal cannot be read");
         let groups = proposal::decode(groups).ok_or_else(malformed)?;
         let enqueue = |group: Group| match append_refusal.filter(|_| group.events > 0) {
-            Some(why) => Err(disk_reserve::refused(why.to_owned())),
+            Some(why) => Err(Error::new(Class::Invalid, why)),
             None => self.enqueue(group, true),
         };
         let waiting: Vec<_> =
@@ -168,9 +164,7 @@ impl Proposer {
         let results = waiting.into_iter().map(|waiting| async {
             match waiting {
                 Ok(waiting) => waiting.result().await,
-                Err(error) if error.class == Class::Invalid || error.reason == Some(ErrorReason::DiskReserve) => {
-                    ProposalResult::Refused(error.message)
-                }
+                Err(error) if error.class == Class::Invalid => ProposalResult::Refused(error.message),
                 // The queue is full here: the sender keeps the group and retries.
                 Err(_) => ProposalResult::NotLeader(None),
             }

@@ -170,6 +170,12 @@ impl EventReader {
         Self { journal, index, blocks: Arc::default(), last_entries: Arc::default() }
     }
 
+    /// Returns a reader for threads that must not wait long: it fails where this one would repair a file of the index.
+    #[must_use]
+    pub fn without_repairs(&self) -> Self {
+        Self { index: self.index.without_repairs(), ..self.clone() }
+    }
+
     /// Returns the head of a context: the position of its next event.
     #[must_use]
     pub fn head(&self, context: ContextId) -> Position {

@@ -75,7 +75,16 @@ const LEVELS: usize = 12;
 
 /// The index of all contexts. Clones refer to the same index.
 #[derive(Clone, Default)]
-pub struct Index(Arc<Shared>);
+pub struct Index(Arc<Shared>, OnDamage);
+
+/// What a query does if it finds damage in a file.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum OnDamage {
+    /// It builds the file again, which may take minutes.
+    #[default]
+    Repair,
+    Fail,
+}
 
 #[derive(Default)]
 struct Shared {

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{Cluster, propose::RETRY_DELAY};
 use crate::{
     disk_reserve,
-    error::{Class, Error, ErrorReason},
+    error::{Class, DAMAGED, Error, ErrorReason},
     proposal::Group,
     searches::SearchPhase,
 };
@@ -61,14 +61,16 @@ impl Cluster {
         if marker.is_some_and(|marker| marker > self.events.head(request.context)) {
             Box::pin(self.barrier()).await?;
         }
-        let mut is_late = false;
+        // Whether the append is in the log, and was to be checked again.
+        let mut is_repeated = false;
         loop {
             // The check runs outside apply, against the state applied here. A request refused now would be refused
             // at its place in the log too, because history only grows.
-            let stamp = match self.check(&request, deadline).await? {
+            let unknown = |error: Error| if is_repeated { Error::unknown(error.message) } else { error };
+            let stamp = match self.check(&request, deadline).await.map_err(unknown)? {
                 Checked::Answered(appended) => return Ok(appended),
                 Checked::Refused(refusal) => return Err(refusal.into()),
-                Checked::Passed(_) if is_late => return Err(Refusal::Retry.into()),
+                Checked::Passed(_) if is_repeated && Instant::now() >= deadline => return Err(Refusal::Retry.into()),
                 Checked::Passed(stamp) => stamp,
             };
             // A repeated append that is already stored was answered above.
@@ -81,7 +83,7 @@ impl Cluster {
                 Some(Outcome::AppendRefused(Refusal::Retry)) => {
                     let applied = Box::pin(timeout_at(deadline, self.applied_state.view.wait_applied(index))).await;
                     applied.map_err(|_| Error::unknown("this node has not received the append's entry in time"))?;
-                    is_late = Instant::now() >= deadline;
+                    is_repeated = true;
                     if !request.conditions.is_empty() {
                         with_later_markers(request.to_mut(), &stamp);
                     }
@@ -118,8 +120,9 @@ impl Cluster {
     /// Checks an append against the state applied here. A check that reads far back continues on a search thread.
     async fn check(&self, request: &Request, deadline: Instant) -> Result<Checked, Error> {
         let limits = self.applied_state.view.state().limits;
-        let short = check_in(&HistorySearch::new(&self.events, SHORT_CHECK_PROBES_MAX), &limits, request)?;
-        if let Some(checked) = short {
+        // After an error, the longer check repairs the index, or fails as well.
+        let short = check_in(&HistorySearch::new(&self.quick_events, SHORT_CHECK_PROBES_MAX), &limits, request);
+        if let Ok(Some(checked)) = short {
             return Ok(checked);
         }
         Box::pin(timeout_at(deadline, self.check_far_back(request, limits))).await.unwrap_or_else(|_| {
@@ -161,19 +164,19 @@ impl Cluster {
         bootstrapped.map(|_| ()).map_err(|_| late().retry_after(RETRY_DELAY))
     }
 
-    /// Returns why appends are refused, or `None` if they are accepted.
+    /// Returns why appends are refused, or `None` if they are accepted: the disk reserve is reached, or damage is not
+    /// repaired.
     pub(crate) fn append_refusal(&self) -> Option<String> {
+        if let Some(damage) = self.unrepaired.lock().as_ref().filter(|damage| damage.stops_appends) {
+            return Some(format!("{DAMAGED}: {}", damage.why));
+        }
         let blocking = self.blocking_disks.borrow().clone();
         (!blocking.is_empty()).then(|| disk_reserve::refusal(&self.names_of(&blocking), *self.disk_status.borrow()))
     }
 
-    /// Refuses an append while the disk reserve is reached, or because of damage that is not repaired.
+    /// Returns an error while appends are refused.
     pub(super) fn check_disk(&self) -> Result<(), Error> {
-        if let Some(damage) = self.unrepaired.lock().as_ref().filter(|damage| damage.stops_appends) {
-            let refused = Error::new(Class::Refused, format!("appends are refused: {}", damage.why));
-            return Err(Error { reason: Some(ErrorReason::Damaged), ..refused });
-        }
-        self.append_refusal().map_or(Ok(()), |why| Err(disk_reserve::refused(why)))
+        self.append_refusal().map_or(Ok(()), |why| Err(Error::refusal(why)))
     }
 }
 

@@ -171,7 +171,10 @@ async fn emit(
     }
     match services.emit(context, emits).await {
         Ok(outcomes) => emits_result(processor, &segments, &outcomes),
-        Err(error) if error.class == Class::Invalid || error.reason == Some(ErrorReason::DiskReserve) => {
+        Err(error)
+            if error.class == Class::Invalid
+                || matches!(error.reason, Some(ErrorReason::DiskReserve | ErrorReason::Damaged)) =>
+        {
             let cause = error.refusal.as_deref().map_or(error.message, describe::refusal);
             Err(SendError::Refused(cause))
         }

@@ -143,11 +143,12 @@ async fn page(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<Packe
     }
     read.criteria.items_within(&limits)?;
     Criteria::together_within([&read.criteria], Measured::ReadCriteria)?;
-    let events = engine.cluster().events();
+    let events = engine.cluster().quick_events();
     let head = events.head(read.context);
     let near = read.snapshot.is_none() && read.from.0.saturating_add(NEAR_EVENTS) >= head.0;
-    let page = if near && read.to.is_none_or(|to| to >= head) {
-        look(events, read, size)
+    let quick = (near && read.to.is_none_or(|to| to >= head)).then(|| look(events, read, size));
+    let page = if let Some(Ok(page)) = quick {
+        Ok(page)
     } else {
         let turn = if read.continues { SearchPhase::Continue } else { SearchPhase::Start };
         let read = read.clone();

@@ -13,7 +13,7 @@ use evener_core::id::{ClusterId, ContextId, LogIndex, Position};
 use parking_lot::Mutex;
 
 use super::{
-    CompletePart, Index, Parts, Shared,
+    CompletePart, Index, OnDamage, Parts, Shared,
     file::{FilePart, FileRange, entries_of},
     memory::MemoryPart,
     name::{NameKey, NameKind},
@@ -89,7 +89,7 @@ impl Index {
             sizes,
         };
         let (first, applied) = (journal.first().map(|(first, _)| first), journal.applied_next().unwrap_or_default());
-        let index = Self(Arc::new(Shared { files: Some(files.clone()), ..Shared::default() }));
+        let index = Self(Arc::new(Shared { files: Some(files.clone()), ..Shared::default() }), OnDamage::Repair);
         let mut next = first.unwrap_or_default();
         index.0.parts.write().recent = MemoryPart::starting_at(next);
         for (from, to) in files.found()? {
@@ -117,7 +117,7 @@ impl Index {
     #[cfg(test)]
     pub(super) fn with_journal(self, journal: Journal) -> Self {
         let files = self.0.files.clone().map(|files| Files { journal, ..files });
-        Self(Arc::new(Shared { files, ..Shared::default() }))
+        Self(Arc::new(Shared { files, ..Shared::default() }), OnDamage::Repair)
     }
 
     /// Adds the events of the applied entries `[from, to)`.
@@ -246,13 +246,18 @@ impl Index {
         parts.complete = before.into_iter().chain([CompletePart::File(Arc::new(file))]).chain(after).collect();
     }
 
+    /// Returns the same index, whose queries fail instead of repairing a file.
+    pub(crate) fn without_repairs(&self) -> Self {
+        Self(self.0.clone(), OnDamage::Fail)
+    }
+
     /// Runs a query. If it finds damage in an index file, that file is built again from the log, and the query
     /// repeated.
     pub(super) fn repairing<R>(&self, query: impl Fn() -> io::Result<R>) -> io::Result<R> {
         let mut last = None;
         loop {
             let error = match query() {
-                Err(error) => error,
+                Err(error) if self.1 == OnDamage::Repair => error,
                 found => return found,
             };
             let damage = error.get_ref().and_then(|inner| inner.downcast_ref::<Damage>());
@@ -322,7 +327,10 @@ impl Index {
         let heads = damaged.contexts.iter().map(|context| (context.contents.context, context.contents.first));
         let recent = MemoryPart::starting_at(first);
         let parts = Parts { heads: heads.collect(), complete: complete[..nth].into(), recent, ..Parts::default() };
-        let again = Self(Arc::new(Shared { parts: parts.into(), files: Some(files.clone()), ..Shared::default() }));
+        let again = Self(
+            Arc::new(Shared { parts: parts.into(), files: Some(files.clone()), ..Shared::default() }),
+            OnDamage::Repair,
+        );
         again.index_entries(first, next)?;
         again.complete_recent_part(1);
         again.repairing(|| again.write_complete_parts())?;

@@ -406,3 +406,14 @@ fn an_event_that_repeats_a_tag_is_found_once() {
         }
     }
 }
+
+#[test]
+fn p10_a_query_that_must_not_wait_fails_instead_of_repairing_a_file() {
+    let log = one_by_one(12, |nth| vec![nth.to_string()]);
+    let (index, disk, _) = in_files(&log);
+    let file = files_on(&disk).remove(0).0;
+    disk.perform(vec![Op::Write { file, offset: 0, bytes: vec![0xff; 8].into() }]).unwrap();
+    let first = |index: &Index| index.run(ContextId::DEFAULT, Position(0), 1);
+    first(&index.without_repairs()).unwrap_err();
+    assert_eq!(first(&index).unwrap(), first(&index.without_repairs()).unwrap());
+}

@@ -20,7 +20,7 @@
 //!
 //! ```text
 //! version 0           [body]
-//! version 1 to 7      [len v][len bytes of fields][body]
+//! version 1 to 8      [len v][len bytes of fields][body]
 //! ```
 //!
 //! A command has the lowest version that can represent it, so commands without new fields are written as before, at no
@@ -37,12 +37,14 @@
 //!   and `OfType` in version 6; `List` of letters in version 7.) Otherwise the older build would skip the command as
 //!   unreadable, and its state would diverge.
 //! - *The meaning of a field or the order changes*: a new kind.
+//! - *A feature level changes what existing commands do*: the commands that set it get the next version, and so do
+//!   checkpoints, so that an older build stops before it applies them in its own way. (Level 12 came in version 8.)
 
 use evener_core::{
     append::Append,
     command::{Change, Command, Emit, Handled, LetterMove, Selection},
     event::Event,
-    id::{NodeId, ProcessorId, SessionId},
+    id::{FeatureLevel, NodeId, ProcessorId, SessionId},
     processor::Handler,
     sequence::Sequencing,
 };
@@ -64,7 +66,7 @@ const EMIT_HEAD: &str = "the head of emitted events";
 /// The version from which on a body has fields.
 const VERSION_FIELDS: u16 = 1;
 /// The latest version of every kind.
-pub(super) const VERSION: u16 = 7;
+pub(super) const VERSION: u16 = 8;
 
 /// Writes the body of a command and returns its row: kind and version.
 pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) -> u16 {
@@ -125,6 +127,8 @@ fn version_needed(command: &Command) -> u16 {
     match command {
         Command::Advance(advance) => advance.items.iter().map(|item| newest(&item.letters)).max().unwrap_or(0),
         Command::HandOver(hand_over) => newest(&hand_over.letters),
+        Command::Bootstrap(bootstrap) if bootstrap.first.level >= FeatureLevel::RECHECKS => 8,
+        Command::RaiseLevel(level) if *level >= FeatureLevel::RECHECKS => 8,
         Command::Operate(operate) => version_of_change(&operate.change),
         _ => 0,
     }
@@ -277,4 +281,15 @@ pub(super) fn check_command(number: usize, row: u16, body: &[u8]) -> Result<(), 
     let (head, append) = split_emit(body)?;
     take_body::<(NodeId, SessionId, ProcessorId, Handled)>(EMIT_HEAD, head)?;
     check_append(append, &[])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p3_builds_that_apply_appends_with_digests_stop_at_a_level_without_them() {
+        let version = |level| version_of(put_command(&mut Vec::new(), &Command::RaiseLevel(level)));
+        assert_eq!([FeatureLevel::MANY_SEQUENCES, FeatureLevel::RECHECKS].map(version), [0, 8]);
+    }
 }

@@ -161,6 +161,8 @@ async fn p8_a_damaged_majority_refuses_appends_until_the_intact_copy_is_back() {
             "{why}"
         );
     }
+    let leader = cluster.nodes.values().find(|node| node.leads()).unwrap();
+    assert!(leader.status().append_refusal.unwrap().contains(&file), "also those that other nodes forward");
     cluster.revive(3).await;
     for nth in 1..=2 {
         cluster.until_repaired(nth).await;

@@ -116,7 +116,7 @@ fn with_fields(command: &Command, version: u16, fields: &[u8]) -> EncodedCommand
     varint::encode(fields.len() as u64, &mut out);
     out.extend_from_slice(&fields);
     out.extend_from_slice(body);
-    EncodedCommand { kind: kind_of(encoded.kind) | version << 8, body: out.into() }
+    EncodedCommand::from_parts(kind_of(encoded.kind) | version << 8, out.into())
 }
 
 fn entry_of(encoded: &EncodedCommand) -> Bytes {
