@@ -10,7 +10,7 @@ use std::{
 
 use evener::{Criteria, Node, RawEvent};
 use evener_tests::test_cluster::{TestCluster, handled_events, pause};
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -77,13 +77,13 @@ fn load_event(nth: u64) -> RawEvent {
     }
 }
 
-/// Runs `work` while an append begins each millisecond, and prints the rate that the machine reached.
+/// Runs `work` while an append begins each millisecond, from a second before it on, and prints the rate that the machine reached.
 async fn under_load<T>(node: &Node, work: impl Future<Output = T>) -> T {
     let (start, mut appended) = (Instant::now(), 0_u32);
     let mut due = tokio::time::interval(Duration::from_millis(1));
     let ticks = stream::poll_fn(|cx| due.poll_tick(cx).map(Some));
     let appends = ticks.zip(stream::iter(EVENTS + 1..)).map(|(_, nth)| node.append_raw([load_event(nth)]));
-    let mut answers = appends.map(IntoFuture::into_future).buffer_unordered(64);
+    let mut answers = appends.map(IntoFuture::into_future).buffer_unordered(2_000);
     let load = async {
         while let Some(answer) = answers.next().await {
             answer.unwrap();
@@ -91,7 +91,7 @@ async fn under_load<T>(node: &Node, work: impl Future<Output = T>) -> T {
         }
     };
     let done = tokio::select! {
-        done = work => done,
+        done = tokio::time::sleep(Duration::from_secs(1)).then(|()| work) => done,
         () = load => unreachable!("it has no end"),
     };
     println!("the load was {:.0} appends/s", f64::from(appended) / start.elapsed().as_secs_f64());
