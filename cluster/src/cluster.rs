@@ -45,7 +45,7 @@ use crate::{
     proposer::Proposer,
     raft::{Consensus, RaftStatus, Role},
     recovery::AppliedState,
-    repair_task::Unrepaired,
+    refusal::Unrepaired,
     searches::{SearchPhase, Searches},
     sessions::{Lease, Leases, SuspendDetector},
     status::Status,

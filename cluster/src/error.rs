@@ -62,19 +62,7 @@ pub struct Error {
     pub why: Option<Box<RefusalReason>>,
 }
 
-/// The beginning of the reason why appends are refused until the log is repaired.
-pub(crate) const DAMAGED: &str = "the log is damaged";
-
 impl Error {
-    /// Returns the error of a proposal that this node or the leader has refused. Leaders send only the reason.
-    pub(crate) fn refusal(why: String) -> Self {
-        match why {
-            why if why.starts_with(crate::disk_reserve::REFUSAL) => crate::disk_reserve::refused(why),
-            why if why.starts_with(DAMAGED) => Self::new(Class::Refused, why).reason(ErrorReason::Damaged),
-            why => Self::new(Class::Invalid, why),
-        }
-    }
-
     /// Returns an error of this class.
     pub fn new(class: Class, message: impl Into<String>) -> Self {
         let message = message.into();

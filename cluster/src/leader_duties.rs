@@ -119,7 +119,11 @@ async fn step(node: &Cluster) -> Result<bool, String> {
         match step {
             MembershipStep::SetMembers(raft_members) => node.consensus.set_members(raft_members).await?,
             MembershipStep::SetVoters(voters) => node.consensus.set_voters(voters).await?,
-            MembershipStep::RemoveMembers(nodes) => node.consensus.remove_members(nodes).await?,
+            MembershipStep::RemoveMembers(nodes) => {
+                // They learn that their removal is committed only while the log is replicated to them.
+                sleep(node.config.raft.heartbeat / 25).await;
+                node.consensus.remove_members(nodes).await?;
+            }
         }
         return Ok(true);
     }

@@ -30,6 +30,7 @@ mod view;
 mod admission;
 mod log_clock;
 mod recovery;
+mod refusal;
 
 mod raft;
 

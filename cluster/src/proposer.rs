@@ -35,6 +35,7 @@ use crate::{
     message::PAYLOAD_BYTES_MAX,
     proposal::{self, Decided, Group, PendingProposal, Proposal, ProposalResult},
     raft::{Consensus, Payload, WriteError},
+    refusal::refused,
     transport::Clock,
 };
 
@@ -128,7 +129,7 @@ impl Proposer {
         match timeout_at(deadline, &mut waiting.result).await {
             Ok(Ok(ProposalResult::Decided(decided))) => Ok(decided),
             Ok(Ok(ProposalResult::Unknown(why))) => Err(Error::unknown(why)),
-            Ok(Ok(ProposalResult::Refused(why))) => Err(Error::refusal(why)),
+            Ok(Ok(ProposalResult::Refused(why))) => Err(refused(why)),
             Ok(Ok(ProposalResult::NotLeader(_))) if let Some(no_decision) = &self.leadership.borrow().no_decision => {
                 Err(Error::no_majority(no_decision))
             }

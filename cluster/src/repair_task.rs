@@ -11,6 +11,7 @@ use crate::{
     cluster::Cluster,
     damage_survey::{Finding, survey},
     log_copy::Source,
+    refusal::Unrepaired,
 };
 
 /// The delay before a repair that has failed is tried again.
@@ -51,16 +52,6 @@ fn waits_too_long(node: &Cluster, chunk: LogIndex) -> bool {
     let chunks = node.journal.chunks();
     let unsealed = chunks.iter().skip_while(|info| info.first < chunk).take_while(|info| info.hash.is_none());
     unsealed.count() > UNSEALED_CHUNKS_MAX && !node.other_peers().is_empty()
-}
-
-/// Damage that could not be repaired yet. The worst is the greatest.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Unrepaired {
-    /// Whether this node refuses appends because of it: a majority is damaged at the same place, or the only copy of
-    /// the log is damaged in a chunk that is not sealed, so that a start would end before that.
-    pub stops_appends: bool,
-    /// The description for operators.
-    pub why: String,
 }
 
 /// Why a chunk was not repaired.

@@ -19,8 +19,9 @@ use tokio::time::{Instant, timeout_at};
 use super::{Cluster, propose::RETRY_DELAY};
 use crate::{
     disk_reserve,
-    error::{Class, DAMAGED, Error, ErrorReason},
+    error::{Class, Error, ErrorReason},
     proposal::Group,
+    refusal::{Unrepaired, refused},
     searches::SearchPhase,
 };
 
@@ -99,7 +100,7 @@ impl Cluster {
     fn level_for(&self, context: ContextId) -> Result<Option<FeatureLevel>, Error> {
         let state = self.applied_state.view.state();
         match state.contexts.get(&context).filter(|_| self.is_own(&state)) {
-            // Its head depends on other contexts, so that the log would record the refusal with a position that changes.
+            // Its head depends on other contexts, so the log would record the refusal with a position that changes.
             Some(context) if !context.merges.is_empty() => {
                 Err(RefusalReason::Invalid(Invalid::MergedContext(context.name.clone())).into())
             }
@@ -167,8 +168,8 @@ impl Cluster {
     /// Returns why appends are refused, or `None` if they are accepted: the disk reserve is reached, or damage is not
     /// repaired.
     pub(crate) fn append_refusal(&self) -> Option<String> {
-        if let Some(damage) = self.unrepaired.lock().as_ref().filter(|damage| damage.stops_appends) {
-            return Some(format!("{DAMAGED}: {}", damage.why));
+        if let Some(why) = self.unrepaired.lock().as_ref().and_then(Unrepaired::refusal) {
+            return Some(why);
         }
         let blocking = self.blocking_disks.borrow().clone();
         (!blocking.is_empty()).then(|| disk_reserve::refusal(&self.names_of(&blocking), *self.disk_status.borrow()))
@@ -176,7 +177,7 @@ impl Cluster {
 
     /// Returns an error while appends are refused.
     pub(super) fn check_disk(&self) -> Result<(), Error> {
-        self.append_refusal().map_or(Ok(()), |why| Err(Error::refusal(why)))
+        self.append_refusal().map_or(Ok(()), |why| Err(refused(why)))
     }
 }
 

@@ -57,6 +57,7 @@ const GOLDEN: &[(u16, &str)] = &[
     (13, include_str!("golden/13.hex")),
     (14, include_str!("golden/14.hex")),
     (15, include_str!("golden/15.hex")),
+    (16, include_str!("golden/16.hex")),
 ];
 
 const RAISE: &str = "the layout of the replicated state, or the effect of commands on it, has changed: raise VERSION \

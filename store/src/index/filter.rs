@@ -1,5 +1,5 @@
-//! A Bloom filter of hashes, split into blocks of 32 bytes, so that a lookup touches one cache line. With eight bits for
-//! each key about one in thirty absent keys is reported as present, with ten one in ninety, with sixteen one in 750.
+//! A Bloom filter of hashes, split into blocks of 32 bytes, so that a lookup touches one cache line. With eight bits
+//! for each key about one in thirty absent keys is reported as present, with ten one in ninety, with 16 one in 750.
 
 /// Words of 64 bits in a block.
 const WORDS: usize = 4;

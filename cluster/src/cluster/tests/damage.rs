@@ -95,7 +95,7 @@ async fn p8_damage_that_a_read_finds_in_the_open_chunk_is_repaired() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn p8_a_damaged_chunk_that_fills_up_is_repaired_and_then_sealed() {
+async fn p8_a_damaged_chunk_that_fills_up_gets_the_hash_of_what_was_written_and_is_repaired() {
     let cluster = TestCluster::filled(71, 3, cold_without_scrubbing).await;
     cluster.flip(2, &cluster.chunk(0), FIRST_FRAME);
     for id in (cluster.nodes[&1].status().head.0..).take(40) {
@@ -103,8 +103,9 @@ async fn p8_a_damaged_chunk_that_fills_up_is_repaired_and_then_sealed() {
         // A chunk is sealed when an entry is applied after it was synced.
         pass(Duration::from_millis(100)).await;
     }
-    cluster.until_repaired(2).await;
     assert_eq!(cluster.nodes[&2].journal.chunks(), cluster.nodes[&1].journal.chunks());
+    assert!(!cluster.can_read(2));
+    cluster.until_repaired(2).await;
 }
 
 #[tokio::test(start_paused = true)]

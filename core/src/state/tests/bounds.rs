@@ -139,7 +139,10 @@ fn p3_events_stored_under_a_bare_uuid_are_recognized() {
     let mut log = Log::of(1);
     let command = |event: Event| Command::Append(crate::append::Append { events: vec![event], ..Default::default() });
     assert!(matches!(log.apply(command(stored(1))), Outcome::Appended(_)));
-    let again = log.apply(command(given(1, "s", &id(1))));
+    assert_eq!(log.apply(command(given(1, "s", &id(1)))), Outcome::AppendRefused(Refusal::Retry));
+    log.state.level = crate::id::FeatureLevel::MANY_SEQUENCES;
+    assert!(matches!(log.apply(command(stored(2))), Outcome::Appended(_)));
+    let again = log.apply(command(given(2, "s", &id(2))));
     assert!(matches!(again, Outcome::Appended(crate::append::Appended { repeated: true, .. })), "{again:?}");
 }
 

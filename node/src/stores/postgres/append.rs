@@ -8,8 +8,8 @@
 //! ```
 //!
 //! So conditions that read far back do not delay other appends: with the lock, they are only compared with the events
-//! since then. The rules are those of the log: [`check`] with the events of the database, and [`evaluate_with_digests`] with those
-//! of the group.
+//! since then. The rules are those of the log: [`check`] with the events of the database, and
+//! [`evaluate_with_digests`] with those of the group.
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
