@@ -26,6 +26,8 @@ use crate::error::{Damage, OpenError};
 
 /// The longest read that allocates its memory before the length of the file is known.
 const UNCHECKED_READ_BYTES: usize = 64 << 10;
+/// Appends of fewer bytes are probably those of a single writer, who waits for each before the next.
+const SHORT_APPEND_BYTES: usize = 1 << 10;
 /// Files kept open. Only few are being written; old chunks are opened while they are read.
 const OPEN_FILES_MAX: usize = 128;
 /// The mode of the data directory: only the owner may list and enter it.
@@ -159,9 +161,15 @@ impl Disk for FileDisk {
     fn submit(&self, ops: Vec<Op>, done: Done) {
         let directory = self.directory.clone();
         self.job_queue.run(Box::new(move || {
+            let is_short = |op: &Op| match op {
+                Op::Append { parts, .. } => parts.iter().map(Bytes::len).sum::<usize>() < SHORT_APPEND_BYTES,
+                _ => true,
+            };
+            let is_short = ops.iter().all(is_short);
             let result = ops.into_iter().try_for_each(|op| directory.perform_with_space(op));
             drop(directory);
             done(result);
+            is_short
         }));
     }
 

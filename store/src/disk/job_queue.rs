@@ -3,12 +3,33 @@
 use std::{
     sync::{
         Mutex,
-        mpsc::{Sender, channel},
+        mpsc::{Receiver, Sender, channel},
     },
     thread::{self, JoinHandle},
+    time::{Duration, Instant},
 };
 
-type Job = Box<dyn FnOnce() + Send>;
+/// How long the thread polls for the next job before it sleeps, if the last one came as soon. Waking it takes a sixth of
+/// the time of a single writer's append.
+const POLL_TIME: Duration = Duration::from_micros(180);
+
+/// A job, which returns whether it had little to write. After much, other threads have work, and need the processor.
+type Job = Box<dyn FnOnce() -> bool + Send>;
+
+/// Runs jobs until there are no more senders.
+fn run_all(inbox: &Receiver<Job>) {
+    let mut polls = false;
+    loop {
+        let idle = Instant::now();
+        let polling = std::iter::repeat_with(|| inbox.try_recv().ok());
+        let polled = polling.take_while(|job| job.is_some() || (polls && idle.elapsed() < POLL_TIME)).flatten().next();
+        let Some(job) = polled.or_else(|| inbox.recv().ok()) else { return };
+        polls = idle.elapsed() < POLL_TIME;
+        for job in [job].into_iter().chain(inbox.try_iter()) {
+            polls &= job();
+        }
+    }
+}
 
 /// Runs jobs one after the other. Dropping it waits for the last one.
 pub(super) struct JobQueue {
@@ -19,11 +40,7 @@ pub(super) struct JobQueue {
 impl JobQueue {
     pub(super) fn start(name: &str) -> std::io::Result<Self> {
         let (jobs, inbox) = channel::<Job>();
-        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
-            while let Ok(job) = inbox.recv() {
-                job();
-            }
-        })?;
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || run_all(&inbox))?;
         Ok(Self { jobs: Some(Mutex::new(jobs)), thread: Some(thread) })
     }
 

@@ -52,7 +52,13 @@ impl MemoryDisk {
     /// Creates an empty disk with its own thread.
     pub fn new() -> Self {
         let job_queue = JobQueue::start("evener-memory-disk").expect("a thread for a test");
-        Self::with(DiskImage::default(), Arc::new(move |job| job_queue.run(job)))
+        let run = move |job: Box<dyn FnOnce() + Send>| {
+            job_queue.run(Box::new(|| {
+                job();
+                false
+            }));
+        };
+        Self::with(DiskImage::default(), Arc::new(run))
     }
 
     /// Creates a disk with the content `image`; each operation is a job for `scheduler`.
