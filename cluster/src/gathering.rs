@@ -79,8 +79,8 @@ mod tests {
         gather(context, Proposal::new(group, false, Default::default()).0).is_none()
     }
 
-    #[test]
-    fn proposals_are_queued_together_and_none_is_lost_by_a_panic_or_an_inner_scope() {
+    #[tokio::test]
+    async fn proposals_are_queued_together_and_none_is_lost_by_a_panic_or_an_inner_scope() {
         let queued = RefCell::new(Vec::new());
         let queue = |all: Gathered| {
             queued.borrow_mut().push(all.into_iter().map(|(context, _)| context.0).collect::<Vec<_>>());

@@ -60,6 +60,7 @@ mod proposer;
 
 mod cluster;
 
+mod answers;
 mod background;
 mod blocking;
 mod capacity;

@@ -12,7 +12,7 @@ use evener_core::{
     id::{ContextId, LogIndex, NodeId},
 };
 use evener_store::payload::EncodedCommand;
-use tokio::sync::oneshot;
+use tokio::{runtime::Handle, sync::oneshot};
 
 use crate::capacity::Reservation;
 
@@ -100,6 +100,8 @@ pub(crate) struct Proposal {
     pub group: Group,
     /// It is not forwarded to another node: it came from one, which retries itself, or only a leader may propose it.
     pub local_only: bool,
+    /// The runtime of its caller.
+    pub runtime: Handle,
     send_state: Arc<SendState>,
     /// An earlier attempt may be in the log.
     may_be_in_log: bool,
@@ -167,7 +169,18 @@ impl Proposal {
         let (reply, result) = oneshot::channel();
         let send_state = Arc::<SendState>::default();
         let waiting = PendingProposal { send_state: send_state.clone(), result };
-        (Self { group, local_only, send_state, may_be_in_log: false, reply, _room: room }, waiting)
+        (
+            Self {
+                group,
+                local_only,
+                runtime: Handle::current(),
+                send_state,
+                may_be_in_log: false,
+                reply,
+                _room: room,
+            },
+            waiting,
+        )
     }
 
     /// Returns whether a caller still waits.
@@ -263,8 +276,8 @@ mod tests {
         Group { context: ContextId(3), events: 2, repeatable: true, commands }
     }
 
-    #[test]
-    fn a_proposal_is_either_sent_or_abandoned() {
+    #[tokio::test]
+    async fn a_proposal_is_either_sent_or_abandoned() {
         let (proposal, waiting) = Proposal::new(group(), false, Reservation::default());
         assert!(waiting.abandon(), "nothing was written");
         assert!(!proposal.mark_sent(), "and nothing will be");
@@ -279,8 +292,8 @@ mod tests {
         assert!(proposal.mark_sent(), "a repetition is still sent");
     }
 
-    #[test]
-    fn exactly_one_of_sending_and_abandoning_succeeds() {
+    #[tokio::test]
+    async fn exactly_one_of_sending_and_abandoning_succeeds() {
         for _ in 0..2_000 {
             let (proposal, waiting) = Proposal::new(group(), false, Reservation::default());
             let barrier = std::sync::Barrier::new(2);

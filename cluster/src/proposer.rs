@@ -26,6 +26,7 @@ use tokio::{
 };
 
 use crate::{
+    answers::complete_all,
     capacity::Capacity,
     config::Proposer as Settings,
     error::{Class, Error},
@@ -334,10 +335,11 @@ impl Proposer {
             match written {
                 Ok((index, outcomes)) => {
                     let mut outcomes = outcomes.into_iter();
-                    for proposal in proposals {
+                    let decided = proposals.into_iter().map(|proposal| {
                         let own = outcomes.by_ref().take(proposal.group.commands.len()).collect();
-                        proposal.complete(ProposalResult::Decided((index, own)));
-                    }
+                        (proposal, ProposalResult::Decided((index, own)))
+                    });
+                    complete_all(decided.collect());
                 }
                 Err(WriteError::NotLeader(leader)) => {
                     proposer.retry(proposals, &ProposalResult::NotLeader(leader)).await
@@ -375,13 +377,12 @@ impl Proposer {
             });
             match results {
                 Ok(results) if results.len() == proposals.len() => {
-                    for (proposal, result) in proposals.into_iter().zip(results) {
-                        match result {
-                            decided @ (ProposalResult::Decided(_) | ProposalResult::Refused(_)) => {
-                                proposal.complete(decided)
-                            }
-                            other => proposer.retry(vec![proposal], &other).await,
-                        }
+                    let (decided, others): (_, Vec<_>) = proposals.into_iter().zip(results).partition(|(_, result)| {
+                        matches!(result, ProposalResult::Decided(_) | ProposalResult::Refused(_))
+                    });
+                    complete_all(decided);
+                    for (proposal, result) in others {
+                        proposer.retry(vec![proposal], &result).await;
                     }
                 }
                 Ok(_) => {
