@@ -77,21 +77,26 @@ fn load_event(nth: u64) -> RawEvent {
     }
 }
 
-/// Runs `work` while an append begins each millisecond, from a second before it on, and prints the rate that the machine reached.
+/// Starts an append each millisecond, and runs `work` once 500 of them are acknowledged. Prints the rate that the
+/// machine reached.
 async fn under_load<T>(node: &Node, work: impl Future<Output = T>) -> T {
     let (start, mut appended) = (Instant::now(), 0_u32);
     let mut due = tokio::time::interval(Duration::from_millis(1));
     let ticks = stream::poll_fn(|cx| due.poll_tick(cx).map(Some));
     let appends = ticks.zip(stream::iter(EVENTS + 1..)).map(|(_, nth)| node.append_raw([load_event(nth)]));
     let mut answers = appends.map(IntoFuture::into_future).buffer_unordered(2_000);
+    let is_loaded = tokio::sync::Notify::new();
     let load = async {
         while let Some(answer) = answers.next().await {
             answer.unwrap();
             appended += 1;
+            if appended == 500 {
+                is_loaded.notify_one();
+            }
         }
     };
     let done = tokio::select! {
-        done = tokio::time::sleep(Duration::from_secs(1)).then(|()| work) => done,
+        done = is_loaded.notified().then(|()| work) => done,
         () = load => unreachable!("it has no end"),
     };
     println!("the load was {:.0} appends/s", f64::from(appended) / start.elapsed().as_secs_f64());
