@@ -1,6 +1,6 @@
 //! Passes the results of an entry to the callers that wait for them.
 //!
-//! Waking a task of another runtime wakes one of its threads, which on a busy machine takes the place of this one, runs
+//! Waking a task of another runtime wakes one of its threads, which on a busy machine preempts this one, runs
 //! that single task, and sleeps again. So many callers are woken by one task of their own runtime.
 
 use tokio::runtime::{Handle, RuntimeFlavor};

@@ -164,8 +164,8 @@ impl Service for PeerService {
     }
 }
 
-/// Sends the answers to a leader's entries. Every other request only reports a commit, and its answer equals the one
-/// before: since the leader does not wait for it, it is sent together with the next one, which saves a packet.
+/// Sends the answers to a leader's entries. The answer to a request that only reports a commit equals the previous
+/// answer. The leader does not wait for it, so it is sent together with the next one, which saves a packet.
 async fn send_answers(
     mut answers: impl Stream<Item = io::Result<Bytes>> + Unpin,
     sender: &mut StreamSender,

@@ -62,7 +62,7 @@ impl Cluster {
         if marker.is_some_and(|marker| marker > self.events.head(request.context)) {
             Box::pin(self.barrier()).await?;
         }
-        // Whether the append is in the log, and was to be checked again.
+        // Whether the log has answered `Retry`, so that an earlier attempt may be stored.
         let mut is_repeated = false;
         loop {
             // The check runs outside apply, against the state applied here. A request refused now would be refused

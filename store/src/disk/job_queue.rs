@@ -9,11 +9,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long the thread polls for the next job before it sleeps, if the last one came as soon. Waking it takes a sixth
-/// of the time of a single writer's append.
+/// How long the thread polls for the next job before it sleeps, if the last job arrived within this time.
+/// Waking the thread takes a sixth of the time of a single writer's append.
 const POLL_TIME: Duration = Duration::from_micros(180);
 
-/// A job, which returns whether it had little to write. After much, other threads have work, and need the processor.
+/// A job, which returns whether its write was short. The thread does not poll after a long write, because other
+/// threads then need the processor.
 type Job = Box<dyn FnOnce() -> bool + Send>;
 
 /// Runs jobs until there are no more senders.

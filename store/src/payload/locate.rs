@@ -35,7 +35,7 @@ pub(crate) fn read_event(
         KIND_EMIT => true,
         _ => return None,
     };
-    // The fields of the command, and what stands before the append of emitted events.
+    // Skips the fields of the command and, for emitted events, the head before their append. Each has its length first.
     for _ in 0..u8::from(version_of(kind) > 0) + u8::from(has_emit_head) {
         let skipped = take_number(&mut body)?;
         body.start = body.start.checked_add(skipped)?;
