@@ -1,7 +1,9 @@
 //! The service that answers requests of peers.
 
 use std::{
+    future::ready,
     io,
+    pin::pin,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -13,7 +15,7 @@ use evener_core::{
     reason::Existing,
 };
 use evener_store::codec::{self, decode_message, encode_message};
-use futures::{Stream, StreamExt, future::BoxFuture};
+use futures::{Stream, StreamExt, future::BoxFuture, stream};
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::timeout;
@@ -26,7 +28,7 @@ use crate::{
     founding::Founding,
     handshake::{PeerIdentity, Purpose, Reason, Refused},
     isolation::Promise,
-    link::{Code, Refusal, Service, StreamError, StreamReceiver, StreamSender},
+    link::{Code, Refusal, Service, StreamReceiver, StreamSender},
     log_copy,
     message::Kind,
     messages::{Join, Joined, NodeInfo, TransferLeadership},
@@ -154,42 +156,31 @@ impl Service for PeerService {
             if kind != Kind::APPEND || from.purpose == Purpose::Inquiry {
                 return sender.refuse(&Refusal::unknown(kind)).await;
             }
-            let questions = receiver.take_while(|item| std::future::ready(item.is_ok()));
-            let questions = questions.filter_map(|item| std::future::ready(item.ok())).boxed();
+            let questions = receiver.take_while(|item| ready(item.is_ok()));
+            let questions = questions.filter_map(|item| ready(item.ok())).boxed();
             let answers = node.consensus.serve_appends(questions);
             // The stream must not keep the node alive.
             drop(node);
-            let _ = send_answers(answers, &mut sender).await;
+            let mut answers = pin!(with_repeated_held(answers));
+            while let Some(answer) = answers.next().await
+                && sender.send(answer).await.is_ok()
+            {}
         })
     }
 }
 
-/// Sends the answers to a leader's entries. The answer to a request that only reports a commit equals the previous
-/// answer. The leader does not wait for it, so it is sent together with the next one, which saves a packet.
-async fn send_answers(
-    mut answers: impl Stream<Item = io::Result<Bytes>> + Unpin,
-    sender: &mut StreamSender,
-) -> Result<(), StreamError> {
-    let (mut last, mut held) = (Bytes::new(), None);
-    loop {
-        let next = match held {
-            Some(_) => timeout(REPEATED_ANSWER_DELAY, answers.next()).await,
-            None => Ok(answers.next().await),
-        };
-        let had_one = held.is_some();
-        if let Some(answer) = held.take() {
-            sender.send(answer).await?;
-        }
-        match next {
-            Ok(Some(Ok(answer))) if answer == last && !had_one => held = Some(answer),
-            Ok(Some(Ok(answer))) => {
-                last = answer.clone();
-                sender.send(answer).await?;
-            }
-            Ok(_) => return Ok(()),
-            Err(_) => {}
-        }
-    }
+/// Returns the answers to a leader's entries, up to the first error. The answer to a request that only reports a commit
+/// equals the previous answer. The leader does not wait for it, so it is held until the next one, which saves a packet.
+fn with_repeated_held(answers: impl Stream<Item = io::Result<Bytes>> + Unpin) -> impl Stream<Item = Bytes> {
+    let answers = answers.take_while(|answer| ready(answer.is_ok())).filter_map(|answer| ready(answer.ok())).fuse();
+    let together = stream::unfold((answers, Bytes::new()), |(mut answers, last)| async move {
+        let answer = answers.next().await?;
+        let next =
+            if answer == last { timeout(REPEATED_ANSWER_DELAY, answers.next()).await.ok().flatten() } else { None };
+        let last = next.as_ref().unwrap_or(&answer).clone();
+        Some((stream::iter([answer].into_iter().chain(next)), (answers, last)))
+    });
+    together.flatten()
 }
 
 fn refusal(error: Error) -> Refusal {
@@ -310,5 +301,26 @@ async fn join(node: &Cluster, from: &PeerIdentity, join: Join) -> Joined {
         }
         Ok(other) => Joined::Retry(format!("{other:?}")),
         Err(error) => Joined::Retry(error.message),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep_until};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_repeated_answer_is_held_and_none_is_lost() {
+        // Each with the milliseconds after which it exists, and after which it is sent; an empty one is an error.
+        let answers = [("a", 0, 0), ("a", 1, 5), ("b", 5, 5), ("b", 6, 26), ("c", 50, 50), ("c", 51, 52), ("", 52, 0)];
+        let begun = Instant::now();
+        let given = stream::iter(answers).chain(stream::iter([("d", 53, 0)])).then(async |(text, at, _)| {
+            sleep_until(begun + Duration::from_millis(at)).await;
+            if text.is_empty() { Err(io::Error::other("stopped")) } else { Ok(Bytes::from(text)) }
+        });
+        let sent = with_repeated_held(Box::pin(given)).map(|answer| (answer, begun.elapsed().as_millis()));
+        let sent: Vec<_> = sent.collect().await;
+        assert_eq!(sent, answers.map(|(text, _, at)| (Bytes::from(text), at))[..6]);
     }
 }

@@ -4,6 +4,7 @@
 mod acknowledged;
 mod confirmations;
 mod consensus;
+mod held_commits;
 mod layout;
 mod log;
 mod machine;

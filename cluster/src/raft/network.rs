@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use super::{
     acknowledged::AcknowledgedEntries,
     confirmations::{Confirmations, Moment},
+    held_commits::with_commits_held,
     layout::{Appended, Layout},
     machine::SnapshotData,
     types::{RaftMember, Types, Vote},
@@ -205,17 +206,12 @@ impl RaftNetworkV2<Types> for Client {
     {
         let unanswered = Arc::new(Mutex::new(VecDeque::new()));
         let (sent, confirmations) = (unanswered.clone(), self.network.confirmations.clone());
-        let questions = input.fuse().then(move |request| {
-            sent.lock().push_back(confirmations.now());
-            async move {
-                if request.entries.is_empty() {
-                    // It reports a commit. Those who wait for that on this node are answered first.
-                    tokio::task::yield_now().await;
-                }
-                (Term(request.vote.leader_id.term), request.to_bytes())
-            }
-        });
-        let mut questions = questions.boxed();
+        let questions = input.fuse().inspect(move |_| sent.lock().push_back(confirmations.now()));
+        let questions = match self.class {
+            ConnectionClass::Bulk => with_commits_held(questions, |request| !request.entries.is_empty()).boxed(),
+            ConnectionClass::Urgent => questions.boxed(),
+        };
+        let mut questions = questions.map(|request| (Term(request.vote.leader_id.term), request.to_bytes())).fuse();
         let (network, target, class) = (self.network.clone(), self.target, self.class);
         Box::pin(async move {
             // openraft waits after a failure only when it is asked for the next request: a stream that fails to open
