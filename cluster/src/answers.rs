@@ -21,15 +21,19 @@ impl Drop for Answers {
 
 /// Reports results to their callers, in order among those of one runtime.
 pub(crate) fn complete_all(mut all: Vec<(Proposal, ProposalResult)>) {
-    let here = Handle::current().id();
     while let Some(runtime) = all.first().map(|(proposal, _)| proposal.runtime.clone()) {
         let others = all.extract_if(.., |(proposal, _)| proposal.runtime.id() != runtime.id()).collect();
         let answers = Answers(std::mem::replace(&mut all, others));
-        // A runtime without threads of its own may not be running.
-        let is_other = runtime.id() != here && runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
-        if is_other && answers.0.len() >= CALLERS_MIN {
-            runtime.spawn(async move { drop(answers) });
-        }
+        drop_on(&runtime, answers.0.len(), answers);
+    }
+}
+
+/// Drops a value that thereby answers this many callers on a runtime.
+pub(crate) fn drop_on(runtime: &Handle, callers: usize, answers: impl Send + 'static) {
+    // A runtime without threads of its own may not be running.
+    let is_other = runtime.id() != Handle::current().id() && runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
+    if is_other && callers >= CALLERS_MIN {
+        runtime.spawn(async move { drop(answers) });
     }
 }
 

@@ -1,6 +1,7 @@
 //! One node's membership in the cluster: the interface for the embedding process, peers and the node's own tasks.
 
 mod append;
+mod append_batches;
 mod backup;
 mod emit;
 mod member_status;
@@ -48,6 +49,7 @@ use crate::{
     refusal::Unrepaired,
     searches::{SearchPhase, Searches},
     sessions::{Lease, Leases, SuspendDetector},
+    short_appends::ShortAppends,
     status::Status,
     transport::Clock,
     view::Applied,
@@ -73,6 +75,7 @@ pub struct Inner {
     /// The checks of conditions that take seconds, one at a time.
     pub(crate) long_checks: Searches,
     pub(crate) proposer: Arc<Proposer>,
+    pub(crate) short_appends: Arc<ShortAppends>,
     /// Written by one task, see [`crate::leadership_task`].
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) session: watch::Sender<Option<SessionId>>,

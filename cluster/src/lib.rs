@@ -57,6 +57,7 @@ mod founding;
 mod gathering;
 mod proposal;
 mod proposer;
+mod short_appends;
 
 mod cluster;
 
@@ -95,6 +96,7 @@ pub use self::{
     leadership::Leadership,
     raft::Role,
     searches::SearchPhase,
+    short_appends::{QueuedAppend, UnfinishedAppend},
     status::{NonVoterReason, Status},
     view::Applied,
 };

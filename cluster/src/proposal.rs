@@ -9,6 +9,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use evener_core::{
     append::{Request, Stamp},
     command::{Command, Outcome},
+    event::EventContent,
     id::{ContextId, LogIndex, NodeId},
 };
 use evener_store::payload::EncodedCommand;
@@ -45,7 +46,7 @@ impl Group {
     }
 
     /// Returns the group of one append.
-    pub(crate) fn append(request: &Request, stamp: &Stamp) -> Self {
+    pub(crate) fn append(request: &Request<impl EventContent>, stamp: &Stamp) -> Self {
         let events = u32::try_from(request.events.len()).unwrap_or(u32::MAX);
         let commands = vec![EncodedCommand::append(request, stamp)];
         Self { context: request.context, events, repeatable: true, commands }

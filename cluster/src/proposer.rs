@@ -186,6 +186,13 @@ impl Proposer {
         self.capacity.commands()
     }
 
+    /// Returns whether one entry has room for this many commands and bytes, and the queue for twice as many.
+    pub(crate) fn has_room(&self, commands: usize, bytes: usize) -> bool {
+        commands <= self.settings.entry_commands_max
+            && bytes <= self.settings.entry_bytes_max
+            && self.capacity.reserve(2 * commands, 2 * bytes, &self.settings).is_ok()
+    }
+
     fn enqueue(&self, group: Group, local_only: bool) -> Result<PendingProposal, Error> {
         let (commands, bytes) = (group.commands.len(), group.bytes());
         if bytes + ENTRY_HEAD_BYTES > ENTRY_BYTES_MAX {

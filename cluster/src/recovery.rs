@@ -5,7 +5,7 @@ use std::{
     io,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -17,7 +17,9 @@ use evener_core::{
     time::Timestamp,
 };
 use evener_store::{
-    Checkpoint, Disk, Identity, Journal, OpenError, Recovered, Verdict, index::Index, recovery::UnusableCheckpoint,
+    Checkpoint, Disk, Identity, Journal, OpenError, Recovered, Verdict,
+    index::{Index, PART_NAMES},
+    recovery::UnusableCheckpoint,
     verify::verify_checkpoints,
 };
 use tokio::{
@@ -48,6 +50,8 @@ struct Pace {
     settings: Settings,
     entries: AtomicU64,
     bytes: AtomicU64,
+    /// The names in the newest part of the index with which one is due in any case.
+    names: AtomicUsize,
     writing: AtomicBool,
     /// Held while a checkpoint is written: one at a time.
     checkpoint: Mutex<()>,
@@ -76,6 +80,7 @@ impl AppliedState {
             settings,
             entries: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
+            names: AtomicUsize::new(PART_NAMES),
             writing: AtomicBool::new(false),
             checkpoint: Mutex::new(()),
         };
@@ -89,10 +94,11 @@ impl AppliedState {
     /// the same entries together, and the log waits for the disk while a checkpoint is written: so a majority always
     /// goes on.
     pub(crate) fn stagger_checkpoints(&self, node: NodeId) {
-        let Pace { settings, entries, bytes, .. } = &*self.pace;
+        let Pace { settings, entries, bytes, names, .. } = &*self.pace;
         let part = |all: u64| all / CHECKPOINT_PHASES * (node.0 % CHECKPOINT_PHASES);
         entries.fetch_add(part(settings.entries), Relaxed);
         bytes.fetch_add(part(settings.bytes), Relaxed);
+        names.fetch_add(part(PART_NAMES as u64 / 4) as usize, Relaxed);
     }
 
     /// Starts to merge the files of the index that an earlier run has left.
@@ -167,7 +173,8 @@ impl AppliedState {
         }
         self.view.publish();
         let due = entries >= self.pace.settings.entries || bytes >= self.pace.settings.bytes;
-        if due && !self.pace.writing.swap(true, Relaxed) {
+        if (due || self.index.recent_names() >= self.pace.names.load(Relaxed)) && !self.pace.writing.swap(true, Relaxed)
+        {
             let applied_state = self.clone();
             // In a task of its own, so that apply continues while the image is encoded and written.
             tokio::spawn(async move {
@@ -328,13 +335,15 @@ mod tests {
         let left = |node| {
             let state = open();
             state.stagger_checkpoints(NodeId(node));
-            let Pace { settings, entries, bytes, .. } = &*state.pace;
+            let Pace { settings, entries, bytes, names, .. } = &*state.pace;
             let left = (settings.entries - entries.load(Relaxed), settings.bytes - bytes.load(Relaxed));
             assert!(left.0 >= settings.entries / CHECKPOINT_PHASES, "not at once");
-            left
+            [left.0, left.1, names.load(Relaxed) as u64]
         };
-        let all: std::collections::BTreeSet<_> = (1..=CHECKPOINT_PHASES).map(left).collect();
-        assert_eq!(all.len() as u64, CHECKPOINT_PHASES);
+        for trigger in 0..3 {
+            let all: std::collections::BTreeSet<_> = (1..=CHECKPOINT_PHASES).map(|node| left(node)[trigger]).collect();
+            assert_eq!(all.len() as u64, CHECKPOINT_PHASES);
+        }
     }
 
     #[test]

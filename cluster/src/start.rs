@@ -192,6 +192,7 @@ impl Cluster {
         self.spawn(|node| async move { node.consensus.resume(node.config.raft.heartbeat).await });
         self.spawn(join::announce_address);
         self.spawn(session_task::run);
+        self.spawn(Self::propose_batches);
         self.spawn(|node| async move {
             loop {
                 sleep_until(node.next_tick(WATERMARK_SYNC)).await;
@@ -307,6 +308,7 @@ impl Parts {
             disk,
             applied_state,
             proposer,
+            short_appends: Default::default(),
             leadership,
             session: watch::Sender::new(None),
             ending: AtomicBool::new(false),

@@ -32,8 +32,8 @@ pub trait History {
     fn event_id(&self, context: ContextId, id: Uuid) -> Option<(Position, u64)>;
     /// Returns what [`event_id`](Self::event_id) finds for the ids of these events, each with the number of its event.
     /// An index may find many of them faster together.
-    fn event_ids(&self, context: ContextId, events: &[Event]) -> Vec<(usize, (Position, u64))> {
-        let found = events.iter().map(|event| self.event_id(context, event.id));
+    fn event_ids(&self, context: ContextId, events: &[impl EventContent]) -> Vec<(usize, (Position, u64))> {
+        let found = events.iter().map(|event| self.event_id(context, event.id()));
         found.enumerate().filter_map(|(nth, found)| Some((nth, found?))).collect()
     }
     /// Returns the event at a position; `None` if it cannot be read. Called rarely, since it may read from disk.
@@ -41,8 +41,8 @@ pub trait History {
 }
 
 /// An append as a client requests it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Request {
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request<E = Event> {
     /// The context to which the events are appended.
     pub context: ContextId,
     /// Identifies the append in logs and answers. Repeating an append is harmless because of the event ids, not because
@@ -53,9 +53,37 @@ pub struct Request {
     /// The expected revisions of streams.
     pub expect: Vec<Expect>,
     /// The events. All of them are stored, next to each other, or none.
-    pub events: Vec<Event>,
+    pub events: Vec<E>,
     /// The position of a source to record with the events.
     pub tracking: Option<Tracking>,
+}
+
+impl Default for Request {
+    fn default() -> Self {
+        let (context, request, conditions, expect, events, tracking) = Default::default();
+        Self { context, request, conditions, expect, events, tracking }
+    }
+}
+
+impl<E: EventContent> Request<E> {
+    /// Returns whether it has conditions, expected revisions or the position of a source.
+    #[must_use]
+    pub const fn is_guarded(&self) -> bool {
+        !(self.conditions.is_empty() && self.expect.is_empty() && self.tracking.is_none())
+    }
+
+    /// Returns a copy that owns its events.
+    #[must_use]
+    pub fn owned(&self) -> Request {
+        Request {
+            context: self.context,
+            request: self.request,
+            conditions: self.conditions.clone(),
+            expect: self.expect.clone(),
+            events: self.events.iter().map(EventContent::to_event).collect(),
+            tracking: self.tracking.clone(),
+        }
+    }
 }
 
 /// Fails the append if an event that matches is at or after `marker`.
@@ -206,7 +234,7 @@ pub enum Checked {
 
 /// Evaluates a request against everything before the history's head. Runs off the append path and may take long.
 #[must_use]
-pub fn check(history: &impl History, limits: &Limits, request: &Request) -> Checked {
+pub fn check(history: &impl History, limits: &Limits, request: &Request<impl EventContent>) -> Checked {
     let context = request.context;
     let checked_to = history.head(context);
     if request.events.is_empty() {
@@ -258,7 +286,6 @@ pub fn check(history: &impl History, limits: &Limits, request: &Request) -> Chec
 pub fn evaluate(tail: &Tail, append: &Append<impl EventContent>) -> Result<(), Refusal> {
     let is_stored = |id| tail.id(id, append.checked_to).is_some();
     let mut events = append.events.iter();
-    tail.preload(events.clone().map(EventContent::id), append.checked_to);
     if append.checked_to < tail.start()
         || events.any(|event| is_stored(event.id()) || event.bare_id().is_some_and(is_stored))
     {
@@ -349,7 +376,7 @@ impl Expect {
 fn stored(
     history: &impl History,
     context: ContextId,
-    event: &Event,
+    event: &impl EventContent,
     found: Option<(Position, u64)>,
 ) -> Option<(Position, bool)> {
     if let Some((position, digest)) = found {
@@ -361,7 +388,7 @@ fn stored(
         return Some((position, true));
     }
     match history.event_at(context, position) {
-        Some(found) if found.given_id.is_some() || found.source != event.source => None,
+        Some(found) if found.given_id.is_some() || found.source != event.source() => None,
         // The same event with other content; or the event cannot be read, and then nothing else may be stored with its
         // id.
         _ => Some((position, false)),
@@ -410,7 +437,7 @@ impl From<LimitExceeded> for Refusal {
 /// # Errors
 ///
 /// The first thing that is wrong with it.
-pub fn within(limits: &Limits, request: &Request) -> Result<(), Refusal> {
+pub fn within(limits: &Limits, request: &Request<impl EventContent>) -> Result<(), Refusal> {
     let Request { conditions, expect, events, tracking, .. } = request;
     LimitExceeded::check(LimitName::AppendEvents, limits.append_events_max, events.len(), || Measured::AppendEvents)?;
     LimitExceeded::check(LimitName::Conditions, limits.conditions_max, conditions.len(), || Measured::Conditions)?;
@@ -425,7 +452,7 @@ pub fn within(limits: &Limits, request: &Request) -> Result<(), Refusal> {
     let source_bytes = tracking.as_ref().map_or(0, |tracking| tracking.source.len());
     LimitExceeded::check(LimitName::NameBytes, limits.name_bytes_max, source_bytes, || Measured::TrackedSource)?;
     if events.len() > 1 {
-        let mut ids: Vec<u128> = events.iter().map(|event| event.id.as_u128()).collect();
+        let mut ids: Vec<u128> = events.iter().map(|event| event.id().as_u128()).collect();
         ids.sort_unstable();
         if let Some(twice) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
             return Err(Refusal::SameIdTwice(Uuid::from_u128(twice[0])));
@@ -433,10 +460,10 @@ pub fn within(limits: &Limits, request: &Request) -> Result<(), Refusal> {
     }
     for (nth, event) in events.iter().enumerate() {
         event.within(limits, nth)?;
-        if event.kind.is_empty() {
-            return Err(Refusal::NoType(event.id));
+        if event.kind().is_empty() {
+            return Err(Refusal::NoType(event.id()));
         }
     }
-    let size = events.iter().map(Event::size).sum();
+    let size = events.iter().map(EventContent::size).sum();
     Ok(LimitExceeded::check(LimitName::AppendBytes, limits.append_bytes_max, size, || Measured::AppendBytes)?)
 }

@@ -5,8 +5,6 @@ use alloc::{string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::limits::{EventPart, LimitExceeded, LimitName, Limits, Measured};
-
 mod content;
 
 pub use content::{EventContent, GivenId};
@@ -80,54 +78,6 @@ impl Event {
     /// Returns the bytes of its attributes and payload together.
     #[must_use]
     pub fn size(&self) -> usize {
-        let texts = [&self.given_id, &self.stream, &self.key, &self.time, &self.content_type, &self.schema];
-        16 + self.source.len()
-            + self.kind.len()
-            + texts.iter().map(|t| t.as_ref().map_or(0, String::len)).sum::<usize>()
-            + self.tags.iter().map(String::len).sum::<usize>()
-            + self.extensions.iter().map(|(n, v)| n.len() + v.len()).sum::<usize>()
-            + self.data.len()
-    }
-
-    /// Checks that it keeps the limits, as the `nth` event of its append, from 0.
-    ///
-    /// # Errors
-    ///
-    /// The first limit that it exceeds.
-    pub fn within(&self, limits: &Limits, nth: usize) -> Result<(), LimitExceeded> {
-        let at = u32::try_from(nth).unwrap_or(u32::MAX);
-        let of = |part| move || Measured::Event(part, at);
-        let Limits { event_bytes_max, event_tags_max, tag_bytes_max, name_bytes_max, .. } = *limits;
-        LimitExceeded::check(LimitName::EventBytes, event_bytes_max, self.size(), of(EventPart::Whole))?;
-        LimitExceeded::check(LimitName::EventTags, event_tags_max, self.tags.len(), of(EventPart::Tags))?;
-        for tag in &self.tags {
-            LimitExceeded::check(LimitName::TagBytes, tag_bytes_max, tag.len(), of(EventPart::Tag))?;
-        }
-        for (part, text) in self.names() {
-            LimitExceeded::check(LimitName::NameBytes, name_bytes_max, text.map_or(0, String::len), of(part))?;
-        }
-        let (count_max, bytes_max) = (limits.event_extensions_max, limits.extension_bytes_max);
-        LimitExceeded::check(LimitName::EventExtensions, count_max, self.extensions.len(), of(EventPart::Extensions))?;
-        for (name, value) in &self.extensions {
-            LimitExceeded::check(LimitName::NameBytes, name_bytes_max, name.len(), of(EventPart::ExtensionName))?;
-            LimitExceeded::check(LimitName::ExtensionBytes, bytes_max, value.len(), || {
-                Measured::ExtensionValue(name.clone(), at)
-            })?;
-        }
-        Ok(())
-    }
-
-    /// Returns its attributes that are bounded like names.
-    fn names(&self) -> [(EventPart, Option<&String>); 8] {
-        [
-            (EventPart::Id, self.given_id.as_ref()),
-            (EventPart::Source, Some(&self.source)),
-            (EventPart::Type, Some(&self.kind)),
-            (EventPart::Stream, self.stream.as_ref()),
-            (EventPart::Key, self.key.as_ref()),
-            (EventPart::Time, self.time.as_ref()),
-            (EventPart::ContentType, self.content_type.as_ref()),
-            (EventPart::Schema, self.schema.as_ref()),
-        ]
+        EventContent::size(self)
     }
 }

@@ -158,6 +158,10 @@ impl State {
     /// Applies the commands of one entry, in order, and returns their outcomes in the same order.
     pub fn apply(&mut self, index: LogIndex, entry: &Entry<impl EventContent>) -> Vec<Outcome> {
         self.recorded = self.recorded.max(entry.proposed);
+        if let Some(context) = self.contexts.get(&entry.context) {
+            let events = entry.commands.iter().filter_map(Command::append).flat_map(|append| &append.events);
+            context.tail.preload(events.map(EventContent::id));
+        }
         let mut outcomes = Vec::with_capacity(entry.commands.len());
         for command in &entry.commands {
             outcomes.push(self.apply_command(index, entry.context, command));

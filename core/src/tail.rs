@@ -243,14 +243,12 @@ impl Tail {
         (self.events.len() as u64, self.bytes)
     }
 
-    /// Loads what [`id`](Self::id) will read for these ids into the cache of the processor. Each step is a short loop
-    /// without a branch on what it reads, so that the loads overlap.
-    pub(crate) fn preload(&self, ids: impl Iterator<Item = Uuid> + Clone, from: Position) {
-        let Some(last) = self.events.len().checked_sub(1) else { return };
-        let latest = ids.map(|id| self.buckets[self.bucket(id)]);
-        black_box(latest.clone().fold(0, |all, at| all ^ at.0));
-        let event = |at: Position| &self.events[last.min(at.max(from).0.saturating_sub(self.start.0) as usize)];
-        black_box(latest.fold(0, |all, at| all ^ event(at).id.as_u128() as u64 ^ event(at).same_bucket.0));
+    /// Loads the buckets of these ids into the cache of the processor, in a short loop without a branch on what it
+    /// reads, so that the loads overlap.
+    pub(crate) fn preload(&self, ids: impl Iterator<Item = Uuid>) {
+        if !self.buckets.is_empty() {
+            black_box(ids.fold(0, |all, id| all ^ self.buckets[self.bucket(id)].0));
+        }
     }
 
     /// Returns the position of a remembered event at or after `from` with this id, and the digest of the event.

@@ -27,7 +27,7 @@ use std::borrow::Cow;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
     append,
-    event::{DataKind, Event},
+    event::{DataKind, Event, EventContent},
     id::{Position, Revision},
     time::Timestamp,
 };
@@ -153,7 +153,7 @@ pub fn derived_id(source: &str, given: &str) -> Uuid {
 
 /// Returns the UUIDv5 of the concatenated parts in [`NAMESPACE`]. The `sha1` crate uses the CPU's SHA instructions,
 /// which is three times as fast as the implementation in `uuid`.
-pub(crate) fn uuid_v5<'b>(parts: impl IntoIterator<Item = &'b [u8]>) -> Uuid {
+pub(crate) fn uuid_v5(parts: impl IntoIterator<Item: AsRef<[u8]>>) -> Uuid {
     let mut sha1 = Sha1::new_with_prefix(NAMESPACE);
     parts.into_iter().for_each(|part| sha1.update(part));
     let hash: [u8; 20] = sha1.finalize().into();
@@ -173,8 +173,8 @@ pub fn identify(event: &mut Event) {
 
 /// Returns the request id of an append that has none: the UUIDv5 of the ids of its events.
 #[must_use]
-pub fn request_id(events: &[Event]) -> Uuid {
-    uuid_v5(events.iter().map(|event| &event.id.as_bytes()[..]))
+pub fn request_id(events: &[impl EventContent]) -> Uuid {
+    uuid_v5(events.iter().map(EventContent::id))
 }
 
 /// Returns the request as stores accept it: its events are checked, and each has the id that follows from its source
@@ -183,21 +183,40 @@ pub fn request_id(events: &[Event]) -> Uuid {
 /// # Errors
 /// If an event cannot be stored, or there is none to which the conditions apply.
 pub(crate) fn prepared(mut request: append::Request) -> Result<append::Request, ApiError> {
-    let is_guarded = !(request.conditions.is_empty() && request.expect.is_empty() && request.tracking.is_none());
-    if request.events.is_empty() && is_guarded {
+    check_append(&mut request)?;
+    identify_append(&mut request);
+    Ok(request)
+}
+
+/// Checks the events of an append, after it has removed their empty attributes.
+///
+/// # Errors
+/// If an event cannot be stored, or there is none to which the conditions apply.
+pub(crate) fn check_append(request: &mut append::Request) -> Result<(), ApiError> {
+    check_has_events(request)?;
+    for (nth, event) in request.events.iter_mut().enumerate() {
+        without_empty(event);
+        check(event)
+            .map_err(|error| ApiError::new(&codes::BAD_EVENT, format!("event {nth} of the append: {error}")))?;
+    }
+    Ok(())
+}
+
+/// Refuses conditions without events: such an append is not written to the log, so they would never be checked.
+pub(crate) fn check_has_events(request: &append::Request<impl EventContent>) -> Result<(), ApiError> {
+    if request.events.is_empty() && request.is_guarded() {
         let why = "the append has conditions, expected revisions or the position of a source, but no events";
         return Err(ApiError::new(&codes::INVALID_APPEND, why));
     }
-    for (nth, event) in request.events.iter_mut().enumerate() {
-        let refused = |error| ApiError::new(&codes::BAD_EVENT, format!("event {nth} of the append: {error}"));
-        without_empty(event);
-        check(event).map_err(refused)?;
-        identify(event);
-    }
+    Ok(())
+}
+
+/// Gives an append and its events their ids.
+pub(crate) fn identify_append(request: &mut append::Request) {
+    request.events.iter_mut().for_each(identify);
     if request.request.is_nil() {
         request.request = request_id(&request.events);
     }
-    Ok(request)
 }
 
 /// Removes an empty stream or key, which a program may have made of an empty field: other encodings have none.
@@ -219,9 +238,13 @@ pub(crate) fn json_data(data: Vec<u8>) -> Result<Vec<u8>, Error> {
 
 /// Returns whether a payload can be stored as JSON and is returned byte for byte.
 pub(crate) fn is_json_line(data: &[u8]) -> bool {
+    is_unchanged_json(data) && rules::depth(data) <= DATA_DEPTH_MAX
+}
+
+/// Returns whether [`json_data`] accepts a payload and leaves it as it is.
+pub(crate) fn is_unchanged_json(data: &[u8]) -> bool {
     serde_json::from_slice::<&RawValue>(data)
         .is_ok_and(|json| json.get().len() == data.len() && !data.contains(&b'\n') && !data.contains(&b'\r'))
-        && rules::depth(data) <= DATA_DEPTH_MAX
 }
 
 /// Replaces line ends by spaces. JSON has raw line ends only between tokens.

@@ -482,7 +482,14 @@ impl Node {
         &self,
         attempt: impl Fn() -> F,
     ) -> Result<T, ApiError> {
-        let begun = Instant::now();
+        self.retrying_since(Instant::now(), attempt).await
+    }
+
+    async fn retrying_since<T, F: Future<Output = Result<T, ApiError>>>(
+        &self,
+        begun: Instant,
+        mut attempt: impl FnMut() -> F,
+    ) -> Result<T, ApiError> {
         let mut unknown = UnknownOutcome::default();
         loop {
             let error = match attempt().await.map_err(|error| unknown.apply(error)) {

@@ -21,13 +21,12 @@
 
 use bincode::{
     config::{Configuration, Limit, LittleEndian, Varint},
-    enc::{Encode, Encoder, write::Writer},
+    enc::write::Writer,
     error::{DecodeError as BincodeError, EncodeError},
 };
 use bytes::Bytes;
-use evener_core::event::{DataKind, Event};
+use evener_core::event::{DataKind, Event, EventContent, GivenId};
 use serde::{Serialize, de::DeserializeOwned};
-use uuid::Uuid;
 
 mod encoded_event;
 
@@ -214,10 +213,53 @@ pub(crate) fn take_body<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -
 }
 
 /// Appends an encoded event to `out`.
-pub(crate) fn put_event(out: &mut Vec<u8>, event: &Event) {
-    bincode::encode_into_writer(EventEncoder(event), VecWriter(out), limited::<MESSAGE_BYTES_MAX>())
-        .expect("a vector takes all");
-    out.extend_from_slice(&event.data);
+pub(crate) fn put_event(out: &mut Vec<u8>, event: &impl EventContent) {
+    let given = match event.given_id() {
+        Some(GivenId::Text(text)) => Some(GivenId::of(text)),
+        given => given,
+    };
+    let given_text = if let Some(GivenId::Text(text)) = given { Some(text) } else { None };
+    let ([time, content_type, schema], (data_kind, data)) = (event.descriptions(), event.data());
+    let (extensions, key_id) = (event.extensions(), event.key_id());
+    let optional = [event.stream(), event.key(), given_text, time, content_type, schema];
+    let mut flags = (0..).zip(optional).fold(0, |flags, (bit, text)| flags | u16::from(text.is_some()) << bit);
+    flags |= u16::from(matches!(given, Some(GivenId::Uuid(_)))) << GIVEN_UUID;
+    flags |= u16::from(extensions.len() > 0) << EXTENSIONS;
+    flags |= u16::from(key_id != 0) << KEY_ID;
+    flags |= u16::from(number_of(data_kind)) << DATA_KIND;
+    out.extend_from_slice(event.id().as_bytes());
+    out.extend_from_slice(&flags.to_le_bytes());
+    put_texts(out, [Some(event.kind()), event.stream()]);
+    put_number(out, event.tags().len() as u64);
+    event.tags().for_each(|tag| put_texts(out, [Some(tag)]));
+    put_texts(out, [event.key(), Some(event.source()), given_text]);
+    if let Some(GivenId::Uuid(given)) = given {
+        out.extend_from_slice(given.as_bytes());
+    }
+    put_texts(out, [time, content_type, schema]);
+    if extensions.len() > 0 {
+        put_number(out, extensions.len() as u64);
+        extensions.for_each(|(name, value)| put_texts(out, [Some(name), Some(value)]));
+    }
+    if key_id != 0 {
+        put_number(out, key_id.into());
+    }
+    out.extend_from_slice(data);
+}
+
+/// Appends those texts that exist.
+#[inline]
+fn put_texts<const N: usize>(out: &mut Vec<u8>, texts: [Option<&str>; N]) {
+    for text in texts.iter().flatten() {
+        put_number(out, text.len() as u64);
+        out.extend_from_slice(text.as_bytes());
+    }
+}
+
+/// Appends a varint of bincode.
+#[inline]
+fn put_number(out: &mut Vec<u8>, number: u64) {
+    if number <= 250 { out.push(number as u8) } else { put(out, &number) }
 }
 
 /// Decodes the event in `bytes`.
@@ -230,65 +272,10 @@ pub(crate) fn check_event(bytes: &[u8]) -> Result<(), DecodeError> {
     borrow_event(bytes).map(drop)
 }
 
-/// Encodes an event without its data.
-struct EventEncoder<'e>(&'e Event);
-
-impl Encode for EventEncoder<'_> {
-    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        let Self(event) = self;
-        let given = event.given_id.as_deref();
-        let given_uuid = given.and_then(canonical_uuid);
-        let given = given.filter(|_| given_uuid.is_none());
-        let [stream, key, time, content_type, schema] =
-            [&event.stream, &event.key, &event.time, &event.content_type, &event.schema].map(Option::as_deref);
-        let optional = [stream, key, given, time, content_type, schema];
-        let mut flags = (0..).zip(optional).fold(0, |flags, (bit, text)| flags | u16::from(text.is_some()) << bit);
-        flags |= u16::from(given_uuid.is_some()) << GIVEN_UUID;
-        flags |= u16::from(!event.extensions.is_empty()) << EXTENSIONS;
-        flags |= u16::from(event.key_id != 0) << KEY_ID;
-        flags |= u16::from(number_of(event.data_kind)) << DATA_KIND;
-        event.id.as_bytes().encode(encoder)?;
-        flags.to_le_bytes().encode(encoder)?;
-        event.kind.encode(encoder)?;
-        if let Some(stream) = stream {
-            stream.encode(encoder)?;
-        }
-        event.tags.encode(encoder)?;
-        if let Some(key) = key {
-            key.encode(encoder)?;
-        }
-        event.source.encode(encoder)?;
-        if let Some(given) = given {
-            given.encode(encoder)?;
-        }
-        if let Some(given) = given_uuid {
-            given.as_bytes().encode(encoder)?;
-        }
-        for text in [time, content_type, schema].into_iter().flatten() {
-            text.encode(encoder)?;
-        }
-        if !event.extensions.is_empty() {
-            event.extensions.encode(encoder)?;
-        }
-        if event.key_id != 0 {
-            event.key_id.encode(encoder)?;
-        }
-        Ok(())
-    }
-}
-
 const EXTENSIONS: u16 = 6;
 const KEY_ID: u16 = 7;
 const DATA_KIND: u16 = 8;
 const GIVEN_UUID: u16 = 10;
-
-/// Returns the UUID whose canonical form is `text`, if any.
-fn canonical_uuid(text: &str) -> Option<Uuid> {
-    // Other forms of a UUID have other lengths.
-    let bytes: &[u8; uuid::fmt::Hyphenated::LENGTH] = text.as_bytes().try_into().ok()?;
-    let has_upper_case = bytes.iter().fold(false, |found, byte| found | byte.is_ascii_uppercase());
-    Uuid::try_parse_ascii(bytes).ok().filter(|_| !has_upper_case)
-}
 
 const fn number_of(kind: DataKind) -> u8 {
     match kind {

@@ -122,6 +122,12 @@ pub trait Disk: Send + Sync + 'static {
     fn perform(&self, ops: Vec<Op>) -> io::Result<()>;
     /// Reads exactly `len` bytes, as written by the operations performed so far.
     fn read(&self, file: &str, offset: u64, len: usize) -> io::Result<Vec<u8>>;
+    /// Returns whether a byte can be read without waiting for the device, as far as that is known.
+    fn is_cached(&self, _file: &str, _offset: u64) -> bool {
+        true
+    }
+    /// Starts to load bytes that will be read soon, and does not wait for them.
+    fn prefetch(&self, _file: &str, _offset: u64, _len: u64) {}
     /// Returns the length of a file, or `None` if it does not exist.
     fn len(&self, file: &str) -> io::Result<Option<u64>>;
     /// Returns the sorted names of the files in a directory; no names if it does not exist.

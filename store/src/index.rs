@@ -39,7 +39,7 @@ use self::{
 };
 
 pub use self::{
-    files::{PART_EVENTS, verify_files},
+    files::{PART_EVENTS, PART_NAMES, verify_files},
     locations::EventLocation,
     merged::MergedContexts,
     select::{BackwardSearch, PROBES_MAX, Selected, Wanted},
@@ -345,6 +345,17 @@ impl Index {
             };
             events.clone().map(|event| event.map_or(Ok(None), &mut revision)).collect()
         })
+    }
+
+    /// Starts to load the revision of an event and, if its entry is long, the checksums of that.
+    pub(crate) fn prefetch(&self, context: ContextId, event: &EventLocation, is_long: bool) {
+        let complete = self.0.parts.read().complete.clone();
+        let Some(CompletePart::File(file)) = complete.iter().rfind(|part| part.first() <= event.index) else { return };
+        let Some(part) = file.context(context).filter(|part| event.position < part.head()) else { return };
+        part.revisions.prefetch(event.position.0 - part.first().0);
+        if is_long {
+            file.checksums.prefetch_key(event.index.0);
+        }
     }
 
     /// Returns the number of events of a stream before `bound`.

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use evener_core::{
     append::{Append, Condition, Expect, Request, Stamp},
     command::{Command, Entry},
-    event::Event,
+    event::{Event, EventContent},
     id::{ContextId, Position, Revision},
     time::Timestamp,
 };
@@ -38,9 +38,11 @@ mod kinds;
 mod locate;
 #[cfg(test)]
 mod tests;
+mod unchecked;
 mod versioned;
 
 pub(crate) use locate::read_event;
+pub use unchecked::UncheckedAppends;
 
 const ENTRY: &str = "an entry";
 const APPEND: &str = "an append";
@@ -104,14 +106,18 @@ pub fn read_entry<'p, E: From<EncodedEvent<'p>>>(payload: &'p [u8]) -> Result<En
             return Ok(Entry { proposed: Timestamp(0), context: ContextId::DEFAULT, commands });
         }
     };
-    let command = |number| match parsed.body(number) {
-        Ok((kind, body)) => match take_command(number, kind, body) {
-            Err(error) if !error.is_from_a_newer_build() => Ok(unreadable(kind, body)),
-            read => read,
-        },
-        Err(_) => Ok(unreadable(0, &[])),
-    };
-    let commands = (0..parsed.len()).map(command).collect::<Result<_, _>>()?;
+    // The count is not verified yet, so it reserves no more than a few times the bytes that are there.
+    let mut commands = Vec::with_capacity(parsed.len().min(4 * payload.len() / size_of::<Command<E>>()));
+    for number in 0..parsed.len() {
+        commands.push(match parsed.body(number) {
+            Ok((kind, body)) => match take_command(number, kind, body) {
+                Ok(command) => command,
+                Err(error) if error.is_from_a_newer_build() => return Err(error),
+                Err(_) => unreadable(kind, body),
+            },
+            Err(_) => unreadable(0, &[]),
+        });
+    }
     Ok(Entry { proposed: parsed.proposed, context: parsed.context, commands })
 }
 
@@ -135,7 +141,7 @@ impl EncodedCommand {
 
     /// Encodes the append of a checked request without copying it.
     #[must_use]
-    pub fn append(request: &Request, stamp: &Stamp) -> Self {
+    pub fn append(request: &Request<impl EventContent>, stamp: &Stamp) -> Self {
         let Request { request, conditions, expect, events, tracking, .. } = request;
         let expect: Vec<_> = expect.iter().zip(stamp.heads.iter().copied()).collect();
         let mut body = Vec::new();
@@ -403,7 +409,7 @@ fn put_append(
     checked_to: Position,
     conditions: &[Condition],
     expect: &[(&Expect, Option<Revision>)],
-    events: &[Event],
+    events: &[impl EventContent],
 ) {
     // The overhead of attributes is an estimate; the vector grows if it is too low.
     out.reserve(REQUEST + 16 + events.iter().map(|event| event.size() + 24).sum::<usize>());

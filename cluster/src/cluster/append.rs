@@ -1,12 +1,12 @@
 //! Appends: checked against the state applied here, then proposed to the log.
 
-use std::{borrow::Cow, mem::take, sync::Arc};
+use std::{borrow::Cow, sync::Arc};
 
 use evener_core::{
     append::{self, Appended, Checked, Refusal, Request, Stamp},
     command::{Outcome, RefusalReason},
-    event::Event,
-    id::{ContextId, FeatureLevel},
+    event::{Event, EventContent},
+    id::{ContextId, FeatureLevel, LogIndex},
     limits::Limits,
     reason::{Invalid, NotFound},
 };
@@ -40,7 +40,7 @@ impl Cluster {
     ///
     /// After an error of [`Class::Unknown`] the events may have been stored: retry with the same ids. After any other
     /// error they were not.
-    pub async fn append(&self, request: &Request) -> Result<Appended, Error> {
+    pub async fn append(&self, request: &Request<impl EventContent + Clone>) -> Result<Appended, Error> {
         self.check_running()?;
         let deadline = Instant::now() + self.config.proposer.deadline;
         // Rare waits are boxed: an append's future is moved several times on its way to a task, and would be
@@ -52,21 +52,40 @@ impl Cluster {
         if request.tracking.is_some() {
             self.check_level(FeatureLevel::VERSIONS)?;
         }
-        let mut request = Cow::Borrowed(request);
-        if level < FeatureLevel::SOURCE_IDS {
-            let request = request.to_mut();
-            request.events = take(&mut request.events).into_iter().map(Event::into_bare).collect();
-        }
         // The marker may come from a read on a node that has applied more of the log than this one.
         let marker = request.conditions.iter().map(|condition| condition.marker).max();
         if marker.is_some_and(|marker| marker > self.events.head(request.context)) {
             Box::pin(self.barrier()).await?;
         }
-        // Whether the log has answered `Retry`, so that an earlier attempt may be stored.
-        let mut is_repeated = false;
+        if level < FeatureLevel::SOURCE_IDS {
+            let bare = Box::pin(async move {
+                let events = request.events.iter().map(EventContent::to_event).map(Event::into_bare).collect();
+                self.check_and_propose(&Request { events, ..request.owned() }, deadline, None).await
+            });
+            return bare.await;
+        }
+        self.check_and_propose(request, deadline, None).await
+    }
+
+    /// Checks and proposes an append until the log has decided on it. `retry` is the entry in which the log has
+    /// answered an earlier attempt with [`Refusal::Retry`].
+    pub(super) async fn check_and_propose(
+        &self,
+        request: &Request<impl EventContent + Clone>,
+        deadline: Instant,
+        mut retry: Option<LogIndex>,
+    ) -> Result<Appended, Error> {
+        let mut request = Cow::Borrowed(request);
         loop {
+            // Too many entries lie between the check and the append's place, or one with the same id, which may be an
+            // earlier attempt: it is checked again, up to that place.
+            if let Some(index) = retry {
+                let applied = Box::pin(timeout_at(deadline, self.applied_state.view.wait_applied(index))).await;
+                applied.map_err(|_| Error::unknown("this node has not received the append's entry in time"))?;
+            }
             // The check runs outside apply, against the state applied here. A request refused now would be refused
             // at its place in the log too, because history only grows.
+            let is_repeated = retry.is_some();
             let unknown = |error: Error| if is_repeated { Error::unknown(error.message) } else { error };
             let stamp = match self.check(&request, deadline).await.map_err(unknown)? {
                 Checked::Answered(appended) => return Ok(appended),
@@ -77,27 +96,18 @@ impl Cluster {
             // A repeated append that is already stored was answered above.
             self.check_disk()?;
             let (index, outcomes) = self.proposer.propose(Group::append(&request, &stamp)).await?;
-            match outcomes.into_iter().next() {
-                Some(Outcome::Appended(appended)) => return Ok(appended),
-                // Too many entries lie between the check and the append's place, or one with the same id, which may be
-                // an earlier attempt: check again, up to that place.
-                Some(Outcome::AppendRefused(Refusal::Retry)) => {
-                    let applied = Box::pin(timeout_at(deadline, self.applied_state.view.wait_applied(index))).await;
-                    applied.map_err(|_| Error::unknown("this node has not received the append's entry in time"))?;
-                    is_repeated = true;
-                    if !request.conditions.is_empty() {
-                        with_later_markers(request.to_mut(), &stamp);
-                    }
-                }
-                Some(Outcome::AppendRefused(refusal)) => return Err(refusal.into()),
-                Some(Outcome::Refused(why)) => return Err(why.into()),
-                other => return Err(Error::unknown(format!("unexpected answer: {other:?}"))),
+            if let Some(answer) = answer_of(outcomes.into_iter().next()) {
+                return answer;
+            }
+            retry = Some(index);
+            if !request.conditions.is_empty() {
+                with_later_markers(request.to_mut(), &stamp);
             }
         }
     }
 
     /// Returns the feature level if events can be appended to this context; `None` if it is not known here.
-    fn level_for(&self, context: ContextId) -> Result<Option<FeatureLevel>, Error> {
+    pub(super) fn level_for(&self, context: ContextId) -> Result<Option<FeatureLevel>, Error> {
         let state = self.applied_state.view.state();
         match state.contexts.get(&context).filter(|_| self.is_own(&state)) {
             // Its head depends on other contexts, so the log would record the refusal with a position that changes.
@@ -119,14 +129,14 @@ impl Cluster {
     }
 
     /// Checks an append against the state applied here. A check that reads far back continues on a search thread.
-    async fn check(&self, request: &Request, deadline: Instant) -> Result<Checked, Error> {
+    async fn check(&self, request: &Request<impl EventContent>, deadline: Instant) -> Result<Checked, Error> {
         let limits = self.applied_state.view.state().limits;
         // After an error, the longer check repairs the index, or fails as well.
         let short = check_in(&HistorySearch::new(&self.quick_events, SHORT_CHECK_PROBES_MAX), &limits, request);
         if let Ok(Some(checked)) = short {
             return Ok(checked);
         }
-        Box::pin(timeout_at(deadline, self.check_far_back(request, limits))).await.unwrap_or_else(|_| {
+        Box::pin(timeout_at(deadline, self.check_far_back(request.owned(), limits))).await.unwrap_or_else(|_| {
             let message =
                 format!("the conditions were not checked within {:?}: {NARROWER}", self.config.proposer.deadline);
             Err(Error::new(Class::Overloaded, message).retry_after(RETRY_DELAY))
@@ -135,8 +145,8 @@ impl Cluster {
 
     /// Checks an append among the reads if that takes as long as a few pages, and otherwise in a queue of its own: so
     /// the longest checks delay only each other.
-    async fn check_far_back(&self, request: &Request, limits: Limits) -> Result<Checked, Error> {
-        let (request, max) = (Arc::new(request.clone()), self.config.searches.condition_probes_max);
+    async fn check_far_back(&self, request: Request, limits: Limits) -> Result<Checked, Error> {
+        let (request, max) = (Arc::new(request), self.config.searches.condition_probes_max);
         for (queue, probes) in [(&self.searches, max.min(4 * PAGE_PROBES_MAX)), (&self.long_checks, max)] {
             let (events, request) = (self.events.clone(), request.clone());
             let check =
@@ -181,8 +191,23 @@ impl Cluster {
     }
 }
 
+/// Returns the answer to an append that has this outcome in the log; `None` if it must be checked again.
+pub(super) fn answer_of(outcome: Option<Outcome>) -> Option<Result<Appended, Error>> {
+    Some(match outcome {
+        Some(Outcome::Appended(appended)) => Ok(appended),
+        Some(Outcome::AppendRefused(Refusal::Retry)) => return None,
+        Some(Outcome::AppendRefused(refusal)) => Err(refusal.into()),
+        Some(Outcome::Refused(why)) => Err(why.into()),
+        other => Err(Error::unknown(format!("unexpected answer: {other:?}"))),
+    })
+}
+
 /// Checks an append; returns `None` if the search ended before the result was known.
-fn check_in(past: &HistorySearch<'_>, limits: &Limits, request: &Request) -> Result<Option<Checked>, ReadError> {
+fn check_in(
+    past: &HistorySearch<'_>,
+    limits: &Limits,
+    request: &Request<impl EventContent>,
+) -> Result<Option<Checked>, ReadError> {
     past.checked(match append::check(past, limits, request) {
         Checked::Passed(_) if past.is_exhausted() => None,
         // A refusal stays a refusal, whatever the rest of the history holds.
@@ -192,7 +217,7 @@ fn check_in(past: &HistorySearch<'_>, limits: &Limits, request: &Request) -> Res
 
 /// Moves the markers of the conditions to the position up to which they were checked: no earlier event matches, so
 /// earlier events need not be checked again.
-fn with_later_markers(request: &mut Request, stamp: &Stamp) {
+fn with_later_markers<E>(request: &mut Request<E>, stamp: &Stamp) {
     for condition in &mut request.conditions {
         condition.marker = condition.marker.max(stamp.checked_to);
     }

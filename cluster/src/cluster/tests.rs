@@ -1,5 +1,6 @@
 //! Tests of complete nodes in one paused runtime: simulated network, in-memory disks, virtual time.
 
+mod batches;
 mod checkpoints;
 mod clocks;
 mod conditions;

@@ -32,6 +32,10 @@ const BATCH_ENTRIES_MAX: usize = 64;
 /// The bytes of entries after which this happens in any case: a few milliseconds.
 const BATCH_BYTES: usize = 512 << 10;
 
+/// The commands with a waiting proposer after which it happens as well: their writers go on while the next entry is
+/// applied.
+const BATCH_ANSWERS: usize = 48;
+
 /// The replicated state, as openraft uses it.
 #[derive(Clone)]
 pub(super) struct Machine {
@@ -116,7 +120,8 @@ impl RaftStateMachine<Types> for Machine {
             };
             batch.verdicts.push(verdict);
             batch.answers.extend(responder.map(|responder| (responder, outcomes)));
-            if batch.verdicts.len() >= BATCH_ENTRIES_MAX || batch.bytes >= BATCH_BYTES {
+            let answers: usize = batch.answers.iter().map(|(_, outcomes)| outcomes.len()).sum();
+            if batch.verdicts.len() >= BATCH_ENTRIES_MAX || batch.bytes >= BATCH_BYTES || answers >= BATCH_ANSWERS {
                 self.settle(&mut batch);
                 // Yields from time to time, so that a long replay does not block its thread.
                 tokio::task::yield_now().await;

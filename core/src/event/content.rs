@@ -1,9 +1,14 @@
 //! The content of an event in any form. The log is applied to encoded events, whose texts are not copied.
 
+use alloc::string::String;
+
 use uuid::Uuid;
 
 use super::{DataKind, Event, HYPHENATED};
-use crate::hash;
+use crate::{
+    hash,
+    limits::{EventPart, LimitExceeded, LimitName, Limits, Measured},
+};
 
 /// The id of an event as its producer gave it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,6 +17,36 @@ pub enum GivenId<'e> {
     Text(&'e str),
     /// The canonical form of a UUID.
     Uuid(Uuid),
+}
+
+impl<'e> GivenId<'e> {
+    /// Returns the id with this text: a UUID if the text is the canonical form of one.
+    #[must_use]
+    #[inline]
+    pub fn of(text: &'e str) -> Self {
+        // Other forms of a UUID have other lengths.
+        let Ok(bytes) = <&[u8; HYPHENATED]>::try_from(text.as_bytes()) else { return Self::Text(text) };
+        let has_upper_case = bytes.iter().fold(false, |found, byte| found | byte.is_ascii_uppercase());
+        Uuid::try_parse_ascii(bytes).ok().filter(|_| !has_upper_case).map_or(Self::Text(text), Self::Uuid)
+    }
+
+    /// Returns the bytes of its text.
+    #[must_use]
+    pub const fn bytes(self) -> usize {
+        match self {
+            Self::Text(text) => text.len(),
+            Self::Uuid(_) => HYPHENATED,
+        }
+    }
+}
+
+impl From<GivenId<'_>> for String {
+    fn from(given: GivenId<'_>) -> Self {
+        match given {
+            GivenId::Text(text) => text.into(),
+            GivenId::Uuid(id) => Self::from(&*id.hyphenated().encode_lower(&mut Uuid::encode_buffer())),
+        }
+    }
 }
 
 /// The attributes and the payload of an event: see [`Event`].
@@ -38,6 +73,64 @@ pub trait EventContent {
     fn key_id(&self) -> u32;
     /// Returns [`Event::data_kind`] and [`Event::data`].
     fn data(&self) -> (DataKind, &[u8]);
+
+    /// Returns a copy that owns its texts and its payload.
+    fn to_event(&self) -> Event {
+        let ([time, content_type, schema], (data_kind, data)) = (self.descriptions(), self.data());
+        Event {
+            id: self.id(),
+            given_id: self.given_id().map(String::from),
+            source: self.source().into(),
+            kind: self.kind().into(),
+            stream: self.stream().map(String::from),
+            key: self.key().map(String::from),
+            tags: self.tags().map(String::from).collect(),
+            time: time.map(String::from),
+            content_type: content_type.map(String::from),
+            schema: schema.map(String::from),
+            extensions: self.extensions().map(|(name, value)| (name.into(), value.into())).collect(),
+            key_id: self.key_id(),
+            data_kind,
+            data: data.into(),
+        }
+    }
+
+    /// Returns the bytes of its attributes and payload together.
+    #[inline]
+    fn size(&self) -> usize {
+        16 + name_bytes(self).iter().map(|(_, bytes)| bytes).sum::<usize>()
+            + self.tags().map(str::len).sum::<usize>()
+            + self.extensions().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+            + self.data().1.len()
+    }
+
+    /// Checks that it keeps the limits, as the `nth` event of its append, from 0.
+    ///
+    /// # Errors
+    ///
+    /// The first limit that it exceeds.
+    fn within(&self, limits: &Limits, nth: usize) -> Result<(), LimitExceeded> {
+        let at = u32::try_from(nth).unwrap_or(u32::MAX);
+        let of = |part| move || Measured::Event(part, at);
+        let Limits { event_bytes_max, event_tags_max, tag_bytes_max, name_bytes_max, .. } = *limits;
+        LimitExceeded::check(LimitName::EventBytes, event_bytes_max, self.size(), of(EventPart::Whole))?;
+        LimitExceeded::check(LimitName::EventTags, event_tags_max, self.tags().len(), of(EventPart::Tags))?;
+        for tag in self.tags() {
+            LimitExceeded::check(LimitName::TagBytes, tag_bytes_max, tag.len(), of(EventPart::Tag))?;
+        }
+        for (part, bytes) in name_bytes(self) {
+            LimitExceeded::check(LimitName::NameBytes, name_bytes_max, bytes, of(part))?;
+        }
+        let (count, count_max) = (self.extensions().len(), limits.event_extensions_max);
+        LimitExceeded::check(LimitName::EventExtensions, count_max, count, of(EventPart::Extensions))?;
+        for (name, value) in self.extensions() {
+            LimitExceeded::check(LimitName::NameBytes, name_bytes_max, name.len(), of(EventPart::ExtensionName))?;
+            LimitExceeded::check(LimitName::ExtensionBytes, limits.extension_bytes_max, value.len(), || {
+                Measured::ExtensionValue(name.into(), at)
+            })?;
+        }
+        Ok(())
+    }
 
     /// Returns a number that is the same for two events with the same content, and practically never for others.
     fn digest(&self) -> u64 {
@@ -110,6 +203,22 @@ impl EventContent for Event {
     }
 }
 
+/// Returns the bytes of those attributes of an event that are bounded like names.
+#[inline]
+fn name_bytes(event: &(impl EventContent + ?Sized)) -> [(EventPart, usize); 8] {
+    let (bytes, [time, content_type, schema]) = (|text: Option<&str>| text.map_or(0, str::len), event.descriptions());
+    [
+        (EventPart::Id, event.given_id().map_or(0, GivenId::bytes)),
+        (EventPart::Source, event.source().len()),
+        (EventPart::Type, event.kind().len()),
+        (EventPart::Stream, bytes(event.stream())),
+        (EventPart::Key, bytes(event.key())),
+        (EventPart::Time, bytes(time)),
+        (EventPart::ContentType, bytes(content_type)),
+        (EventPart::Schema, bytes(schema)),
+    ]
+}
+
 /// Passes on the whole content of an event with this id, in parts. Two events that differ anywhere differ in their
 /// parts: a fixed number of optional texts come first, and the counts of the rest precede it.
 fn content(
@@ -151,7 +260,7 @@ fn content(
 
 #[cfg(test)]
 mod tests {
-    use alloc::{string::String, vec, vec::Vec};
+    use alloc::{vec, vec::Vec};
 
     use proptest::{collection::vec, option, prelude::*, sample::select};
 

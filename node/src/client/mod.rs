@@ -118,12 +118,16 @@ impl Client {
 
     /// Appends, and retries as long as that may help. An append without conditions is sent in a batch with the other
     /// waiting ones of this client; one with conditions is sent alone, since checking them may take long.
-    pub async fn append(&self, request: &append::Request) -> Result<Appended, ApiError> {
-        let (message, mut retries) = (requests::append(request), Retries::new(self.retry_time));
+    pub fn append(&self, request: &append::Request) -> impl Future<Output = Result<Appended, ApiError>> + use<'_> {
+        self.append_encoded(requests::append(request), !request.conditions.is_empty())
+    }
+
+    async fn append_encoded(&self, message: Bytes, has_conditions: bool) -> Result<Appended, ApiError> {
+        let mut retries = Retries::new(self.retry_time);
         let queue = self.queue.get_or_init(|| BatchQueue::start(Self { queue: Arc::default(), ..self.clone() }));
         loop {
             // The queue ends with the runtime on which it was first used.
-            let (server, answer) = if request.conditions.is_empty() && queue.is_running() {
+            let (server, answer) = if !has_conditions && queue.is_running() {
                 queue.append(message.clone(), retries.until()).await
             } else {
                 Box::pin(self.append_alone(message.clone(), retries.until())).await

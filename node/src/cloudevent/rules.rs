@@ -1,7 +1,7 @@
 //! The rules that an event must satisfy before it is stored, whatever its source.
 
 use evener_core::{
-    event::{DataKind, Event},
+    event::{DataKind, EventContent},
     rfc3339,
 };
 
@@ -13,20 +13,24 @@ use super::{DATA_DEPTH_MAX, Error, strings};
 /// # Errors
 ///
 /// Names the first attribute that cannot be stored, and why.
-pub fn check(event: &Event) -> Result<(), Error> {
+pub fn check(event: &impl EventContent) -> Result<(), Error> {
     strings::check(event)?;
-    if let Some(time) = &event.time {
+    if let [Some(time), ..] = event.descriptions() {
         let wrong = |error| Error::wrong("time", format!("is {time:?}, which {error} (RFC 3339)"));
         rfc3339::check(time).map_err(wrong)?;
     }
-    if event.data_kind == DataKind::Json {
-        shallow("data", &event.data)?;
+    if let (DataKind::Json, data) = event.data() {
+        shallow("data", data)?;
     }
-    event.extensions.iter().try_for_each(|(name, json)| shallow(name, json.as_bytes()))
+    event.extensions().try_for_each(|(name, json)| shallow(name, json.as_bytes()))
 }
 
 /// Checks that the JSON is not nested too deeply for common parsers.
 fn shallow(name: &str, json: &[u8]) -> Result<(), Error> {
+    // Most have fewer brackets than that, and counting them is several times as fast.
+    if json.iter().filter(|byte| matches!(byte, b'[' | b'{')).count() <= DATA_DEPTH_MAX {
+        return Ok(());
+    }
     match depth(json) {
         deep if deep > DATA_DEPTH_MAX => {
             let why = format!(

@@ -1,7 +1,7 @@
 //! The characters that strings of an event must not contain. CloudEvents forbids control characters and noncharacters
 //! in values of its type String, which all context attributes have.
 
-use evener_core::event::Event;
+use evener_core::event::{EventContent, GivenId};
 
 use super::Error;
 
@@ -13,26 +13,21 @@ pub(super) const EMPTY: &str = "is empty: set a value or omit it";
 /// # Errors
 ///
 /// Names the first attribute that is empty, or that has a forbidden character, and the character.
-pub(super) fn check(event: &Event) -> Result<(), Error> {
-    let texts = [
-        ("id", event.given_id.as_deref()),
-        ("source", Some(&*event.source)),
-        ("type", Some(&*event.kind)),
-        ("subject", event.stream.as_deref()),
-        ("key", event.key.as_deref()),
-        ("datacontenttype", event.content_type.as_deref()),
-        ("dataschema", event.schema.as_deref()),
-    ];
-    let tags = event.tags.iter().map(|tag| ("tags", Some(&**tag)));
-    for (name, text) in texts.into_iter().chain(tags) {
-        match text {
-            // The node adds an id and a source that are left out.
-            Some("") if !["id", "source", "type"].contains(&name) => return Err(Error::wrong(name, EMPTY)),
-            Some(text) => allowed(name, text)?,
-            None => {}
-        }
+pub(super) fn check(event: &impl EventContent) -> Result<(), Error> {
+    // The node adds an id and a source that are left out.
+    if let Some(GivenId::Text(id)) = event.given_id() {
+        allowed("id", id)?;
     }
-    for (name, json) in &event.extensions {
+    allowed("source", event.source())?;
+    allowed("type", event.kind())?;
+    let given = |name, text: &str| if text.is_empty() { Err(Error::wrong(name, EMPTY)) } else { allowed(name, text) };
+    let [_, content_type, schema] = event.descriptions();
+    let (stream, key) = (event.stream(), event.key());
+    for (name, text) in [("subject", stream), ("key", key), ("datacontenttype", content_type), ("dataschema", schema)] {
+        text.map_or(Ok(()), |text| given(name, text))?;
+    }
+    event.tags().try_for_each(|tag| given("tags", tag))?;
+    for (name, json) in event.extensions() {
         allowed(name, json)?;
         // Forbidden characters can only occur escaped here.
         if json.contains('\\')
@@ -44,10 +39,12 @@ pub(super) fn check(event: &Event) -> Result<(), Error> {
     Ok(())
 }
 
+#[inline]
 fn allowed(name: &str, text: &str) -> Result<(), Error> {
-    if is_plain(text) {
-        return Ok(());
-    }
+    if is_plain(text) { Ok(()) } else { all_allowed(name, text) }
+}
+
+fn all_allowed(name: &str, text: &str) -> Result<(), Error> {
     match text.chars().find(|c| is_forbidden(*c)) {
         None => Ok(()),
         Some(c) => {
@@ -58,6 +55,7 @@ fn allowed(name: &str, text: &str) -> Result<(), Error> {
 }
 
 /// Returns whether the text consists only of printable ASCII characters, as most do. Checks eight bytes at a time.
+#[inline]
 pub(super) fn is_plain(text: &str) -> bool {
     let (words, rest) = text.as_bytes().as_chunks::<8>();
     let Some(last) = text.as_bytes().last_chunk() else { return rest.iter().all(|byte| (b' '..0x7f).contains(byte)) };

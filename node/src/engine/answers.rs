@@ -7,11 +7,11 @@ use evener_core::{
     append::{self, Appended},
     limits::Limits,
 };
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, FutureExt, join_all};
 use tokio::{runtime::Handle, time::timeout};
 
 use super::{
-    Answers, Page, PageSize, Reply, Request, Status, backup, busiest, change, lag, letters,
+    Answers, BorrowedEvent, Page, PageSize, Reply, Request, Status, backup, busiest, change, lag, letters,
     local::{ANSWER_WAIT, Engine, OfProcessors},
     no_read, node_status, operations, peers, read, snapshots,
 };
@@ -117,6 +117,13 @@ impl Answers for Engine {
 
     fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
         Box::pin(self.append(request))
+    }
+
+    fn append_borrowed<'r>(
+        &'r self,
+        requests: &'r [append::Request<BorrowedEvent<'r>>],
+    ) -> BoxFuture<'r, Result<Reply, ApiError>> {
+        Box::pin(self.append_all(requests).map(|answers| Ok(Reply::Many(answers))))
     }
 
     fn call_ref<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, Result<Reply, ApiError>> {

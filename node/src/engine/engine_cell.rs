@@ -9,7 +9,7 @@ use evener_core::{
 };
 use futures::future::BoxFuture;
 
-use super::{Answers, Engine, Page, PageSize, Reply, Request};
+use super::{Answers, BorrowedEvent, Engine, Page, PageSize, Reply, Request};
 use crate::{
     codes,
     error::ApiError,
@@ -51,6 +51,13 @@ impl Answers for EngineCell {
 
     fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
         self.engine().map_or_else(starting, |engine| Answers::append(engine, request))
+    }
+
+    fn append_borrowed<'r>(
+        &'r self,
+        requests: &'r [append::Request<BorrowedEvent<'r>>],
+    ) -> BoxFuture<'r, Result<Reply, ApiError>> {
+        self.engine().map_or_else(starting, |engine| engine.append_borrowed(requests))
     }
 
     fn call_ref<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, Result<Reply, ApiError>> {

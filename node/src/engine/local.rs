@@ -1,7 +1,6 @@
 //! The engine of a node: its member of the cluster, the status of its actors and of other members, and its health.
 
 use std::{
-    borrow::Cow,
     collections::BTreeMap,
     fmt,
     sync::{Arc, Weak},
@@ -9,19 +8,11 @@ use std::{
 };
 
 use evener_cluster::Cluster;
-use evener_core::{
-    append::{self, Appended},
-    event::Event,
-    id::NodeId,
-    state::State,
-    time::Timestamp,
-};
+use evener_core::{id::NodeId, state::State, time::Timestamp};
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use super::{Status, lag_counter::LagCounter, pace::Paces, peers::Peers};
 use crate::{
-    cloudevent, codes,
     describe::time_text,
     error::ApiError,
     metrics::Metrics,
@@ -129,7 +120,6 @@ impl Engine {
     }
 
     /// Returns the metrics of this node.
-    #[cfg(test)]
     pub(crate) fn metrics(&self) -> &Metrics {
         &self.0.metrics
     }
@@ -150,46 +140,12 @@ impl Engine {
         self.0.peers.ask(self.cluster(), others).await
     }
 
-    pub(super) async fn append(&self, request: &append::Request) -> Result<Appended, ApiError> {
-        let (begun, metrics) = (Instant::now(), &self.0.metrics);
-        // An append without events is not written to the log, so its conditions would never be checked.
-        let guards = !(request.conditions.is_empty() && request.expect.is_empty() && request.tracking.is_none());
-        if request.events.is_empty() && guards {
-            let why = "the append has conditions, expected revisions or the position of a source, but no events";
-            return Err(ApiError::new(&codes::INVALID_APPEND, why));
-        }
-        let mut request = Cow::Borrowed(request);
-        if request.events.iter().any(|event| event.given_id.is_none()) {
-            request.to_mut().events.iter_mut().for_each(cloudevent::identify);
-        }
-        let answer = self.cluster().append(&request).await;
-        metrics.append_time.observe(begun.elapsed().as_secs_f64());
-        match answer {
-            Ok(appended) => {
-                if !appended.repeated {
-                    metrics.appended.inc_by(appended.next.0 - appended.first.0);
-                }
-                Ok(appended)
-            }
-            Err(error) => {
-                metrics.refused.inc();
-                Err(self.api_error(error).named(&given_ids(&request.events)))
-            }
-        }
-    }
-
     /// Converts an error of the cluster to one for clients, with the leader's HTTP address.
     pub(super) fn api_error(&self, error: evener_cluster::Error) -> ApiError {
         let leader =
             error.leader.and_then(|leader| self.cluster().state().members.get(&leader).map(|m| m.http.clone()));
         ApiError::from(error).leader(leader)
     }
-}
-
-/// Returns the source and id that the sender gave to each event.
-pub(crate) fn given_ids(events: &[Event]) -> BTreeMap<Uuid, (String, String)> {
-    let named = |event: &Event| Some((event.id, (event.source.clone(), event.given_id.clone()?)));
-    events.iter().filter_map(named).collect()
 }
 
 /// The current time by the log's clock, which may be ahead, and by the wall clock. Both clocks lock the state, so read

@@ -1,6 +1,7 @@
 //! The requests that a node answers: the enums [`Request`] and [`Reply`], and the table of verbs. Programs use the
 //! types in the replies, such as [`Page`], [`Processor`], [`DeadLetter`] and [`Operation`].
 
+mod borrowed_event;
 mod reply;
 mod request;
 mod verbs;
@@ -10,6 +11,7 @@ mod lag_counter;
 mod local;
 
 mod answers;
+mod appends;
 mod backup;
 mod busiest;
 
@@ -41,6 +43,9 @@ use futures::future::BoxFuture;
 use crate::{codes, error::ApiError, event::PackedEvents};
 
 pub use crate::snapshot::SaveSnapshot;
+pub(crate) use appends::given_ids;
+#[doc(hidden)]
+pub use borrowed_event::BorrowedEvent;
 #[doc(hidden)]
 pub use change::watch_unowned;
 #[doc(hidden)]
@@ -50,7 +55,6 @@ pub(crate) use lag::measure_paces;
 pub use leader::clock_words;
 #[cfg(feature = "postgres")]
 pub(crate) use letters::of_processor as dead_letters_of;
-pub(crate) use local::given_ids;
 #[doc(hidden)]
 pub use local::{Engine, Permissions};
 pub(crate) use node_status::segments_wanted;
@@ -87,6 +91,15 @@ pub trait Answers: Send + Sync + 'static {
                 _ => Err(ApiError::new(&codes::BUG, "the request is not answered with positions")),
             }
         })
+    }
+
+    /// Answers [`Request::AppendMany`] without copying the events.
+    #[doc(hidden)]
+    fn append_borrowed<'r>(
+        &'r self,
+        requests: &'r [append::Request<BorrowedEvent<'r>>],
+    ) -> BoxFuture<'r, Result<Reply, ApiError>> {
+        self.call(Request::AppendMany(requests.iter().map(append::Request::owned).collect()))
     }
 
     /// Answers a request that the caller keeps, to repeat it.

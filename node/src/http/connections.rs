@@ -62,6 +62,10 @@ const PING_WAIT: Duration = Duration::from_secs(20);
 /// Pause after accepting a connection failed (for example for lack of file descriptors), so that others can end.
 const ACCEPT_REST: Duration = Duration::from_secs(1);
 
+/// A timer that always runs, and is shorter than the deadline of an append: tokio makes a system call for each new
+/// timer that ends before all that existed when its thread last waited.
+const NEAREST_TIMER: Duration = Duration::from_secs(4);
+
 /// Returns [`CONNECTIONS_MAX`], or half of the files that this process may open if that is less: the log needs the
 /// others.
 #[must_use]
@@ -86,6 +90,7 @@ pub(crate) async fn serve(
             accepted = listener.accept() => accepted,
             Some(_) = served.join_next() => continue,
             Some(_) = reserved.tasks.join_next() => continue,
+            () = sleep(NEAREST_TIMER) => continue,
             () = stop.cancelled() => break,
         };
         match accepted {

@@ -5,6 +5,7 @@
 //! tonic encodes and calls. What a request may hold and how long it may take is decided before it ([`messages`]), and
 //! what is sent counts against the budget of all answers ([`Pages`](super::pages::Pages)).
 
+mod borrowed;
 mod checkpoint;
 mod codec;
 pub(crate) mod connection;

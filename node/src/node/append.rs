@@ -9,7 +9,8 @@ use evener_core::{
     id::{ContextId, Position, Revision},
     tracking::Tracking,
 };
-use futures::future::BoxFuture;
+use futures::future::{self, BoxFuture, FutureExt};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::Node;
@@ -22,7 +23,8 @@ use crate::{
 /// The source of the events of named appends, the same in all programs.
 const NAMED: &str = "/evener/client";
 
-/// Events to append: all or none. Awaiting it appends them.
+/// Events to append: all or none. Awaiting it appends them. Appends that are awaited at the same time are stored in any
+/// order.
 #[must_use = "nothing is appended until this is awaited"]
 pub struct Append {
     node: Node,
@@ -178,11 +180,43 @@ impl IntoFuture for Append {
 
     fn into_future(self) -> Self::IntoFuture {
         let Self { node, request, error, .. } = self;
-        let request = error.map_or_else(|| cloudevent::prepared(request), Err);
         Box::pin(async move {
-            let request = request.as_ref().map_err(ApiError::clone)?;
-            let appended = node.retrying(|| node.0.answers.append(request)).await?;
-            node.0.inline.wait(request, appended).await
+            let mut request = error.map_or(Ok(request), Err)?;
+            cloudevent::check_append(&mut request)?;
+            let (inner, begun) = (&*node.0, Instant::now());
+            // Unless handlers in this program need its events, the request is dropped as soon as it is encoded: freeing
+            // its many blocks takes longer once they have left the cache, or on another thread.
+            let is_needed = !inner.inline.is_empty();
+            if let Some(client) = inner.client.as_ref().filter(|_| !is_needed) {
+                let sent = Box::pin(client.append(&request));
+                drop(request);
+                return sent.await;
+            }
+            cloudevent::identify_append(&mut request);
+            let engine = inner.running.as_ref().filter(|_| !is_needed).map(|running| &running.engine);
+            let Some((engine, queued)) = engine.and_then(|engine| Some((engine, engine.queue_append(&request)?)))
+            else {
+                return Box::pin(node.append_prepared(&request, begun, None)).await;
+            };
+            drop(request);
+            match engine.append_queued(begun, queued).await {
+                Ok(appended) => Ok(appended),
+                Err(failed) => Box::pin(node.append_prepared(&failed.0, begun, Some(&failed.1))).await,
+            }
         })
+    }
+}
+
+impl Node {
+    /// Appends, and waits for the inline handlers. `failed` is the error of an attempt that was made at `begun`.
+    async fn append_prepared(
+        &self,
+        request: &Request,
+        begun: Instant,
+        failed: Option<&ApiError>,
+    ) -> Result<Appended, ApiError> {
+        let mut failed = failed.map(|error| future::err(error.clone()).boxed());
+        let attempt = || failed.take().unwrap_or_else(|| self.0.answers.append(request));
+        self.0.inline.wait(request, self.retrying_since(begun, attempt).await?).await
     }
 }

@@ -203,6 +203,10 @@ impl Drop for Starting<'_> {
 }
 
 impl InlineProcessors {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
     /// Reserves the name of a processor that starts.
     fn start(&self, name: &Arc<str>) -> Result<Starting<'_>, ApiError> {
         match self.0.lock().entry(name.clone()) {

@@ -222,26 +222,7 @@ impl Fault {
 
 impl From<EncodedEvent<'_>> for Event {
     fn from(event: EncodedEvent<'_>) -> Self {
-        let [time, content_type, schema] = event.descriptions.map(|text| text.map(str::to_owned));
-        Self {
-            id: event.id,
-            given_id: event.given_id.map(|given| match given {
-                GivenId::Text(text) => text.to_owned(),
-                GivenId::Uuid(id) => id.hyphenated().encode_lower(&mut Uuid::encode_buffer()).to_owned(),
-            }),
-            source: event.source.to_owned(),
-            kind: event.kind.to_owned(),
-            stream: event.stream.map(str::to_owned),
-            key: event.key.map(str::to_owned),
-            tags: event.tags.iter().map(|tag| (*tag).to_owned()).collect(),
-            time,
-            content_type,
-            schema,
-            extensions: event.extensions.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
-            key_id: event.key_id,
-            data_kind: event.data_kind,
-            data: event.data.to_vec(),
-        }
+        event.to_event()
     }
 }
 

@@ -129,13 +129,16 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(48))]
+        #![proptest_config(ProptestConfig::with_cases(80))]
 
         /// The file is read after each step, so that its end is in the page cache while it is written.
         #[test]
-        fn p1_appends_equal_writes_in_place(steps in steps(), len in 0..400_000_usize) {
+        fn p1_appends_equal_writes_in_place(steps in steps(), len in 0..400_000_usize, is_direct: bool) {
             let home = tempfile::tempdir().unwrap();
             let (disk, name) = (FileDisk::open(home.path()).unwrap(), || "chunks/a".to_owned());
+            if !is_direct {
+                disk.refuse_direct_writes();
+            }
             let create = || Op::Create { file: name(), preallocate: len as u64 };
             disk.perform(vec![create()]).unwrap();
             let mut model: Vec<u8> = Vec::new();

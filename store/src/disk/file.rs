@@ -119,6 +119,12 @@ impl FileDisk {
         Arc::new(Directory { path, writable, open, direct, needs_cache, _lock: lock })
     }
 
+    /// Makes it write as on a file system without direct writes.
+    #[cfg(test)]
+    pub(super) fn refuse_direct_writes(&self) {
+        self.directory.needs_cache.store(true, Relaxed);
+    }
+
     /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.directory.path
@@ -196,6 +202,21 @@ impl Disk for FileDisk {
         }
         bytes.truncate(len);
         Ok(bytes)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn is_cached(&self, file: &str, offset: u64) -> bool {
+        use rustix::io::{ReadWriteFlags, preadv2};
+        let read = |file| preadv2(file, &mut [io::IoSliceMut::new(&mut [0])], offset, ReadWriteFlags::NOWAIT);
+        self.directory.open_file(file).ok().map(read) != Some(Err(Errno::AGAIN))
+    }
+
+    #[cfg(target_os = "linux")]
+    fn prefetch(&self, file: &str, offset: u64, len: u64) {
+        // The read reports errors.
+        if let (Ok(file), Ok(len)) = (self.directory.open_file(file), len.try_into()) {
+            let _ = rustix::fs::fadvise(file, offset, Some(len), rustix::fs::Advice::WillNeed);
+        }
     }
 
     fn len(&self, file: &str) -> io::Result<Option<u64>> {

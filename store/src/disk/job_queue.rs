@@ -62,3 +62,25 @@ impl Drop for JobQueue {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p1_all_jobs_run_in_order_whether_the_thread_polls_or_sleeps() {
+        let (queue, (done, results)) = (JobQueue::start("test").unwrap(), channel());
+        for nth in 0..600_u32 {
+            let done = done.clone();
+            queue.run(Box::new(move || done.send(nth).is_ok() && nth % 5 > 0));
+            if nth < 500 {
+                assert_eq!(results.recv(), Ok(nth));
+                // The next job arrives before the end of the polling, about then, or after it.
+                let next = Instant::now() + POLL_TIME * (nth % 7) / 4;
+                while Instant::now() < next {}
+            }
+        }
+        drop(queue);
+        assert!(results.try_iter().eq(500..600), "the last ones have run before the drop returns");
+    }
+}

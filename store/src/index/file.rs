@@ -403,6 +403,10 @@ impl Part for FileContext {
         self.contents.has_underived_ids
     }
 
+    fn flag_ids(&self, ids: &[WantedId], flags: &mut [bool]) {
+        ids.iter().zip(flags).for_each(|(id, flag)| *flag |= self.id_filter.may_match(&id.probe));
+    }
+
     fn with_ids(&self, ids: &[WantedId], found: &mut Vec<(usize, Position)>) -> io::Result<()> {
         // First the filter for all of them: the processor loads the memory for several keys at the same time.
         let passed: SmallVec<[bool; 256]> = ids.iter().map(|id| self.id_filter.may_match(&id.probe)).collect();

@@ -30,6 +30,8 @@ use crate::{
 
 /// The events after which the newest part is written to a file: some twenty megabytes in memory.
 pub const PART_EVENTS: usize = 128 << 10;
+/// The names after which it is written in any case: they take most of the memory, about a hundred bytes each.
+pub const PART_NAMES: usize = 160 << 10;
 /// The files of one size that are merged into a larger one.
 const MERGED_FILES: usize = 8;
 
@@ -156,10 +158,18 @@ impl Index {
         continues
     }
 
-    /// Completes the newest part if it has at least this many events, and starts another one; returns whether it did.
+    /// Returns the number of streams, tags and types in the newest part.
+    #[must_use]
+    pub fn recent_names(&self) -> usize {
+        self.0.parts.read().recent.names()
+    }
+
+    /// Completes the newest part if it has at least this many events or too many names, and starts another one; returns
+    /// whether it did.
     pub fn complete_recent_part(&self, events_min: usize) -> bool {
         let mut parts = self.0.parts.write();
-        let is_due = parts.recent.events >= events_min.max(1) && self.0.files.is_some();
+        let is_full = parts.recent.events >= events_min.max(1) || parts.recent.names() >= PART_NAMES;
+        let is_due = is_full && self.0.files.is_some();
         if is_due {
             let next = parts.recent.next;
             let part = mem::replace(&mut parts.recent, MemoryPart::starting_at(next));

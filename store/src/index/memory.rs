@@ -72,6 +72,11 @@ impl MemoryPart {
         Self { first, next: first, ..Self::default() }
     }
 
+    /// Returns the number of its streams, tags and types.
+    pub(super) fn names(&self) -> usize {
+        self.contexts.values().map(|context| context.names.len()).sum()
+    }
+
     /// Adds the appends of one entry. The first one starts at the head of the context.
     pub(super) fn add(
         &mut self,
@@ -158,6 +163,13 @@ impl Part for MemoryContext {
 
     fn has_underived_ids(&self) -> bool {
         self.has_underived_ids
+    }
+
+    fn flag_ids(&self, ids: &[WantedId], flags: &mut [bool]) {
+        self.ids.preload(ids.iter().map(|id| hash(&self.hasher, id.key)));
+        for (id, flag) in ids.iter().zip(flags) {
+            *flag |= self.ids.find(hash(&self.hasher, id.key)).next().is_some();
+        }
     }
 
     fn with_ids(&self, ids: &[WantedId], found: &mut Vec<(usize, Position)>) -> io::Result<()> {

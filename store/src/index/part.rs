@@ -24,6 +24,8 @@ pub(super) trait Part {
     fn locations(&self, ordinals: &mut dyn Iterator<Item = Ordinal>) -> io::Result<Vec<EventLocation>>;
     /// Returns whether it has an id that cannot be derived from a source and a given id.
     fn has_underived_ids(&self) -> bool;
+    /// Sets the flag of each id that an event may have, without reading a file: about one in a hundred more than exist.
+    fn flag_ids(&self, ids: &[WantedId], flags: &mut [bool]);
     /// Adds the events that may have one of these ids, each with the number of the id: those that have it, and seldom
     /// another one.
     fn with_ids(&self, ids: &[WantedId], found: &mut Vec<(usize, Position)>) -> io::Result<()>;

@@ -35,6 +35,29 @@ pub(super) struct SortedContext<'p> {
     postings: Vec<Ordinal>,
 }
 
+/// A name while it is sorted: half as long as its record.
+#[derive(Clone, Copy)]
+struct KeyedName {
+    high: u64,
+    low: u32,
+    /// Its number in the part, and in the lowest bit whether it is a stream.
+    number_and_kind: u32,
+}
+
+impl KeyedName {
+    const fn key(&self) -> NameKey {
+        NameKey(self.high, self.low)
+    }
+
+    const fn number(&self) -> usize {
+        (self.number_and_kind >> 1) as usize
+    }
+
+    const fn is_stream(&self) -> bool {
+        self.number_and_kind & 1 == 1
+    }
+}
+
 impl<'p> SortedContext<'p> {
     /// Sorts a part. `earlier` returns the number of events of each of these streams before this part; their keys are
     /// in ascending order.
@@ -43,32 +66,32 @@ impl<'p> SortedContext<'p> {
         earlier: impl FnOnce(&[NameKey]) -> io::Result<Vec<u64>>,
     ) -> io::Result<Self> {
         let known = &part.names;
-        // Until the postings are copied, `start` is the number of a name, and `stream_events` is 1 for a stream.
-        let names = (0..).zip(known.names()).map(|(start, name)| {
+        let named = (0..).zip(known.names()).map(|(number, name)| {
             let (kind, text) = known.text_of(name);
-            NameRecord { key: NameKey::of(kind, text), start, stream_events: u64::from(kind == NameKind::Stream) }
+            let NameKey(high, low) = NameKey::of(kind, text);
+            KeyedName { high, low, number_and_kind: number << 1 | u32::from(kind == NameKind::Stream) }
         });
-        let mut names = sorted(names.collect(), |name| name.key.0, |name| name.key);
-        let streams: Vec<NameKey> = names.iter().filter(|name| name.stream_events > 0).map(|name| name.key).collect();
+        let keyed = sorted(named.collect(), |name| name.high, KeyedName::key);
+        let streams: Vec<NameKey> = keyed.iter().filter(|name| name.is_stream()).map(KeyedName::key).collect();
         let mut earlier = earlier(&streams)?.into_iter();
+        drop(streams);
         let mut postings = Vec::with_capacity(known.names().map(|name| name.postings.len()).sum());
-        let mut revisions = vec![EventRevision(0); part.id_keys.len()];
-        for nth in 0..names.len() {
-            if nth % NAMES_AT_ONCE == 0 {
-                // So that these loads from memory overlap.
-                let next = names[nth..].iter().take(NAMES_AT_ONCE);
-                black_box(next.fold(0, |all, name| all ^ known.name(name.start as usize).postings.capacity()));
-            }
-            let name = &mut names[nth];
-            let events = &known.name(name.start as usize).postings;
-            name.start = postings.len() as u64;
-            postings.extend_from_slice(events);
-            if name.stream_events > 0 {
-                let earlier = earlier.next().expect("each stream has a number");
-                (earlier..).zip(events).for_each(|(nth, at)| revisions[*at as usize] = EventRevision(nth));
-                name.stream_events = earlier + events.len() as u64;
+        let (mut revisions, mut names) = (vec![EventRevision(0); part.id_keys.len()], Vec::with_capacity(keyed.len()));
+        for some in keyed.chunks(NAMES_AT_ONCE) {
+            // So that these loads from memory overlap.
+            black_box(some.iter().fold(0, |all, name| all ^ known.name(name.number()).postings.capacity()));
+            for name in some {
+                let (events, mut stream_events) = (&known.name(name.number()).postings, 0);
+                if name.is_stream() {
+                    let earlier = earlier.next().expect("each stream has a number");
+                    (earlier..).zip(events).for_each(|(nth, at)| revisions[*at as usize] = EventRevision(nth));
+                    stream_events = earlier + events.len() as u64;
+                }
+                names.push(NameRecord { key: name.key(), start: postings.len() as u64, stream_events });
+                postings.extend_from_slice(events);
             }
         }
+        drop(keyed);
         let ids = (0..).zip(&part.id_keys).map(|(at, key)| IdRecord { key: *key, at }).collect();
         let ids = sorted(ids, |id| filtered(id.key), |id| *id);
         Ok(Self { part, revisions, ids, names, postings })

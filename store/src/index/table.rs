@@ -260,6 +260,22 @@ impl<R: Record> Table<R> {
         }
     }
 
+    /// Starts to load the block that has this record.
+    pub(super) fn prefetch(&self, nth: u64) {
+        self.prefetch_block(self.fences.partition_point(|fence| fence.nth <= nth));
+    }
+
+    /// Starts to load the block in which a search for this key begins.
+    pub(super) fn prefetch_key(&self, key: u64) {
+        self.prefetch_block(self.fences.partition_point(|fence| fence.key < key));
+    }
+
+    /// Starts to load the block before the one with this number.
+    fn prefetch_block(&self, after: usize) {
+        let page = self.place.offset / CONTENT_BYTES as u64 + after.saturating_sub(1) as u64;
+        self.file.disk.prefetch(&self.file.file, page * PAGE_BYTES as u64, PAGE_BYTES as u64);
+    }
+
     /// Returns all records in order.
     pub(super) fn records(&self) -> Records<'_, R> {
         let mut list = List { step: SEQUENTIAL, ..self.list() };

@@ -169,6 +169,10 @@ proptest! {
             prop_assert_eq!(view.with_id(context, logged.event.id).unwrap(), expected);
         }
         prop_assert_eq!(view.with_id(context, Uuid::from_u128(5)).unwrap(), []);
+        let ids: Vec<_> = history.iter().map(|logged| logged.event.id).collect();
+        prop_assert_eq!(view.may_have_ids(context, &ids), vec![true; ids.len()]);
+        let absent: Vec<_> = (0..100).map(|nth| Uuid::from_u128(u128::MAX - nth)).collect();
+        prop_assert!(view.may_have_ids(context, &absent).into_iter().filter(|may| *may).count() < 30);
     }
 
     #[test]
@@ -416,4 +420,17 @@ fn p10_a_query_that_must_not_wait_fails_instead_of_repairing_a_file() {
     let first = |index: &Index| index.run(ContextId::DEFAULT, Position(0), 1);
     first(&index.without_repairs()).unwrap_err();
     assert_eq!(first(&index).unwrap(), first(&index.without_repairs()).unwrap());
+}
+
+#[test]
+fn p10_a_part_with_too_many_names_is_completed_however_few_its_events_are() {
+    let event = |nth| Event { tags: (0..1_024).map(|tag| format!("{nth}.{tag}")).collect(), ..Event::default() };
+    let log = Log::new((0..160).map(|nth| (0, vec![samples::SampleCommand::Stored(vec![event(nth)])])).collect());
+    let index = Index::open(Arc::new(MemoryDisk::new()), CLUSTER, &Log::default().journal()).unwrap();
+    for (at, recorded, entry, outcomes) in &log.entries {
+        assert!(!index.complete_recent_part(usize::MAX));
+        index.apply(*at, *recorded, entry, &[], outcomes);
+    }
+    assert!(index.recent_names() >= PART_NAMES && index.complete_recent_part(usize::MAX));
+    assert_eq!(index.recent_names(), 0);
 }

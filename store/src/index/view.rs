@@ -76,6 +76,17 @@ impl<'i> IndexView<'i> {
             || parts.complete.iter().filter_map(|part| part.context(context)).any(Part::has_underived_ids)
     }
 
+    /// Returns for each id whether an event may have it. It reads no file, and so reports a few ids wrongly.
+    #[must_use]
+    pub fn may_have_ids(&self, context: ContextId, ids: &[Uuid]) -> Vec<bool> {
+        let ids: Vec<_> = ids.iter().copied().map(WantedId::new).collect();
+        let (mut flags, parts) = (vec![false; ids.len()], self.index.0.parts.read());
+        let recent = parts.recent.contexts.get(&context).map(|part| part as &dyn Part);
+        let complete = parts.complete.iter().filter_map(|part| part.context(context));
+        complete.chain(recent).for_each(|part| part.flag_ids(&ids, &mut flags));
+        flags
+    }
+
     /// Returns the events that may have this id: the one that has it, and seldom others. Their ids must be compared.
     ///
     /// # Errors

@@ -29,7 +29,7 @@ use crate::{
 /// The bits of a filter for each id, by the level of its file; the last number is for all further levels. Every new id
 /// is looked up in all files, and each one that a filter reports wrongly costs a read. Large files have most of the
 /// ids, and so take most of the memory.
-const ID_BITS: [u64; 3] = [16, 12, 10];
+const ID_BITS: [u64; 4] = [16, 12, 10, 8];
 /// The bits of a filter for each name.
 const NAME_BITS: u64 = 8;
 

@@ -81,6 +81,19 @@ impl Journal {
         Some((FrameLocation { offset, ..location }, len - FRAME_HEADER_BYTES))
     }
 
+    /// Returns whether the start of a frame can be read without waiting for the device.
+    pub(crate) fn is_cached(&self, index: LogIndex) -> bool {
+        self.payload_on_disk(index).is_none_or(|(at, _)| self.inner.disk.is_cached(&chunk_file(at.chunk), at.offset))
+    }
+
+    /// Starts to load the first bytes of a frame's payload: as many as `wanted` returns for its length.
+    pub(crate) fn prefetch(&self, index: LogIndex, wanted: impl FnOnce(usize) -> usize) {
+        if let Some((FrameLocation { chunk, offset }, len)) = self.payload_on_disk(index) {
+            let header = FRAME_HEADER_BYTES as u64;
+            self.inner.disk.prefetch(&chunk_file(chunk), offset - header, header + wanted(len) as u64);
+        }
+    }
+
     /// Reads bytes of a chunk, which the caller must check.
     pub(crate) fn read_unchecked(&self, location: FrameLocation, len: usize) -> io::Result<Vec<u8>> {
         self.inner.disk.read(&chunk_file(location.chunk), location.offset, len)

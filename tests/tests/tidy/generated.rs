@@ -11,12 +11,21 @@ pub(crate) const PLACE: &str = "node/src/http/grpc/generated";
 /// The services whose clients are compiled for tests only.
 const SERVED: [&str; 2] = ["grpc.health.v1", "umadb.v1"];
 
+/// The number of the type `bytes` in descriptors.
+const TYPE_BYTES: i32 = 12;
+
 /// Returns the generated files by name.
 pub(crate) fn generate(protos: &Path) -> BTreeMap<String, String> {
     let out = tempfile::tempdir().unwrap();
-    let files = protox::compile(PROTOS, [protos]).unwrap();
+    let mut files = protox::compile(PROTOS, [protos]).unwrap();
+    // The events of an append stay encoded, so that the server need not copy their texts.
+    let own = files.file.iter_mut().find(|file| file.package() == "evener.v1").unwrap();
+    let append = own.message_type.iter_mut().find(|message| message.name() == "AppendRequest").unwrap();
+    let events = append.field.iter_mut().find(|field| field.name() == "events").unwrap();
+    (events.r#type, events.type_name) = (Some(TYPE_BYTES), None);
     let builder = tonic_prost_build::configure().build_transport(false).btree_map(".").emit_rerun_if_changed(false);
     let builder = builder.codec_path("crate::http::grpc::codec::Codec").bytes("packed_events");
+    let builder = builder.bytes(".evener.v1.AppendRequest.events");
     let builder = SERVED.iter().fold(builder, |builder, path| builder.client_mod_attribute(path, "#[cfg(test)]"));
     builder.out_dir(out.path()).compile_fds(files).unwrap();
     let written = fs::read_dir(out.path()).unwrap().map(|entry| entry.unwrap().path());

@@ -3,7 +3,7 @@
 use evener_store::{ChunkInfo, chunk::chunk_file, disk::Op, events::Query};
 
 use super::*;
-use crate::verify::verify_directory;
+use crate::{error::ErrorReason, proposal::Group, verify::verify_directory};
 
 /// An offset in the first frame of a chunk.
 const FIRST_FRAME: u64 = 50;
@@ -163,7 +163,10 @@ async fn p8_a_damaged_majority_refuses_appends_until_the_intact_copy_is_back() {
         );
     }
     let leader = cluster.nodes.values().find(|node| node.leads()).unwrap();
-    assert!(leader.status().append_refusal.unwrap().contains(&file), "also those that other nodes forward");
+    assert!(leader.status().append_refusal.unwrap().contains(&file));
+    let follower = cluster.nodes.values().find(|node| !node.leads()).unwrap();
+    let forwarded = follower.proposer.propose(Group::append(&event(1_000), &Default::default())).await.unwrap_err();
+    assert_eq!(forwarded.reason, Some(ErrorReason::Damaged), "the leader refuses it too: {forwarded}");
     cluster.revive(3).await;
     for nth in 1..=2 {
         cluster.until_repaired(nth).await;
@@ -172,6 +175,19 @@ async fn p8_a_damaged_majority_refuses_appends_until_the_intact_copy_is_back() {
     for nth in 1..=2 {
         cluster.append(nth, 1_000 + u128::from(nth)).await.unwrap();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_half_of_the_members_refuse_appends_if_they_are_the_majority_of_the_voters() {
+    let mut cluster = TestCluster::filled(79, 4, cold).await;
+    let (file, voters) = (cluster.chunk(3), cluster.nodes[&1].status().voters);
+    let damaged = [voters[0].0, voters[1].0];
+    for nth in (1..=4).filter(|nth| !damaged.contains(nth)) {
+        cluster.kill(nth).await;
+    }
+    damaged.iter().for_each(|nth| cluster.flip(*nth, &file, FIRST_FRAME));
+    pass(Duration::from_secs(30)).await;
+    assert_eq!(cluster.append(damaged[0], 1_000).await.unwrap_err().reason, Some(ErrorReason::Damaged));
 }
 
 #[tokio::test(start_paused = true)]

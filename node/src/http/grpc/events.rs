@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, task::Poll};
 
+use evener_core::append::Appended;
 use futures::{FutureExt, Stream, StreamExt, stream, stream::BoxStream};
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -49,7 +50,8 @@ impl Events for Service {
     type TailStream = BoxStream<'static, Result<TailResponse, Status>>;
 
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
-        append(&self.0, request.into_inner()).await.map(Response::new).map_err(|error| status(&error))
+        let answer = append_all(&self.0, vec![request.into_inner()]).await.pop().unwrap_or_else(|| Err(odd()));
+        answer.map(|appended| Response::new(appended.into())).map_err(|error| status(&error))
     }
 
     async fn append_stream(
@@ -128,8 +130,17 @@ impl Events for Service {
     }
 }
 
-async fn append(api: &SharedApi, request: AppendRequest) -> Result<AppendResponse, ApiError> {
-    api.answers.append(&values::append(request)?).await.map(Into::into)
+/// Returns the answer to each of these appends.
+async fn append_all(api: &SharedApi, requests: Vec<AppendRequest>) -> Vec<Result<Appended, ApiError>> {
+    let count = requests.len();
+    let answers = match requests.iter().map(values::borrowed_append).collect::<Option<Vec<_>>>() {
+        Some(borrowed) => match api.answers.append_borrowed(&borrowed).await {
+            Ok(Reply::Many(answers)) => Ok(answers),
+            other => Err(other.err().unwrap_or_else(odd)),
+        },
+        None => api.append_each(requests.iter().map(values::append).collect()).await,
+    };
+    answers.unwrap_or_else(|error| vec![Err(error); count])
 }
 
 /// Groups the messages that have arrived together; `kib` returns how much was received since the last group. Ends after
@@ -160,10 +171,7 @@ async fn append_group(
     group: Vec<Result<AppendRequest, Status>>,
 ) -> Vec<Result<AppendStreamResponse, Status>> {
     let broken = group.iter().find_map(|request| request.as_ref().err().cloned());
-    let mut parsed = Vec::with_capacity(group.len());
-    parsed.extend(group.into_iter().map_while(Result::ok).map(values::append));
-    let count = parsed.len();
-    let answers = api.append_each(parsed).await.unwrap_or_else(|error| vec![Err(error); count]);
+    let answers = append_all(&api, group.into_iter().map_while(Result::ok).collect()).await;
     let answers = answers.into_iter().map(|answer| match answer {
         Ok(appended) => Answer::Appended(appended.into()),
         Err(error) => Answer::Error((&error).into()),

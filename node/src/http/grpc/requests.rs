@@ -1,6 +1,6 @@
 //! The requests of the library's client, encoded as messages of a call: each after five bytes with its length.
 
-use ::bytes::Bytes;
+use bytes::Bytes;
 use evener_core::{
     append::{Expected, Request},
     criteria::Criteria,
@@ -9,10 +9,14 @@ use evener_core::{
 };
 use prost::{
     Message,
-    encoding::{bytes, string},
+    encoding::{encode_varint, encoded_len_varint},
 };
+use uuid::Uuid;
 
-use super::generated::evener::{self, expectation};
+use super::{
+    borrowed::WITH_LENGTH,
+    generated::evener::{self, expectation},
+};
 use crate::{
     cloudevent::rfc3339,
     engine::{Consistency, Read},
@@ -24,12 +28,7 @@ const PREFIX_BYTES: usize = 5;
 /// Encodes an append.
 pub(crate) fn append(request: &Request) -> Bytes {
     message(request.events.iter().map(|event| event.size() + 64).sum(), |out| {
-        let mut encoded = Vec::with_capacity(request.events.first().map_or(0, |event| event.size() + 64));
-        for event in &request.events {
-            encoded.clear();
-            put_event(event, &mut encoded);
-            bytes::encode(1, &encoded, out);
-        }
+        request.events.iter().for_each(|event| put_event(event, out));
         // Parts of a message that follow each other are one message.
         rest(request).encode_raw(out);
     })
@@ -106,33 +105,50 @@ fn rest(request: &Request) -> evener::AppendRequest {
     }
 }
 
-/// Encodes an event as the message `Event` without copying its texts first.
+/// Encodes an event as a field of an append, without copying its texts first.
 fn put_event(event: &Event, out: &mut Vec<u8>) {
     if !event.extensions.is_empty() {
-        return evener::Event::from(event.clone()).encode_raw(out);
+        return prost::encoding::message::encode(1, &evener::Event::from(event.clone()), out);
     }
-    match &event.given_id {
-        Some(id) => string::encode(1, id, out),
-        None => string::encode(1, &event.id.to_string(), out),
-    }
-    string::encode(2, &event.source, out);
-    string::encode(3, &event.kind, out);
-    let mut text = |tag, text: &Option<String>| {
-        if let Some(text) = text {
-            string::encode(tag, text, out);
-        }
+    let mut uuid = Uuid::encode_buffer();
+    let id = match &event.given_id {
+        Some(id) => id.as_str(),
+        None => event.id.hyphenated().encode_lower(&mut uuid),
     };
-    text(4, &event.stream);
-    text(5, &event.key);
-    text(7, &event.time);
-    text(8, &event.content_type);
-    text(9, &event.schema);
-    string::encode_repeated(6, &event.tags, out);
+    let mut len = 0;
+    for_each_field(event, id, |_, value| len += 1 + encoded_len_varint(value.len() as u64) + value.len());
+    put_head(1, len, out);
+    for_each_field(event, id, |field, value| {
+        put_head(field, value.len(), out);
+        out.extend_from_slice(value);
+    });
+}
+
+/// Passes on the number and the value of each field of the message `Event`, except the extensions.
+#[inline]
+fn for_each_field(event: &Event, id: &str, mut take: impl FnMut(u8, &[u8])) {
+    take(1, id.as_bytes());
+    take(2, event.source.as_bytes());
+    take(3, event.kind.as_bytes());
+    let Event { stream, key, time, content_type, schema, .. } = event;
+    for (field, text) in [(4, stream), (5, key), (7, time), (8, content_type), (9, schema)] {
+        if let Some(text) = text {
+            take(field, text.as_bytes());
+        }
+    }
+    event.tags.iter().for_each(|tag| take(6, tag.as_bytes()));
     match event.data_kind {
         DataKind::None => {}
-        DataKind::Json => bytes::encode(11, &event.data, out),
-        DataKind::Binary => bytes::encode(12, &event.data, out),
+        DataKind::Json => take(11, &event.data),
+        DataKind::Binary => take(12, &event.data),
     }
+}
+
+/// Encodes the number of a field, which is below 16, and its length.
+#[inline]
+fn put_head(field: u8, len: usize, out: &mut Vec<u8>) {
+    out.push(field << 3 | WITH_LENGTH);
+    if len < 0x80 { out.push(len as u8) } else { encode_varint(len as u64, out) }
 }
 
 #[cfg(test)]
@@ -191,7 +207,7 @@ mod tests {
         for mut request in requests {
             request.request = cloudevent::request_id(&request.events);
             let json = wire::append::parse(wire::append::write(&request).as_bytes());
-            assert_eq!(values::append(decoded(&append(&request))).unwrap(), json.unwrap());
+            assert_eq!(values::append(&decoded(&append(&request))).unwrap(), json.unwrap());
         }
     }
 

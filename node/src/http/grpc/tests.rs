@@ -55,7 +55,12 @@ fn event(id: u64) -> evener::Event {
 }
 
 fn append(ids: std::ops::Range<u64>) -> evener::AppendRequest {
-    evener::AppendRequest { events: ids.map(event).collect(), ..evener::AppendRequest::default() }
+    append_of(ids.map(event))
+}
+
+fn append_of(events: impl IntoIterator<Item = evener::Event>) -> evener::AppendRequest {
+    let events = events.into_iter().map(|event| event.encode_to_vec().into()).collect();
+    evener::AppendRequest { events, ..evener::AppendRequest::default() }
 }
 
 /// The messages of a channel.
@@ -126,7 +131,7 @@ async fn a_snapshot_is_saved_and_read_over_grpc() {
 async fn appends_of_a_stream_are_answered_in_order() {
     let (small, _, mut client) = connect().await;
     // The one in the middle has a new event and a stored one.
-    let partly = || evener::AppendRequest { events: vec![event(5_000), event(0)], ..append(0..0) };
+    let partly = || append_of([event(5_000), event(0)]);
     let appends = (0..500).map(move |n| if n == 250 { partly() } else { append(n * 2..n * 2 + 2) });
     let answers = client.append_stream(stream::iter(appends)).await.unwrap().into_inner();
     let answers: Vec<_> = answers.map(|answer| answer.unwrap().answer.unwrap()).collect().await;
@@ -222,7 +227,7 @@ async fn an_error_has_the_code_and_the_hint_of_http() {
     assert_eq!(error.class(), evener::error::Class::Conflict);
     let context = evener::HeadRequest { context: "blue".into() };
     assert_eq!(details(&client.head(context).await.unwrap_err()).code, "EV0107");
-    let nameless = evener::AppendRequest { events: vec![evener::Event::default()], ..append(0..0) };
+    let nameless = append_of([evener::Event::default()]);
     let error = details(&client.append(nameless).await.unwrap_err());
     assert!(error.code == "EV0105" && error.message.starts_with("event 0 of the append"), "{error:?}");
     let answer = reqwest::Client::new().post(format!("{url}/evener.v1.Events/Append")).body("{}").send().await.unwrap();
@@ -233,7 +238,7 @@ async fn an_error_has_the_code_and_the_hint_of_http() {
 async fn p10_a_request_that_is_too_large_is_refused() {
     let (small, _, mut client) = connect().await;
     let long = evener::Event { data: Some(Data::Binary(vec![0; APPEND_BYTES_MAX])), ..event(1) };
-    let status = client.append(evener::AppendRequest { events: vec![long], ..append(0..0) }).await.unwrap_err();
+    let status = client.append(append_of([long])).await.unwrap_err();
     assert_eq!((status.code(), details(&status).code.as_str()), (Code::InvalidArgument, "EV0102"));
     for (bytes, code) in [(METADATA_BYTES_MAX, "EV0106"), (100 << 10, "")] {
         let mut request = Request::new(append(0..1));
@@ -310,7 +315,7 @@ async fn p10_answers_that_are_never_read_hold_a_page_each() {
     let (small, url, mut client) = connect().await;
     let long = |id| evener::Event { data: Some(Data::Binary(vec![7; 900_000])), ..event(id) };
     for id in 0..20 {
-        client.append(evener::AppendRequest { events: vec![long(id)], ..append(0..0) }).await.unwrap();
+        client.append(append_of([long(id)])).await.unwrap();
     }
     let mut reader = EventsClient::new(channel(&url)).max_decoding_message_size(usize::MAX);
     let mut unread = Vec::new();

@@ -6,23 +6,30 @@ use evener_core::{
     append::{self, Appended, Expect, Expected},
     context,
     criteria::{Criteria, Criterion},
-    event::{DataKind, Event},
+    event::{DataKind, Event, EventContent},
     id::{ContextId, Position, Revision},
     time::Timestamp,
     tracking::Tracking,
 };
+use prost::Message;
 use serde_json::value::RawValue;
 
-use super::generated::evener::{self, event::Data, expectation};
+use super::{
+    borrowed,
+    generated::evener::{self, event::Data, expectation},
+};
 use crate::{
     cloudevent::{self, derived_id, extension, given, unique_tags},
-    codes,
-    engine::{Consistency, Page, Read, SaveSnapshot},
+    codes::{self, Code},
+    engine::{BorrowedEvent, Consistency, Page, Read, SaveSnapshot},
     error::ApiError,
     event::{PackedEvents, Stored},
     reset::time,
     snapshot::Snapshot,
 };
+
+/// The most events for which memory is taken before they are known to be valid.
+const RESERVED_EVENTS_MAX: usize = 1_024;
 
 /// Returns the context of this name; an empty name stands for the default context.
 pub(super) fn context(name: &str) -> ContextId {
@@ -30,28 +37,48 @@ pub(super) fn context(name: &str) -> ContextId {
 }
 
 /// Returns the append that is requested.
-pub(super) fn append(request: evener::AppendRequest) -> Result<append::Request, ApiError> {
-    let evener::AppendRequest { events: given, conditions, expectations, context: name, tracking } = request;
-    let mut events = Vec::with_capacity(given.len());
-    for (n, event) in given.into_iter().enumerate() {
-        let refused = |error| ApiError::new(&codes::BAD_EVENT, format!("event {n} of the append: {error}"));
-        events.push(self::event(event).map_err(refused)?);
+pub(super) fn append(request: &evener::AppendRequest) -> Result<append::Request, ApiError> {
+    let events = request.events.iter().enumerate().map(|(n, event)| {
+        encoded_event(event).map_err(|(code, why)| ApiError::new(code, format!("event {n} of the append: {why}")))
+    });
+    with_events(request, events.collect::<Result<_, _>>()?)
+}
+
+/// Returns the append that is requested without copying its events; `None` if that takes [`append()`].
+pub(super) fn borrowed_append(request: &evener::AppendRequest) -> Option<append::Request<BorrowedEvent<'_>>> {
+    let mut events = Vec::with_capacity(request.events.len().min(RESERVED_EVENTS_MAX));
+    for event in &request.events {
+        events.push(borrowed::event(event)?);
     }
-    let condition = |condition: evener::Condition| append::Condition {
-        criteria: criteria(condition.criteria),
+    with_events(request, events).ok()
+}
+
+/// Decodes and checks the message `Event`.
+pub(super) fn encoded_event(message: &[u8]) -> Result<Event, (&'static Code, String)> {
+    let message = evener::Event::decode(message).map_err(|error| (&codes::BAD_BODY, error.to_string()))?;
+    event(message).map_err(|error| (&codes::BAD_EVENT, error.to_string()))
+}
+
+fn with_events<E: EventContent>(
+    request: &evener::AppendRequest,
+    events: Vec<E>,
+) -> Result<append::Request<E>, ApiError> {
+    let evener::AppendRequest { events: _, conditions, expectations, context: name, tracking } = request;
+    let condition = |condition: &evener::Condition| append::Condition {
+        criteria: criteria(condition.criteria.clone()),
         marker: Position(condition.marker),
     };
     Ok(append::Request {
-        context: context(&name),
+        context: context(name),
         request: cloudevent::request_id(&events),
-        conditions: conditions.into_iter().map(condition).collect(),
-        expect: expectations.into_iter().map(expect).collect::<Result<_, _>>()?,
+        conditions: conditions.iter().map(condition).collect(),
+        expect: expectations.iter().map(expect).collect::<Result<_, _>>()?,
         events,
-        tracking: tracking.map(|tracking| Tracking { source: tracking.source, position: tracking.position }),
+        tracking: tracking.clone().map(|tracking| Tracking { source: tracking.source, position: tracking.position }),
     })
 }
 
-fn expect(expectation: evener::Expectation) -> Result<Expect, ApiError> {
+fn expect(expectation: &evener::Expectation) -> Result<Expect, ApiError> {
     let at = match expectation.expected {
         None => Expected::Any,
         Some(expectation::Expected::Revision(revision)) => Expected::At(Revision(revision)),
@@ -61,7 +88,7 @@ fn expect(expectation: evener::Expectation) -> Result<Expect, ApiError> {
             return Err(ApiError::new(&codes::BAD_BODY, message));
         }
     };
-    Ok(Expect { stream: expectation.stream, at })
+    Ok(Expect { stream: expectation.stream.clone(), at })
 }
 
 fn criteria(items: Vec<evener::Criterion>) -> Criteria {

@@ -116,8 +116,8 @@ pub struct Tracking {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppendRequest {
-    #[prost(message, repeated, tag = "1")]
-    pub events: ::prost::alloc::vec::Vec<Event>,
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub events: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(message, repeated, tag = "2")]
     pub conditions: ::prost::alloc::vec::Vec<Condition>,
     #[prost(message, repeated, tag = "3")]

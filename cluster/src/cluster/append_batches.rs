@@ -1,0 +1,123 @@
+//! Checks and proposes the batches of [short appends](crate::short_appends).
+//!
+//! A batch is checked from memory alone, on the threads of the cluster. An append that this does not decide is returned
+//! to its caller, who makes it on its own: so all refusals come from one place.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use evener_core::{
+    append::{Appended, Request},
+    id::FeatureLevel,
+};
+use tokio::time::{Instant, timeout};
+
+use super::{Cluster, append::answer_of};
+use crate::{
+    answers::drop_on,
+    error::Error,
+    proposal::Group,
+    proposer::Proposer,
+    short_appends::{Batch, InFlight, Progress, QueuedAppend, UnfinishedAppend},
+};
+
+/// The time after which a batch delays the next one no longer, so that each append has about its whole deadline.
+const IN_FLIGHT_TIME: Duration = Duration::from_millis(50);
+
+/// Closes the queue of a node when it is dropped.
+struct Closing(Cluster);
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        self.0.short_appends.close();
+    }
+}
+
+impl Cluster {
+    /// Adds a short append without conditions to a batch. Returns `None` if it is to be made with
+    /// [`append`](Self::append) instead.
+    pub fn queue_append(&self, request: &Request) -> Option<QueuedAppend> {
+        self.short_appends.push(request)
+    }
+
+    /// Finishes an append that its batch has not stored, or returns why that has failed.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`append`](Self::append).
+    pub async fn finish_append(&self, append: &UnfinishedAppend) -> Result<Appended, Error> {
+        let deadline = Instant::now() + self.config.proposer.deadline;
+        match &append.progress {
+            Progress::Unchecked => self.append(&append.request).await,
+            Progress::Proposed => Err(Error::unknown("this node stopped while the proposal was under way")),
+            Progress::Retry(index) => self.check_and_propose(&append.request, deadline, Some(*index)).await,
+            Progress::Answered(answer) => answer.clone().map_err(|error| *error),
+        }
+    }
+
+    /// Proposes batches until the node stops.
+    pub(crate) async fn propose_batches(self) {
+        let _closing = Closing(self.clone());
+        loop {
+            let limits = self.applied_state.view.state().limits;
+            let (mut batch, in_flight) = self.short_appends.take(limits).await;
+            match self.check_batch(&mut batch) {
+                Some(group) => drop(tokio::spawn(propose(self.proposer.clone(), group, batch, in_flight))),
+                None => answer(batch),
+            }
+            // Batches may be due without a pause, and Raft has the same thread.
+            tokio::task::consume_budget().await;
+        }
+    }
+
+    /// Returns the appends of a batch that pass their check, and marks them as proposed.
+    fn check_batch(&self, batch: &mut Batch) -> Option<Group> {
+        let (context, history) = (batch.context, self.events.view());
+        let has_same_limits = self.applied_state.view.state().limits == batch.limits;
+        let is_usual = has_same_limits
+            && self.check_running().is_ok()
+            && self.level_for(context).is_ok_and(|level| level >= Some(FeatureLevel::SOURCE_IDS))
+            && self.append_refusal().is_none()
+            && self.proposer.has_room(batch.callers.len(), batch.appends.bytes())
+            // Such a context may have an event under another id than its own.
+            && !history.has_underived_ids(context);
+        if !is_usual {
+            return None;
+        }
+        let (mut may_exist, mut events) = (history.may_have_ids(context, &batch.ids).into_iter(), 0);
+        for caller in &mut batch.callers {
+            if !may_exist.by_ref().take(caller.ids).fold(false, |any, one| any | one) {
+                (caller.progress, events) = (Progress::Proposed, events + caller.events);
+            }
+        }
+        let passed = (0..batch.callers.len()).filter(|nth| matches!(batch.callers[*nth].progress, Progress::Proposed));
+        let commands = batch.appends.commands(passed, history.head(context));
+        (events > 0).then_some(Group { context, events, repeatable: true, commands })
+    }
+}
+
+/// Proposes the appends of a batch that have passed, and answers all its callers.
+async fn propose(proposer: Arc<Proposer>, group: Group, mut batch: Batch, in_flight: InFlight) {
+    batch.answer(|progress| matches!(progress, Progress::Unchecked));
+    let mut decided = pin!(proposer.propose(group));
+    let in_time = timeout(IN_FLIGHT_TIME, &mut decided).await;
+    drop(in_flight);
+    let decided = match in_time {
+        Ok(decided) => decided,
+        Err(_) => decided.await,
+    };
+    let mut decided = decided.map(|(index, outcomes)| (index, outcomes.into_iter()));
+    for caller in batch.callers.iter_mut().filter(|caller| matches!(caller.progress, Progress::Proposed)) {
+        caller.progress = match &mut decided {
+            Ok((index, outcomes)) => match answer_of(outcomes.next()) {
+                Some(answer) => Progress::Answered(answer.map_err(Box::new)),
+                None => Progress::Retry(*index),
+            },
+            Err(error) => Progress::Answered(Err(Box::new(error.clone()))),
+        };
+    }
+    answer(batch);
+}
+
+fn answer(batch: Batch) {
+    drop_on(&batch.runtime.clone(), batch.callers.len(), batch);
+}

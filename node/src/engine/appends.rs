@@ -1,0 +1,92 @@
+//! Appends through the engine. Short ones of this program are made in batches, all others each on its own.
+
+use std::collections::BTreeMap;
+
+use evener_cluster::QueuedAppend;
+use evener_core::{
+    append::{Appended, Request},
+    event::EventContent,
+};
+use futures::future::join_all;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::local::Engine;
+use crate::{cloudevent, error::ApiError};
+
+type Answer = Result<Appended, ApiError>;
+
+impl Engine {
+    /// Answers an append, whose events get their ids here if they have none.
+    pub(super) async fn append(&self, request: &Request) -> Answer {
+        if request.events.iter().all(|event| event.given_id.is_some()) {
+            return self.append_identified(request).await;
+        }
+        let identified = Box::pin(async {
+            let mut request = request.clone();
+            request.events.iter_mut().for_each(cloudevent::identify);
+            self.append_identified(&request).await
+        });
+        identified.await
+    }
+
+    /// Answers appends that have arrived together, and whose events have their ids.
+    pub(super) async fn append_all(&self, requests: &[Request<impl EventContent + Clone>]) -> Vec<Answer> {
+        self.cluster().together(join_all(requests.iter().map(|request| self.append_identified(request)))).await
+    }
+
+    /// Adds an append to a batch if it is short, so that the caller need not keep it.
+    pub(crate) fn queue_append(&self, request: &Request) -> Option<QueuedAppend> {
+        self.cluster().queue_append(request)
+    }
+
+    /// Answers an append that was queued at `begun`. It is returned with an error, to be repeated.
+    pub(crate) async fn append_queued(
+        &self,
+        begun: Instant,
+        queued: QueuedAppend,
+    ) -> Result<Appended, Box<(Request, ApiError)>> {
+        match queued.stored().await {
+            Ok(appended) => Ok(self.counted(begun, appended)),
+            Err(unfinished) => {
+                let answer = Box::pin(self.cluster().finish_append(&unfinished)).await;
+                let answer = self.answer(begun, &unfinished.request, answer);
+                answer.map_err(|error| Box::new((unfinished.request, error)))
+            }
+        }
+    }
+
+    async fn append_identified(&self, request: &Request<impl EventContent + Clone>) -> Answer {
+        cloudevent::check_has_events(request)?;
+        let begun = Instant::now();
+        self.answer(begun, request, self.cluster().append(request).await)
+    }
+
+    /// Counts the answer of the cluster in the metrics, and returns it as clients get it.
+    fn answer(
+        &self,
+        begun: Instant,
+        request: &Request<impl EventContent>,
+        answer: Result<Appended, evener_cluster::Error>,
+    ) -> Answer {
+        answer.map(|appended| self.counted(begun, appended)).map_err(|error| {
+            self.metrics().append_time.observe(begun.elapsed().as_secs_f64());
+            self.metrics().refused.inc();
+            self.api_error(error).named(&given_ids(&request.events))
+        })
+    }
+
+    fn counted(&self, begun: Instant, appended: Appended) -> Appended {
+        self.metrics().append_time.observe(begun.elapsed().as_secs_f64());
+        if !appended.repeated {
+            self.metrics().appended.inc_by(appended.next.0 - appended.first.0);
+        }
+        appended
+    }
+}
+
+/// Returns the source and id that the sender gave to each event.
+pub(crate) fn given_ids<E: EventContent>(events: &[E]) -> BTreeMap<Uuid, (String, String)> {
+    let named = |event: &E| Some((event.id(), (event.source().to_owned(), event.given_id()?.into())));
+    events.iter().filter_map(named).collect()
+}
