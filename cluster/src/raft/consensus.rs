@@ -220,7 +220,9 @@ impl Consensus {
         let config = openraft_config(settings).map_err(|error| format!("failed to set up consensus: {error}"))?;
         let machine = Machine::new(applied_state);
         let network = Network::new(peers);
-        let raft = seeded(seed, Raft::new(me.0, Arc::new(config), network.clone(), Log::new(journal), machine)).await;
+        let mut log = Log::new(journal);
+        log.raise_vote().await.map_err(|error| format!("failed to start consensus: {error}"))?;
+        let raft = seeded(seed, Raft::new(me.0, Arc::new(config), network.clone(), log, machine)).await;
         let raft = raft.map_err(|fatal| format!("failed to start consensus: {}", describe(&fatal)))?;
         Ok(Self { raft, me, seed, network, refused: Arc::default() })
     }

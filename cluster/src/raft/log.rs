@@ -48,6 +48,17 @@ impl Log {
         Self { journal }
     }
 
+    /// Raises the vote to the term of the last entry. It is lower if the entries were copied as files, or if the file
+    /// of the vote is an older one: the node would then follow a leader of an earlier term, or lead in one.
+    pub(super) async fn raise_vote(&mut self) -> io::Result<()> {
+        let voted = self.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
+        match self.journal.last() {
+            // That term has had its leader. No member has the number 0.
+            Some((_, Term(term))) if term > voted => self.save_vote(&Vote::new(term, 0)).await,
+            _ => Ok(()),
+        }
+    }
+
     /// Reads entries. If their chunk is damaged, waits until it is repaired: openraft stops the node after an error.
     async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let Some((first, _)) = self.journal.first() else { return Ok(Vec::new()) };

@@ -185,3 +185,27 @@ async fn p8_a_small_file_that_is_stale_or_swapped_loses_nothing() {
         cluster.assert_whole(2, events).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn p8_a_stale_vote_is_raised_to_the_term_of_the_log_before_it_is_used() {
+    let mut cluster = TestCluster::bootstrapped(62, 3).await;
+    let older = cluster.files(2).into_iter().find(|(name, _)| name == "vote").unwrap().1;
+    for nth in [3, 1, 3] {
+        cluster.nodes[&1].transfer(cluster.nodes[&nth].me()).await.unwrap();
+        cluster.append(1, cluster.nodes[&1].status().head.0.into()).await.unwrap();
+    }
+    cluster.same().await;
+    let term = cluster.nodes[&2].consensus.status().term;
+    // So that it cannot learn the term from them.
+    for nth in [2, 1, 3] {
+        cluster.kill(nth).await;
+    }
+    cluster.replace(2, "vote", older);
+    cluster.revive(2).await;
+    assert_eq!(cluster.nodes[&2].consensus.status().term, term);
+    for nth in [1, 3] {
+        cluster.revive(nth).await;
+    }
+    cluster.settle().await;
+    assert_eq!(cluster.append(2, 3).await.unwrap(), Position(3));
+}
