@@ -96,7 +96,7 @@ pub use self::{
     leadership::Leadership,
     raft::Role,
     searches::SearchPhase,
-    short_appends::{QueuedAppend, UnfinishedAppend},
+    short_appends::UnfinishedAppend,
     status::{NonVoterReason, Status},
     view::Applied,
 };

@@ -86,7 +86,7 @@ pub(crate) enum Progress {
     Answered(Result<Appended, Box<Error>>),
 }
 
-/// A short append that its batch has not stored: see [`Cluster::finish_append`](crate::Cluster::finish_append).
+/// An append that is not known to be stored: see [`Cluster::finish_append`](crate::Cluster::finish_append).
 #[derive(Debug)]
 pub struct UnfinishedAppend {
     /// The append.
@@ -97,7 +97,7 @@ pub struct UnfinishedAppend {
 /// A short append in a batch.
 #[derive(Debug)]
 #[must_use = "it may not be stored unless it is finished"]
-pub struct QueuedAppend(oneshot::Receiver<Result<Appended, Box<UnfinishedAppend>>>);
+pub(crate) struct QueuedAppend(oneshot::Receiver<Result<Appended, Box<UnfinishedAppend>>>);
 
 impl ShortAppends {
     /// Adds an append to a batch. Returns `None` if it is long, has conditions or exceeds a limit, or if too many wait.
@@ -202,7 +202,7 @@ impl QueuedAppend {
     /// # Errors
     ///
     /// The batch has not stored it, or it is unknown whether it has.
-    pub async fn stored(self) -> Result<Appended, Box<UnfinishedAppend>> {
+    pub(crate) async fn stored(self) -> Result<Appended, Box<UnfinishedAppend>> {
         self.0.await.expect("a batch answers its callers when it is dropped")
     }
 }

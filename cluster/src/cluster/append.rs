@@ -131,9 +131,7 @@ impl Cluster {
     /// Checks an append against the state applied here. A check that reads far back continues on a search thread.
     async fn check(&self, request: &Request<impl EventContent>, deadline: Instant) -> Result<Checked, Error> {
         let limits = self.applied_state.view.state().limits;
-        // After an error, the longer check repairs the index, or fails as well.
-        let short = check_in(&HistorySearch::new(&self.quick_events, SHORT_CHECK_PROBES_MAX), &limits, request);
-        if let Ok(Some(checked)) = short {
+        if let Some(checked) = self.check_briefly(request, &limits) {
             return Ok(checked);
         }
         Box::pin(timeout_at(deadline, self.check_far_back(request.owned(), limits))).await.unwrap_or_else(|_| {
@@ -141,6 +139,12 @@ impl Cluster {
                 format!("the conditions were not checked within {:?}: {NARROWER}", self.config.proposer.deadline);
             Err(Error::new(Class::Overloaded, message).retry_after(RETRY_DELAY))
         })
+    }
+
+    /// Checks an append if that takes about a millisecond at most.
+    pub(super) fn check_briefly(&self, request: &Request<impl EventContent>, limits: &Limits) -> Option<Checked> {
+        // After an error, the longer check repairs the index, or fails as well.
+        check_in(&HistorySearch::new(&self.quick_events, SHORT_CHECK_PROBES_MAX), limits, request).ok().flatten()
     }
 
     /// Checks an append among the reads if that takes as long as a few pages, and otherwise in a queue of its own: so

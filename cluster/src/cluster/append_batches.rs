@@ -1,4 +1,4 @@
-//! Checks and proposes the batches of [short appends](crate::short_appends).
+//! Appends whose callers do not keep the request, and the batches of [short ones](crate::short_appends).
 //!
 //! A batch is checked from memory alone, on the threads of the cluster. An append that this does not decide is returned
 //! to its caller, who makes it on its own: so all refusals come from one place.
@@ -6,9 +6,11 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use evener_core::{
-    append::{Appended, Request},
-    id::FeatureLevel,
+    append::{Append, Appended, Checked, Request},
+    command::{Command, Outcome},
+    id::{ContextId, FeatureLevel, LogIndex},
 };
+use futures::future::Either;
 use tokio::time::{Instant, timeout};
 
 use super::{Cluster, append::answer_of};
@@ -17,7 +19,7 @@ use crate::{
     error::Error,
     proposal::Group,
     proposer::Proposer,
-    short_appends::{Batch, InFlight, Progress, QueuedAppend, UnfinishedAppend},
+    short_appends::{Batch, InFlight, Progress, UnfinishedAppend},
 };
 
 /// The time after which a batch delays the next one no longer, so that each append has about its whole deadline.
@@ -33,13 +35,49 @@ impl Drop for Closing {
 }
 
 impl Cluster {
-    /// Adds a short append without conditions to a batch. Returns `None` if it is to be made with
-    /// [`append`](Self::append) instead.
-    pub fn queue_append(&self, request: &Request) -> Option<QueuedAppend> {
-        self.short_appends.push(request)
+    /// Starts an append without keeping the request: freeing its many blocks takes longer once they have left the
+    /// cache, or on another thread. Short appends enter a batch.
+    ///
+    /// # Errors
+    ///
+    /// The append is not known to be stored: [`finish_append`](Self::finish_append) continues with it.
+    pub fn start_append(&self, request: Request) -> impl Future<Output = Result<Appended, Box<UnfinishedAppend>>> {
+        match self.short_appends.push(&request) {
+            Some(queued) => Either::Left(queued.stored()),
+            None => Either::Right(Box::pin(self.start_alone(request))),
+        }
     }
 
-    /// Finishes an append that its batch has not stored, or returns why that has failed.
+    async fn start_alone(&self, request: Request) -> Result<Appended, Box<UnfinishedAppend>> {
+        let (context, limits) = (request.context, self.applied_state.view.state().limits);
+        let is_usual = !request.is_guarded() && self.accepts_as_usual(context);
+        let Some(Checked::Passed(stamp)) = is_usual.then(|| self.check_briefly(&request, &limits)).flatten() else {
+            return Err(Box::new(UnfinishedAppend { request, progress: Progress::Unchecked }));
+        };
+        let group = Group::append(&request, &stamp);
+        let command = group.commands[0].clone();
+        drop(request);
+        let decided = self.proposer.propose(group).await;
+        match progress_of(&mut decided.map(|(index, outcomes)| (index, outcomes.into_iter()))) {
+            Progress::Answered(Ok(appended)) => Ok(appended),
+            progress => {
+                let Ok(Command::Append(Append { request, events, .. })) = command.decode() else {
+                    unreachable!("an append within the limits was encoded here")
+                };
+                let request = Request { context, request, events, ..Request::default() };
+                Err(Box::new(UnfinishedAppend { request, progress }))
+            }
+        }
+    }
+
+    /// Returns whether nothing but the content of an append to this context can refuse, delay or change it.
+    fn accepts_as_usual(&self, context: ContextId) -> bool {
+        self.check_running().is_ok()
+            && self.level_for(context).is_ok_and(|level| level >= Some(FeatureLevel::SOURCE_IDS))
+            && self.append_refusal().is_none()
+    }
+
+    /// Finishes an append that its start has not stored, or returns why that has failed.
     ///
     /// # Errors
     ///
@@ -74,9 +112,7 @@ impl Cluster {
         let (context, history) = (batch.context, self.events.view());
         let has_same_limits = self.applied_state.view.state().limits == batch.limits;
         let is_usual = has_same_limits
-            && self.check_running().is_ok()
-            && self.level_for(context).is_ok_and(|level| level >= Some(FeatureLevel::SOURCE_IDS))
-            && self.append_refusal().is_none()
+            && self.accepts_as_usual(context)
             && self.proposer.has_room(batch.callers.len(), batch.appends.bytes())
             // Such a context may have an event under another id than its own.
             && !history.has_underived_ids(context);
@@ -107,15 +143,20 @@ async fn propose(proposer: Arc<Proposer>, group: Group, mut batch: Batch, in_fli
     };
     let mut decided = decided.map(|(index, outcomes)| (index, outcomes.into_iter()));
     for caller in batch.callers.iter_mut().filter(|caller| matches!(caller.progress, Progress::Proposed)) {
-        caller.progress = match &mut decided {
-            Ok((index, outcomes)) => match answer_of(outcomes.next()) {
-                Some(answer) => Progress::Answered(answer.map_err(Box::new)),
-                None => Progress::Retry(*index),
-            },
-            Err(error) => Progress::Answered(Err(Box::new(error.clone()))),
-        };
+        caller.progress = progress_of(&mut decided);
     }
     answer(batch);
+}
+
+/// Returns how far the next append of a proposal has come.
+fn progress_of(decided: &mut Result<(LogIndex, impl Iterator<Item = Outcome>), Error>) -> Progress {
+    match decided {
+        Ok((index, outcomes)) => match answer_of(outcomes.next()) {
+            Some(answer) => Progress::Answered(answer.map_err(Box::new)),
+            None => Progress::Retry(*index),
+        },
+        Err(error) => Progress::Answered(Err(Box::new(error.clone()))),
+    }
 }
 
 fn answer(batch: Batch) {

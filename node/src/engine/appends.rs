@@ -1,8 +1,7 @@
-//! Appends through the engine. Short ones of this program are made in batches, all others each on its own.
+//! Appends through the engine: their ids, their metrics, and their errors as clients get them.
 
 use std::collections::BTreeMap;
 
-use evener_cluster::QueuedAppend;
 use evener_core::{
     append::{Appended, Request},
     event::EventContent,
@@ -35,23 +34,22 @@ impl Engine {
         self.cluster().together(join_all(requests.iter().map(|request| self.append_identified(request)))).await
     }
 
-    /// Adds an append to a batch if it is short, so that the caller need not keep it.
-    pub(crate) fn queue_append(&self, request: &Request) -> Option<QueuedAppend> {
-        self.cluster().queue_append(request)
-    }
-
-    /// Answers an append that was queued at `begun`. It is returned with an error, to be repeated.
-    pub(crate) async fn append_queued(
+    /// Answers an append that began at `begun`, without keeping it meanwhile. It is returned with an error, to be
+    /// repeated.
+    pub(crate) fn append_owned(
         &self,
         begun: Instant,
-        queued: QueuedAppend,
-    ) -> Result<Appended, Box<(Request, ApiError)>> {
-        match queued.stored().await {
-            Ok(appended) => Ok(self.counted(begun, appended)),
-            Err(unfinished) => {
-                let answer = Box::pin(self.cluster().finish_append(&unfinished)).await;
-                let answer = self.answer(begun, &unfinished.request, answer);
-                answer.map_err(|error| Box::new((unfinished.request, error)))
+        request: Request,
+    ) -> impl Future<Output = Result<Appended, Box<(Request, ApiError)>>> {
+        let started = self.cluster().start_append(request);
+        async move {
+            match started.await {
+                Ok(appended) => Ok(self.counted(begun, appended)),
+                Err(unfinished) => {
+                    let answer = Box::pin(self.cluster().finish_append(&unfinished)).await;
+                    let answer = self.answer(begun, &unfinished.request, answer);
+                    answer.map_err(|error| Box::new((unfinished.request, error)))
+                }
             }
         }
     }

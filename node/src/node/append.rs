@@ -184,8 +184,7 @@ impl IntoFuture for Append {
             let mut request = error.map_or(Ok(request), Err)?;
             cloudevent::check_append(&mut request)?;
             let (inner, begun) = (&*node.0, Instant::now());
-            // Unless handlers in this program need its events, the request is dropped as soon as it is encoded: freeing
-            // its many blocks takes longer once they have left the cache, or on another thread.
+            // Only inline handlers need the events once they are encoded.
             let is_needed = !inner.inline.is_empty();
             if let Some(client) = inner.client.as_ref().filter(|_| !is_needed) {
                 let sent = Box::pin(client.append(&request));
@@ -193,13 +192,10 @@ impl IntoFuture for Append {
                 return sent.await;
             }
             cloudevent::identify_append(&mut request);
-            let engine = inner.running.as_ref().filter(|_| !is_needed).map(|running| &running.engine);
-            let Some((engine, queued)) = engine.and_then(|engine| Some((engine, engine.queue_append(&request)?)))
-            else {
+            let Some(running) = inner.running.as_ref().filter(|_| !is_needed) else {
                 return Box::pin(node.append_prepared(&request, begun, None)).await;
             };
-            drop(request);
-            match engine.append_queued(begun, queued).await {
+            match running.engine.append_owned(begun, request).await {
                 Ok(appended) => Ok(appended),
                 Err(failed) => Box::pin(node.append_prepared(&failed.0, begun, Some(&failed.1))).await,
             }

@@ -19,6 +19,8 @@ use super::{
 pub(super) const NAMES_AT_ONCE: usize = 256;
 /// The names that are allocated together.
 const PAGE_NAMES: usize = 1_024;
+/// The postings for which a name gets room once they need memory of their own.
+const FIRST_ALLOCATED_POSTINGS: usize = 16;
 /// Stands for no name where a number is expected.
 const NONE: u32 = u32::MAX;
 /// The longest text that is stored with the rest of its name.
@@ -90,7 +92,12 @@ impl NameTable {
                 let likely = (likely != NONE).then_some(likely as usize).filter(|number| self.is_at(*number, posting));
                 match likely.or_else(|| self.number_of(posting)).map(|number| self.postings_mut(number)) {
                     Some(known) if known.last() == Some(&posting.at) => {}
-                    Some(known) => known.push(posting.at),
+                    Some(known) => {
+                        if known.len() == known.inline_size() {
+                            known.reserve(FIRST_ALLOCATED_POSTINGS - known.len());
+                        }
+                        known.push(posting.at);
+                    }
                     None => self.insert(posting),
                 }
             }

@@ -8,7 +8,7 @@ use evener_core::{
 use uuid::Builder;
 
 use super::*;
-use crate::QueuedAppend;
+use crate::short_appends::QueuedAppend;
 
 /// Returns an append of events as a node makes them: their ids are derived from given ones.
 fn short(ids: impl IntoIterator<Item = u128>) -> Request {
@@ -18,7 +18,7 @@ fn short(ids: impl IntoIterator<Item = u128>) -> Request {
 }
 
 fn queue(node: &Cluster, requests: &[Request]) -> Vec<QueuedAppend> {
-    requests.iter().map(|request| node.queue_append(request).unwrap()).collect()
+    requests.iter().map(|request| node.short_appends.push(request).unwrap()).collect()
 }
 
 async fn finish(node: &Cluster, queued: Vec<QueuedAppend>) -> Vec<Result<Appended, Error>> {
@@ -129,7 +129,7 @@ async fn p1_a_node_that_stops_reports_which_short_appends_may_be_stored() {
     cluster.kill(leader).await;
     assert_eq!(finish(&node, sent).await.remove(0).unwrap_err().class, Class::Unknown);
     assert_ne!(finish(&node, waiting).await.remove(0).unwrap_err().class, Class::Unknown);
-    assert!(node.queue_append(&short([3])).is_none());
+    assert!(node.short_appends.push(&short([3])).is_none());
 }
 
 #[tokio::test(start_paused = true)]
@@ -141,7 +141,7 @@ async fn p10_a_limit_applies_to_short_appends_as_soon_as_it_is_set() {
     node.propose(Command::Operate(operate)).await.unwrap();
     let error = append_all(node, std::slice::from_ref(&request)).await.remove(0).unwrap_err();
     assert!(matches!(error.refusal.as_deref(), Some(Refusal::Limit(_))), "{error}");
-    assert!(node.queue_append(&request).is_none(), "the queue knows the limit now");
+    assert!(node.short_appends.push(&request).is_none(), "the queue knows the limit now");
 }
 
 #[tokio::test(start_paused = true)]
@@ -151,8 +151,25 @@ async fn p10_the_queue_of_short_appends_is_bounded_and_takes_no_others() {
     long.events[0].data = vec![0; 9 << 10];
     let guarded = Request { conditions: vec![Condition::default()], ..short([1]) };
     for other in [guarded, long, short([]), short(0..9), short([1, 1])] {
-        assert!(node.queue_append(&other).is_none(), "{other:?}");
+        assert!(node.short_appends.push(&other).is_none(), "{other:?}");
     }
-    let taken = (0..100_000).take_while(|id| node.queue_append(&short([*id])).is_some()).count();
+    let taken = (0..100_000).take_while(|id| node.short_appends.push(&short([*id])).is_some()).count();
     assert_eq!(taken, 2_048);
+}
+
+#[tokio::test(start_paused = true)]
+async fn p3_a_long_append_whose_request_was_dropped_is_finished_like_any_other() {
+    let cluster = TestCluster::bootstrapped(97, 3).await;
+    let node = &cluster.nodes[&2];
+    let guarded = Request { conditions: vec![Condition::default()], ..short(50..70) };
+    // The second and the third one pass their checks before the first one is stored.
+    let requests = [short(0..20), short(0..20), short(10..30), short(30..50), guarded];
+    let answers = join_all(requests.iter().map(async |request| match node.start_append(request.clone()).await {
+        Ok(appended) => Some((appended.first.0, appended.repeated)),
+        Err(unfinished) => {
+            assert_eq!(unfinished.request, *request);
+            node.finish_append(&unfinished).await.ok().map(|appended| (appended.first.0, appended.repeated))
+        }
+    }));
+    assert_eq!(answers.await, [Some((0, false)), Some((0, true)), None, Some((20, false)), None]);
 }
