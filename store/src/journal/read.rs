@@ -86,7 +86,7 @@ impl Journal {
         self.payload_on_disk(index).is_none_or(|(at, _)| self.inner.disk.is_cached(&chunk_file(at.chunk), at.offset))
     }
 
-    /// Starts to load the first bytes of a frame's payload: as many as `wanted` returns for its length.
+    /// Prefetches the start of a frame. `wanted` gets the length of the payload, and returns the bytes to load.
     pub(crate) fn prefetch(&self, index: LogIndex, wanted: impl FnOnce(usize) -> usize) {
         if let Some((FrameLocation { chunk, offset }, len)) = self.payload_on_disk(index) {
             let header = FRAME_HEADER_BYTES as u64;
