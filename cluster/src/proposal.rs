@@ -189,8 +189,17 @@ impl Proposal {
         !self.reply.is_closed()
     }
 
-    /// Reports the result to the caller.
+    /// Reports the result of the last attempt to the caller. If that had no effect, an earlier one may have had one.
     pub(crate) fn complete(self, result: ProposalResult) {
+        let result = match result {
+            ProposalResult::Refused(why) if self.may_be_in_log => {
+                ProposalResult::Unknown(format!("an attempt had no answer, and the next one was refused: {why}"))
+            }
+            ProposalResult::NotLeader(_) if self.may_be_in_log => {
+                ProposalResult::Unknown("the leader changed while the proposal was under way".into())
+            }
+            result => result,
+        };
         let _ = self.reply.send(result);
     }
 
@@ -291,6 +300,21 @@ mod tests {
         proposal.on_undecided(&ProposalResult::Unknown("no answer".into()));
         assert!(!waiting.abandon(), "an earlier attempt may be in the log");
         assert!(proposal.mark_sent(), "a repetition is still sent");
+    }
+
+    #[tokio::test]
+    async fn p3_a_proposal_that_may_be_in_the_log_is_never_reported_as_without_effect() {
+        for last in [ProposalResult::Refused("the disk is full".into()), ProposalResult::NotLeader(None)] {
+            for first in [ProposalResult::NotLeader(None), ProposalResult::Unknown("no answer".into())] {
+                let (mut proposal, waiting) = Proposal::new(group(), false, Reservation::default());
+                proposal.on_undecided(&first);
+                proposal.complete(last.clone());
+                match (waiting.result().await, first) {
+                    (ProposalResult::Unknown(_), ProposalResult::Unknown(_)) => {}
+                    (result, first) => assert_eq!((result, first), (last.clone(), ProposalResult::NotLeader(None))),
+                }
+            }
+        }
     }
 
     #[tokio::test]
