@@ -50,6 +50,9 @@ pub(crate) const UNSYNCED_BYTES_MAX: usize = 64 << 20;
 const DISK_WAIT: Duration = Duration::from_millis(5);
 /// Bytes of an entry that are not commands.
 const ENTRY_HEAD_BYTES: usize = 64;
+/// The permits for an entry in flight. Entries are limited so that the next one grows; one that has most of its bytes
+/// would gain little, and keeps only one permit. So the disk and the state both have work while appends are long.
+const SLOT_PERMITS: u32 = 2;
 
 /// The proposals that wait, by context.
 #[derive(Default)]
@@ -94,7 +97,7 @@ impl Proposer {
     ) -> Arc<Self> {
         let proposer = Arc::new(Self {
             journal,
-            slots: Arc::new(Semaphore::new(settings.entries_max)),
+            slots: Arc::new(Semaphore::new(settings.entries_max * SLOT_PERMITS as usize)),
             settings,
             consensus,
             clock,
@@ -239,7 +242,8 @@ impl Proposer {
     async fn run(self: &Arc<Self>) {
         let mut last = ContextId::DEFAULT;
         loop {
-            let slot = self.slots.clone().acquire_owned().await.expect("the semaphore is never closed");
+            let slot =
+                self.slots.clone().acquire_many_owned(SLOT_PERMITS).await.expect("the semaphore is never closed");
             // The contexts take turns.
             let context = loop {
                 let next = self.next_context(last);
@@ -319,7 +323,7 @@ impl Proposer {
     }
 
     /// Writes a batch into Raft, as the leader.
-    async fn write(self: &Arc<Self>, context: ContextId, slot: OwnedSemaphorePermit) {
+    async fn write(self: &Arc<Self>, context: ContextId, mut slot: OwnedSemaphorePermit) {
         let proposals = self.take(context, self.settings.entry_bytes_max, |_| true);
         if proposals.is_empty() {
             return;
@@ -329,6 +333,9 @@ impl Proposer {
         for proposal in &proposals {
             proposal.group.commands.iter().for_each(|command| entry.push(command));
             count += proposal.group.events;
+        }
+        if entry.bytes() > self.settings.entry_bytes_max / 2 {
+            drop(slot.split(SLOT_PERMITS as usize - 1));
         }
         let payload = Payload { context, count, bytes: entry.finish(self.clock.wall(), context) };
         let receipt = self.consensus.submit(payload).await;

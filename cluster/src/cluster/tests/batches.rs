@@ -173,3 +173,21 @@ async fn p3_a_long_append_whose_request_was_dropped_is_finished_like_any_other()
     }));
     assert_eq!(answers.await, [Some((0, false)), Some((0, true)), None, Some((20, false)), None]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn more_large_entries_than_small_ones_are_in_flight() {
+    for (bytes, entries) in [(100, 4), (140 << 10, 7)] {
+        let cluster = TestCluster::bootstrapped(99, 3).await;
+        pass(Duration::from_secs(1)).await;
+        assert_eq!(cluster.leader(), Some(1));
+        cluster.net.partition(&["n1"], &["n2", "n3"]);
+        let before = cluster.nodes[&1].status().last.unwrap();
+        for id in 0..12 {
+            let (node, mut request) = (cluster.nodes[&1].clone(), event(id));
+            request.events[0].data = vec![7; bytes];
+            tokio::spawn(async move { node.append(&request).await });
+            pass(Duration::from_millis(2)).await;
+        }
+        assert_eq!(cluster.nodes[&1].status().last.unwrap().0 - before.0, entries);
+    }
+}
