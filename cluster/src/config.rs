@@ -56,13 +56,15 @@ pub struct Config {
     pub disk_reserve: Option<u64>,
     /// The bytes of its files that are read and checked per second, to find damage early; 0 checks none.
     pub scrub_bytes_per_second: u64,
+    /// The most bytes that it copies per second from the files of another member at its start; 0 sets no limit.
+    pub copy_bytes_per_second: u64,
     /// The settings of the log's files.
     pub journal: evener_store::JournalSettings,
     /// The function that describes why the log refused a command: this crate has the reasons as values only.
     pub describe: fn(&RefusalReason) -> String,
 }
 
-/// Raft's timeouts.
+/// Raft's times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Raft {
     /// How often the leader sends heartbeats.
@@ -71,13 +73,16 @@ pub struct Raft {
     pub election_min: Duration,
     /// The longest such time.
     pub election_max: Duration,
+    /// How long the thread of the disk polls for the next entry while a writer does not pause; zero for not at all.
+    pub poll_time: Duration,
 }
 
 impl Raft {
     /// Returns the timeouts for a heartbeat interval and a shortest election timeout.
     #[must_use]
     pub const fn new(heartbeat: Duration, election: Duration) -> Self {
-        Self { heartbeat, election_min: election, election_max: Duration::from_millis(election.as_millis() as u64 * 2) }
+        let election_max = Duration::from_millis(election.as_millis() as u64 * 2);
+        Self { heartbeat, election_min: election, election_max, poll_time: Duration::from_millis(1) }
     }
 }
 
@@ -100,7 +105,8 @@ pub struct Proposer {
     pub entry_bytes_max: usize,
     /// The maximum number of commands in one entry.
     pub entry_commands_max: usize,
-    /// The maximum number of entries in flight. A small number lets batches grow with the load.
+    /// The maximum number of entries in flight, of which large ones count half. A small number lets batches grow with
+    /// the load.
     pub entries_max: usize,
     /// How long a proposal is retried before its outcome is reported as unknown.
     pub deadline: Duration,
@@ -186,6 +192,7 @@ impl Config {
             checkpoint: Checkpoint::default(),
             disk_reserve: None,
             scrub_bytes_per_second: 4 << 20,
+            copy_bytes_per_second: 48 << 20,
             journal: evener_store::JournalSettings::default(),
             describe: |why| format!("{why:?}"),
         }

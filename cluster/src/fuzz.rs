@@ -21,7 +21,7 @@ use crate::{
     heartbeat::Heartbeat,
     log_copy::LogPart,
     message::{Kind, Message, Role},
-    messages::{Join, Joined, NodeInfo, ReadAt, ReadLog, Renew, Renewed, TransferLeadership},
+    messages::{Join, Joined, NodeInfo, ReadAt, ReadDerived, ReadLog, Renew, Renewed, TransferLeadership},
     proposal::{self, Group, ProposalResult},
     raft,
     transport::BoxedStream,
@@ -158,6 +158,7 @@ fn messages(bytes: &[u8]) {
         5 => again::<ReadAt>(bytes),
         6 => again::<TransferLeadership>(bytes),
         8 => again::<ReadLog>(bytes),
+        9 => again::<ReadDerived>(bytes),
         _ => again::<Vec<ProposalResult>>(bytes),
     }
 }
@@ -210,6 +211,7 @@ pub(crate) fn message_samples() -> Vec<Vec<u8>> {
         sample(6, &TransferLeadership { to: node }),
         sample(7, &fates),
         sample(8, &ReadLog { chunk: LogIndex(4), offset: 5, last: Some(LogIndex(6)) }),
+        sample(9, &ReadDerived { file: "checkpoint".into(), offset: 5 }),
     ];
     all.extend(wrongs.map(no));
     let renewed = [Renewed::Kept, Renewed::SessionEnded, Renewed::NotLeader, Renewed::LostEntries];
@@ -234,6 +236,7 @@ pub(crate) fn read_and_written(bytes: &[u8]) -> Vec<u8> {
         5 => again::<ReadAt>(body),
         6 => again::<TransferLeadership>(body),
         8 => again::<ReadLog>(body),
+        9 => again::<ReadDerived>(body),
         _ => again::<Vec<ProposalResult>>(body),
     };
     [&bytes[..1], &written].concat()

@@ -75,6 +75,7 @@ mod disk_task;
 mod heartbeat_task;
 mod leader_duties;
 mod leadership_task;
+mod new_node;
 mod peer_events;
 mod session_task;
 

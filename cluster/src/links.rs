@@ -351,8 +351,12 @@ impl Links {
         payload: Bytes,
         within: Duration,
     ) -> Result<Bytes, String> {
-        let link = self.connect(at, Purpose::Inquiry, None).await.map_err(|error| error.to_string())?;
-        link.call(kind, payload, within).await.map_err(|error| error.to_string())
+        self.connect_to_inquire(at).await?.call(kind, payload, within).await.map_err(|error| error.to_string())
+    }
+
+    /// Opens a link for several such requests.
+    pub(crate) async fn connect_to_inquire(&self, at: &str) -> Result<Link, String> {
+        self.connect(at, Purpose::Inquiry, None).await.map_err(|error| error.to_string())
     }
 
     /// Connects to every other member that answers at once, because one of them may know that this node was removed.

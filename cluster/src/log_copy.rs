@@ -4,25 +4,29 @@ use std::{io, sync::Arc, time::Duration};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use evener_core::id::LogIndex;
-use evener_store::{ChunkInfo, Disk, codec::encode_message, repair};
-use tokio::time::sleep;
+use evener_store::{
+    ChunkInfo, Disk,
+    codec::{decode_message, encode_message},
+    derived, repair,
+};
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::time::{Instant, sleep_until};
 
 use crate::{
     blocking,
     cluster::Cluster,
     error::{Class, Error},
     handshake::PeerIdentity,
-    link::{Code, Refusal},
+    link::{Code, Link, Refusal},
     links::Links,
     message::Kind,
-    messages::ReadLog,
+    messages::{ReadDerived, ReadLog},
 };
 
-/// The maximum bytes of a file in one answer: large enough that a connection for each part costs little, and small
-/// enough that other answers do not wait long for the disk.
-const PART_BYTES_MAX: usize = 1 << 20;
-/// The maximum rate of a copy, which leaves the rest of the disks and of the network to appends.
-const BYTES_PER_SECOND_MAX: u64 = 64 << 20;
+/// The maximum bytes of a file in one answer. A sync of the log may have to wait while they are read or written: with a
+/// megabyte, one append in a hundred took 5 ms instead of 2.
+const PART_BYTES_MAX: usize = 256 << 10;
 /// The time limit for one part. The first one may wait for a quorum and for the disk.
 const PART_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -100,11 +104,28 @@ pub(crate) async fn read_part(node: &Cluster, request: ReadLog) -> Result<LogPar
     Ok(LogPart { chunk, last, end: part.end, sealed: part.sealed, next: part.next, bytes: part.bytes.into() })
 }
 
+/// Answers a request for the names of the index files.
+pub(crate) async fn index_files(node: &Cluster) -> Result<Vec<String>, Error> {
+    let disk = node.disk.clone();
+    let listed = blocking::run(move || derived::index_files(&*disk)).await;
+    listed.map_err(|error| Error::new(Class::Refused, format!("failed to list the index files: {error}")))
+}
+
+/// Answers a request for a part of a derived file.
+pub(crate) async fn read_derived(node: &Cluster, ReadDerived { file, offset }: ReadDerived) -> Result<Bytes, Error> {
+    let disk = node.disk.clone();
+    let read = blocking::run(move || derived::read_part(&*disk, &file, offset, PART_BYTES_MAX)).await;
+    read.map(Bytes::from).map_err(|error| Error::new(Class::Refused, format!("failed to read the file: {error}")))
+}
+
 /// Another node from which the log is copied.
 pub(crate) struct Source<'s> {
-    pub links: &'s Links,
+    links: &'s Links,
     /// Its address for peers.
-    pub at: &'s str,
+    at: &'s str,
+    /// The link on which it has last answered.
+    link: Mutex<Option<Link>>,
+    bytes_per_second: u64,
 }
 
 /// How a copied chunk ends, and how the log continues.
@@ -120,7 +141,12 @@ pub(crate) struct Copied {
     pub next: Option<LogIndex>,
 }
 
-impl Source<'_> {
+impl<'s> Source<'s> {
+    /// Returns a source from which at most so many bytes are copied per second; 0 sets no limit.
+    pub(crate) const fn new(links: &'s Links, at: &'s str, bytes_per_second: u64) -> Self {
+        Self { links, at, link: Mutex::new(None), bytes_per_second }
+    }
+
     /// Copies the chunk that holds `entry`, or the last one, into a file beside it. The copy has the log up to entry
     /// `last`, or up to the last one that is committed now.
     pub(crate) async fn copy_chunk(
@@ -131,6 +157,7 @@ impl Source<'_> {
     ) -> Result<Copied, String> {
         let (mut offset, mut request) = (0, ReadLog { chunk: entry, offset: 0, last });
         loop {
+            let begun = Instant::now();
             let LogPart { chunk, last, end, sealed, next, bytes } = self.read(request).await?;
             let read = bytes.len() as u64;
             if read == 0 && offset < end {
@@ -140,7 +167,7 @@ impl Source<'_> {
             let written = blocking::start(move || repair::write_copy(&*disk, chunk, offset, bytes)).await;
             written.map_err(io::Error::other).flatten().map_err(|error| error.to_string())?;
             offset += read;
-            sleep(Duration::from_millis(read * 1000 / BYTES_PER_SECOND_MAX)).await;
+            self.pace(begun, read).await;
             if offset >= end {
                 return Ok(Copied { chunk, last, sealed, next });
             }
@@ -154,9 +181,49 @@ impl Source<'_> {
         Ok(Copied { chunk, last, sealed, next })
     }
 
+    /// Returns the names of its index files.
+    pub(crate) async fn index_files(&self) -> Result<Vec<String>, String> {
+        decode_message(&self.ask(Kind::INDEX_FILES, &()).await?).map_err(|error| error.to_string())
+    }
+
+    /// Copies an index file or the checkpoint into a file beside its place, as long as so many bytes stay free.
+    pub(crate) async fn copy_derived(&self, disk: &Arc<dyn Disk>, file: &str, free_min: u64) -> Result<(), String> {
+        let mut offset = 0;
+        loop {
+            let (begun, request) = (Instant::now(), ReadDerived { file: file.to_owned(), offset });
+            let bytes = self.ask(Kind::READ_DERIVED, &request).await?;
+            let (read, disk) = (bytes.len() as u64, disk.clone());
+            let write = move || derived::write_copy(&*disk, &request.file, offset, bytes, free_min);
+            blocking::run(write).await.map_err(|error| error.to_string())?;
+            if read == 0 {
+                return Ok(());
+            }
+            offset += read;
+            self.pace(begun, read).await;
+        }
+    }
+
+    /// Waits until a part that was requested at `begun` has taken as long as its bytes may take.
+    async fn pace(&self, begun: Instant, bytes: u64) {
+        if let Some(micros) = (bytes * 1_000_000).checked_div(self.bytes_per_second) {
+            sleep_until(begun + Duration::from_micros(micros)).await;
+        }
+    }
+
+    async fn ask(&self, kind: Kind, question: &impl Serialize) -> Result<Bytes, String> {
+        let question = encode_message(question).map_err(|error| error.to_string())?;
+        let open = self.link.lock().take().filter(|link| !link.is_closed());
+        let link = match open {
+            Some(link) => link,
+            None => self.links.connect_to_inquire(self.at).await?,
+        };
+        let answer = link.call(kind, question, PART_TIMEOUT).await.map_err(|error| error.to_string())?;
+        *self.link.lock() = Some(link);
+        Ok(answer)
+    }
+
     async fn read(&self, request: ReadLog) -> Result<LogPart, String> {
-        let question = encode_message(&request).map_err(|error| error.to_string())?;
-        let answer = self.links.inquire(self.at, Kind::READ_LOG, question, PART_TIMEOUT).await?;
+        let answer = self.ask(Kind::READ_LOG, &request).await?;
         LogPart::decode(answer).ok_or_else(|| format!("{} sent a part of its log that cannot be read", self.at))
     }
 }

@@ -82,6 +82,10 @@ kinds! {
     DAMAGE = 15 "damage",
     /// From a member that starts: returns how many entries it has last reported to hold.
     ENTRIES = 16 "entries",
+    /// From a member that has no log yet: returns the names of the index files.
+    INDEX_FILES = 17 "index-files",
+    /// From such a member: returns a part of an index file or of the checkpoint.
+    READ_DERIVED = 18 "read-derived",
 }
 
 /// The role of a message in its exchange. One side opens a link and sends requests; the other serves them.

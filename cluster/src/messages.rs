@@ -108,6 +108,16 @@ pub(crate) struct ReadLog {
     pub last: Option<LogIndex>,
 }
 
+/// A request for a part of a file that is [derived](evener_store::derived) from the log. The answer is its bytes: none
+/// at the end of the file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReadDerived {
+    /// Its name in the data directory.
+    pub file: String,
+    /// The offset in it.
+    pub offset: u64,
+}
+
 #[cfg(test)]
 mod tests {
     use std::io;

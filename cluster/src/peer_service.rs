@@ -115,6 +115,14 @@ impl Service for PeerService {
                     let part = log_copy::read_part(&node, read(&payload)?).await.map_err(refusal)?;
                     Ok(part.encode())
                 }
+                Kind::INDEX_FILES => {
+                    log_copy::check_reader(&node, &from)?;
+                    encode(&log_copy::index_files(&node).await.map_err(refusal)?)
+                }
+                Kind::READ_DERIVED => {
+                    log_copy::check_reader(&node, &from)?;
+                    log_copy::read_derived(&node, read(&payload)?).await.map_err(refusal)
+                }
                 Kind::DAMAGE => {
                     log_copy::check_reader(&node, &from)?;
                     encode(&damage_survey::answer(&node, read(&payload)?).await)

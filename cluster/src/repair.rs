@@ -25,6 +25,7 @@ use crate::{
     log_copy::Source,
     message::Kind,
     messages::Joined,
+    new_node::NewNode,
     raft::check_membership,
     recovery::state_of,
 };
@@ -45,19 +46,19 @@ pub(crate) struct StartingNode<'n> {
 }
 
 impl StartingNode<'_> {
-    /// Copies the sealed chunks of the log from a member, so that Raft has to send only the rest, entry by entry. An
-    /// interrupted copy is continued. If no member can send them, Raft sends everything.
+    /// Copies the files of a member if its log has sealed chunks, so that Raft has to send only the rest, entry by
+    /// entry. An interrupted copy is continued. If no member can send them, Raft sends everything.
     ///
     /// # Errors
     ///
     /// The disk fails.
     pub(crate) async fn copy_log(&self) -> Result<(), StartError> {
         prepare_copy(&**self.disk, self.identity.cluster)?;
+        let chunk_bytes = self.identity.chunk_bytes;
         for at in self.config.join.iter().filter(|at| *at != self.peer) {
-            match self.copy_sealed_chunks(at).await {
+            match (NewNode { disk: self.disk, source: self.source(at), chunk_bytes }).copy_files().await {
                 Ok(()) => break,
-                Err(Failure::Permanent(error)) => return Err(error),
-                Err(Failure::Temporary(why)) => tracing::warn!("failed to copy the log from {at}: {why}"),
+                Err(why) => tracing::warn!("failed to copy the log from {at}: {why}"),
             }
         }
         let chunks = repair::chunks(&**self.disk)?;
@@ -72,17 +73,8 @@ impl StartingNode<'_> {
         JournalSettings { chunk_bytes: self.identity.chunk_bytes, ..self.config.journal }
     }
 
-    async fn copy_sealed_chunks(&self, at: &str) -> Result<(), Failure> {
-        let (source, chunk_bytes) = (Source { links: self.links, at }, self.identity.chunk_bytes);
-        // The last chunk that an earlier start has copied tells how the log continues.
-        let (mut entry, mut last) = (repair::chunk_at(&**self.disk, LogIndex(u64::MAX))?, None);
-        loop {
-            let copied = source.copy_chunk(self.disk, entry, last).await.map_err(Failure::Temporary)?;
-            let (true, Some(next)) = (copied.sealed, copied.next) else { return Ok(()) };
-            let placed = repair::place_copy(&**self.disk, copied.chunk, chunk_bytes);
-            placed.map_err(|error| Failure::Temporary(error.to_string()))?;
-            (entry, last) = (next, Some(copied.last));
-        }
+    fn source<'s>(&'s self, at: &'s str) -> Source<'s> {
+        Source::new(self.links, at, self.config.copy_bytes_per_second)
     }
 
     /// Copies the rest of the log as files if the others have sealed several chunks since this member stopped: Raft
@@ -111,7 +103,7 @@ impl StartingNode<'_> {
 
     /// Returns whether the member at an address follows a leader, and has sealed this chunk and the next one.
     async fn is_far_behind(&self, at: &str, chunk: LogIndex) -> bool {
-        let source = Source { links: self.links, at };
+        let source = self.source(at);
         // Without a leader it would have to wait for one to know what is committed.
         if founding::query_node(self.links, at, None).await.is_none_or(|info| info.leader.is_none()) {
             return false;
@@ -193,7 +185,7 @@ impl StartingNode<'_> {
     async fn repair_committed(&self, at: &str, chunk: LogIndex, damage: &Damage) -> bool {
         let (disk, chunk_bytes, frame) = (&**self.disk, self.identity.chunk_bytes, damage.frame.unwrap_or(chunk));
         let Some(committed) = patch::last_committed(disk).filter(|last| *last > frame) else { return false };
-        let source = Source { links: self.links, at };
+        let source = self.source(at);
         // Without a leader, the member may never learn that the newest of these entries are committed.
         for last in [committed, LogIndex(committed.0.midpoint(frame.0 + 1))] {
             let Ok(copied) = source.copy_chunk(self.disk, chunk, Some(last)).await else { continue };
@@ -225,7 +217,7 @@ impl StartingNode<'_> {
     /// that are damaged at different places repair each other.
     async fn repair_from(&self, at: &str, from: LogIndex, members: &mut BTreeSet<String>) -> Result<(), Failure> {
         let (disk, identity) = (&**self.disk, self.identity);
-        let source = Source { links: self.links, at };
+        let source = self.source(at);
         let (mut entry, mut last) = (from, None);
         let intact = repair::sealed_after(disk, from, identity.chunk_bytes)?;
         match intact {

@@ -69,7 +69,8 @@ async fn repair(node: &Cluster, chunk: LogIndex) -> Result<(), Failure> {
     for at in &others {
         let last = info(node, chunk).map(|info| info.last).min(node.journal.last_final());
         let Some(last) = last.filter(|last| *last >= chunk) else { break };
-        let (source, journal) = (Source { links: &node.links, at }, node.journal.clone());
+        // Without a limit of the rate: Raft may be waiting for the chunk, and stops the node after a minute.
+        let (source, journal) = (Source::new(&node.links, at, 0), node.journal.clone());
         match source.copy_chunk(&node.disk, chunk, Some(last)).await {
             // If the copy cannot replace the chunk, its frames are used.
             Ok(_) => drop(blocking::run(move || journal.replace_chunk(chunk)).await),

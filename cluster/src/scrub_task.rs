@@ -12,6 +12,10 @@ use crate::{blocking, cluster::Cluster};
 const PASS_PAUSE: Duration = Duration::from_secs(5);
 /// The delay before a small file that seems damaged is read again: it may have been read while it was written.
 const CONFIRM_DELAY: Duration = Duration::from_secs(1);
+/// The least bytes of a chunk that are loaded at a time.
+const LOAD_BYTES_MIN: u64 = 256 << 10;
+/// How often that happens at most.
+const LOADS_PER_SECOND_MAX: u64 = 16;
 
 /// Checks the files until the node stops.
 pub(crate) async fn run(node: Cluster) {
@@ -30,7 +34,13 @@ pub(crate) async fn run(node: Cluster) {
 
 async fn chunks(node: &Cluster) {
     for chunk in node.journal.chunks() {
-        pace(node, chunk.bytes).await;
+        // A chunk is checked as a whole. Read at once, it would delay the syncs of the log.
+        let step = LOAD_BYTES_MIN.max(node.config.scrub_bytes_per_second / LOADS_PER_SECOND_MAX);
+        for offset in (0..chunk.bytes).step_by(step as usize) {
+            let (journal, len) = (node.journal.clone(), step.min(chunk.bytes - offset));
+            let _ = blocking::start(move || journal.prefetch_chunk(chunk.first, offset, len)).await;
+            pace(node, len).await;
+        }
         let journal = node.journal.clone();
         // Damage is recorded by the journal, and repaired by `repair_task`.
         let _ = blocking::run(move || journal.verify_chunk(chunk.first)).await;

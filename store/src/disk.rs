@@ -116,6 +116,9 @@ pub trait Disk: Send + Sync + 'static {
     /// later, never before this returns, and in the order of submission. An operation without space does not fail: it
     /// and all operations submitted after it wait until there is space.
     fn submit(&self, ops: Vec<Op>, done: Done);
+    /// Sets how long it polls for further operations after a short append before it sleeps; at first not at all. That
+    /// takes processor time, and saves the time of waking a thread.
+    fn set_poll_time(&self, _time: std::time::Duration) {}
     /// Performs `ops` before it returns, while submitted operations may be waiting. Only for files that these do not
     /// concern, and for the time before the first of them: a start must not wait for a virtual clock that does not
     /// advance meanwhile.

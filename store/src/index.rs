@@ -22,7 +22,7 @@ use evener_core::{
     id::{ContextId, LogIndex, Position, Revision},
     time::Timestamp,
 };
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 
 use crate::{
     codec::{DecodeError, EncodedEvent},
@@ -38,6 +38,10 @@ use self::{
     part::Part,
 };
 
+pub(crate) use self::{
+    file::entries_in,
+    pages::{DIRECTORY, UNFINISHED},
+};
 pub use self::{
     files::{PART_EVENTS, PART_NAMES, verify_files},
     locations::EventLocation,
@@ -259,14 +263,21 @@ impl Index {
         stored: &[IndexedAppend<'_, impl EventContent>],
     ) -> Result<(), ApplyError> {
         let (Some(first), Some(last)) = (stored.first(), stored.last()) else { return Ok(()) };
-        let mut parts = self.0.parts.write();
+        // Appends are checked against the index meanwhile, so it is locked for writing only as long as it changes.
+        let mut parts = self.0.parts.upgradable_read();
         let head = parts.heads.get(&context).copied().unwrap_or_default();
         if first.first > head {
             return Err(ApplyError::Gap { index, context, first: first.first, head });
         }
         if first.first == head {
-            parts.recent.add(index, recorded, context, stored);
-            parts.recent.checksums.extend(checksums::of_payload(index, payload));
+            if !parts.recent.contexts.contains_key(&context) {
+                parts.with_upgraded(|parts| parts.recent.begin_context(context, head));
+            }
+            let checksums: Vec<_> = checksums::of_payload(index, payload).collect();
+            let additions = parts.recent.contexts[&context].prepare(stored);
+            let mut parts = RwLockUpgradableReadGuard::upgrade(parts);
+            parts.recent.add(index, recorded, context, stored, &additions);
+            parts.recent.checksums.extend(checksums);
             parts.heads.insert(context, Position(last.first.0 + last.events.len() as u64));
         }
         Ok(())

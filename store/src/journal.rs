@@ -362,6 +362,11 @@ impl Journal {
         self.inner.disk.space()
     }
 
+    /// Sets how long the disk polls for the next write, see [`Disk::set_poll_time`].
+    pub fn set_poll_time(&self, time: std::time::Duration) {
+        self.inner.disk.set_poll_time(time);
+    }
+
     /// Returns the size of chunks.
     #[must_use]
     pub fn chunk_bytes(&self) -> u64 {
@@ -393,7 +398,8 @@ fn record_verdicts(writer: &mut Writer, verdicts: Vec<Verdict>) -> Result<(), St
         };
         let sealed = chunk.is_sealed();
         writer.applied_next = Some(next.next());
-        if !sealed {
+        // They have no gap, although a repair may have put a sealed chunk after an unsealed one.
+        if !sealed || !writer.verdicts.is_empty() {
             writer.verdicts.push_back(verdict);
         }
     }

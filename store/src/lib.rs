@@ -24,6 +24,7 @@ mod small;
 pub mod vote;
 mod watermark;
 
+pub mod derived;
 pub mod journal;
 mod log;
 pub mod patch;

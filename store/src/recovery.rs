@@ -100,8 +100,9 @@ pub(crate) fn recover(
     let mut recovered = Recovered { fresh, checkpoint: None, torn };
     if let Some(SavedCheckpoint { checkpoint, open }) = saved {
         writer.applied_next = Some(checkpoint.index.next());
+        // They must have no gap, although a repair may have put a sealed chunk between unsealed ones.
         let unsealed = |verdict: &Verdict| writer.log.chunk_of(verdict.index).is_some_and(|chunk| !chunk.is_sealed());
-        writer.verdicts = open.into_iter().filter(unsealed).collect();
+        writer.verdicts = open.into_iter().skip_while(|verdict| !unsealed(verdict)).collect();
         recovered.checkpoint = Some(checkpoint);
     }
     Ok((writer, recovered))
@@ -492,6 +493,7 @@ impl<'a> Recovery<'a> {
         }
     }
 
+    /// Returns whether the verdicts up to a checkpoint are in footers, and from the first unsealed chunk on in it.
     fn covers(&self, saved: &SavedCheckpoint) -> bool {
         let index = saved.checkpoint.index;
         let covered_from = saved.open.first().map_or(index.next(), |verdict| verdict.index);

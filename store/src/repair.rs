@@ -84,7 +84,11 @@ pub fn sealed_after(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) -> Resul
 ///
 /// The disk fails.
 pub fn write_copy(disk: &dyn Disk, chunk: LogIndex, offset: u64, bytes: Bytes) -> io::Result<()> {
-    let file = copy_file(chunk);
+    write_part(disk, copy_file(chunk), offset, bytes)
+}
+
+/// Writes a part of a file and syncs it. The part at offset 0 begins the file anew.
+pub(crate) fn write_part(disk: &dyn Disk, file: String, offset: u64, bytes: Bytes) -> io::Result<()> {
     let mut ops = Vec::new();
     if offset == 0 {
         ops.push(Op::Remove { file: file.clone() });

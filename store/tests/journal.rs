@@ -9,8 +9,10 @@ use bytes::Bytes;
 use common::{ManualScheduler, frame, frame_of, frames, verdict, wait_for};
 use evener_core::id::{ContextId, LogIndex, Position, Term};
 use evener_store::{
-    Checkpoint, Done, FileDisk, Frame, FrameKind, Journal, JournalSettings, OpenError,
+    Checkpoint, ChunkInfo, Disk, Done, FileDisk, Frame, FrameKind, Journal, JournalSettings, OpenError,
+    chunk::chunk_file,
     disk::{DiskImage, FaultyDisk, MemoryDisk, Op},
+    repair,
 };
 
 const SMALL_CHUNKS: JournalSettings = JournalSettings { chunk_bytes: 4096, recent_bytes_max: 10_000 };
@@ -54,6 +56,37 @@ fn a_chunk_that_is_applied_is_sealed() {
     let (journal, _) = Journal::open(disk, SMALL_CHUNKS).unwrap();
     assert_eq!(journal.chunks(), chunks);
     assert_eq!(journal.read(LogIndex(0), LogIndex(1000), usize::MAX).unwrap(), frames(0..300));
+}
+
+#[test]
+fn p8_verdicts_are_found_if_a_sealed_chunk_was_copied_between_unsealed_ones() {
+    for has_checkpoint in [false, true] {
+        let filled = || {
+            let disk = Arc::new(MemoryDisk::new());
+            let (journal, _) = Journal::open(disk.clone(), SMALL_CHUNKS).unwrap();
+            wait_for(|done| journal.append(frames(0..300), done).unwrap());
+            assert!(journal.record((0..300).map(verdict).collect()));
+            (disk, journal)
+        };
+        let ((other_disk, other), (disk, journal)) = (filled(), filled());
+        other.seal_full_chunks();
+        wait_for(|done| other.save_vote("x".into(), done));
+        if has_checkpoint {
+            let (index, term, membership, image) = (LogIndex(299), Term(1), Bytes::new(), Bytes::new());
+            wait_for(|done| journal.save_checkpoint(Checkpoint { index, term, membership, image }, done));
+        }
+        let ChunkInfo { first, bytes, .. } = other.chunks()[1];
+        let copy = other_disk.read(&chunk_file(first), 0, bytes as usize).unwrap();
+        repair::write_copy(&*disk, first, 0, copy.into()).unwrap();
+        repair::place_copy(&*disk, first, SMALL_CHUNKS.chunk_bytes).unwrap();
+
+        let (journal, recovered) = Journal::open(disk, SMALL_CHUNKS).unwrap();
+        assert_eq!(recovered.checkpoint.is_some(), has_checkpoint);
+        let _ = journal.record((0..300).map(verdict).collect());
+        for index in 0..300 {
+            assert_eq!(journal.verdict(LogIndex(index)).unwrap(), Some(verdict(index)));
+        }
+    }
 }
 
 fn journal_on(scheduler: &ManualScheduler) -> (FaultyDisk, Journal) {

@@ -29,6 +29,7 @@ use super::{
     log::Log,
     machine::Machine,
     network::{Call, ConnectionClass, Network, Peers},
+    polling::Polling,
     types::{Payload, RaftMember, Types, Vote, seeded},
 };
 use crate::{config::Raft as Settings, recovery::AppliedState};
@@ -45,13 +46,16 @@ pub(crate) enum WriteError {
 }
 
 /// An entry on its way into the log.
-pub(crate) struct Receipt(OneshotReceiverOf<Types, openraft::raft::ClientWriteResult<Types>>);
+pub(crate) struct Receipt(OneshotReceiverOf<Types, openraft::raft::ClientWriteResult<Types>>, Arc<Polling>);
 
 impl Receipt {
     /// Waits until it is applied, or known not to be in the log.
     pub(crate) async fn applied(self) -> Result<(LogIndex, Vec<Outcome>), WriteError> {
         match self.0.await {
-            Ok(Ok(written)) => Ok((LogIndex(written.log_id.index), written.data)),
+            Ok(Ok(written)) => {
+                self.1.record(false);
+                Ok((LogIndex(written.log_id.index), written.data))
+            }
             Ok(Err(ClientWriteError::ForwardToLeader(to))) => Err(WriteError::NotLeader(to.leader_id.map(NodeId))),
             Ok(Err(ClientWriteError::LogEntryDiscarded(_))) => {
                 Err(WriteError::Unknown("the leader changed while the entry was under way".into()))
@@ -203,6 +207,7 @@ pub(crate) struct Consensus {
     me: NodeId,
     seed: u64,
     network: Network,
+    polling: Arc<Polling>,
     /// The last term for which a successor of an exited leader has asked this node for its vote with a shorter log.
     refused: Arc<watch::Sender<Term>>,
 }
@@ -220,11 +225,12 @@ impl Consensus {
         let config = openraft_config(settings).map_err(|error| format!("failed to set up consensus: {error}"))?;
         let machine = Machine::new(applied_state);
         let network = Network::new(peers);
-        let mut log = Log::new(journal);
+        let mut log = Log::new(journal.clone());
+        let polling = Arc::new(Polling::new(settings.poll_time, move |time| journal.set_poll_time(time)));
         log.raise_vote().await.map_err(|error| format!("failed to start consensus: {error}"))?;
         let raft = seeded(seed, Raft::new(me.0, Arc::new(config), network.clone(), log, machine)).await;
         let raft = raft.map_err(|fatal| format!("failed to start consensus: {}", describe(&fatal)))?;
-        Ok(Self { raft, me, seed, network, refused: Arc::default() })
+        Ok(Self { raft, me, seed, network, polling, refused: Arc::default() })
     }
 
     /// Returns this member's node id.
@@ -242,9 +248,10 @@ impl Consensus {
 
     /// Submits a payload to the log. Payloads submitted one after the other have that order in the log.
     pub(crate) async fn submit(&self, payload: Payload) -> Result<Receipt, WriteError> {
+        self.polling.record(true);
         let (responder, receipt) = OneshotResponder::new_pair();
         match self.raft.client_write_ff(payload, Some(responder)).await {
-            Ok(()) => Ok(Receipt(receipt)),
+            Ok(()) => Ok(Receipt(receipt, self.polling.clone())),
             Err(_) => Err(WriteError::NotLeader(None)),
         }
     }
@@ -405,6 +412,8 @@ impl Consensus {
             // A malformed request ends the stream; the leader opens another.
             .take_while(|request| std::future::ready(request.is_ok()))
             .filter_map(|request| std::future::ready(request.ok()));
+        let polling = self.polling.clone();
+        let requests = requests.inspect(move |request| polling.record(!request.entries.is_empty()));
         self.appended(requests).map(|answer| answer.map(|answer| answer.to_bytes()))
     }
 

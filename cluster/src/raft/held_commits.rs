@@ -1,36 +1,16 @@
 //! Requests to a follower that only report a commit. While a writer appends again as soon as it is answered, they are
-//! held and sent with the next entry: on their own, they would wake the follower once more for each append.
+//! held and sent with the next entry: on their own, they would wake the follower once more for each append. At
+//! other times they are sent at once, since handlers on the follower wait for them.
 
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-/// An entry within this time after a commit counts as the answered writer's next append.
-const QUICK: Duration = Duration::from_micros(400);
-/// Commits are held after so many such entries in a row. Appends that arrive independently of each other seldom do
-/// that, and their handlers on the follower wait for the commit.
-const QUICK_ENTRIES_MIN: u32 = 4;
+use super::pace::Pace;
+
 /// The longest time for which a commit is held.
 const HOLD_TIME: Duration = Duration::from_millis(1);
-
-/// How soon entries have followed commits.
-#[derive(Default)]
-struct Pace {
-    /// When the first commit since the last entry was reported.
-    committed: Option<Instant>,
-    quick_entries: u32,
-}
-
-impl Pace {
-    fn record(&mut self, has_entries: bool) {
-        if !has_entries {
-            self.committed.get_or_insert_with(Instant::now);
-        } else if let Some(committed) = self.committed.take() {
-            self.quick_entries = if committed.elapsed() <= QUICK { self.quick_entries.saturating_add(1) } else { 0 };
-        }
-    }
-}
 
 /// Returns all requests in their order, some of those without entries later.
 pub(super) fn with_commits_held<R>(
@@ -41,7 +21,7 @@ pub(super) fn with_commits_held<R>(
         let (first, mut next) = (requests.next().await?, None);
         pace.record(has_entries(&first));
         if !has_entries(&first) {
-            if pace.quick_entries >= QUICK_ENTRIES_MIN {
+            if pace.is_quick() {
                 next = timeout(HOLD_TIME, requests.next()).await.ok().flatten();
                 next.iter().for_each(|next| pace.record(has_entries(next)));
             } else {
@@ -56,7 +36,7 @@ pub(super) fn with_commits_held<R>(
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::sleep_until;
+    use tokio::time::{Instant, sleep_until};
 
     use super::*;
 
@@ -84,5 +64,11 @@ mod tests {
     async fn a_commit_is_held_only_after_several_quick_entries_and_not_for_long() {
         assert_eq!(delays(&[0, 0, 0, 9, 0, 9]).await, [0; 6]);
         assert_eq!(delays(&[0, 0, 0, 0, 0, 9, 9]).await, [0, 0, 0, 0, 0, 1, 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn commits_are_still_held_after_a_late_entry_but_not_after_three_or_a_pause() {
+        assert_eq!(delays(&[&[0; 50][..], &[9; 5]].concat()).await[50..], [1, 1, 1, 0, 0]);
+        assert_eq!(delays(&[&[0; 50][..], &[10; 2]].concat()).await[50..], [1, 0]);
     }
 }

@@ -9,6 +9,8 @@ mod layout;
 mod log;
 mod machine;
 mod network;
+mod pace;
+mod polling;
 mod types;
 
 #[cfg(any(test, feature = "testing"))]

@@ -93,7 +93,7 @@ pub(super) fn config(
     config.weight = settings.weight.get();
     config.seed = seed;
     config.random_id = Uuid::from_u64_pair(seed, seed.rotate_left(32) ^ INCARNATION_SALT);
-    config.raft = Raft::new(settings.heartbeat, settings.election);
+    config.raft = Raft { poll_time: settings.poll_time, ..Raft::new(settings.heartbeat, settings.election) };
     config.lease = settings.lease;
     config.describe = crate::describe::refusal_reason;
     if let Some(size) = settings.chunk_bytes {
@@ -101,6 +101,7 @@ pub(super) fn config(
     }
     config.disk_reserve = settings.disk_reserve.map(|size| size.0);
     config.scrub_bytes_per_second = settings.scrub_rate.0;
+    config.copy_bytes_per_second = settings.copy_rate.0;
     config
 }
 
@@ -168,6 +169,7 @@ mod tests {
             (config(&Settings::default(), true, String::new(), 0, std::iter::empty()), Config::new("n", "l"));
         assert_eq!((set.raft, set.lease, set.disk_reserve), (own.raft, own.lease, own.disk_reserve));
         assert_eq!((set.journal, set.scrub_bytes_per_second), (own.journal, own.scrub_bytes_per_second));
+        assert_eq!(set.copy_bytes_per_second, own.copy_bytes_per_second);
     }
 
     #[test]

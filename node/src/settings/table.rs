@@ -158,6 +158,12 @@ settings! {
     "store.scrub_rate" scrub_rate: Size = "4MiB", "scrub-rate",
         "Read and check this much of the data per second, to find and repair damage early; 0 checks nothing",
         "64 GiB in less than five hours, at less than a hundredth of a processor core";
+    "store.copy_rate" copy_rate: Size = "48MiB", "copy-rate",
+        "Copy at most this much per second from another member, while the node starts; 0 sets no limit",
+        "a gigabyte in half a minute, while appends are hardly slower";
+    "store.poll_time" poll_time: Duration = "1ms", "poll-time",
+        "While a writer appends without a pause, poll this long for its next append; 0s saves the processor time",
+        "such a writer is a fifth faster on a virtual machine; the thread yields to all others";
     "processing.handler_threads" handler_threads: Option<NonZeroU32> = "", "handler-threads",
         "Number of threads for handlers. If unset, the number of processor cores, at least two",
         "handlers must not delay heartbeats, so they have threads of their own";

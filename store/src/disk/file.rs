@@ -179,6 +179,10 @@ impl Disk for FileDisk {
         }));
     }
 
+    fn set_poll_time(&self, time: Duration) {
+        self.job_queue.set_poll_time(time);
+    }
+
     fn perform(&self, ops: Vec<Op>) -> io::Result<()> {
         ops.into_iter().try_for_each(|op| self.directory.perform(op))
     }

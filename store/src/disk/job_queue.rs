@@ -2,47 +2,60 @@
 
 use std::{
     sync::{
-        Mutex,
-        mpsc::{Receiver, Sender, channel},
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering::Relaxed},
+        mpsc::{Receiver, Sender, TryRecvError, channel},
     },
     thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
-
-/// How long the thread polls for the next job before it sleeps, if the last job arrived within this time.
-/// Waking the thread takes a sixth of the time of a single writer's append.
-const POLL_TIME: Duration = Duration::from_micros(180);
 
 /// A job, which returns whether its write was short. The thread does not poll after a long write, because other
 /// threads then need the processor.
 type Job = Box<dyn FnOnce() -> bool + Send>;
 
 /// Runs jobs until there are no more senders.
-fn run_all(inbox: &Receiver<Job>) {
-    let mut polls = false;
-    loop {
-        let idle = Instant::now();
-        let polling = std::iter::repeat_with(|| inbox.try_recv().ok());
-        let polled = polling.take_while(|job| job.is_some() || (polls && idle.elapsed() < POLL_TIME)).flatten().next();
-        let Some(job) = polled.or_else(|| inbox.recv().ok()) else { return };
-        polls = idle.elapsed() < POLL_TIME;
+fn run_all(inbox: &Receiver<Job>, poll_micros: &AtomicU64) {
+    let mut poll_time = Duration::ZERO;
+    while let Some(job) = poll(inbox, poll_time).or_else(|| inbox.recv().ok()) {
+        let mut are_short = true;
         for job in [job].into_iter().chain(inbox.try_iter()) {
-            polls &= job();
+            are_short &= job();
+        }
+        poll_time = Duration::from_micros(if are_short { poll_micros.load(Relaxed) } else { 0 });
+    }
+}
+
+/// Returns the next job if it arrives within this time. Other threads have the processor whenever they need it.
+fn poll(inbox: &Receiver<Job>, time: Duration) -> Option<Job> {
+    let begun = Instant::now();
+    while begun.elapsed() < time {
+        match inbox.try_recv() {
+            Err(TryRecvError::Empty) => thread::yield_now(),
+            found => return found.ok(),
         }
     }
+    None
 }
 
 /// Runs jobs one after the other. Dropping it waits for the last one.
 pub(super) struct JobQueue {
     jobs: Option<Mutex<Sender<Job>>>,
     thread: Option<JoinHandle<()>>,
+    poll_micros: Arc<AtomicU64>,
 }
 
 impl JobQueue {
     pub(super) fn start(name: &str) -> std::io::Result<Self> {
-        let (jobs, inbox) = channel::<Job>();
-        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || run_all(&inbox))?;
-        Ok(Self { jobs: Some(Mutex::new(jobs)), thread: Some(thread) })
+        let ((jobs, inbox), poll_micros) = (channel::<Job>(), Arc::<AtomicU64>::default());
+        let micros = poll_micros.clone();
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || run_all(&inbox, &micros))?;
+        Ok(Self { jobs: Some(Mutex::new(jobs)), thread: Some(thread), poll_micros })
+    }
+
+    /// Sets how long the thread polls for the next job before it sleeps.
+    pub(super) fn set_poll_time(&self, time: Duration) {
+        self.poll_micros.store(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Relaxed);
     }
 
     pub(super) fn run(&self, job: Job) {
@@ -70,13 +83,15 @@ mod tests {
     #[test]
     fn p1_all_jobs_run_in_order_whether_the_thread_polls_or_sleeps() {
         let (queue, (done, results)) = (JobQueue::start("test").unwrap(), channel());
+        let poll_time = Duration::from_micros(200);
+        queue.set_poll_time(poll_time);
         for nth in 0..600_u32 {
             let done = done.clone();
             queue.run(Box::new(move || done.send(nth).is_ok() && nth % 5 > 0));
             if nth < 500 {
                 assert_eq!(results.recv(), Ok(nth));
                 // The next job arrives before the end of the polling, about then, or after it.
-                let next = Instant::now() + POLL_TIME * (nth % 7) / 4;
+                let next = Instant::now() + poll_time * (nth % 7) / 4;
                 while Instant::now() < next {}
             }
         }

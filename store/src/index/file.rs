@@ -23,7 +23,6 @@ use evener_core::{
     time::Timestamp,
 };
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
 
 use super::{
     checksums::BlockChecksum,
@@ -62,6 +61,11 @@ pub(super) fn entries_of(name: &str) -> Option<(LogIndex, LogIndex)> {
     let (first, next) = name.strip_suffix(".index")?.split_once('-')?;
     let range = (LogIndex(first.parse().ok()?), LogIndex(next.parse().ok()?));
     (file_name(range.0, range.1).strip_prefix(DIRECTORY)?.strip_prefix('/')? == name).then_some(range)
+}
+
+/// Returns the same by its name in the data directory.
+pub(crate) fn entries_in(file: &str) -> Option<(LogIndex, LogIndex)> {
+    entries_of(file.strip_prefix(DIRECTORY)?.strip_prefix('/')?)
 }
 
 /// The contents of an index file.
@@ -404,13 +408,13 @@ impl Part for FileContext {
     }
 
     fn flag_ids(&self, ids: &[WantedId], flags: &mut [bool]) {
+        self.id_filter.preload(ids.iter().map(|id| &id.probe));
         ids.iter().zip(flags).for_each(|(id, flag)| *flag |= self.id_filter.may_match(&id.probe));
     }
 
     fn with_ids(&self, ids: &[WantedId], found: &mut Vec<(usize, Position)>) -> io::Result<()> {
-        // First the filter for all of them: the processor loads the memory for several keys at the same time.
-        let passed: SmallVec<[bool; 256]> = ids.iter().map(|id| self.id_filter.may_match(&id.probe)).collect();
-        for (nth, &WantedId { key, .. }) in ids.iter().enumerate().filter(|(nth, _)| passed[*nth]) {
+        self.id_filter.preload(ids.iter().map(|id| &id.probe));
+        for (nth, &WantedId { key, .. }) in ids.iter().enumerate().filter(|it| self.id_filter.may_match(&it.1.probe)) {
             let mut records = self.ids.list();
             let mut at = records.lower_bound(0, records.len(), key)?;
             while at < records.len() {

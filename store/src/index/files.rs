@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::{
     CompletePart, Index, OnDamage, Parts, Shared,
-    file::{FilePart, FileRange, entries_of},
+    file::{FilePart, FileRange, entries_in, entries_of},
     memory::MemoryPart,
     name::{NameKey, NameKind},
     pages::{self, DIRECTORY, UNFINISHED},
@@ -31,7 +31,7 @@ use crate::{
 /// The events after which the newest part is written to a file: some twenty megabytes in memory.
 pub const PART_EVENTS: usize = 128 << 10;
 /// The names after which it is written in any case: they take most of the memory, about a hundred bytes each.
-pub const PART_NAMES: usize = 160 << 10;
+pub const PART_NAMES: usize = 192 << 10;
 /// The files of one size that are merged into a larger one.
 const MERGED_FILES: usize = 8;
 
@@ -272,8 +272,7 @@ impl Index {
             };
             let damage = error.get_ref().and_then(|inner| inner.downcast_ref::<Damage>());
             let Some(file) = damage.map(|damage| damage.file.clone()) else { return Err(error) };
-            let range = file.strip_prefix(DIRECTORY).and_then(|name| entries_of(name.strip_prefix('/')?));
-            let Some(range) = range.filter(|_| last.as_ref() != Some(&file)) else { return Err(error) };
+            let Some(range) = entries_in(&file).filter(|_| last.as_ref() != Some(&file)) else { return Err(error) };
             tracing::warn!(%error, "an index file is damaged; building it again from the log");
             self.rebuild(range)?;
             last = Some(file);

@@ -15,14 +15,14 @@ use super::{
     id_key::{WantedId, key_of},
     locations::{EventLocation, EventLocations},
     name::{Name, NameKind},
-    name_table::{KnownName, NAMES_AT_ONCE, NameTable},
+    name_table::{KnownName, NAMES_AT_ONCE, NameTable, Posting},
     part::Part,
     postings::{Ordinal, PostingsList, ordinal, rank},
     slots::Slots,
 };
 
-/// The ids that are loaded into the cache of the processor together.
-const IDS_AT_ONCE: usize = 256;
+/// The names that an event is expected to have: its type, its stream and a few tags.
+const NAMES_PER_EVENT: usize = 6;
 
 /// An append to add to the index.
 #[derive(Debug)]
@@ -33,6 +33,14 @@ pub(super) struct IndexedAppend<'e, E> {
     pub command: u32,
     /// Its events.
     pub events: &'e [E],
+}
+
+/// The names and ids of the events of an entry, looked up in the context to which they are added.
+#[derive(Debug, Default)]
+pub(super) struct Additions<'e> {
+    postings: SmallVec<[Posting<'e>; 8]>,
+    id_keys: SmallVec<[u64; 2]>,
+    has_underived_ids: bool,
 }
 
 /// The events of consecutive entries of the log.
@@ -77,57 +85,65 @@ impl MemoryPart {
         self.contexts.values().map(|context| context.names.len()).sum()
     }
 
-    /// Adds the appends of one entry. The first one starts at the head of the context.
+    /// Makes sure that it has a context, which then begins at this position.
+    pub(super) fn begin_context(&mut self, context: ContextId, first: Position) {
+        self.contexts.entry(context).or_insert_with(|| MemoryContext { first, ..MemoryContext::default() });
+    }
+
+    /// Adds the appends of one entry, which were [prepared](MemoryContext::prepare) since the last change.
     pub(super) fn add(
         &mut self,
         index: LogIndex,
         recorded: Timestamp,
         context: ContextId,
         appends: &[IndexedAppend<'_, impl EventContent>],
+        additions: &Additions<'_>,
     ) {
-        let Some(IndexedAppend { first, .. }) = appends.first() else { return };
-        let known = self.contexts.entry(context).or_insert_with(|| MemoryContext::starting_at(*first));
-        known.add(index, recorded, appends);
+        let known = self.contexts.get_mut(&context).expect("the appends were prepared in it");
+        let start = known.first.0;
+        known.locations.add(index, recorded, appends.iter().map(|added| (added.first.0 - start, added.command)));
+        known.add(additions);
         self.next = index.next();
-        self.events += appends.iter().map(|append| append.events.len()).sum::<usize>();
+        self.events += additions.id_keys.len();
     }
 }
 
 impl MemoryContext {
-    fn starting_at(first: Position) -> Self {
-        Self { first, ..Self::default() }
-    }
-
-    fn add(&mut self, index: LogIndex, recorded: Timestamp, appends: &[IndexedAppend<'_, impl EventContent>]) {
-        let (start, first) = (self.first.0, self.id_keys.len());
-        self.locations.add(index, recorded, appends.iter().map(|added| (added.first.0 - start, added.command)));
-        let mut postings = SmallVec::<[_; NAMES_AT_ONCE + 16]>::new();
+    /// Does the part of adding the appends of one entry that changes nothing. The first one starts at its head.
+    pub(super) fn prepare<'e>(&self, appends: &[IndexedAppend<'e, impl EventContent>]) -> Additions<'e> {
+        let (events, names) = (appends.iter().map(|added| added.events.len()).sum(), &self.names);
+        let (mut additions, mut looked_up) = (Additions::default(), 0);
+        let Additions { postings, id_keys, has_underived_ids } = &mut additions;
+        postings.reserve_exact(NAMES_PER_EVENT * events);
+        id_keys.reserve_exact(events);
         for added in appends {
-            assert_eq!(added.first, self.head(), "positions have no gaps");
+            assert_eq!(added.first.0, self.head().0 + id_keys.len() as u64, "positions have no gaps");
             for event in added.events {
-                let (names, at) = (&self.names, ordinal(self.id_keys.len() as u64));
+                let at = ordinal((self.id_keys.len() + id_keys.len()) as u64);
                 postings.push(names.posting(NameKind::Type, event.kind(), at));
                 if let Some(stream) = event.stream() {
                     postings.push(names.posting(NameKind::Stream, stream, at));
                 }
                 event.tags().for_each(|tag| postings.push(names.posting(NameKind::Tag, tag, at)));
-                while postings.len() >= NAMES_AT_ONCE {
-                    self.names.add(&postings[..NAMES_AT_ONCE]);
-                    postings.drain(..NAMES_AT_ONCE);
+                if postings.len() >= looked_up + NAMES_AT_ONCE {
+                    names.look_up(&mut postings[looked_up..]);
+                    looked_up = postings.len();
                 }
-                self.has_underived_ids |= !Event::may_be_derived(event.id());
-                self.id_keys.push(key_of(event.id()));
+                *has_underived_ids |= !Event::may_be_derived(event.id());
+                id_keys.push(key_of(event.id()));
             }
         }
-        self.names.add(&postings);
-        let Self { id_keys, ids, hasher, .. } = self;
-        let mut at = ordinal(first as u64);
-        for keys in id_keys[first..].chunks(IDS_AT_ONCE) {
-            ids.preload(keys.iter().map(|key| hash(hasher, *key)));
-            for key in keys {
-                ids.insert(hash(hasher, *key), at);
-                at += 1;
-            }
+        names.look_up(&mut postings[looked_up..]);
+        self.ids.preload(id_keys.iter().map(|key| hash(&self.hasher, *key)));
+        additions
+    }
+
+    fn add(&mut self, additions: &Additions<'_>) {
+        self.names.add(&additions.postings);
+        self.has_underived_ids |= additions.has_underived_ids;
+        for key in &additions.id_keys {
+            self.ids.insert(hash(&self.hasher, *key), ordinal(self.id_keys.len() as u64));
+            self.id_keys.push(*key);
         }
     }
 

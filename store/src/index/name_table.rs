@@ -7,7 +7,6 @@ use std::{
 };
 
 use hashbrown::DefaultHashBuilder;
-use smallvec::SmallVec;
 
 use super::{
     name::NameKind,
@@ -63,6 +62,8 @@ pub(super) struct Posting<'n> {
     text: &'n [u8],
     hash: u32,
     at: Ordinal,
+    /// The number of the name, if that was [looked up](NameTable::look_up) and found.
+    number: u32,
 }
 
 impl KnownName {
@@ -82,42 +83,44 @@ impl NameTable {
     pub(super) fn posting<'n>(&self, kind: NameKind, text: &'n str, at: Ordinal) -> Posting<'n> {
         let mut hasher = self.hasher.build_hasher();
         hasher.write(text.as_bytes());
-        Posting { kind, text: text.as_bytes(), hash: (hasher.finish() >> 32) as u32 ^ kind as u32, at }
+        Posting { kind, text: text.as_bytes(), hash: (hasher.finish() >> 32) as u32 ^ kind as u32, at, number: NONE }
     }
 
-    /// Adds postings in the order of their events. A name counts once for an event.
-    pub(super) fn add(&mut self, postings: &[Posting<'_>]) {
-        for postings in postings.chunks(NAMES_AT_ONCE) {
-            for (posting, likely) in postings.iter().zip(self.preload(postings)) {
-                let likely = (likely != NONE).then_some(likely as usize).filter(|number| self.is_at(*number, posting));
-                match likely.or_else(|| self.number_of(posting)).map(|number| self.postings_mut(number)) {
-                    Some(known) if known.last() == Some(&posting.at) => {}
-                    Some(known) => {
-                        if known.len() == known.inline_size() {
-                            known.reserve(FIRST_ALLOCATED_POSTINGS - known.len());
-                        }
-                        known.push(posting.at);
-                    }
-                    None => self.insert(posting),
-                }
+    /// Finds the names of postings that it has, and loads what [`add`](Self::add) will change into the cache of the
+    /// processor. That is most of the work of adding them, and others can read the table meanwhile.
+    pub(super) fn look_up(&self, postings: &mut [Posting<'_>]) {
+        let Some(last) = self.len().checked_sub(1) else { return };
+        // Each step is a short loop over all names, so that their loads overlap.
+        self.numbers.preload(postings.iter().map(|posting| posting.hash));
+        postings.iter_mut().for_each(|posting| posting.number = self.numbers.find(posting.hash).next().unwrap_or(NONE));
+        let lists = || postings.iter().map(|posting| &self.name(last.min(posting.number as usize)).postings);
+        black_box(lists().fold(0, |all, list| all ^ list.capacity()));
+        black_box(lists().fold(0, |all, list| all ^ list.last().copied().unwrap_or(0)));
+        for posting in postings.iter_mut().filter(|posting| posting.number != NONE) {
+            if !self.is_at(posting.number as usize, posting) {
+                posting.number = NONE;
             }
         }
     }
 
-    /// Loads what [`add`](Self::add) will read into the cache of the processor, and returns the number that each name
-    /// probably has. Each step is a short loop over all names, so that their loads overlap.
-    fn preload(&self, postings: &[Posting<'_>]) -> SmallVec<[u32; NAMES_AT_ONCE]> {
-        self.numbers.preload(postings.iter().map(|posting| posting.hash));
-        let likely = postings.iter().map(|posting| self.numbers.find(posting.hash).next().unwrap_or(NONE));
-        let likely: SmallVec<_> = likely.collect();
-        let Some(last) = self.len().checked_sub(1) else { return likely };
-        let lists = || likely.iter().map(|number| &self.name(last.min(*number as usize)).postings);
-        black_box(lists().fold(0, |all, list| all ^ list.capacity()));
-        black_box(lists().fold(0, |all, list| all ^ list.last().copied().unwrap_or(0)));
-        likely
+    /// Adds postings in the order of their events. A name counts once for an event.
+    pub(super) fn add(&mut self, postings: &[Posting<'_>]) {
+        for posting in postings {
+            let number = if posting.number == NONE { self.number_of(posting) } else { Some(posting.number as usize) };
+            match number.map(|number| self.postings_mut(number)) {
+                Some(known) if known.last() == Some(&posting.at) => {}
+                Some(known) => {
+                    if known.len() == known.inline_size() {
+                        known.reserve(FIRST_ALLOCATED_POSTINGS - known.len());
+                    }
+                    known.push(posting.at);
+                }
+                None => self.insert(posting),
+            }
+        }
     }
 
-    fn insert(&mut self, &Posting { kind, text, hash, at }: &Posting<'_>) {
+    fn insert(&mut self, &Posting { kind, text, hash, at, .. }: &Posting<'_>) {
         let number = u32::try_from(self.len()).expect("a part has less than 2^32 names");
         self.numbers.insert(hash, number);
         let mut bytes = [0; SHORT_BYTES_MAX];
@@ -213,7 +216,10 @@ mod tests {
                 events.push(at);
                 events.dedup();
             }
-            postings.chunks(together).for_each(|postings| table.add(postings));
+            for postings in postings.chunks_mut(together) {
+                table.look_up(postings);
+                table.add(postings);
+            }
             let found = table.names().map(|name| {
                 let (kind, text) = table.text_of(name);
                 ((kind as u8, text), name.postings.to_vec())

@@ -17,13 +17,13 @@ use crate::{
 };
 
 /// The directory of index files.
-pub(super) const DIRECTORY: &str = "index";
+pub(crate) const DIRECTORY: &str = "index";
 /// The bytes of a page.
 pub(super) const PAGE_BYTES: usize = 4096;
 /// The bytes of its content.
 pub(super) const CONTENT_BYTES: usize = PAGE_BYTES - 4;
 /// The end of the name of a file that is being written.
-pub(super) const UNFINISHED: &str = ".new";
+pub(crate) const UNFINISHED: &str = ".new";
 const NOT_WHOLE: &str = "the file does not end with a whole page";
 /// The bytes written at a time.
 const WRITE_BYTES: usize = 1 << 20;

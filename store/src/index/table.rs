@@ -31,6 +31,8 @@ const SEQUENTIAL: usize = 32;
 const WORD_BYTES: usize = 16;
 /// The records beside the last result in which a search looks first.
 const NEAR: u64 = 8;
+/// The fences beside the likely one in which a search looks first.
+const NEAR_FENCES: usize = 16;
 
 /// The numbers of a record, with zeros after the last column.
 pub(super) type Columns = [u64; COLUMNS_MAX];
@@ -357,12 +359,13 @@ impl<R: Record> List<'_, R> {
             (from, to) = (known.start, known.end);
         } else {
             let fences = &self.table.fences;
-            let after = fences.partition_point(|fence| fence.nth <= from);
-            let end = after + fences[after..].partition_point(|fence| fence.nth < to);
-            let next = after + fences[after..end].partition_point(|fence| fence.key < key);
+            let after = if from == 0 { 1 } else { fences.partition_point(|fence| fence.nth <= from) };
+            let is_rest = to == self.table.len();
+            let end = if is_rest { fences.len() } else { fences.partition_point(|fence| fence.nth < to).max(after) };
+            let next = after + fences_before(&fences[after..end], key);
             to = if next < end { fences[next].nth } else { to };
             from = if next > after { fences[next - 1].nth } else { from };
-            self.enter(from)?;
+            self.enter_block(next.saturating_sub(1), from)?;
         }
         Ok(search(from, to, |nth| self.key(nth) < key) - self.first)
     }
@@ -389,11 +392,17 @@ impl<R: Record> List<'_, R> {
 
     #[inline(never)]
     fn enter_other(&mut self, record: u64) -> io::Result<()> {
-        let Table { fences, place, file, .. } = self.table;
+        let fences = &self.table.fences;
         let starts_before = |nth: usize| fences.get(nth).is_some_and(|fence| fence.nth <= record);
         let next = self.block.nth + 1;
         let is_next = starts_before(next) && !starts_before(next + 1);
         let nth = if is_next { next } else { fences.partition_point(|fence| fence.nth <= record).saturating_sub(1) };
+        self.enter_block(nth, record)
+    }
+
+    /// Goes to a block, which should have this record.
+    fn enter_block(&mut self, nth: usize, record: u64) -> io::Result<()> {
+        let Table { fences, place, file, .. } = self.table;
         let held = self.window.len().div_ceil(CONTENT_BYTES);
         if !(self.loaded..self.loaded + held).contains(&nth) {
             let from = (nth * CONTENT_BYTES) as u64;
@@ -415,6 +424,18 @@ impl<R: Record> List<'_, R> {
         self.block = Block { nth, from: to - records, to, bit: at * 8 + block.bit, ..block };
         Ok(())
     }
+}
+
+/// Returns the number of fences before a key. Keys are hashes in most tables, so it looks first where the key would be
+/// if they were evenly distributed: each step of a binary search in a large table waits for the memory.
+fn fences_before(fences: &[Fence], key: u64) -> usize {
+    let [first, .., last] = fences else { return fences.partition_point(|fence| fence.key < key) };
+    let share = key.saturating_sub(first.key) as f64 / last.key.saturating_sub(first.key).max(1) as f64;
+    let likely = ((share * fences.len() as f64) as usize).min(fences.len() - 1);
+    let (from, to) = (likely.saturating_sub(NEAR_FENCES), fences.len().min(likely + NEAR_FENCES));
+    let is_near = (from == 0 || fences[from].key < key) && (to == fences.len() || fences[to - 1].key >= key);
+    let (from, to) = if is_near { (from, to) } else { (0, fences.len()) };
+    from + fences[from..to].partition_point(|fence| fence.key < key)
 }
 
 /// Returns the last bytes of a window as a word.
@@ -529,6 +550,19 @@ mod tests {
                 prop_assert_eq!(list.lower_bound(low as u64, high as u64, key).unwrap(), expected as u64);
                 let (mut part, len) = (table.part(low as u64, high as u64), (high - low) as u64);
                 prop_assert_eq!(part.lower_bound(0, len, key).unwrap(), (expected - low) as u64);
+            }
+        }
+
+        #[test]
+        fn fences_are_found_however_their_keys_are_distributed(
+            mut keys in prop::collection::vec(any::<u64>(), 0..200),
+            shifts in prop_oneof![Just(1_u64), Just(64)],
+        ) {
+            keys.iter_mut().for_each(|key| *key >>= *key % shifts);
+            keys.sort_unstable();
+            let fences: Vec<_> = keys.iter().map(|key| Fence { nth: 0, key: *key }).collect();
+            for key in keys.iter().flat_map(|key| [*key, key.wrapping_add(1)]).chain([0, u64::MAX]) {
+                prop_assert_eq!(fences_before(&fences, key), keys.partition_point(|other| *other < key));
             }
         }
 

@@ -425,7 +425,8 @@ fn p10_a_query_that_must_not_wait_fails_instead_of_repairing_a_file() {
 #[test]
 fn p10_a_part_with_too_many_names_is_completed_however_few_its_events_are() {
     let event = |nth| Event { tags: (0..1_024).map(|tag| format!("{nth}.{tag}")).collect(), ..Event::default() };
-    let log = Log::new((0..160).map(|nth| (0, vec![samples::SampleCommand::Stored(vec![event(nth)])])).collect());
+    let stored = |nth| samples::SampleCommand::Stored(vec![event(nth)]);
+    let log = Log::new((0..PART_NAMES / 1_024).map(|nth| (0, vec![stored(nth)])).collect());
     let index = Index::open(Arc::new(MemoryDisk::new()), CLUSTER, &Log::default().journal()).unwrap();
     for (at, recorded, entry, outcomes) in &log.entries {
         assert!(!index.complete_recent_part(usize::MAX));

@@ -25,6 +25,11 @@ pub struct ChunkPart {
 }
 
 impl Journal {
+    /// Starts to load bytes of a chunk's file that will be read soon.
+    pub fn prefetch_chunk(&self, chunk: LogIndex, offset: u64, len: u64) {
+        self.inner.disk.prefetch(&chunk_file(chunk), offset, len);
+    }
+
     /// Reads at most `bytes_max` bytes of a chunk's file from `offset` on, for a copy of the log up to frame `last`,
     /// which must be applied and durable. Returns `None` if there is no such chunk.
     pub fn read_chunk(

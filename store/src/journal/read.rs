@@ -90,7 +90,7 @@ impl Journal {
     pub(crate) fn prefetch(&self, index: LogIndex, wanted: impl FnOnce(usize) -> usize) {
         if let Some((FrameLocation { chunk, offset }, len)) = self.payload_on_disk(index) {
             let header = FRAME_HEADER_BYTES as u64;
-            self.inner.disk.prefetch(&chunk_file(chunk), offset - header, header + wanted(len) as u64);
+            self.prefetch_chunk(chunk, offset - header, header + wanted(len) as u64);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use evener_store::{chunk::CHUNK_DIR, disk::Op, events::Query};
+use evener_store::{chunk::CHUNK_DIR, derived, disk::Op, events::Query};
 
 use super::*;
 
@@ -231,6 +231,75 @@ async fn a_new_node_copies_the_sealed_chunks_as_files() {
     cluster.join(6).await.unwrap();
     cluster.same().await;
     cluster.assert_whole(6, 200).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_copies_the_index_and_the_checkpoint_and_needs_neither() {
+    let mut cluster = TestCluster::configured(58, 3, |config| config.scrub_bytes_per_second = 0).await;
+    for id in 0..200 {
+        cluster.append(1, id).await.unwrap();
+    }
+    cluster.same().await;
+    let index_files = |cluster: &TestCluster, nth: u64| derived::index_files(&cluster.disks[&nth]).unwrap();
+    let join = async |cluster: &mut TestCluster, nth: u64| {
+        let config = cluster.config(nth);
+        // It would not write such files itself.
+        let checkpoint = crate::config::Checkpoint::default();
+        cluster.start(Config { join: vec!["n1:7000".into()], checkpoint, ..config }).await.unwrap();
+        let head = cluster.nodes[&nth].events().head(ContextId::DEFAULT);
+        cluster.same().await;
+        cluster.assert_whole(nth, 200).await;
+        head.0
+    };
+    let files = index_files(&cluster, 1);
+    assert!(join(&mut cluster, 4).await >= 180, "it has applied most of the log before it takes part");
+    assert!(files.len() > 1 && index_files(&cluster, 4).starts_with(&files), "{files:?}");
+
+    for (nth, (file, fault)) in (5..).zip([(&*files[0], Fault::Flip(0)), (derived::CHECKPOINT, Fault::Flip(500))]) {
+        let op = damage(&cluster.disks[&1], file, fault).unwrap();
+        cluster.disks[&1].perform(vec![op]).unwrap();
+        join(&mut cluster, nth).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p1_a_new_node_that_crashes_at_any_moment_of_its_copy_joins_with_all_events() {
+    let mut cluster = TestCluster::bootstrapped(59, 3).await;
+    let (mut events, mut checkpoints) = (0, BTreeSet::new());
+    cluster.disks.insert(4, disk());
+    for round in 0.. {
+        for _ in 0..if round == 0 { 150 } else { 3 } {
+            cluster.append(1, events).await.unwrap();
+            events += 1;
+        }
+        let config = cluster.config(4);
+        let (_, starting) = cluster.starting(Config { join: vec![format!("n{}:7000", 1 + round % 3)], ..config });
+        if let Ok(started) = timeout(Duration::from_millis(3 * round), starting).await {
+            cluster.nodes.insert(4, started.unwrap());
+            break;
+        }
+        cluster.net.kill("n4");
+        let disk = cluster.disks[&4].crash(round);
+        checkpoints.insert(["checkpoint.new", "checkpoint"].map(|file| disk.len(file).unwrap().is_some()));
+        cluster.disks.insert(4, disk);
+    }
+    assert!(checkpoints.len() > 1, "it was interrupted before and after the copy of the checkpoint");
+    cluster.same().await;
+    cluster.assert_whole(4, events as u64).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_is_as_fast_as_its_limit_allows() {
+    let mut cluster = TestCluster::bootstrapped(60, 3).await;
+    for id in 0..200 {
+        cluster.append(1, id).await.unwrap();
+    }
+    let bytes: u64 = cluster.nodes[&1].journal.chunks().iter().filter_map(|it| it.hash.map(|_| it.bytes)).sum();
+    for (nth, copy_bytes_per_second, seconds) in [(4, bytes / 5, 5..100), (5, 0, 0..1)] {
+        let (config, begun) = (cluster.config(nth), Instant::now());
+        cluster.start(Config { join: vec!["n1:7000".into()], copy_bytes_per_second, ..config }).await.unwrap();
+        assert!(seconds.contains(&begun.elapsed().as_secs()), "{:?}", begun.elapsed());
+    }
 }
 
 #[tokio::test(start_paused = true)]
