@@ -188,6 +188,7 @@ impl Value for Duration {
         let (number, unit) = split_unit(text);
         let number: f64 = number.parse().map_err(|_| wrong())?;
         let seconds = match unit {
+            "us" => number / 1_000_000.0,
             "ms" => number / 1_000.0,
             "s" => number,
             "m" => number * 60.0,
@@ -199,8 +200,11 @@ impl Value for Duration {
     }
 
     fn show(&self) -> String {
-        let millis = self.as_millis();
-        if millis.is_multiple_of(1_000) { format!("{}s", millis / 1_000) } else { format!("{millis}ms") }
+        match self.as_micros() {
+            micros if micros.is_multiple_of(1_000_000) => format!("{}s", micros / 1_000_000),
+            micros if micros.is_multiple_of(1_000) => format!("{}ms", micros / 1_000),
+            micros => format!("{micros}us"),
+        }
     }
 }
 
@@ -289,6 +293,8 @@ mod tests {
         check::<Duration>("500ms", Some("500ms"));
         check::<Duration>("5s", Some("5s"));
         check::<Duration>("1.5s", Some("1500ms"));
+        check::<Duration>("0.5ms", Some("500us"));
+        check::<Duration>("250us", Some("250us"));
         check::<Duration>("2m", Some("120s"));
         check::<Duration>("5", None);
         check::<Duration>("-5s", None);
