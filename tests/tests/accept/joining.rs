@@ -13,7 +13,8 @@ async fn three_ready_nodes_continue_without_the_first() {
     cluster.kill("n1").await;
     cluster.run_ok(&["append", "a", "--type", "t.v1"]).await;
     let status = cluster.status().await;
-    assert_eq!((status.voters, status.may_lose), (3, 1), "{status:?}");
+    // The first node may or may not be known as lost by now.
+    assert_eq!((status.voters, status.may_lose), (3, status.members[0].alive.into()), "{status:?}");
     cluster.run_ok(&["wait", "voters", "3"]).await;
 }
 
