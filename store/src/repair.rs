@@ -87,7 +87,7 @@ pub fn write_copy(disk: &dyn Disk, chunk: LogIndex, offset: u64, bytes: Bytes) -
     write_part(disk, copy_file(chunk), offset, bytes)
 }
 
-/// Writes a part of a file and syncs it. The part at offset 0 begins the file anew.
+/// Writes a part of a file and syncs it. The part at offset 0 replaces an existing file.
 pub(crate) fn write_part(disk: &dyn Disk, file: String, offset: u64, bytes: Bytes) -> io::Result<()> {
     let mut ops = Vec::new();
     if offset == 0 {
