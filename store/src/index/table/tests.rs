@@ -1,0 +1,98 @@
+//! Tests of tables against sorted lists.
+
+use std::sync::atomic::AtomicBool;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::disk::{Disk, MemoryDisk};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Sample(Columns);
+
+impl Record for Sample {
+    const COLUMNS: usize = 4;
+
+    fn columns(&self) -> Columns {
+        self.0
+    }
+
+    fn from_columns(columns: Columns) -> Self {
+        Self(columns)
+    }
+}
+
+/// Returns these records as a table in a file, after a few other bytes.
+fn written(records: &[Sample]) -> Table<Sample> {
+    let (disk, stopped): (Arc<dyn Disk>, _) = (Arc::new(MemoryDisk::new()), AtomicBool::new(false));
+    let mut out = PageWriter::create(&*disk, &stopped, "index/table".into()).unwrap();
+    out.put(b"before").unwrap();
+    let mut table = TableWriter::new(&mut out);
+    records.iter().for_each(|record| table.push(*record).unwrap());
+    let place = table.finish().unwrap();
+    out.finish().unwrap();
+    Table::open(&Arc::new(PageFile::open(disk, "index/table".into()).unwrap()), place).unwrap()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn a_table_equals_a_sorted_list(
+        (seed, len, shifts) in (any::<u64>(), 0..4_000_u64, [0..=64_u32, 0..=64_u32, 0..=64_u32, 0..=64_u32]),
+        searches in prop::collection::vec((any::<[prop::sample::Index; 2]>(), -1..=1_i64), 40),
+    ) {
+        let random = |nth: u64, column: usize| {
+            let number = xxhash_rust::xxh3::xxh3_64_with_seed(&nth.to_le_bytes(), seed ^ column as u64);
+            number.checked_shr(shifts[column]).unwrap_or_default()
+        };
+        let mut records: Vec<_> = (0..len).map(|nth| Sample(std::array::from_fn(|at| random(nth, at)))).collect();
+        records.sort_by_key(|record| record.0[0]);
+        let table = written(&records);
+        prop_assert_eq!(table.len(), len);
+        let mut all = Vec::new();
+        table.records().try_for_each(|record| { all.push(record); Ok(()) }).unwrap();
+        prop_assert_eq!(&all, &records);
+        let mut list = table.list();
+        for ([one, other], more) in searches.into_iter().filter(|_| !records.is_empty()) {
+            let (one, other) = (one.index(records.len()), other.index(records.len()));
+            prop_assert_eq!(list.get(one as u64).unwrap(), records[one]);
+            let (low, high) = (one.min(other), one.max(other));
+            let key = records[(one * 7 + other) % records.len()].0[0].saturating_add_signed(more);
+            let expected = low + records[low..high].partition_point(|record| record.0[0] < key);
+            prop_assert_eq!(list.lower_bound(low as u64, high as u64, key).unwrap(), expected as u64);
+            let (mut part, len) = (table.part(low as u64, high as u64), (high - low) as u64);
+            prop_assert_eq!(part.lower_bound(0, len, key).unwrap(), (expected - low) as u64);
+        }
+    }
+
+    #[test]
+    fn fences_are_found_however_their_keys_are_distributed(
+        mut keys in prop::collection::vec(any::<u64>(), 0..200),
+        shifts in prop_oneof![Just(1_u64), Just(64)],
+    ) {
+        keys.iter_mut().for_each(|key| *key >>= *key % shifts);
+        keys.sort_unstable();
+        let fences: Vec<_> = keys.iter().map(|key| Fence { nth: 0, key: *key }).collect();
+        for key in keys.iter().flat_map(|key| [*key, key.wrapping_add(1)]).chain([0, u64::MAX]) {
+            prop_assert_eq!(fences_before(&fences, key), keys.partition_point(|other| *other < key));
+        }
+    }
+
+    #[test]
+    fn a_search_near_the_ends_equals_one_of_all(from in 0..100_u64, len in 0..100_u64, first in 0..220_u64) {
+        let expected = first.clamp(from, from + len);
+        prop_assert_eq!(search(from, from + len, |nth| nth < first), expected);
+    }
+}
+
+#[test]
+fn a_block_that_contradicts_its_place_is_damage() {
+    let table = written(&(0..1_000).map(|nth| Sample([nth, nth << 40, 7, 0])).collect::<Vec<_>>());
+    assert!(table.fences.len() > 1);
+    let place = Place { offset: table.place.offset + 1, ..table.place };
+    let other = Table::<Sample>::open(&table.file, place).unwrap();
+    assert!(other.list().get(0).is_err());
+    let place = Place { bytes: u64::MAX - 5, ..table.place };
+    assert!(Table::<Sample>::open(&table.file, place).is_err());
+}
