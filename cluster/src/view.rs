@@ -178,7 +178,8 @@ impl StateView {
     }
 
     /// Returns the index of the last applied entry and a closure that encodes a checkpoint of the state as of that
-    /// entry; `None` before the first entry. The batch of that entry may not be fully applied yet.
+    /// entry; `None` before the first entry. The batch of that entry may not be fully applied yet. Apply waits only
+    /// while the state is cloned, which does not copy what is set aside.
     pub(crate) fn image(&self) -> Option<(LogIndex, impl FnOnce() -> Checkpoint + Send + 'static)> {
         let inner = self.inner.read();
         let (term, index) = inner.last?;

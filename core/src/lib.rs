@@ -15,6 +15,7 @@ extern crate std;
 pub mod id;
 pub mod name;
 pub mod rfc3339;
+pub mod shared_map;
 pub mod time;
 
 pub mod clocks;

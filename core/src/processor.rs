@@ -18,6 +18,7 @@ use crate::{
     scale::Scale,
     segment::Segment,
     sequence::{Sequencing, component},
+    shared_map::SharedMap,
     time::Timestamp,
     token::Token,
     version::{self, Role},
@@ -148,7 +149,7 @@ pub struct Processor {
     /// Its segments.
     pub segments: BTreeMap<SegmentId, Share>,
     /// Its sequences set aside.
-    pub set_aside: BTreeMap<SequenceKey, SetAside>,
+    pub set_aside: SharedMap<SequenceKey, SetAside>,
     /// Letters in all of them together.
     pub letters: u64,
     /// Those of them that are not listed.
@@ -429,7 +430,7 @@ impl Processor {
             replaces_rows: self.replaces_rows,
             changed: self.changed,
             segments: self.segments.clone(),
-            set_aside: BTreeMap::new(),
+            set_aside: SharedMap::new(),
             letters: self.letters,
             unlisted: self.unlisted,
             skipped: self.skipped,

@@ -1,6 +1,6 @@
 //! Changes made by operators, each with an operation id by which its outcome can be queried.
 
-use alloc::{boxed::Box, collections::BTreeMap, string::String};
+use alloc::{boxed::Box, string::String};
 use core::time::Duration;
 
 use uuid::Uuid;
@@ -16,6 +16,7 @@ use crate::{
     reason::{Existing, Invalid, LimitReached, NotFound},
     scale::Scale,
     segment::Segment,
+    shared_map::SharedMap,
     token::Token,
     version::{Role, split},
 };
@@ -414,7 +415,7 @@ fn fresh(
         replaces_rows: false,
         changed,
         segments: segments.collect(),
-        set_aside: BTreeMap::new(),
+        set_aside: SharedMap::new(),
         letters: 0,
         unlisted: 0,
         skipped: 0,

@@ -146,13 +146,13 @@ impl Processor {
             share.token.reset(next);
             share.stalled = None;
         }
-        for (sequence, set_aside) in &mut self.set_aside {
+        self.set_aside.retain(|sequence, set_aside| {
             let letters = set_aside.letters.split_off(next);
             if !letters.is_empty() {
                 dropped.entry(sequence.clone()).or_default().merge(&letters);
             }
-        }
-        self.set_aside.retain(|_, set_aside| !set_aside.letters.is_empty());
+            !set_aside.letters.is_empty()
+        });
         self.count_letters();
         moved
     }
@@ -191,7 +191,7 @@ impl Processor {
     /// Sets letters aside again, to be tried at once. They may exceed the limits, which bound what comes later.
     fn set_aside_again(&mut self, dropped: &Dropped, now: Timestamp) {
         for (sequence, letters) in dropped {
-            let set_aside = self.set_aside.entry(sequence.clone()).or_insert_with(|| SetAside::new(now));
+            let set_aside = self.set_aside.get_or_insert_with(sequence, || SetAside::new(now));
             let mut letters = letters.clone();
             letters.forget_attempts();
             let first = set_aside.letters.first().map(|letter| letter.position);

@@ -101,7 +101,7 @@ mod tests {
             replaces_rows: false,
             changed: LogIndex(0),
             segments: shares.collect(),
-            set_aside: BTreeMap::new(),
+            set_aside: evener_core::shared_map::SharedMap::new(),
             letters: 0,
             unlisted: 0,
             skipped: 0,

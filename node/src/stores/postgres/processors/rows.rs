@@ -11,6 +11,7 @@ use evener_core::{
     replay::{Replay, ReplayPhase},
     segment::Segment,
     session::Session,
+    shared_map::SharedMap,
     time::Timestamp,
     token::Token,
 };
@@ -191,7 +192,7 @@ pub(super) fn session(processor: &str, program: u64, since: LogIndex) -> Session
 pub(super) async fn set_aside(
     connection: &mut PgConnection,
     processor: &str,
-) -> Result<BTreeMap<SequenceKey, SetAside>, sqlx::Error> {
+) -> Result<SharedMap<SequenceKey, SetAside>, sqlx::Error> {
     let rows = sqlx::query_as::<_, SetAsideColumns>(
         "SELECT sequence, positions, types, attempts, replays, cause, failed_at, wait, random, dead, lent_to,
             loan_epoch, revision, tried::text FROM evener_set_aside WHERE processor = $1",
