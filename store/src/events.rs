@@ -13,6 +13,7 @@ mod last_entries;
 mod log_event;
 mod long_entry;
 mod packed;
+mod prefetch;
 
 use std::{io, sync::Arc};
 
@@ -32,10 +33,7 @@ use self::{
 };
 use crate::{
     codec::{DecodeError, take_event},
-    index::{
-        EventLocation, Index, IndexView, PROBES_MAX, Wanted,
-        checksums::{BLOCK_BYTES, LONG_PAYLOAD_BYTES},
-    },
+    index::{EventLocation, Index, IndexView, PROBES_MAX, Wanted},
     journal::Journal,
     payload::Payload,
 };
@@ -66,9 +64,6 @@ const FETCH_BYTES_MAX: usize = 1 << 20;
 const FETCH_GAP_MAX: u64 = 4;
 /// A fetch of this many events is likely to be followed by one of the next events.
 const LONG_FETCH_EVENTS: usize = 64;
-
-/// The least number of scattered events that are loaded at the same time.
-const PREFETCH_EVENTS_MIN: usize = 3;
 
 /// Which events to read.
 #[derive(Clone, Copy, Debug)]
@@ -241,7 +236,7 @@ impl EventReader {
             if page.len() == 0 && found.locations.len() == SELECT_EVENTS_MAX {
                 page.reserve(limit, bytes_max.min(FETCH_BYTES_MAX));
             }
-            self.prefetch(query.context, &found.locations);
+            self.prefetch(query.context, &found.locations, bytes_max - page.event_bytes());
             let rest = self.pack(&found.locations, &mut page, bytes_max)?;
             let reached = match (rest, found.locations.iter().nth_back(rest)) {
                 (0, _) | (_, None) => found.reached,
@@ -347,25 +342,6 @@ impl EventReader {
             Ok(bytes_fetched >= BLOCK_BYTES_MAX)
         })?;
         Ok(BlockEvents::new(from, events, (self.index.clone(), context)))
-    }
-
-    /// Starts to load events that are far from each other, unless they seem to be cached. Each takes several reads, and
-    /// a disk does many at the same time as fast as one.
-    fn prefetch(&self, context: ContextId, locations: &[EventLocation]) {
-        let near = locations.chunk_by(|one, next| one.index.0.abs_diff(next.index.0) <= FETCH_GAP_MAX);
-        let alone: Vec<_> = near.filter_map(|near| (near.len() == 1).then_some(&near[0])).collect();
-        if alone.len() < PREFETCH_EVENTS_MIN || self.journal.is_cached(alone[alone.len() / 2].index) {
-            return;
-        }
-        for event in alone {
-            let mut is_long = false;
-            self.journal.prefetch(event.index, |len| {
-                is_long = len >= LONG_PAYLOAD_BYTES;
-                // A long entry begins with the tables that locate its events.
-                if is_long { 2 * BLOCK_BYTES } else { len }
-            });
-            self.index.prefetch(context, event, is_long);
-        }
     }
 
     /// Fetches the events at `locations` until the page has `bytes_max`; returns how many are left.

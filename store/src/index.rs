@@ -41,6 +41,7 @@ use self::{
 pub(crate) use self::{
     file::entries_in,
     pages::{DIRECTORY, UNFINISHED},
+    table::PREFETCH_READS_MIN,
 };
 pub use self::{
     files::{PART_EVENTS, PART_NAMES, verify_files},

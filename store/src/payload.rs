@@ -41,7 +41,7 @@ mod tests;
 mod unchecked;
 mod versioned;
 
-pub(crate) use locate::read_event;
+pub(crate) use locate::locate_event;
 pub use unchecked::UncheckedAppends;
 
 const ENTRY: &str = "an entry";

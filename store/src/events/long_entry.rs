@@ -13,7 +13,7 @@ use crate::{
         checksums::{BLOCK_BYTES, LONG_PAYLOAD_BYTES},
     },
     journal::Journal,
-    payload::read_event,
+    payload::locate_event,
 };
 
 /// An entry, and the parts of it that were read.
@@ -37,21 +37,35 @@ impl<'j> LongEntry<'j> {
 
     /// Returns the bytes of an event. After `None`, a read of the whole entry tells what is wrong.
     pub(super) fn event(&mut self, location: &EventLocation) -> Option<Bytes> {
-        read_event(|range| self.read(range), location.command as usize, location.nth as usize)
+        self.locate(location).and_then(|event| self.read(event))
+    }
+
+    /// Starts to load the blocks of an event, and returns its bytes.
+    pub(super) fn prefetch(&mut self, location: &EventLocation) -> Option<usize> {
+        let event = self.locate(location)?;
+        let blocks = self.blocks_of(&event)?;
+        self.journal.prefetch_chunk(self.start.chunk, self.start.offset + blocks.start as u64, blocks.len() as u64);
+        Some(event.len())
+    }
+
+    fn locate(&mut self, location: &EventLocation) -> Option<Range<usize>> {
+        locate_event(|range| self.read(range), location.command as usize, location.nth as usize)
+    }
+
+    /// Extends a range to whole blocks; `None` if it is not in the payload.
+    fn blocks_of(&self, &Range { start, end }: &Range<usize>) -> Option<Range<usize>> {
+        (start <= end && end <= self.len)
+            .then(|| start / BLOCK_BYTES * BLOCK_BYTES..end.next_multiple_of(BLOCK_BYTES).min(self.len))
     }
 
     fn read(&mut self, Range { start, end }: Range<usize>) -> Option<Bytes> {
-        if start > end || end > self.len {
-            return None;
-        }
+        let Range { start: from, end: to } = self.blocks_of(&(start..end))?;
         if let Some((from, part)) = self.parts.iter().find(|(from, part)| *from <= start && end <= from + part.len()) {
             return Some(part.slice(start - from..end - from));
         }
-        let (first, to) = (start / BLOCK_BYTES, end.next_multiple_of(BLOCK_BYTES).min(self.len));
-        let from = first * BLOCK_BYTES;
         let location = FrameLocation { offset: self.start.offset + from as u64, ..self.start };
         let part = Bytes::from(self.journal.read_unchecked(location, to - from).ok()?);
-        let mut blocks = part.chunks(BLOCK_BYTES).zip(&self.checksums[first..]);
+        let mut blocks = part.chunks(BLOCK_BYTES).zip(&self.checksums[from / BLOCK_BYTES..]);
         if blocks.any(|(block, checksum)| crc32c::crc32c(block) != *checksum) {
             return None;
         }

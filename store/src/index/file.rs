@@ -377,6 +377,10 @@ impl Part for FileContext {
         Ok(PostingsList::File(self.postings.part(found.start, end)))
     }
 
+    fn prefetch_locations(&self, ordinals: &mut dyn Iterator<Item = Ordinal>) {
+        self.appends.prefetch_scattered(ordinals.map(|at| u64::from(at) + 1));
+    }
+
     fn locations(&self, ordinals: &mut dyn Iterator<Item = Ordinal>) -> io::Result<Vec<EventLocation>> {
         let mut appends = self.appends.list();
         let mut locations = Vec::with_capacity(ordinals.size_hint().0);

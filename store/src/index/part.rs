@@ -20,6 +20,8 @@ pub(super) trait Part {
     fn head(&self) -> Position;
     /// Returns the events with a name.
     fn postings(&self, name: &Name<'_>) -> io::Result<PostingsList<'_>>;
+    /// Starts to load the locations of these events, if they are far from each other and not cached.
+    fn prefetch_locations(&self, _ordinals: &mut dyn Iterator<Item = Ordinal>) {}
     /// Returns the locations of events that exist. Adjacent ones are found faster.
     fn locations(&self, ordinals: &mut dyn Iterator<Item = Ordinal>) -> io::Result<Vec<EventLocation>>;
     /// Returns whether it has an id that cannot be derived from a source and a given id.

@@ -82,6 +82,7 @@ pub(super) fn select(
         return Ok(Selected { probes: locations.len(), locations, reached: Position(first + direction.boundary(end)) });
     }
     let Collected { keys, reached, probes } = collect(criteria(part, wanted, direction, start)?, start, end, max)?;
+    part.prefetch_locations(&mut keys.iter().map(|key| direction.ordinal(*key)));
     let locations = part.locations(&mut keys.into_iter().map(|key| direction.ordinal(key)))?;
     Ok(Selected { locations, reached: Position(first + direction.boundary(reached)), probes })
 }

@@ -34,6 +34,9 @@ const NEAR: u64 = 8;
 /// The fences beside the likely one in which a search looks first.
 const NEAR_FENCES: usize = 16;
 
+/// The least number of scattered reads that are started at the same time.
+pub(crate) const PREFETCH_READS_MIN: usize = 3;
+
 /// The numbers of a record, with zeros after the last column.
 pub(super) type Columns = [u64; COLUMNS_MAX];
 
@@ -272,10 +275,31 @@ impl<R: Record> Table<R> {
         self.prefetch_block(self.fences.partition_point(|fence| fence.key < key));
     }
 
+    /// Starts to load the blocks in which searches for these keys begin, unless they are few or seem to be cached.
+    pub(super) fn prefetch_scattered(&self, keys: impl Iterator<Item = u64>) {
+        let (mut blocks, mut keys_of_last) = (Vec::new(), 0..0);
+        for key in keys {
+            if !keys_of_last.contains(&key) {
+                let after = self.fences.partition_point(|fence| fence.key < key);
+                let first_key = |nth: usize| self.fences.get(nth).map_or(u64::MAX, |fence| fence.key.saturating_add(1));
+                keys_of_last = first_key(after.saturating_sub(1))..first_key(after);
+                blocks.push(after);
+            }
+        }
+        let is_cached = |after: usize| self.file.disk.is_cached(&self.file.file, self.offset_before(after));
+        if blocks.len() >= PREFETCH_READS_MIN && !is_cached(blocks[blocks.len() / 2]) {
+            blocks.into_iter().for_each(|after| self.prefetch_block(after));
+        }
+    }
+
     /// Starts to load the block before the one with this number.
     fn prefetch_block(&self, after: usize) {
-        let page = self.place.offset / CONTENT_BYTES as u64 + after.saturating_sub(1) as u64;
-        self.file.disk.prefetch(&self.file.file, page * PAGE_BYTES as u64, PAGE_BYTES as u64);
+        self.file.disk.prefetch(&self.file.file, self.offset_before(after), PAGE_BYTES as u64);
+    }
+
+    /// Returns the offset in the file of the block before the one with this number.
+    const fn offset_before(&self, after: usize) -> u64 {
+        (self.place.offset / CONTENT_BYTES as u64 + after.saturating_sub(1) as u64) * PAGE_BYTES as u64
     }
 
     /// Returns all records in order.

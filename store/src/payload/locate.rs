@@ -10,13 +10,13 @@ use crate::varint;
 /// The bytes of the longest varint.
 const VARINT_BYTES_MAX: usize = 10;
 
-/// Returns the bytes of the `nth` event of a command. `read` returns a range of the payload, or `None` if it cannot.
+/// Returns the range of the `nth` event of a command. `read` returns a range of the payload, or `None` if it cannot.
 /// The payload must be one that was applied: only its bounds are checked.
-pub(crate) fn read_event(
+pub(crate) fn locate_event(
     mut read: impl FnMut(Range<usize>) -> Option<Bytes>,
     command: usize,
     nth: usize,
-) -> Option<Bytes> {
+) -> Option<Range<usize>> {
     let commands = number(&read(0..ENTRY_HEAD)?, ENTRY_HEAD - 4);
     let (row, bodies) = (ENTRY_HEAD + command * ENTRY_ROW, ENTRY_HEAD + commands * ENTRY_ROW);
     // The end of the previous body is in the four bytes before the row.
@@ -52,8 +52,7 @@ pub(crate) fn read_event(
             Some(events + number(&read(at..at + APPEND_ROW)?, 0))
         }
     };
-    let event = end(nth)?..end(nth + 1)?;
-    read(event)
+    Some(end(nth)?..end(nth + 1)?)
 }
 
 #[cfg(test)]
@@ -83,8 +82,8 @@ mod tests {
                 for (command, nth) in (0..6).flat_map(|command| (0..6).map(move |nth| (command, nth))) {
                     let events = Payload::parse(&bytes).unwrap().events(command).ok().flatten();
                     let expected = events.and_then(|events| events.bytes(nth).ok());
-                    let found = read_event(read_from(&bytes), command, nth);
-                    prop_assert_eq!(found.as_deref(), expected);
+                    let found = locate_event(read_from(&bytes), command, nth);
+                    prop_assert_eq!(found.map(|range| &bytes[range]), expected);
                 }
             }
         }
@@ -95,7 +94,7 @@ mod tests {
                 let mut bytes = encode_entry(&entry).to_vec();
                 *at.get_mut(&mut bytes) = byte;
                 let bytes = Bytes::from(bytes);
-                (0..16).for_each(|nth| drop(read_event(read_from(&bytes), nth / 4, nth % 4)));
+                (0..16).for_each(|nth| _ = locate_event(read_from(&bytes), nth / 4, nth % 4));
             }
         }
     }

@@ -1,0 +1,166 @@
+//! Loads scattered events that are not cached at the same time. Each takes several reads, and most disks do many at the
+//! same time as fast as one: the time of a query then follows from the number of its steps, not of its events.
+
+use evener_core::id::ContextId;
+
+use super::{EventReader, FETCH_GAP_MAX, long_entry::LongEntry};
+use crate::index::{
+    EventLocation, PREFETCH_READS_MIN,
+    checksums::{BLOCK_BYTES, LONG_PAYLOAD_BYTES},
+};
+
+impl EventReader {
+    /// Starts to load those of these events that are far from each other, unless they seem to be cached. Of long
+    /// events it loads only the first ones, until they have `bytes_max`.
+    pub(super) fn prefetch(&self, context: ContextId, locations: &[EventLocation], bytes_max: usize) {
+        let near = locations.chunk_by(|one, next| one.index.0.abs_diff(next.index.0) <= FETCH_GAP_MAX);
+        let alone: Vec<_> = near.filter_map(|near| (near.len() == 1).then_some(&near[0])).collect();
+        if alone.len() < PREFETCH_READS_MIN || self.journal.is_cached(alone[alone.len() / 2].index) {
+            return;
+        }
+        let mut in_long_entries = Vec::<&EventLocation>::new();
+        for event in alone {
+            let mut is_long = false;
+            self.journal.prefetch(event.index, |len| {
+                is_long = len >= LONG_PAYLOAD_BYTES;
+                // A long entry begins with the tables that locate its events.
+                if is_long { 2 * BLOCK_BYTES } else { len }
+            });
+            self.index.prefetch(context, event, is_long);
+            in_long_entries.extend(is_long.then_some(event));
+        }
+        let mut bytes = 0;
+        for event in in_long_entries {
+            let entry = LongEntry::open(&self.journal, &self.index, event.index, 1);
+            bytes += entry.and_then(|mut entry| entry.prefetch(event)).unwrap_or_default();
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::HashMap, io, ops::Range, sync::Arc};
+
+    use evener_core::{
+        criteria::{Criteria, Criterion},
+        event::{DataKind, Event},
+        id::{ClusterId, Position},
+    };
+    use parking_lot::Mutex;
+
+    use super::*;
+    use crate::{
+        disk::{Disk, Done, MemoryDisk, Op, Space},
+        events::Query,
+        index::Index,
+        samples::{Log, SampleCommand},
+    };
+
+    /// A disk that loads any number of pages in one step.
+    #[derive(Default)]
+    struct ParallelDisk {
+        disk: MemoryDisk,
+        cache: Mutex<Cache>,
+    }
+
+    #[derive(Default)]
+    struct Cache {
+        /// The steps for which reads have waited.
+        steps: u32,
+        /// The step with which each page is loaded.
+        loaded: HashMap<(String, u64), u32>,
+    }
+
+    impl Cache {
+        /// Starts to load bytes, and returns the step with which all are loaded.
+        fn load(&mut self, file: &str, bytes: Range<u64>) -> u32 {
+            let pages = bytes.start / 4_096..bytes.end.div_ceil(4_096);
+            pages.map(|page| *self.loaded.entry((file.into(), page)).or_insert(self.steps + 1)).max().unwrap_or(0)
+        }
+    }
+
+    impl Disk for ParallelDisk {
+        fn submit(&self, ops: Vec<Op>, done: Done) {
+            self.disk.submit(ops, done);
+        }
+
+        fn perform(&self, ops: Vec<Op>) -> io::Result<()> {
+            self.disk.perform(ops)
+        }
+
+        fn read(&self, file: &str, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+            let mut cache = self.cache.lock();
+            cache.steps = cache.load(file, offset..offset + len as u64).max(cache.steps);
+            self.disk.read(file, offset, len)
+        }
+
+        fn is_cached(&self, file: &str, offset: u64) -> bool {
+            let cache = self.cache.lock();
+            cache.loaded.get(&(file.into(), offset / 4_096)).is_some_and(|step| *step <= cache.steps)
+        }
+
+        fn prefetch(&self, file: &str, offset: u64, len: u64) {
+            self.cache.lock().load(file, offset..offset + len);
+        }
+
+        fn len(&self, file: &str) -> io::Result<Option<u64>> {
+            self.disk.len(file)
+        }
+
+        fn list(&self, dir: &str) -> io::Result<Vec<String>> {
+            self.disk.list(dir)
+        }
+
+        fn space(&self) -> io::Result<Space> {
+            self.disk.space()
+        }
+
+        fn name(&self) -> String {
+            self.disk.name()
+        }
+    }
+
+    /// Reads a page of `bytes_max` from ten events with a rare tag in a log of this shape; returns the events of the
+    /// page, and what was loaded for it.
+    fn read_cold([entries, appends, events, bytes]: [usize; 4], bytes_max: usize) -> (usize, Cache) {
+        let every = entries / 10 * appends * events;
+        let mut all = (0..).map(|nth: usize| Event {
+            kind: "it".into(),
+            stream: Some(format!("s{}", nth % 7)),
+            tags: (nth % every == appends * events * 3 / 4).then(|| "rare".into()).into_iter().collect(),
+            data_kind: DataKind::Binary,
+            data: vec![0; bytes],
+            ..Event::default()
+        });
+        let mut entry = || (0..appends).map(|_| SampleCommand::Stored(all.by_ref().take(events).collect())).collect();
+        let (log, disk) = (Log::new((0..entries).map(|_| (0, entry())).collect()), Arc::new(ParallelDisk::default()));
+        let journal = log.journal_on(disk.clone());
+        let index = Index::open(disk.clone(), ClusterId::default(), &journal).unwrap();
+        assert!(index.complete_recent_part(1));
+        index.write_files().unwrap();
+        *disk.cache.lock() = Cache::default();
+        let criteria = &Criteria(vec![Criterion { types: vec![], tags: vec!["rare".into()] }]);
+        let (context, from) = (ContextId::DEFAULT, Position(0));
+        let query = Query { context, from, to: None, limit: 10, criteria, stream: None, backwards: false };
+        let page = EventReader::new(journal, index).read_within(&query, bytes_max).unwrap();
+        (page.events.len(), std::mem::take(&mut disk.cache.lock()))
+    }
+
+    #[test]
+    fn ten_scattered_events_are_read_in_a_few_steps_whatever_their_entries_are_like() {
+        // The name, its postings and the locations take three, and the entries one; the events of long ones another.
+        for (shape, steps_max) in [([500, 24, 1, 0], 4), ([60, 1, 100, 400], 5), ([60, 100, 1, 400], 6)] {
+            let (events, Cache { steps, .. }) = read_cold(shape, usize::MAX);
+            assert!(events == 10 && (1..=steps_max).contains(&steps), "{shape:?}: {events} in {steps} steps");
+        }
+    }
+
+    #[test]
+    fn p10_long_events_that_do_not_fit_into_the_page_are_not_loaded() {
+        let (events, Cache { loaded, .. }) = read_cold([60, 1, 1, 100_000], 1);
+        assert!(events == 1 && loaded.len() * 4_096 < 4 * 100_000, "{events} events, {} pages", loaded.len());
+    }
+}
