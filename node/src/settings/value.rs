@@ -218,9 +218,11 @@ impl Value for Size {
     fn parse(text: &str) -> Result<Self, String> {
         let wrong = || "it must be a size in bytes, such as 65536, 64KiB, 16MiB or 1GiB".to_owned();
         let (number, unit) = split_unit(text);
-        let number: u64 = number.parse().map_err(|_| wrong())?;
-        let factor: u64 = match unit.to_ascii_lowercase().as_str() {
-            "" | "b" => 1,
+        let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
+        let digits: u64 = [whole, decimals].concat().parse().map_err(|_| wrong())?;
+        let divisor = u32::try_from(decimals.len()).ok().and_then(|len| 10_u128.checked_pow(len)).ok_or_else(wrong)?;
+        let factor: u128 = match unit.to_ascii_lowercase().as_str() {
+            "" | "b" if decimals.is_empty() => 1,
             "kib" => 1 << 10,
             "mib" => 1 << 20,
             "gib" => 1 << 30,
@@ -229,7 +231,7 @@ impl Value for Size {
             "gb" => 1_000_000_000,
             _ => return Err(wrong()),
         };
-        number.checked_mul(factor).map(Self).ok_or_else(wrong)
+        u64::try_from(u128::from(digits) * factor / divisor).map(Self).map_err(|_| wrong())
     }
 
     fn show(&self) -> String {
@@ -307,6 +309,10 @@ mod tests {
         check::<Size>("64KiB", Some("64KiB"));
         check::<Size>("1 GiB", Some("1GiB"));
         check::<Size>("1kb", Some("1000"));
+        check::<Size>("1.5MiB", Some("1536KiB"));
+        check::<Size>("0.1KiB", Some("102"));
+        check::<Size>("1.5", None);
+        check::<Size>("1.2.3MiB", None);
         check::<Size>("99999999999999GiB", None);
         check::<Size>("64 parsecs", None);
     }
