@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::id::{ContextId, LogIndex, Position};
+use evener_core::id::{LogIndex, Position};
 use evener_store::{
     Checkpoint, Damage, Disk, Frame, Identity, JournalSettings, OpenError, TornWrite,
     frame::FrameLocation,
@@ -24,8 +24,8 @@ pub struct DirectoryReport {
     pub identity: Option<Identity>,
     /// The log, and all damage in the directory.
     pub log: LogReport,
-    /// The position of the next event, if the log was applied to its end.
-    pub head: Option<Position>,
+    /// The number of the events of users, if the log was applied to its end.
+    pub events: Option<u64>,
     /// The checkpoints that were compared with the log, by their last frames.
     pub checkpoints: Vec<LogIndex>,
     /// A write that a crash tore, which was never acknowledged: the next start truncates it.
@@ -41,6 +41,8 @@ pub struct CopyReport {
     pub log: LogReport,
     /// The positions of the next events after its last applied entry, by the names of their contexts.
     pub heads: BTreeMap<String, Position>,
+    /// The number of the events of users up to there.
+    pub events: u64,
 }
 
 /// Verifies the copy of a log on `disk`, which is complete: it has no torn write.
@@ -52,8 +54,8 @@ pub fn verify_copy(disk: &dyn Disk, chunk_bytes: u64) -> Result<CopyReport, Open
     let replay = Replay::default();
     let mut log = verify_log(disk, chunk_bytes, &mut |_, frame: &Frame| replay.apply(frame).map(Some))?;
     log.damage.extend(log.tail.take());
-    let heads = replay.state().heads();
-    Ok(CopyReport { log, heads })
+    let state = replay.state();
+    Ok(CopyReport { log, heads: state.heads(), events: state.events_of_users() })
 }
 
 /// Verifies the data directory on `disk`; returns `None` if it holds no node.
@@ -96,8 +98,8 @@ pub fn verify_directory(disk: &dyn Disk) -> Result<Option<DirectoryReport>, Open
     (log.files, log.bytes) = (log.files + indexed.0, log.bytes + indexed.1);
     log.damage.extend(indexed.2.into_iter().map(Damaged::from));
     let torn = examine(disk, chunk_bytes, identity.as_ref(), &mut log)?;
-    let head = is_applied.then(|| replay.state().head(ContextId::DEFAULT));
-    Ok(Some(DirectoryReport { identity, log, head, checkpoints: compared, torn, end }))
+    let events = is_applied.then(|| replay.state().events_of_users());
+    Ok(Some(DirectoryReport { identity, log, events, checkpoints: compared, torn, end }))
 }
 
 fn other_state(file: &str, checkpoint: &Checkpoint) -> Damage {

@@ -265,6 +265,12 @@ impl State {
         }
     }
 
+    /// Returns the number of events in all contexts but `system`. Those of merged contexts count once, in their own.
+    #[must_use]
+    pub fn events_of_users(&self) -> u64 {
+        self.contexts.iter().filter(|(id, _)| **id != ContextId::SYSTEM).map(|(_, known)| known.tail.head().0).sum()
+    }
+
     /// Returns the name of a member, or `node N` for a node that is not a member.
     #[must_use]
     pub fn name_of(&self, node: NodeId) -> String {

@@ -23,7 +23,7 @@ pub struct Report {
     pub bytes: u64,
     /// The number of intact entries of the log.
     pub entries: u64,
-    /// The number of events; `None` if the log could not be applied to its end.
+    /// The number of events in all contexts but `system`; `None` if the log could not be applied to its end.
     pub events: Option<u64>,
     /// Findings that are not damage.
     pub notes: Vec<String>,

@@ -198,6 +198,20 @@ async fn the_manifest_names_only_files_of_a_log() {
 }
 
 #[tokio::test]
+async fn a_backup_and_a_data_directory_count_the_events_of_all_contexts_of_users() {
+    let (node, home) = (node().await, tempfile::tempdir().unwrap());
+    let [backup, restored] = ["backup", "restored"].map(|name| home.path().join(name));
+    node.context("orders").create().await.unwrap();
+    append(&node, 0..1).await;
+    let event = |id| Event { id: Uuid::from_u128(id), source: "/test".into(), kind: "t".into(), ..Event::default() };
+    node.context("orders").append_raw([event(2), event(3)]).await.unwrap();
+    node.context("all").merge(["orders", "default"]).await.unwrap();
+    node.backup(&backup).await.unwrap();
+    restore(&backup, &restored, RestorePoint::End, false).unwrap();
+    assert_eq!([backup, restored].map(|directory| verify(&directory).unwrap().events), [Some(3); 2]);
+}
+
+#[tokio::test]
 async fn a_directory_with_other_data_is_refused() {
     let (node, home) = (node().await, tempfile::tempdir().unwrap());
     let directory = |name: &str| home.path().join(name);
@@ -299,7 +313,7 @@ async fn a_log_is_restored_up_to_any_position_or_time() {
         let (done, data) = restored(&target, to).unwrap();
         assert_eq!(done.cut.heads["default"], head, "{to:?}");
         let report = verify_directory(&disk(&data.image())).unwrap().unwrap();
-        assert_eq!((report.log.damage.len(), report.head), (0, Some(Position(head))), "{to:?}: {report:?}");
+        assert_eq!((report.log.damage.len(), report.events), (0, Some(head)), "{to:?}: {report:?}");
         assert_eq!(report.checkpoints.len(), 1, "{to:?}: the next start replays nothing");
     };
     for position in 0..=10 {

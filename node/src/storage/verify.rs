@@ -36,13 +36,13 @@ fn verify_node(disk: &dyn Disk) -> Result<Report, ApiError> {
         };
         return Err(ApiError::new(&codes::FILE, message).hint(hint));
     };
-    let DirectoryReport { identity, log, head, checkpoints, torn, .. } = found;
+    let DirectoryReport { identity, log, events, checkpoints, torn, .. } = found;
     let mut report = Report::new(disk.name(), "node", log, next_for_node);
     if let Some(identity) = identity {
         report.cluster = Some(identity.cluster.to_string());
         report.node = Some(identity.name);
     }
-    report.events = head.map(|head| head.0);
+    report.events = events;
     let compared = checkpoints.iter().map(|index| format!("the checkpoint of entry {index} has the state of the log"));
     report.notes.extend(compared);
     report.notes.extend(torn.map(|torn| {
@@ -69,7 +69,7 @@ fn next_for_node(file: &str) -> &'static str {
 pub(super) fn verify_backup(disk: Arc<dyn Disk>, manifest: &Manifest) -> Result<Report, ApiError> {
     let cut = manifest.complete(&*disk)?;
     let files = BackupFiles::new(disk.clone(), manifest);
-    let CopyReport { mut log, heads } = verify_copy(&files, manifest.chunk_bytes).map_err(not_read)?;
+    let CopyReport { mut log, heads, events } = verify_copy(&files, manifest.chunk_bytes).map_err(not_read)?;
     let damage = |file: &str, found: &str| {
         evener_store::Damage { file: file.to_owned(), offset: 0, frame: None, found: found.to_owned() }.into()
     };
@@ -92,7 +92,7 @@ pub(super) fn verify_backup(disk: Arc<dyn Disk>, manifest: &Manifest) -> Result<
     );
     let Cut { recorded, .. } = cut;
     report.cluster = Some(manifest.cluster.to_string());
-    report.events = report.ok.then(|| cut.heads.values().sum());
+    report.events = report.ok.then_some(events);
     report.notes.push(format!("a backup as of {recorded}, with the log up to entry {}", cut.entry));
     Ok(report)
 }

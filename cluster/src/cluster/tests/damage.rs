@@ -233,7 +233,7 @@ async fn p8_the_same_damage_on_every_running_node_stops_all_of_them() {
             assert_lost(&cluster.until_stopped(nth).await, &file);
             cluster.flip(nth, &file, FIRST_FRAME);
             let report = verify_directory(&cluster.disks[&nth]).unwrap().unwrap();
-            assert_eq!(report.head, Some(cluster.nodes[&nth].status().head), "nothing else has changed");
+            assert_eq!(report.events, Some(cluster.nodes[&nth].status().head.0), "nothing else has changed");
         }
     }
 }
