@@ -13,7 +13,7 @@ use super::{
     load::{Load, failed, read_back},
     meter::{Latencies, Meter, rounded},
 };
-use crate::harness::Nodes;
+use crate::harness::{Nodes, TimeShares};
 
 /// How long the load runs before the measurement starts.
 const WARM_UP: Duration = Duration::from_millis(500);
@@ -39,8 +39,9 @@ pub(crate) struct Row {
     pub cpu_s_per_million: f64,
     /// Bytes that each node made the disk write, per byte of payloads and attributes.
     pub written_per_byte: f64,
-    /// The fraction of processor time that was idle.
-    pub idle_share: f64,
+    /// How busy the machine was meanwhile.
+    #[serde(flatten)]
+    pub machine: TimeShares,
     /// Events acknowledged, including the warm-up.
     pub acked: u64,
     /// Events that were read back.
@@ -105,7 +106,7 @@ impl Target {
             p99_us: times.p99(),
             cpu_s_per_million: spent.cpu_s_per_million(events),
             written_per_byte: rounded(spent.written as f64 / bytes as f64),
-            idle_share: spent.idle_share,
+            machine: spent.machine,
             acked,
             stored,
         })

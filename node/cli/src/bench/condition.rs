@@ -22,6 +22,7 @@ use super::{
     load::{Load, failed, start},
     meter::{Latencies, Meter},
 };
+use crate::harness::TimeShares;
 
 /// Writers with conditions, each with one append in flight.
 const WRITERS: usize = 16;
@@ -64,8 +65,9 @@ pub(crate) struct ConditionRow {
     pub other_p99_us: u64,
     /// Processor time per million events of all writers.
     pub cpu_s_per_million: f64,
-    /// The fraction of processor time that was idle.
-    pub idle_share: f64,
+    /// How busy the machine was meanwhile.
+    #[serde(flatten)]
+    pub machine: TimeShares,
 }
 
 /// Runs the benchmark in `folder`: on a log of `load.events` events, `time` for each measurement.
@@ -117,7 +119,7 @@ async fn measure(node: &Node, load: Load, conditions: Conditions, time: Duration
         other_p50_us: times.p50(),
         other_p99_us: times.p99(),
         cpu_s_per_million: spent.cpu_s_per_million(appends + times.0.len()),
-        idle_share: spent.idle_share,
+        machine: spent.machine,
     })
 }
 

@@ -15,9 +15,9 @@ use super::{
     condition::{self, ConditionResults},
     disk,
     load::{Load, RARE, failed, read_back, start},
-    meter::{Latencies, Meter, memory_mb, rounded},
+    meter::{Latencies, Meter, memory_mb, peak_memory_mb, rounded},
 };
-use crate::harness::Nodes;
+use crate::harness::{Nodes, TimeShares};
 
 /// How often each query is repeated; its median counts.
 const QUERIES: u64 = 21;
@@ -29,6 +29,8 @@ pub(crate) struct GrowthResults {
     pub rows: Vec<GrowthRow>,
     /// The rate of appends in the last tenth, relative to that in the first.
     pub last_to_first: f64,
+    /// The most megabytes of memory that this process has had, including the load.
+    pub peak_memory_mb: u64,
     /// What conditions cost at the end.
     pub at_end: ConditionResults,
     /// The queries while no file is cached, after the first line and after the last one.
@@ -74,8 +76,9 @@ pub(crate) struct GrowthRow {
     pub appended_per_s: f64,
     /// Processor time per million of them.
     pub cpu_s_per_million: f64,
-    /// The fraction of processor time that was idle meanwhile.
-    pub idle_share: f64,
+    /// How busy the machine was meanwhile.
+    #[serde(flatten)]
+    pub machine: TimeShares,
     /// Microseconds to read ten events with a rare tag, from anywhere in the log.
     pub rare_us: u64,
     /// Microseconds to read ten events with a rare and a frequent tag.
@@ -118,7 +121,7 @@ pub(crate) async fn run_growth(
             events,
             appended_per_s: spent.per_second(events - from),
             cpu_s_per_million: spent.cpu_s_per_million(events - from),
-            idle_share: spent.idle_share,
+            machine: spent.machine,
             rare_us: warm(|nth| ten_with(&node, &["audited"], nth, events)).await?,
             rare_and_frequent_us: warm(|nth| ten_with(&node, &["tenant=0", "audited"], nth, events)).await?,
             absent_us: warm(|_| node.read(absent()).local()).await?,
@@ -134,6 +137,7 @@ pub(crate) async fn run_growth(
         }
         from = events;
     }
+    let peak_memory_mb = peak_memory_mb(std::process::id());
     let at_end = condition::measure_all(&node, load, time, folder).await?;
     read_back(&node, 0, load.events).await?;
     cold.push(measure_cold(&node, load.events, folder).await?);
@@ -143,7 +147,7 @@ pub(crate) async fn run_growth(
     let mut nodes = Nodes::new(program, folder, 1)?;
     let restarted = restart(&mut nodes, load, time).await;
     nodes.stop().await;
-    Ok(GrowthResults { rows, last_to_first, at_end, cold, restarted: restarted? })
+    Ok(GrowthResults { rows, last_to_first, peak_memory_mb, at_end, cold, restarted: restarted? })
 }
 
 async fn measure_cold(node: &Node, events: u64, folder: &Path) -> Result<ColdRow, String> {

@@ -16,7 +16,7 @@ use super::{
     load::{Load, failed},
     meter::{Latencies, Meter, rounded},
 };
-use crate::harness::Nodes;
+use crate::harness::{Nodes, TimeShares};
 
 /// The time between two appends, whether or not the first is answered.
 const INTERVAL: Duration = Duration::from_millis(1);
@@ -36,8 +36,9 @@ pub(crate) struct JoinResults {
     pub joining_p50_us: u64,
     /// Its 99th percentile.
     pub joining_p99_us: u64,
-    /// The fraction of processor time that was idle meanwhile.
-    pub idle_share: f64,
+    /// How busy the machine was meanwhile.
+    #[serde(flatten)]
+    pub machine: TimeShares,
 }
 
 /// Runs the benchmark in `folder`; `time` is that of the measurement before the new node starts.
@@ -80,7 +81,7 @@ async fn measure(nodes: &mut Nodes, load: Load, time: Duration, folder: &Path) -
         before_p99_us: before.p99(),
         joining_p50_us: joining.p50(),
         joining_p99_us: joining.p99(),
-        idle_share: meter.stop().idle_share,
+        machine: meter.stop().machine,
     })
 }
 

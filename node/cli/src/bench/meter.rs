@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 
 use super::TIME_US_MAX;
-use crate::harness::{IdleTime, cpu_seconds};
+use crate::harness::{MachineTime, TimeShares, cpu_seconds};
 
 /// A measurement of this process and others, since a start.
 pub(super) struct Meter {
     processes: Vec<u32>,
     began: Instant,
-    idle: IdleTime,
+    machine: MachineTime,
     cpu_s: f64,
     written: u64,
 }
@@ -21,8 +21,8 @@ pub(super) struct Meter {
 pub(super) struct Spent {
     seconds: f64,
     cpu_s: f64,
-    /// The fraction of processor time that was idle.
-    pub idle_share: f64,
+    /// How busy the machine was meanwhile.
+    pub machine: TimeShares,
     /// Bytes that the processes made the disk write, in whole pages.
     pub written: u64,
 }
@@ -31,14 +31,14 @@ impl Meter {
     pub(super) fn start(others: &[u32]) -> Self {
         let processes = [others, &[std::process::id()]].concat();
         let (cpu_s, written) = (cpu_seconds(&processes), written(&processes));
-        Self { processes, began: Instant::now(), idle: IdleTime::start(), cpu_s, written }
+        Self { processes, began: Instant::now(), machine: MachineTime::start(), cpu_s, written }
     }
 
     pub(super) fn stop(self) -> Spent {
         Spent {
             seconds: self.began.elapsed().as_secs_f64(),
             cpu_s: cpu_seconds(&self.processes) - self.cpu_s,
-            idle_share: rounded(self.idle.fraction()),
+            machine: self.machine.shares(),
             written: written(&self.processes).saturating_sub(self.written),
         }
     }
@@ -78,6 +78,11 @@ impl Latencies {
 /// Returns the memory of a process in megabytes; 0 if the system does not report it.
 pub(super) fn memory_mb(process: u32) -> u64 {
     memory_kib(process) / 1_024
+}
+
+/// Returns the most memory that a process has had, in megabytes; 0 if the system does not report it.
+pub(super) fn peak_memory_mb(process: u32) -> u64 {
+    reported(process, "status", "VmHWM:") / 1_024
 }
 
 /// Returns the memory of a process in KiB; 0 if the system does not report it.

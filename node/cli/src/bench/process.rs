@@ -27,7 +27,7 @@ use tokio::{
 use uuid::Uuid;
 
 use super::programs;
-use crate::harness::{IdleTime, Nodes, cpu_seconds};
+use crate::harness::{MachineTime, Nodes, TimeShares, cpu_seconds};
 
 /// The processor whose handler does nothing.
 const PROCESSOR: &str = "bench";
@@ -104,8 +104,9 @@ pub(crate) struct ProcessRow {
     pub events_per_cpu_s: f64,
     /// The rate relative to one thread that only decodes the same payloads.
     pub per_decoding_thread: f64,
-    /// The fraction of processor time that was idle.
-    pub idle_share: f64,
+    /// How busy the machine was meanwhile.
+    #[serde(flatten)]
+    pub machine: TimeShares,
     /// Events in the log.
     pub events: u64,
     /// Events that the handlers of the processor finished since the start.
@@ -169,7 +170,7 @@ pub(super) async fn measure(
             continue;
         }
         let processes = nodes.process_ids();
-        let (idle, cpu, start) = (IdleTime::start(), cpu_seconds(&processes), Instant::now());
+        let (machine, cpu, start) = (MachineTime::start(), cpu_seconds(&processes), Instant::now());
         let mut connected = None;
         match work {
             Work::Handle | Work::Emit => change(&client, What::Resume(name.into())).await?,
@@ -181,7 +182,7 @@ pub(super) async fn measure(
             }
         }
         wait_passed(load, &client, name).await?;
-        let (time, idle_share) = (start.elapsed().as_secs_f64(), idle.fraction());
+        let (time, machine) = (start.elapsed().as_secs_f64(), machine.shares());
         let cpu = cpu_seconds(&processes) - cpu;
         drop(connected);
         let found = handled_events(nodes, name).await?;
@@ -200,7 +201,7 @@ pub(super) async fn measure(
             events_per_s: rate.round(),
             events_per_cpu_s: (load.events as f64 / cpu.max(0.01)).round(),
             per_decoding_thread: (rate / decoding * 100.0).round() / 100.0,
-            idle_share: (idle_share * 1_000.0).round() / 1_000.0,
+            machine,
             events: load.events,
             handled: found,
         });

@@ -11,6 +11,7 @@ use super::{
     load::{Load, failed, read_back, start},
     meter::{Meter, rounded},
 };
+use crate::harness::TimeShares;
 
 /// Each reader reads everything this often, and the median counts.
 const RUNS: usize = 5;
@@ -26,8 +27,9 @@ pub(crate) struct ReadRow {
     pub of_files: f64,
     /// Processor time of the node and the reader, per million events.
     pub cpu_s_per_million: f64,
-    /// The fraction of processor time that was idle.
-    pub idle_share: f64,
+    /// How busy the machine was meanwhile.
+    #[serde(flatten)]
+    pub machine: TimeShares,
 }
 
 /// Runs the benchmark in `folder`.
@@ -58,7 +60,7 @@ async fn median(reader: &'static str, read: impl AsyncFn() -> Result<u64, String
         let meter = Meter::start(&[]);
         let (events, spent) = (read().await?, meter.stop());
         let (events_per_s, cpu_s_per_million) = (spent.per_second(events), spent.cpu_s_per_million(events));
-        rows.push(ReadRow { reader, events_per_s, of_files: 1.0, cpu_s_per_million, idle_share: spent.idle_share });
+        rows.push(ReadRow { reader, events_per_s, of_files: 1.0, cpu_s_per_million, machine: spent.machine });
     }
     rows.sort_by(|one, other| one.events_per_s.total_cmp(&other.events_per_s));
     Ok(rows.swap_remove(RUNS / 2))

@@ -13,7 +13,7 @@ use super::{
     meter::{memory_kib, rounded, wake_ups},
     programs,
 };
-use crate::harness::{IdleTime, Nodes, cpu_seconds};
+use crate::harness::{MachineTime, Nodes, TimeShares, cpu_seconds};
 
 const PROCESSOR: &str = "idle";
 /// The time for the nodes to finish what a change has begun.
@@ -36,8 +36,9 @@ pub(crate) struct SegmentsResults {
     pub moved: usize,
     /// The fewest that have to.
     pub moved_min: u32,
-    /// The fraction of processor time that was idle.
-    pub idle_share: f64,
+    /// How busy the machine was meanwhile.
+    #[serde(flatten)]
+    pub machine: TimeShares,
 }
 
 /// Three nodes without events.
@@ -65,7 +66,7 @@ pub(super) async fn measure(
     for name in ["n1", "n2", "n3"] {
         nodes.restart(name).await?;
     }
-    let (client, idle) = (Client::connect(&nodes.urls()).map_err(|error| error.to_string())?, IdleTime::start());
+    let (client, machine) = (Client::connect(&nodes.urls()).map_err(|error| error.to_string())?, MachineTime::start());
     let without = idle_row(nodes, &client, 0, time).await?;
     programs::create(&client, program, PROCESSOR, segments).await?;
     wait_even(&client, segments, 3).await?;
@@ -82,7 +83,7 @@ pub(super) async fn measure(
         even_s,
         moved,
         moved_min: segments / 4,
-        idle_share: rounded(idle.fraction()),
+        machine: machine.shares(),
     })
 }
 

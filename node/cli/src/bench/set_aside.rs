@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::process::change;
-use crate::harness::{IdleTime, Nodes, cpu_seconds};
+use crate::harness::{MachineTime, Nodes, TimeShares, cpu_seconds};
 
 /// The processor without failures, and the one with them.
 const PROCESSORS: [&str; 2] = ["healthy", "failing"];
@@ -53,8 +53,9 @@ pub(crate) struct SetAsideResults {
     pub baseline_ns: f64,
     /// Processor time for an event with them.
     pub set_aside_ns: f64,
-    /// The fraction of processor time that was idle.
-    pub idle_share: f64,
+    /// How busy the machine was meanwhile.
+    #[serde(flatten)]
+    pub machine: TimeShares,
 }
 
 /// Returns the processors that each node embeds.
@@ -80,7 +81,7 @@ pub(super) async fn measure(nodes: &Nodes, sequences: u64, events: u64) -> Resul
     }
     let key =
         |nth: u64| if nth.is_multiple_of(QUEUED) { nth / QUEUED % sequences * SPREAD } else { nth % KEYS * SPREAD + 1 };
-    let (mut times, idle) = ([Vec::new(), Vec::new()], IdleTime::start());
+    let (mut times, machine) = ([Vec::new(), Vec::new()], MachineTime::start());
     for _ in 0..ROUNDS {
         append_all(&client, events, key).await?;
         for (name, times) in PROCESSORS.into_iter().zip(&mut times) {
@@ -91,7 +92,7 @@ pub(super) async fn measure(nodes: &Nodes, sequences: u64, events: u64) -> Resul
         times.sort_by(f64::total_cmp);
         (times[ROUNDS / 2] * 1e9 / events as f64).round()
     });
-    Ok(SetAsideResults { sequences, baseline_ns, set_aside_ns, idle_share: idle.fraction() })
+    Ok(SetAsideResults { sequences, baseline_ns, set_aside_ns, machine: machine.shares() })
 }
 
 /// Resumes a processor, and pauses it once it has passed all events. Returns the seconds of processor time that this

@@ -20,7 +20,7 @@ use super::{
     process::change,
     timed_load::{Acknowledged, PROCESSOR, Record, TimedLoad, now_us, read},
 };
-use crate::harness::{IdleTime, Nodes};
+use crate::harness::{MachineTime, Nodes, TimeShares};
 
 /// How long the load runs before the first round, and how long the nodes may take for its last events.
 const SETTLE: Duration = Duration::from_secs(2);
@@ -109,8 +109,9 @@ pub(crate) struct TakeoverRow {
 pub(crate) struct TakeoverResults {
     /// The measurements.
     pub rows: Vec<TakeoverRow>,
-    /// The fraction of processor time that was idle.
-    pub idle_share: f64,
+    /// How busy the machine was meanwhile.
+    #[serde(flatten)]
+    pub machine: TimeShares,
 }
 
 /// The time around a change, in microseconds since 1970.
@@ -133,7 +134,7 @@ pub(super) async fn measure(
 ) -> Result<TakeoverResults, String> {
     let client = connect(nodes, None)?;
     let mut before = wait_even(&client, 3).await?;
-    let (load, idle) = (TimedLoad::start(connect(nodes, None)?), IdleTime::start());
+    let (load, machine) = (TimedLoad::start(connect(nodes, None)?), MachineTime::start());
     sleep(SETTLE).await;
     let mut windows = Vec::new();
     for scenario in (0..rounds).flat_map(|_| scenarios.iter().copied()) {
@@ -154,14 +155,14 @@ pub(super) async fn measure(
         }
     }
     sleep(SETTLE).await;
-    let (acknowledged, idle_share) = (load.stop(), idle.fraction());
+    let (acknowledged, machine) = (load.stop(), machine.shares());
     sleep(SETTLE).await;
     wait_caught_up(&client).await?;
     let events = join(acknowledged, read(records)?)?;
     let others = scenarios.contains(&Scenario::SegmentMoved).then_some(Scenario::OtherSegments);
     let scenarios: BTreeSet<_> = scenarios.iter().copied().chain(others).collect();
     let rows = scenarios.into_iter().map(|scenario| row(scenario, &windows, &events)).collect();
-    Ok(TakeoverResults { rows, idle_share })
+    Ok(TakeoverResults { rows, machine })
 }
 
 /// Returns a client of all nodes but one that is down.

@@ -270,12 +270,9 @@ impl SetAsideArgs {
         let results = runtime()?.block_on(run_set_aside(&program()?, self.sequences as u64, self.events as u64));
         let results = results.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)?;
         self.output.unwrap_or(Format::Table).show(&results, || {
-            let SetAsideResults { sequences, baseline_ns, set_aside_ns, idle_share } = results;
-            let row = |(sequences, time)| [count(sequences), rounded(time), format!("{idle_share:.2}")];
-            table(
-                ["SEQUENCES SET ASIDE", "CPU NS PER EVENT", "IDLE"],
-                [(0, baseline_ns), (sequences, set_aside_ns)].map(row),
-            )
+            let SetAsideResults { sequences, baseline_ns, set_aside_ns, machine } = results;
+            let rows = [(0, baseline_ns), (sequences, set_aside_ns)].map(|(aside, time)| [count(aside), rounded(time)]);
+            format!("{}\n{machine}\n", table(["SEQUENCES SET ASIDE", "CPU NS PER EVENT"], rows))
         })
     }
 }
@@ -296,17 +293,17 @@ fn segments_text(results: &SegmentsResults) -> String {
     format!(
         "{}\nThese are three idle nodes together. A segment adds {} bytes to each.\n\
          A fourth node had its share {:.1} s after its start; {} segments moved, and at least {} had to.\n\
-         The machine was idle for {:.0} % of the time.\n",
+         {}\n",
         table(["SEGMENTS", "OF A CORE", "WAKE-UPS/S", "LOG ENTRIES", "MEMORY"], rows),
         count(results.bytes_per_segment),
         results.even_s,
         count(results.moved as u64),
         count(results.moved_min.into()),
-        results.idle_share * 100.0
+        results.machine
     )
 }
 
-fn takeover_text(TakeoverResults { rows, idle_share }: &TakeoverResults) -> String {
+fn takeover_text(TakeoverResults { rows, machine }: &TakeoverResults) -> String {
     let heads = ["SCENARIO", "ROUNDS", "P50", "P99", "LATE", "SLOWEST: P50", "P99", "MAX", "APPEND", "CLAIMS", "AGAIN"];
     let rows = rows.iter().map(|row| {
         let scenario = serde_json::to_value(row.scenario).unwrap_or_default();
@@ -327,7 +324,7 @@ fn takeover_text(TakeoverResults { rows, idle_share }: &TakeoverResults) -> Stri
     let legend = "Milliseconds from append to handler, of all events and of the slowest one of each round; the\n\
                   slowest append; claims that changed; events that were handled again. LATE is the P99 of\n\
                   how late the machine woke the thread of the load, which is a part of each latency.";
-    format!("{}\n{legend}\nThe machine was idle for {:.0} % of the time.\n", table(heads, rows), idle_share * 100.0)
+    format!("{}\n{legend}\n{machine}\n", table(heads, rows))
 }
 
 impl ProcessArgs {
@@ -355,17 +352,18 @@ fn process_text(decoding: f64, row: Option<&ProcessRow>) -> String {
     match row {
         None => format!(
             "decoding baseline, one thread: {decoding:.0} events/s\n\n\
-             nodes      work segments   events/s  per decoding thread  events/CPU s  idle   handled"
+             nodes      work segments   events/s  per decoding thread  events/CPU s  idle steal   handled"
         ),
         Some(row) => format!(
-            "{:>5} {:>9} {:>8} {:>10.0} {:>20.2} {:>13.0} {:>5.2} {:>9}",
+            "{:>5} {:>9} {:>8} {:>10.0} {:>20.2} {:>13.0} {:>5.2} {:>5.2} {:>9}",
             row.nodes,
             serde_json::to_value(row.work).unwrap_or_default().as_str().unwrap_or_default(),
             row.segments,
             row.events_per_s,
             row.per_decoding_thread,
             row.events_per_cpu_s,
-            row.idle_share,
+            row.machine.idle_share,
+            row.machine.steal_share,
             row.handled
         ),
     }
@@ -418,11 +416,11 @@ fn text(line: &ResultLine) -> String {
     match line {
         ResultLine::Baseline(baseline) => format!(
             "fdatasync baseline, one at a time: {}/s, p50 {} us, p99 {} us\n\n\
-             nodes writers batch   events/s  per fdatasync   p50 us   p99 us  CPU s/M  written  idle    stored",
+             nodes writers batch   events/s  per fdatasync   p50 us   p99 us  CPU s/M  written  idle steal    stored",
             baseline.fdatasync_per_s, baseline.p50_us, baseline.p99_us
         ),
         ResultLine::Row(row) => format!(
-            "{:>5} {:>7} {:>5} {:>10.0} {:>14.2} {:>8} {:>8} {:>8.1} {:>7.1}x {:>5.2} {:>9}",
+            "{:>5} {:>7} {:>5} {:>10.0} {:>14.2} {:>8} {:>8} {:>8.1} {:>7.1}x {:>5.2} {:>5.2} {:>9}",
             row.nodes.max(1),
             row.writers,
             row.batch,
@@ -432,7 +430,8 @@ fn text(line: &ResultLine) -> String {
             row.p99_us,
             row.cpu_s_per_million,
             row.written_per_byte,
-            row.idle_share,
+            row.machine.idle_share,
+            row.machine.steal_share,
             row.stored
         ),
     }

@@ -72,7 +72,7 @@ fn words(report: &Report) -> String {
             count(append_gap_ms.max),
         ),
     };
-    words += &format!("The machine was idle for {:.0} % of the time.\n", report.idle_share * 100.0);
+    words += &format!("{}\n", report.machine);
     match report.broken() {
         [] => words + "Every promise held: nothing was lost or stored twice, and everything is in order.\n",
         broken => broken.iter().fold(words + "A promise was broken:\n", |words, broken| format!("{words}  {broken}\n")),
@@ -119,12 +119,16 @@ pub(super) fn runtime() -> Result<tokio::runtime::Runtime, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::demo::{Observed, Records};
+    use crate::{
+        demo::{Observed, Records},
+        harness::TimeShares,
+    };
 
     #[test]
     fn the_result_is_described_in_sentences() {
         let observed = Observed { kills_ms: vec![5, 9], takeovers_ms: vec![300, 1_200], ..Observed::default() };
-        let mut report = Report::of(&Records::default(), &observed, 1.0, 0.5);
+        let mut report =
+            Report::of(&Records::default(), &observed, 1.0, TimeShares { idle_share: 0.5, steal_share: 0.0 });
         report.acked = 12_345;
         let text = words(&report);
         for part in ["12,345 events were acknowledged", "killed 2 times", "1,200 ms at most", "50 %"] {

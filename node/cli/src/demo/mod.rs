@@ -24,7 +24,7 @@ pub(crate) use self::{
     report::Report,
 };
 use self::{load::Load, observer::Observer, records::handled, view::View};
-use crate::harness::{IdleTime, Interrupt, Nodes};
+use crate::harness::{Interrupt, MachineTime, Nodes};
 use evener::{
     client::Client,
     engine::{Change, Read, Request, What},
@@ -113,13 +113,13 @@ async fn run_with_nodes(
         () = interrupt.next() => return Ok(None),
     }
     view.open();
-    let idle = IdleTime::start();
+    let machine = MachineTime::start();
     let load = Load::start(&client, start);
     let until = start.elapsed() + options.time;
     inject_kills(nodes, &observer, &load, view, interrupt, start, until).await?;
     view.close();
     view.message("the load has ended; waiting until all events are handled, then reading them back");
-    let (seconds, idle_share) = (load.started().elapsed().as_secs_f64(), idle.fraction());
+    let (seconds, machine) = (load.started().elapsed().as_secs_f64(), machine.shares());
     let (mut records, observed) = tokio::select! {
         gathered = collect_records(folder, nodes, load, observer) => gathered?,
         () = interrupt.next() => return Ok(None),
@@ -127,7 +127,7 @@ async fn run_with_nodes(
     if let Some(fault) = options.fault {
         records.inject(fault);
     }
-    let report = Report::of(&records, &observed, seconds, idle_share);
+    let report = Report::of(&records, &observed, seconds, machine);
     if !report.holds() {
         records.save(folder).map_err(|error| format!("failed to save the records: {error}"))?;
     }

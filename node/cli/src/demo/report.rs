@@ -7,6 +7,7 @@ use super::{
     observer::Observed,
     records::Records,
 };
+use crate::harness::TimeShares;
 
 /// The JSON object of a headless run.
 #[derive(Clone, Debug, Serialize)]
@@ -23,7 +24,8 @@ pub(crate) struct Report {
     pub(crate) takeover_ms: Spread,
     pub(crate) append_gap_ms: Spread,
     pub(crate) events_per_s: f64,
-    pub(crate) idle_share: f64,
+    #[serde(flatten)]
+    pub(crate) machine: TimeShares,
     pub(crate) kills: usize,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) broken: Vec<String>,
@@ -46,7 +48,7 @@ impl Spread {
 impl Report {
     /// Checks the records, and adds the observations.
     #[must_use]
-    pub(crate) fn of(records: &Records, observed: &Observed, seconds: f64, idle_share: f64) -> Self {
+    pub(crate) fn of(records: &Records, observed: &Observed, seconds: f64, machine: TimeShares) -> Self {
         let result = check(records);
         let gaps = gaps(records, observed);
         let CheckResult { acked, stored, handled, lost, stored_twice, redelivered, out_of_order, mut broken } = result;
@@ -69,7 +71,7 @@ impl Report {
             takeover_ms: Spread::of(observed.takeovers_ms.clone()),
             append_gap_ms: Spread::of(gaps),
             events_per_s: (acked as f64 / seconds.max(0.001)).round(),
-            idle_share: (idle_share * 1_000.0).round() / 1_000.0,
+            machine,
             kills: observed.kills_ms.len(),
             broken,
         }

@@ -7,6 +7,6 @@ pub(crate) mod parent_watch;
 mod port;
 
 pub(crate) use interrupt::Interrupt;
-pub(crate) use machine::{IdleTime, cpu_seconds};
+pub(crate) use machine::{MachineTime, TimeShares, cpu_seconds};
 pub(crate) use nodes::Nodes;
 pub use port::ReservedPort;

@@ -99,27 +99,30 @@ impl Args {
 fn condition_text(ConditionResults { baseline, rows }: &ConditionResults) -> String {
     let rows = rows.iter().map(|row| {
         let conditions = serde_json::to_value(row.conditions).unwrap_or_default();
+        let [idle, steal] = row.machine.cells();
         [
             conditions.as_str().unwrap_or_default().to_owned(),
             count(row.appends_per_s as u64),
             count(row.other_p50_us),
             count(row.other_p99_us),
             rounded(row.cpu_s_per_million),
-            format!("{:.2}", row.idle_share),
+            idle,
+            steal,
         ]
     });
-    let table = table(["CONDITIONS", "APPENDS/S", "ANOTHER WRITER P50 US", "P99 US", "CPU S/M", "IDLE"], rows);
+    let table = table(["CONDITIONS", "APPENDS/S", "ANOTHER WRITER P50 US", "P99 US", "CPU S/M", "IDLE", "STEAL"], rows);
     format!("{table}\nfdatasync baseline: p50 {} us, p99 {} us.\n", baseline.p50_us, baseline.p99_us)
 }
 
 fn read_text(rows: &[ReadRow]) -> String {
     let rows = rows.iter().map(|row| {
-        let [of_files, cpu, idle] = [row.of_files, row.cpu_s_per_million, row.idle_share].map(|it| format!("{it:.2}"));
-        [row.reader.to_owned(), count(row.events_per_s as u64), of_files, cpu, idle]
+        let [of_files, cpu] = [row.of_files, row.cpu_s_per_million].map(|it| format!("{it:.2}"));
+        let [idle, steal] = row.machine.cells();
+        [row.reader.to_owned(), count(row.events_per_s as u64), of_files, cpu, idle, steal]
     });
     let legend =
         "Each event is decoded: in place if packed (`next_packed_page`), or into a value of its own (`next_page`).";
-    format!("{}\n{legend}\n", table(["READ", "EVENTS/S", "OF THE FILES", "CPU S/M", "IDLE"], rows))
+    format!("{}\n{legend}\n", table(["READ", "EVENTS/S", "OF THE FILES", "CPU S/M", "IDLE", "STEAL"], rows))
 }
 
 fn join_text(results: &JoinResults) -> String {
@@ -128,24 +131,25 @@ fn join_text(results: &JoinResults) -> String {
         ["while it joins".to_owned(), count(results.joining_p50_us), count(results.joining_p99_us)],
     ];
     format!(
-        "{}\nThe new node caught up with {} MB in {:.1} s. The machine was idle for {:.0} % of the time.\n",
+        "{}\nThe new node caught up with {} MB in {:.1} s.\n{}\n",
         table(["APPENDS", "P50 US", "P99 US"], rows),
         count(results.log_mb),
         results.caught_up_s,
-        results.idle_share * 100.0
+        results.machine
     )
 }
 
 /// Returns a line of the table, the first one after the heads.
 fn growth_line(row: &GrowthRow, with_heads: bool) -> String {
-    let heads = "      EVENTS  APPENDED/S  CPU S/M  IDLE  RARE TAG  + FREQUENT  NO TYPE  \
+    let heads = "      EVENTS  APPENDED/S  CPU S/M  IDLE  STEAL  RARE TAG  + FREQUENT  NO TYPE  \
                  CONDITION  MEMORY  OVERHEAD  WRITTEN\n";
     let line = format!(
-        "{:>12}  {:>10}  {:>7.1}  {:>4.2}  {:>5} us  {:>7} us  {:>4} us  {:>6} us  {:>3} MB  {:>6} B  {:>6.2}x\n",
+        "{:>12}  {:>10}  {:>7.1}  {:>4.2}  {:>5.2}  {:>5} us  {:>7} us  {:>4} us  {:>6} us  {:>3} MB  {:>6} B  {:>6.2}x\n",
         count(row.events),
         count(row.appended_per_s as u64),
         row.cpu_s_per_million,
-        row.idle_share,
+        row.machine.idle_share,
+        row.machine.steal_share,
         row.rare_us,
         row.rare_and_frequent_us,
         row.absent_us,
@@ -158,13 +162,14 @@ fn growth_line(row: &GrowthRow, with_heads: bool) -> String {
 }
 
 fn growth_text(results: &GrowthResults) -> String {
-    let GrowthResults { last_to_first, at_end, cold, restarted, .. } = results;
+    let GrowthResults { last_to_first, peak_memory_mb, at_end, cold, restarted, .. } = results;
     let cold = cold.iter().map(|row| {
         [row.events, row.cold_rare_us, row.cold_rare_and_frequent_us, row.cold_absent_us, row.cold_read_us].map(count)
     });
     let cold = table(["EVENTS, NO FILE CACHED", "RARE TAG US", "+ FREQUENT US", "NO TYPE US", "RAW 4 KIB US"], cold);
     format!(
         "\n{cold}\n\n{}The last tenth was appended {last_to_first:.2} times as fast as the first.\n\
+         The node and its load had {peak_memory_mb} MB of memory at most.\n\
          Started again in {} ms, with {} MB of memory; {} MB under load; ready {} ms after it was killed.\n",
         condition_text(at_end),
         restarted.start_ms,
