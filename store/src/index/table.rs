@@ -441,12 +441,16 @@ impl<R: Record> List<'_, R> {
                 fences.get(nth).is_some_and(|fence| fence.nth + records == to && (fence.nth..to).contains(&record))
             },
         );
-        let Some((block, records)) = block else {
-            let page = (place.offset / CONTENT_BYTES as u64 + nth as u64) * PAGE_BYTES as u64;
-            return Err(Damage::new(&file.file, page, "a block of a table is not as its place says").into());
-        };
-        self.block = Block { nth, from: to - records, to, bit: at * 8 + block.bit, ..block };
-        Ok(())
+        if let Some((block, records)) = block {
+            self.block = Block { nth, from: to - records, to, bit: at * 8 + block.bit, ..block };
+            // The checksums would not show that the file was replaced by one whose tables are elsewhere.
+            if self.key(self.block.from) == fences[nth].key {
+                return Ok(());
+            }
+        }
+        self.block = Block::default();
+        let page = self.table.offset_before(nth + 1);
+        Err(Damage::new(&file.file, page, "a block of a table is not as its place says").into())
     }
 }
 

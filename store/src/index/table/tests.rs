@@ -96,3 +96,11 @@ fn a_block_that_contradicts_its_place_is_damage() {
     let place = Place { bytes: u64::MAX - 5, ..table.place };
     assert!(Table::<Sample>::open(&table.file, place).is_err());
 }
+
+#[test]
+fn a_block_of_the_same_length_from_another_place_is_damage() {
+    let mut table = written(&(0..20_000).map(|nth| Sample([nth, 0, 0, 0])).collect::<Vec<_>>());
+    assert_eq!(table.fences[1].nth, table.fences[2].nth - table.fences[1].nth);
+    table.place.offset += CONTENT_BYTES as u64;
+    assert!(table.list().get(0).is_err() && table.list().lower_bound(0, 20_000, 5).is_err());
+}
