@@ -1,8 +1,8 @@
 //! A part of the index in a file that never changes. It is derived from the log: a file that is missing, damaged or of
 //! another log is built again.
 //!
-//! For each context the file has, one after the other: the appends with their locations, the number of each event in
-//! its stream, the ids of the events, the postings of all names, the names, and two filters. Then come the
+//! For each context the file has the appends with their locations, the number of each event in its stream, the ids of
+//! the events with a filter, the postings of all names, and the names with a filter. Then come the
 //! [checksums](super::checksums) of long entries, the contents, which list the offsets, and a last page that locates
 //! the contents.
 //!
@@ -22,11 +22,12 @@ use evener_core::{
     id::{ClusterId, ContextId, LogIndex, Position, Term},
     time::Timestamp,
 };
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
 use super::{
     checksums::BlockChecksum,
-    filter::Filter,
+    filter::{Filter, FilterPlace},
     id_key::WantedId,
     locations::{AppendLocation, EventLocation},
     name::{Name, NameKey, NameKind},
@@ -43,10 +44,9 @@ use crate::{
 };
 
 pub(super) const MAGIC: &[u8; 8] = b"EVNRINDX";
-/// The version of the format. A file of another version is built again.
-pub(super) const VERSION: u32 = 6;
-/// The bytes of a filter that are read at a time.
-const FILTER_BYTES: u64 = 256 << 10;
+/// The version of the format. A file of another version is built again. It changes whenever the same events give other
+/// bytes, because a damaged file is replaced while it is read.
+pub(super) const VERSION: u32 = 7;
 /// Files that were merged less often have all their names in the filter. The others have most of the events, and there
 /// are seldom more than ten.
 const FILTERED_LEVELS: u8 = 2;
@@ -99,10 +99,8 @@ pub(super) struct ContextContents {
     pub ids: Place,
     pub postings: Place,
     pub names: Place,
-    /// The offset of the filter of ids, and its bytes.
-    pub id_filter: (u64, u64),
-    /// The same of the filter of names.
-    pub name_filter: (u64, u64),
+    pub id_filter: FilterPlace,
+    pub name_filter: FilterPlace,
 }
 
 /// Returns whether the filters of a file of this level have its tags and types, too.
@@ -213,6 +211,12 @@ pub(super) struct FileRange {
 impl FilePart {
     /// Opens the file for the entries `[first, next)` and checks what it reads of it.
     pub(super) fn open(disk: Arc<dyn Disk>, first: LogIndex, next: LogIndex) -> io::Result<Self> {
+        let part = Self::open_without_filters(disk, first, next)?;
+        part.load_filters().map(|()| part)
+    }
+
+    /// Opens it in the same way. Until its filters are [loaded](Self::load_filters), each lookup reads the file.
+    pub(super) fn open_without_filters(disk: Arc<dyn Disk>, first: LogIndex, next: LogIndex) -> io::Result<Self> {
         let file = Arc::new(PageFile::open(disk, file_name(first, next))?);
         let damage = |found: &str| io::Error::from(Damage::new(&file.file, 0, found));
         let end = file.read((file.pages - 1) * CONTENT_BYTES as u64, 28)?;
@@ -234,6 +238,26 @@ impl FilePart {
         let contents = FileRange { cluster, first, next, term, level };
         let checksums = Table::open(&file, checksums)?;
         Ok(Self { file, contents, contexts, checksums, obsolete: AtomicBool::new(false) })
+    }
+
+    /// Reads those of its filters that are not in memory, unless a larger file has replaced it.
+    pub(super) fn load_filters(&self) -> io::Result<()> {
+        for context in self.contexts.iter().filter(|context| !context.has_filters() && !self.obsolete.load(Relaxed)) {
+            let ContextContents { id_filter, name_filter, .. } = context.contents;
+            let (ids, names) = (Filter::read(&self.file, id_filter)?, Filter::read(&self.file, name_filter)?);
+            *context.filters.write() = Some(Arc::new(Filters { ids, names }));
+        }
+        Ok(())
+    }
+
+    /// Frees the memory of its filters, although searches that began earlier may still use the file.
+    pub(super) fn unload_filters(&self) {
+        self.contexts.iter().for_each(|context| *context.filters.write() = None);
+    }
+
+    /// Returns the bytes of its filters.
+    pub(super) fn filter_bytes(&self) -> u64 {
+        self.contexts.iter().map(|context| context.contents.id_filter.1 + context.contents.name_filter.1).sum()
     }
 
     /// Returns its events of a context.
@@ -284,21 +308,14 @@ pub(super) struct FileContext {
     /// The postings of all names, one name after the other.
     pub postings: Table<Ordinal>,
     pub names: Table<NameRecord>,
-    id_filter: Filter,
-    name_filter: Filter,
+    filters: RwLock<Option<Arc<Filters>>>,
     filters_names: bool,
 }
 
-/// Reads the filter with this offset and length.
-fn read_filter(file: &PageFile, (start, len): (u64, u64)) -> io::Result<Filter> {
-    if len > file.pages * PAGE_BYTES as u64 {
-        return Err(Damage::new(&file.file, 0, "its filter is longer than the file").into());
-    }
-    let mut filter = Filter::with_capacity(len);
-    for from in (0..len).step_by(FILTER_BYTES as usize) {
-        filter.extend(&file.read(start + from, FILTER_BYTES.min(len - from) as usize)?);
-    }
-    Ok(filter)
+/// The filters of one context in a file.
+struct Filters {
+    ids: Filter,
+    names: Filter,
 }
 
 impl FileContext {
@@ -309,11 +326,23 @@ impl FileContext {
             ids: Table::open(file, contents.ids)?,
             postings: Table::open(file, contents.postings)?,
             names: Table::open(file, contents.names)?,
-            id_filter: read_filter(file, contents.id_filter)?,
-            name_filter: read_filter(file, contents.name_filter)?,
+            filters: RwLock::new(None),
             filters_names: filters_names(level),
             contents,
         })
+    }
+
+    /// Returns whether its filters are in memory.
+    pub(super) fn has_filters(&self) -> bool {
+        self.filters.read().is_some()
+    }
+
+    /// Passes the number of each id that an event may have to `take`.
+    fn filter_ids(&self, ids: &[WantedId], mut take: impl FnMut(usize)) {
+        let filters = self.filters.read();
+        let Some(filters) = &*filters else { return (0..ids.len()).for_each(take) };
+        filters.ids.preload(ids.iter().map(|id| &id.probe));
+        ids.iter().enumerate().filter(|(_, id)| filters.ids.may_match(&id.probe)).for_each(|(nth, _)| take(nth));
     }
 
     /// Returns the number of events of a stream before `bound`, in this part and all earlier ones; `None` if this part
@@ -331,13 +360,14 @@ impl FileContext {
 
     /// Returns a search for several of its names.
     pub(super) fn search_names(&self) -> NameSearch<'_> {
-        NameSearch { part: self, names: self.names.list() }
+        NameSearch { part: self, filters: self.filters.read().clone(), names: self.names.list() }
     }
 }
 
 /// Searches the names of a part. Names in ascending order of their keys are found faster.
 pub(super) struct NameSearch<'f> {
     part: &'f FileContext,
+    filters: Option<Arc<Filters>>,
     names: List<'f, NameRecord>,
 }
 
@@ -345,7 +375,7 @@ impl NameSearch<'_> {
     /// Returns the number of a name and its record.
     pub(super) fn find(&mut self, key: NameKey, kind: NameKind) -> io::Result<Option<(u64, NameRecord)>> {
         let is_filtered = self.part.filters_names || kind == NameKind::Stream;
-        if is_filtered && !self.part.name_filter.may_contain(key.0) {
+        if is_filtered && self.filters.as_ref().is_some_and(|filters| !filters.names.may_contain(key.0)) {
             return Ok(None);
         }
         let mut nth = self.names.lower_bound(0, self.names.len(), key.0)?;
@@ -412,14 +442,14 @@ impl Part for FileContext {
     }
 
     fn flag_ids(&self, ids: &[WantedId], flags: &mut [bool]) {
-        self.id_filter.preload(ids.iter().map(|id| &id.probe));
-        ids.iter().zip(flags).for_each(|(id, flag)| *flag |= self.id_filter.may_match(&id.probe));
+        self.filter_ids(ids, |nth| flags[nth] = true);
     }
 
     fn with_ids(&self, ids: &[WantedId], found: &mut Vec<(usize, Position)>) -> io::Result<()> {
-        self.id_filter.preload(ids.iter().map(|id| &id.probe));
-        for (nth, &WantedId { key, .. }) in ids.iter().enumerate().filter(|it| self.id_filter.may_match(&it.1.probe)) {
-            let mut records = self.ids.list();
+        let mut candidates = Vec::new();
+        self.filter_ids(ids, |nth| candidates.push(nth));
+        for nth in candidates {
+            let (key, mut records) = (ids[nth].key, self.ids.list());
             let mut at = records.lower_bound(0, records.len(), key)?;
             while at < records.len() {
                 let record = records.get(at)?;

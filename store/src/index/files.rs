@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use super::{
     CompletePart, Index, OnDamage, Parts, Shared,
     file::{FilePart, FileRange, entries_in, entries_of},
+    filter::PIECE_BYTES,
     memory::MemoryPart,
     name::{NameKey, NameKind},
     pages::{self, DIRECTORY, UNFINISHED},
@@ -49,6 +50,8 @@ const FREE_CHUNKS: u64 = 4;
 const FREE_SHARE: u64 = 50;
 /// The most events in a file: smaller than what an ordinal can count.
 const FILE_EVENTS_MAX: u64 = 1 << 31;
+/// Filters of more bytes are loaded only after those that they replace are freed.
+const LARGE_FILTER_BYTES: u64 = 16 * PIECE_BYTES as u64;
 /// The bytes of the log that are read at once to build the index.
 const READ_BYTES: usize = 1 << 20;
 
@@ -207,7 +210,8 @@ impl Index {
             let Some(nth) = complete.iter().position(in_memory) else { return Ok(()) };
             let CompletePart::Memory(part) = &complete[nth] else { return Ok(()) };
             let file = files.write_part(part, &complete[..nth])?;
-            self.replace(file);
+            file.load_filters()?;
+            self.replace(Arc::new(file));
         }
     }
 
@@ -235,28 +239,40 @@ impl Index {
             CompletePart::Memory(_) => None,
         });
         let written: Vec<&Arc<FilePart>> = written.collect();
+        // Loading them may have failed after the last merge.
+        written.iter().filter(|part| part.contents.level == level + 1).try_for_each(|part| part.load_filters())?;
         let is_due = |parts: &&[&Arc<FilePart>]| {
             parts.iter().all(|part| part.contents.level == level)
                 && parts.iter().map(|part| part.events()).sum::<u64>() <= FILE_EVENTS_MAX
         };
         let due = written.windows(files.sizes.merged_files).find(is_due);
         let Some(merged) = due.filter(|merged| files.has_space_to_merge(merged)) else { return Ok(false) };
-        let file = files.merge(merged, merged[0].contents.first, level + 1)?;
-        self.replace(file);
+        let file = Arc::new(files.merge(merged, merged[0].contents.first, level + 1)?);
+        // Large filters would double the memory of all nodes at the same moment. Without them, lookups read the new
+        // file, which is slower, for about a millisecond for each megabyte of them.
+        let is_large = file.filter_bytes() > LARGE_FILTER_BYTES;
+        if !is_large {
+            file.load_filters()?;
+        }
+        self.replace(file.clone());
         merged.iter().for_each(|part| part.remove_later());
+        if is_large {
+            merged.iter().for_each(|part| part.unload_filters());
+            file.load_filters()?;
+        }
         Ok(true)
     }
 
     /// Puts a file in the place of the parts for the same entries.
-    fn replace(&self, file: FilePart) {
+    fn replace(&self, file: Arc<FilePart>) {
         let FileRange { first, next, .. } = file.contents;
         let mut parts = self.0.parts.write();
         let (before, rest): (Vec<_>, Vec<_>) = parts.complete.iter().cloned().partition(|part| part.first() < first);
         let after = rest.into_iter().filter(|part| part.first() >= next);
-        parts.complete = before.into_iter().chain([CompletePart::File(Arc::new(file))]).chain(after).collect();
+        parts.complete = before.into_iter().chain([CompletePart::File(file)]).chain(after).collect();
     }
 
-    /// Returns the same index, whose queries fail instead of repairing a file.
+    /// Returns the same index, whose queries fail instead of repairing a file or reading one without its filters.
     pub(crate) fn without_repairs(&self) -> Self {
         Self(self.0.clone(), OnDamage::Fail)
     }
@@ -359,7 +375,8 @@ impl Index {
                 file
             }
         };
-        self.replace(file);
+        file.load_filters()?;
+        self.replace(Arc::new(file));
         Ok(())
     }
 }

@@ -107,10 +107,23 @@ impl<'d> PageWriter<'d> {
         self.disk.perform(vec![Op::Write { file: file.clone(), offset, bytes: bytes.into() }, Op::SyncData { file }])
     }
 
+    /// Skips pages for this many bytes, and returns a writer for them, which must be [flushed](Self::flush).
+    pub(super) fn reserve(&mut self, bytes: u64) -> io::Result<Self> {
+        self.flush()?;
+        let reserved = Self { file: self.file.clone(), pending: Vec::new(), ..*self };
+        self.written += bytes.div_ceil(CONTENT_BYTES as u64);
+        Ok(reserved)
+    }
+
+    /// Ends the page, and writes all pages that wait.
+    pub(super) fn flush(&mut self) -> io::Result<()> {
+        self.pad()?;
+        self.write()
+    }
+
     /// Writes the last page and makes the file durable.
     pub(super) fn finish(mut self) -> io::Result<()> {
-        self.pad()?;
-        self.write()?;
+        self.flush()?;
         let unfinished = format!("{}{UNFINISHED}", self.file);
         self.disk.perform(vec![Op::Rename { from: unfinished, to: self.file }, Op::SyncDir { dir: DIRECTORY.into() }])
     }

@@ -247,6 +247,44 @@ fn files_that_were_written_during_a_long_merge_are_merged_later() {
 }
 
 #[test]
+fn large_filters_are_freed_by_a_merge_and_searches_that_began_before_it_find_everything() {
+    let events = || samples::SampleCommand::Stored(vec![Event { stream: Some("s".into()), ..Event::default() }; 200]);
+    let (log, nothing) = (Log::new((0..27).map(|_| (0, vec![events()])).collect()), Log::default().journal());
+    let index = Index::open_with(Arc::new(MemoryDisk::new()), CLUSTER, &nothing, SIZES).unwrap();
+    let (index, mut before) = (index.with_journal(log.journal()), Arc::default());
+    for (at, recorded, entry, outcomes) in &log.entries {
+        index.apply(*at, *recorded, entry, &encode_entry(entry), outcomes);
+        assert!(index.complete_recent_part(1));
+        before = index.0.parts.read().complete.clone();
+        index.write_files().unwrap();
+    }
+    let after = index.0.parts.read().complete.clone();
+    let ids: Vec<_> = log.history[0].iter().map(|logged| id_key::WantedId::new(logged.event.id)).collect();
+    for (parts, has_filters) in [(before, false), (after, true)] {
+        let first = parts[0].file_context(ContextId::DEFAULT).unwrap();
+        assert_eq!(first.has_filters(), has_filters);
+        let (mut found, mut flags) = (Vec::new(), vec![false; ids.len()]);
+        for part in parts.iter().filter_map(|part| part.context(ContextId::DEFAULT)) {
+            part.with_ids(&ids, &mut found).unwrap();
+        }
+        assert!(found.into_iter().eq((0..).map(Position).enumerate().take(ids.len())));
+        first.flag_ids(&ids, &mut flags);
+        assert_eq!(flags, vec![true; ids.len()]);
+        let stream = Name::new(NameKind::Stream, "s");
+        assert_eq!(first.stream_events(&stream, first.head()).unwrap(), Some(first.head().0));
+    }
+
+    // Threads that must not wait leave long searches without filters to others.
+    let (ids, quick): (Vec<_>, _) = (log.history[0].iter().map(|it| it.event.id).collect(), index.without_repairs());
+    let found = |index: &Index, count| index.view().with_ids(ContextId::DEFAULT, &ids[..count]).map(|it| it.len()).ok();
+    let CompletePart::File(file) = index.0.parts.read().complete[0].clone() else { panic!("it was written") };
+    file.unload_filters();
+    assert_eq!([found(&quick, 1), found(&quick, 100), found(&index, 100)], [Some(1), None, Some(100)]);
+    index.write_files().unwrap();
+    assert_eq!(found(&quick, 100), Some(100), "filters that could not be loaded are loaded later");
+}
+
+#[test]
 fn files_are_merged_only_if_the_disk_has_space_and_a_failed_write_leaves_no_file() {
     let (log, disk) = (one_by_one(27, |_| vec![]), MemoryDisk::new());
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());

@@ -11,12 +11,15 @@ use smallvec::SmallVec;
 use uuid::Uuid;
 
 use super::{
-    Index,
+    Index, OnDamage,
     id_key::WantedId,
     name::{Name, NameKind},
     part::Part,
     select::{self, BackwardSearch},
 };
+
+/// The ids that a thread which must not wait searches for in a file without its filters: each takes a read.
+const UNFILTERED_IDS_MAX: usize = 4;
 
 /// A view of the index up to the heads at its creation. Later additions are not visible, and each query locks the index
 /// only briefly, so a view can be kept for any time.
@@ -113,6 +116,10 @@ impl<'i> IndexView<'i> {
                 }
                 (found, parts.complete.clone())
             };
+            let mut files = complete.iter().filter_map(|part| part.file_context(context));
+            if self.index.1 == OnDamage::Fail && ids.len() > UNFILTERED_IDS_MAX && files.any(|it| !it.has_filters()) {
+                return Err(io::Error::new(io::ErrorKind::WouldBlock, "the filters of an index file are not loaded"));
+            }
             for part in complete.iter().filter_map(|part| part.context(context)) {
                 if has_derived || part.has_underived_ids() {
                     part.with_ids(ids, &mut found)?;

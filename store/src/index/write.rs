@@ -12,7 +12,7 @@ use super::{
     file::{
         Contents, ContextContents, FilePart, FileRange, IdRecord, MAGIC, NameRecord, VERSION, file_name, filters_names,
     },
-    filter::Filter,
+    filter::FilterWriter,
     id_key::filtered,
     locations::AppendLocation,
     pages::{PageWriter, UNFINISHED},
@@ -41,7 +41,7 @@ pub(super) struct Sources<'s> {
     pub checksums: Vec<Records<'s, BlockChecksum>>,
 }
 
-/// Writes an index file, and opens it.
+/// Writes an index file, and opens it without its filters.
 pub(super) fn write_file(
     disk: &Arc<dyn Disk>,
     stopped: &AtomicBool,
@@ -54,7 +54,7 @@ pub(super) fn write_file(
         let _ = disk.perform(vec![Op::Remove { file: file_name(first, next) + UNFINISHED }]);
         return Err(error);
     }
-    FilePart::open(disk.clone(), first, next)
+    FilePart::open_without_filters(disk.clone(), first, next)
 }
 
 fn write_contents(disk: &Arc<dyn Disk>, stopped: &AtomicBool, range: FileRange, of: Sources<'_>) -> io::Result<()> {
@@ -87,15 +87,15 @@ fn write_context(
         |source: usize, append: AppendLocation| AppendLocation { first: append.first + shifts[source], ..append };
     let appends = put_joined(out, sources.iter().map(|source| source.appends()), moved)?;
     let revisions = put_joined(out, sources.iter().map(|source| source.revisions()), |_, revision| revision)?;
-    let mut id_filter = Filter::new(events, ID_BITS[usize::from(level).min(ID_BITS.len() - 1)]);
+    let mut id_filter = FilterWriter::new(out, events, ID_BITS[usize::from(level).min(ID_BITS.len() - 1)])?;
     let ids = put_ids(out, sources, &shifts, &mut id_filter)?;
+    let id_filter = id_filter.finish(out)?;
     let (postings, distinct) = put_postings(out, sources, &shifts)?;
     let filters_names = filters_names(level);
-    let mut name_filter = Filter::new(if filters_names { distinct.names } else { distinct.streams }, NAME_BITS);
+    let filtered_names = if filters_names { distinct.names } else { distinct.streams };
+    let mut name_filter = FilterWriter::new(out, filtered_names, NAME_BITS)?;
     let names = put_names(out, sources, |name| {
-        if filters_names || name.stream_events > 0 {
-            name_filter.insert(name.key.0);
-        }
+        if filters_names || name.stream_events > 0 { name_filter.insert(name.key.0) } else { Ok(()) }
     })?;
     Ok(ContextContents {
         context,
@@ -107,8 +107,8 @@ fn write_context(
         ids,
         postings,
         names,
-        id_filter: put_filter(out, &id_filter)?,
-        name_filter: put_filter(out, &name_filter)?,
+        id_filter,
+        name_filter: name_filter.finish(out)?,
     })
 }
 
@@ -129,11 +129,11 @@ fn put_ids(
     out: &mut PageWriter<'_>,
     sources: &[&dyn Source],
     shifts: &[Ordinal],
-    filter: &mut Filter,
+    filter: &mut FilterWriter<'_>,
 ) -> io::Result<Place> {
     let (mut table, mut ids) = (TableWriter::new(out), Merge::new(sources.iter().map(|source| source.ids()))?);
     while let Some((source, id)) = ids.next()? {
-        filter.insert(filtered(id.key));
+        filter.insert(filtered(id.key))?;
         table.push(IdRecord { at: id.at + shifts[source], ..id })?;
     }
     table.finish()
@@ -176,11 +176,11 @@ fn put_postings(
 fn put_names(
     out: &mut PageWriter<'_>,
     sources: &[&dyn Source],
-    mut written: impl FnMut(&NameRecord),
+    mut written: impl FnMut(&NameRecord) -> io::Result<()>,
 ) -> io::Result<Place> {
     let (mut table, mut last, mut start) = (TableWriter::new(out), None::<NameRecord>, 0);
     let mut put = |name: NameRecord| {
-        written(&name);
+        written(&name)?;
         table.push(name)
     };
     for_each_name(sources, |_, name, postings| {
@@ -207,11 +207,4 @@ fn for_each_name(
         take(source, name, end - name.start)?;
     }
     Ok(())
-}
-
-/// Writes a filter, and returns its offset and its bytes.
-fn put_filter(out: &mut PageWriter<'_>, filter: &Filter) -> io::Result<(u64, u64)> {
-    let offset = out.offset();
-    filter.bytes().try_for_each(|block| out.put(&block))?;
-    Ok((offset, out.offset() - offset))
 }
