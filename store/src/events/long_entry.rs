@@ -1,7 +1,7 @@
 //! A long entry on the disk, of which only some events are read. Each block that they are in is checked against the
 //! [checksums](crate::index::checksums) of the index.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use evener_core::id::LogIndex;
@@ -16,6 +16,9 @@ use crate::{
     payload::locate_event,
 };
 
+/// The bytes at the start of an entry in which the tables that locate its events usually are.
+pub(super) const HEAD_BYTES: usize = 2 * BLOCK_BYTES;
+
 /// An entry, and the parts of it that were read.
 pub(super) struct LongEntry<'j> {
     journal: &'j Journal,
@@ -25,6 +28,8 @@ pub(super) struct LongEntry<'j> {
     checksums: Vec<u32>,
     /// Consecutive blocks, with their offset in the payload.
     parts: Vec<(usize, Bytes)>,
+    /// The blocks that were prefetched.
+    requested: Vec<Range<usize>>,
 }
 
 impl<'j> LongEntry<'j> {
@@ -32,24 +37,34 @@ impl<'j> LongEntry<'j> {
     pub(super) fn open(journal: &'j Journal, index: &Index, entry: LogIndex, events: usize) -> Option<Self> {
         let (start, len) = journal.payload_on_disk(entry).filter(|(_, len)| len / LONG_PAYLOAD_BYTES >= events)?;
         let checksums = index.checksums(entry).ok().filter(|found| found.len() == len.div_ceil(BLOCK_BYTES))?;
-        Some(Self { journal, start, len, checksums, parts: Vec::new() })
+        Some(Self { journal, start, len, checksums, parts: Vec::new(), requested: Vec::new() })
     }
 
     /// Returns the bytes of an event. After `None`, a read of the whole entry tells what is wrong.
     pub(super) fn event(&mut self, location: &EventLocation) -> Option<Bytes> {
-        self.locate(location).and_then(|event| self.read(event))
+        let event = locate_event(|range| self.read(range), location.command as usize, location.nth as usize)?;
+        self.read(event)
     }
 
-    /// Starts to load the blocks of an event, and returns its bytes.
-    pub(super) fn prefetch(&mut self, location: &EventLocation) -> Option<usize> {
-        let event = self.locate(location)?;
-        let blocks = self.blocks_of(&event)?;
+    /// Starts to load the next blocks on the way to an event, and waits only for those of earlier calls and for the
+    /// [first ones](HEAD_BYTES). Ends with the bytes of the event once its own blocks are being loaded.
+    pub(super) fn prefetch(&mut self, location: &EventLocation) -> ControlFlow<usize> {
+        let mut missing = None;
+        let read_requested = |range: Range<usize>| {
+            let is_within = |blocks: &Range<usize>| blocks.start <= range.start && range.end <= blocks.end;
+            if range.end <= HEAD_BYTES || self.requested.iter().any(is_within) {
+                return self.read(range);
+            }
+            missing = Some(range);
+            None
+        };
+        let event = locate_event(read_requested, location.command as usize, location.nth as usize);
+        let Some(blocks) = event.as_ref().or(missing.as_ref()).and_then(|range| self.blocks_of(range)) else {
+            return ControlFlow::Break(0);
+        };
         self.journal.prefetch_chunk(self.start.chunk, self.start.offset + blocks.start as u64, blocks.len() as u64);
-        Some(event.len())
-    }
-
-    fn locate(&mut self, location: &EventLocation) -> Option<Range<usize>> {
-        locate_event(|range| self.read(range), location.command as usize, location.nth as usize)
+        self.requested.push(blocks);
+        event.map_or(ControlFlow::Continue(()), |event| ControlFlow::Break(event.len()))
     }
 
     /// Extends a range to whole blocks; `None` if it is not in the payload.

@@ -1,13 +1,15 @@
 //! Loads scattered events that are not cached at the same time. Each takes several reads, and most disks do many at the
 //! same time as fast as one: the time of a query then follows from the number of its steps, not of its events.
 
+use std::ops::ControlFlow;
+
 use evener_core::id::ContextId;
 
-use super::{EventReader, FETCH_GAP_MAX, long_entry::LongEntry};
-use crate::index::{
-    EventLocation, PREFETCH_READS_MIN,
-    checksums::{BLOCK_BYTES, LONG_PAYLOAD_BYTES},
+use super::{
+    EventReader, FETCH_GAP_MAX,
+    long_entry::{HEAD_BYTES, LongEntry},
 };
+use crate::index::{EventLocation, PREFETCH_READS_MIN, checksums::LONG_PAYLOAD_BYTES};
 
 impl EventReader {
     /// Starts to load those of these events that are far from each other, unless they seem to be cached. Of long
@@ -18,24 +20,24 @@ impl EventReader {
         if alone.len() < PREFETCH_READS_MIN || self.journal.is_cached(alone[alone.len() / 2].index) {
             return;
         }
-        let mut in_long_entries = Vec::<&EventLocation>::new();
+        let mut in_long_entries = Vec::new();
         for event in alone {
             let mut is_long = false;
             self.journal.prefetch(event.index, |len| {
                 is_long = len >= LONG_PAYLOAD_BYTES;
-                // A long entry begins with the tables that locate its events.
-                if is_long { 2 * BLOCK_BYTES } else { len }
+                if is_long { HEAD_BYTES } else { len }
             });
             self.index.prefetch(context, event, is_long);
             in_long_entries.extend(is_long.then_some(event));
         }
-        let mut bytes = 0;
-        for event in in_long_entries {
-            let entry = LongEntry::open(&self.journal, &self.index, event.index, 1);
-            bytes += entry.and_then(|mut entry| entry.prefetch(event)).unwrap_or_default();
-            if bytes >= bytes_max {
-                break;
-            }
+        let open = |event: &EventLocation| Some((*event, LongEntry::open(&self.journal, &self.index, event.index, 1)?));
+        let (mut unfinished, mut bytes): (Vec<_>, _) = (in_long_entries.into_iter().filter_map(open).collect(), 0);
+        while !unfinished.is_empty() {
+            unfinished.retain_mut(|(event, entry)| {
+                let step = if bytes < bytes_max { entry.prefetch(event) } else { ControlFlow::Break(0) };
+                bytes += step.break_value().unwrap_or_default();
+                step.is_continue()
+            });
         }
     }
 }
@@ -151,7 +153,8 @@ mod tests {
 
     #[test]
     fn ten_scattered_events_are_read_in_a_few_steps_whatever_their_entries_are_like() {
-        // The name, its postings and the locations take three, and the entries one; the events of long ones another.
+        // The name, its postings and the locations take three, and the entries one; long ones take one
+        // more for the event, and another for its append unless that is the first one.
         for (shape, steps_max) in [([500, 24, 1, 0], 4), ([60, 1, 100, 400], 5), ([60, 100, 1, 400], 6)] {
             let (events, Cache { steps, .. }) = read_cold(shape, usize::MAX);
             assert!(events == 10 && (1..=steps_max).contains(&steps), "{shape:?}: {events} in {steps} steps");
