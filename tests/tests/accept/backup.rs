@@ -109,8 +109,7 @@ async fn restored_elsewhere(first: &str, second: &str) -> (TestCluster, TestClus
     let (cluster, seen) = busy_cluster().await;
     let [first, backup] = [first, second].map(|name| cluster.folder().join(name).display().to_string());
     let verify = async |path: &str, backup: &Value| {
-        let events = backup["heads"].as_object().unwrap().values().map(|head| head.as_u64().unwrap()).sum::<u64>();
-        assert_eq!(json(&cluster, &["verify", path]).await["events"], events);
+        assert_eq!(json(&cluster, &["verify", path]).await["events"], backup["heads"]["default"]);
     };
     let earlier = json(&cluster, &["backup", &first]).await;
     verify(&first, &earlier).await;
