@@ -144,7 +144,8 @@ fn growth_line(row: &GrowthRow, with_heads: bool) -> String {
     let heads = "      EVENTS  APPENDED/S  CPU S/M  IDLE  STEAL  RARE TAG  + FREQUENT  NO TYPE  \
                  CONDITION  MEMORY  OVERHEAD  WRITTEN\n";
     let line = format!(
-        "{:>12}  {:>10}  {:>7.1}  {:>4.2}  {:>5.2}  {:>5} us  {:>7} us  {:>4} us  {:>6} us  {:>3} MB  {:>6} B  {:>6.2}x\n",
+        "{:>12}  {:>10}  {:>7.1}  {:>4.2}  {:>5.2}  \
+         {:>5} us  {:>7} us  {:>4} us  {:>6} us  {:>3} MB  {:>6} B  {:>6.2}x\n",
         count(row.events),
         count(row.appended_per_s as u64),
         row.cpu_s_per_million,
