@@ -394,7 +394,7 @@ codes! {
         "A backup is written into a new or an empty directory, or into one with an earlier backup of the same cluster, \
          which it completes. So no backup replaces another one, and no data directory of a node is overwritten.";
     NOT_EMPTY = "EV0518" Conflict 409 "the directory to restore into is not empty",
-        "give a new or an empty directory; what an interrupted restore has left may be deleted",
+        "give a new or an empty directory; clear this one only if an interrupted restore has filled it",
         "A backup is restored into an empty directory only, so that no data is overwritten or mixed. Nothing was \
          changed.";
 

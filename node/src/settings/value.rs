@@ -216,7 +216,7 @@ impl Value for Size {
     const KIND: &'static str = "SIZE";
 
     fn parse(text: &str) -> Result<Self, String> {
-        let wrong = || "it must be a size in bytes, such as 65536, 64KiB, 16MiB or 1GiB".to_owned();
+        let wrong = || "it must be a size in bytes, such as 65536, 64KiB, 16MiB or 1.5GiB".to_owned();
         let (number, unit) = split_unit(text);
         let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
         let digits: u64 = [whole, decimals].concat().parse().map_err(|_| wrong())?;

@@ -6,7 +6,10 @@ use evener_cluster::{
     restore::{self, NewCluster, RestoreError, RestorePoint, Restored, RestoredProcessor},
     verify::verify_directory,
 };
-use evener_core::id::{ClusterId, FeatureLevel, Incarnation};
+use evener_core::{
+    context,
+    id::{ClusterId, ContextId, FeatureLevel, Incarnation},
+};
 use evener_store::{
     Disk, FileDisk,
     chunk::{CHUNK_DIR, chunk_file, chunk_first},
@@ -37,7 +40,7 @@ pub struct Restore {
     /// The moment that was restored.
     #[serde(flatten)]
     pub cut: Cut,
-    /// The number of events in the backup that are later than that moment.
+    /// The number of events in the backup that are later than that moment, without those of `system`.
     pub left_out: u64,
     /// Its processors with their progress.
     pub processors: Vec<RestoredProcessor>,
@@ -117,7 +120,7 @@ fn check_empty(data: &Path) -> Result<(), ApiError> {
         there.extend(names(&data.join(directory))?);
     }
     let Some(first) = there.first() else { return Ok(()) };
-    Err(ApiError::new(&codes::NOT_EMPTY, format!("{} is not empty: it holds {first}", data.display())))
+    Err(ApiError::new(&codes::NOT_EMPTY, format!("{} is not empty: it has '{first}'", data.display())))
 }
 
 /// Checks that this build can restore the backup, and every byte of it.
@@ -171,7 +174,9 @@ pub(super) fn restore_to(
             ApiError::new(&codes::USAGE, message).hint("name a later time; nothing was restored")
         }
     })?;
-    let events = |heads: &BTreeMap<String, u64>| heads.values().sum::<u64>();
+    let events = |heads: &BTreeMap<String, u64>| {
+        heads.iter().filter(|(name, _)| context::of(name) != ContextId::SYSTEM).map(|(_, head)| head).sum::<u64>()
+    };
     let backed_up = manifest.cut.as_ref().map_or(0, |cut| events(&cut.heads));
     let heads: BTreeMap<_, _> = heads.into_iter().map(|(context, head)| (context, head.0)).collect();
     let level = FeatureLevel::CURRENT.0;

@@ -40,7 +40,7 @@ fn verify_node(disk: &dyn Disk) -> Result<Report, ApiError> {
     let mut report = Report::new(disk.name(), "node", log, next_for_node);
     if let Some(identity) = identity {
         report.cluster = Some(identity.cluster.to_string());
-        report.node = Some(identity.name);
+        report.node = Some(identity.name).filter(|name| !name.is_empty());
     }
     report.events = events;
     let compared = checkpoints.iter().map(|index| format!("the checkpoint of entry {index} has the state of the log"));

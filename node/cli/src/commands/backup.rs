@@ -102,7 +102,7 @@ impl Args {
 /// Returns the number of events of the default context, and of each other one that has any.
 pub(super) fn stored_events(heads: &BTreeMap<String, u64>) -> String {
     let others = heads.iter().filter(|(context, head)| *context != "default" && **head > 0);
-    let others: String = others.map(|(name, head)| format!(", and {} in the context {name}", count(*head))).collect();
+    let others: String = others.map(|(name, head)| format!(" (and {} in '{name}')", count(*head))).collect();
     some(heads.get("default").copied().unwrap_or_default(), "event") + &others
 }
 
