@@ -64,6 +64,7 @@ mod name_table;
 mod pages;
 mod part;
 mod postings;
+mod prefetch;
 mod records;
 mod select;
 mod slots;

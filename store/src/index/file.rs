@@ -34,6 +34,7 @@ use super::{
     pages::{self, CONTENT_BYTES, DIRECTORY, PAGE_BYTES, PageFile, number},
     part::Part,
     postings::{Ordinal, PostingsList},
+    prefetch::prefetched,
     records::Sorted,
     table::{Columns, List, Place, Record, Table},
 };
@@ -341,8 +342,11 @@ impl FileContext {
     fn filter_ids(&self, ids: &[WantedId], mut take: impl FnMut(usize)) {
         let filters = self.filters.read();
         let Some(filters) = &*filters else { return (0..ids.len()).for_each(take) };
-        filters.ids.preload(ids.iter().map(|id| &id.probe));
-        ids.iter().enumerate().filter(|(_, id)| filters.ids.may_match(&id.probe)).for_each(|(nth, _)| take(nth));
+        for (nth, id) in prefetched(ids, |id| filters.ids.prefetch(id.probe.key)).enumerate() {
+            if filters.ids.may_match(&id.probe) {
+                take(nth);
+            }
+        }
     }
 
     /// Returns the number of events of a stream before `bound`, in this part and all earlier ones; `None` if this part

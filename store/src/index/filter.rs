@@ -4,7 +4,9 @@
 //! Filters take most of the memory of a long log. So one is never complete in memory while it is written, and consists
 //! of pieces of one size, for which the allocator can use those of the filters that it replaces.
 
-use std::{hint::black_box, io};
+use std::io;
+
+use prefetch_index::prefetch_index;
 
 use super::pages::{PAGE_BYTES, PageFile, PageWriter};
 use crate::error::Damage;
@@ -40,7 +42,7 @@ struct Block([u64; WORDS]);
 /// A key and its bits in a block, which are the same for all filters.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
-    key: u64,
+    pub key: u64,
     bits: [u64; WORDS],
 }
 
@@ -72,12 +74,11 @@ impl Filter {
         self.may_match(&Probe::new(key))
     }
 
-    /// Loads the blocks of these probes into the cache of the processor. The loop has so few instructions that many
-    /// loads overlap: with it, a probe of a large filter takes half as long.
+    /// Starts to load the block of a key into the cache of the processor.
     #[inline]
-    pub(super) fn preload<'p>(&self, probes: impl Iterator<Item = &'p Probe>) {
-        let first_word = |probe: &Probe| self.block(probe.key).0[0];
-        black_box(probes.fold(0, |all, probe| all ^ first_word(probe)));
+    pub(super) fn prefetch(&self, key: u64) {
+        let nth = block_of(key, self.blocks);
+        prefetch_index(&self.pieces[nth / PIECE_BLOCKS], nth % PIECE_BLOCKS);
     }
 
     /// Returns whether the key of a probe may have been inserted.

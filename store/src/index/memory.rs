@@ -18,6 +18,7 @@ use super::{
     name_table::{KnownName, NAMES_AT_ONCE, NameTable, Posting},
     part::Part,
     postings::{Ordinal, PostingsList, ordinal, rank},
+    prefetch::prefetched,
     slots::Slots,
 };
 
@@ -130,11 +131,12 @@ impl MemoryContext {
                     looked_up = postings.len();
                 }
                 *has_underived_ids |= !Event::may_be_derived(event.id());
-                id_keys.push(key_of(event.id()));
+                let key = key_of(event.id());
+                self.ids.prefetch(hash(&self.hasher, key));
+                id_keys.push(key);
             }
         }
         names.look_up(&mut postings[looked_up..]);
-        self.ids.preload(id_keys.iter().map(|key| hash(&self.hasher, *key)));
         additions
     }
 
@@ -145,6 +147,11 @@ impl MemoryContext {
             self.ids.insert(hash(&self.hasher, *key), ordinal(self.id_keys.len() as u64));
             self.id_keys.push(*key);
         }
+    }
+
+    #[inline]
+    fn prefetched_ids<'i>(&self, ids: &'i [WantedId]) -> impl Iterator<Item = &'i WantedId> {
+        prefetched(ids, |id| self.ids.prefetch(hash(&self.hasher, id.key)))
     }
 
     /// Returns the number of events of a stream before `bound` in this part, and the stream; `None` if there are none.
@@ -182,15 +189,13 @@ impl Part for MemoryContext {
     }
 
     fn flag_ids(&self, ids: &[WantedId], flags: &mut [bool]) {
-        self.ids.preload(ids.iter().map(|id| hash(&self.hasher, id.key)));
-        for (id, flag) in ids.iter().zip(flags) {
+        for (id, flag) in self.prefetched_ids(ids).zip(flags) {
             *flag |= self.ids.find(hash(&self.hasher, id.key)).next().is_some();
         }
     }
 
     fn with_ids(&self, ids: &[WantedId], found: &mut Vec<(usize, Position)>) -> io::Result<()> {
-        self.ids.preload(ids.iter().map(|id| hash(&self.hasher, id.key)));
-        for (nth, &WantedId { key, .. }) in ids.iter().enumerate() {
+        for (nth, &WantedId { key, .. }) in self.prefetched_ids(ids).enumerate() {
             for at in self.ids.find(hash(&self.hasher, key)).filter(|at| self.id_keys[*at as usize] == key) {
                 found.push((nth, Position(self.first.0 + u64::from(at))));
             }

@@ -2,11 +2,11 @@
 
 use std::{
     hash::{BuildHasher, Hasher},
-    hint::black_box,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
 use hashbrown::DefaultHashBuilder;
+use prefetch_index::prefetch_index;
 
 use super::{
     name::NameKind,
@@ -78,25 +78,28 @@ impl KnownName {
 }
 
 impl NameTable {
-    /// Returns a name of the event with this ordinal, for [`add`](Self::add).
+    /// Returns a name of the event with this ordinal, and starts to load what [`look_up`](Self::look_up) reads first.
     #[inline]
     pub(super) fn posting<'n>(&self, kind: NameKind, text: &'n str, at: Ordinal) -> Posting<'n> {
         let mut hasher = self.hasher.build_hasher();
         hasher.write(text.as_bytes());
-        Posting { kind, text: text.as_bytes(), hash: (hasher.finish() >> 32) as u32 ^ kind as u32, at, number: NONE }
+        let hash = (hasher.finish() >> 32) as u32 ^ kind as u32;
+        self.numbers.prefetch(hash);
+        Posting { kind, text: text.as_bytes(), hash, at, number: NONE }
     }
 
-    /// Finds the names of postings that it has, and loads what [`add`](Self::add) will change into the cache of the
-    /// processor. That is most of the work of adding them, and others can read the table meanwhile.
+    /// Finds the names of postings that it has, and starts to load what [`add`](Self::add) will change into the cache
+    /// of the processor. That is most of the work of adding them, and others can read the table meanwhile.
     pub(super) fn look_up(&self, postings: &mut [Posting<'_>]) {
-        let Some(last) = self.len().checked_sub(1) else { return };
-        // Each step is a short loop over all names, so that their loads overlap.
-        self.numbers.preload(postings.iter().map(|posting| posting.hash));
-        postings.iter_mut().for_each(|posting| posting.number = self.numbers.find(posting.hash).next().unwrap_or(NONE));
-        let lists = || postings.iter().map(|posting| &self.name(last.min(posting.number as usize)).postings);
-        black_box(lists().fold(0, |all, list| all ^ list.capacity()));
-        black_box(lists().fold(0, |all, list| all ^ list.last().copied().unwrap_or(0)));
+        // Each step starts to load what the next one reads.
+        for posting in &mut *postings {
+            let Some(number) = self.numbers.find(posting.hash).next() else { continue };
+            self.prefetch(number as usize);
+            posting.number = number;
+        }
         for posting in postings.iter_mut().filter(|posting| posting.number != NONE) {
+            let known = &self.name(posting.number as usize).postings;
+            prefetch_index(known, known.len() - 1);
             if !self.is_at(posting.number as usize, posting) {
                 posting.number = NONE;
             }
@@ -146,6 +149,12 @@ impl NameTable {
     /// Returns the number of names.
     pub(super) fn len(&self) -> usize {
         self.pages.last().map_or(0, |last| (self.pages.len() - 1) * PAGE_NAMES + last.len())
+    }
+
+    /// Starts to load a name that exists into the cache of the processor.
+    #[inline]
+    pub(super) fn prefetch(&self, number: usize) {
+        prefetch_index(&self.pages[number / PAGE_NAMES], number % PAGE_NAMES);
     }
 
     /// Returns a name that exists.

@@ -2,7 +2,9 @@
 //! follows from the hash alone: so the lines of many lookups can be loaded at the same time, which a general map does
 //! not allow. One after the other, these loads would take most of the time that an event needs to be applied.
 
-use std::{hint::black_box, iter, mem};
+use std::{iter, mem};
+
+use prefetch_index::prefetch_index;
 
 /// The slots of a table that is not empty.
 const SLOTS_MIN: usize = 16;
@@ -22,10 +24,10 @@ impl Slots {
         ((u64::from(hash) * self.slots.len() as u64) >> 32) as usize
     }
 
-    /// Loads the slots of these hashes into the cache of the processor.
+    /// Starts to load the slot of a hash into the cache of the processor.
     #[inline]
-    pub(super) fn preload(&self, hashes: impl Iterator<Item = u32>) {
-        black_box(hashes.fold(0, |all, hash| all ^ self.slots.get(self.place(hash)).copied().unwrap_or(0)));
+    pub(super) fn prefetch(&self, hash: u32) {
+        prefetch_index(&self.slots, self.place(hash));
     }
 
     /// Returns the numbers with this hash.
@@ -56,7 +58,14 @@ impl Slots {
     #[cold]
     fn grow(&mut self) {
         let larger = vec![0; SLOTS_MIN.max(2 * self.slots.len())];
-        mem::replace(&mut self.slots, larger).into_iter().filter(|slot| *slot != 0).for_each(|slot| self.put(slot));
+        let (mut old, mut used) = (mem::replace(&mut self.slots, larger), 0);
+        // Without a branch: every other slot is empty, and the processor cannot predict which.
+        for nth in 0..old.len() {
+            let slot = old[nth];
+            old[used] = slot;
+            used += usize::from(slot != 0);
+        }
+        old[..used].iter().for_each(|slot| self.put(*slot));
     }
 
     #[inline]

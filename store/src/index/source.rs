@@ -1,6 +1,8 @@
 //! What an index file is written from: a part in memory once it is sorted, or smaller files.
 
-use std::{hint::black_box, io};
+use std::io;
+
+use prefetch_index::prefetch_index;
 
 use super::{
     file::{EventRevision, FileContext, IdRecord, NameRecord},
@@ -8,9 +10,9 @@ use super::{
     locations::AppendLocation,
     memory::MemoryContext,
     name::{NameKey, NameKind},
-    name_table::NAMES_AT_ONCE,
     part::Part,
     postings::Ordinal,
+    prefetch::{AHEAD, prefetched},
     records::Records,
 };
 
@@ -77,19 +79,15 @@ impl<'p> SortedContext<'p> {
         drop(streams);
         let mut postings = Vec::with_capacity(known.names().map(|name| name.postings.len()).sum());
         let (mut revisions, mut names) = (vec![EventRevision(0); part.id_keys.len()], Vec::with_capacity(keyed.len()));
-        for some in keyed.chunks(NAMES_AT_ONCE) {
-            // So that these loads from memory overlap.
-            black_box(some.iter().fold(0, |all, name| all ^ known.name(name.number()).postings.capacity()));
-            for name in some {
-                let (events, mut stream_events) = (&known.name(name.number()).postings, 0);
-                if name.is_stream() {
-                    let earlier = earlier.next().expect("each stream has a number");
-                    (earlier..).zip(events).for_each(|(nth, at)| revisions[*at as usize] = EventRevision(nth));
-                    stream_events = earlier + events.len() as u64;
-                }
-                names.push(NameRecord { key: name.key(), start: postings.len() as u64, stream_events });
-                postings.extend_from_slice(events);
+        for name in prefetched(&keyed, |name| known.prefetch(name.number())) {
+            let (events, mut stream_events) = (&known.name(name.number()).postings, 0);
+            if name.is_stream() {
+                let earlier = earlier.next().expect("each stream has a number");
+                (earlier..).zip(events).for_each(|(nth, at)| revisions[*at as usize] = EventRevision(nth));
+                stream_events = earlier + events.len() as u64;
             }
+            names.push(NameRecord { key: name.key(), start: postings.len() as u64, stream_events });
+            postings.extend_from_slice(events);
         }
         drop(keyed);
         let ids = (0..).zip(&part.id_keys).map(|(at, key)| IdRecord { key: *key, at }).collect();
@@ -108,11 +106,15 @@ fn sorted<R: Copy, K: Ord>(records: Vec<R>, hash: impl Fn(&R) -> u64, key: impl 
     records.iter().for_each(|record| next[bucket(record)] += 1);
     next.iter_mut().for_each(|count| (*count, start) = (start, start + *count));
     let mut sorted = vec![first; records.len()];
-    for record in records {
-        let place = &mut next[bucket(&record)];
-        sorted[*place as usize] = record;
+    for (nth, record) in records.iter().enumerate() {
+        if let Some(later) = records.get(nth + AHEAD) {
+            prefetch_index(&sorted, next[bucket(later)] as usize);
+        }
+        let place = &mut next[bucket(record)];
+        sorted[*place as usize] = *record;
         *place += 1;
     }
+    drop(records);
     let mut start = 0;
     for end in next.into_iter().map(|end| end as usize) {
         sorted[start..end].sort_unstable_by_key(&key);

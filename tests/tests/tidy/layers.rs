@@ -31,6 +31,7 @@ pub(crate) const LAYERS: &[Layer] = &[
             "crc32c",
             "hashbrown",
             "parking_lot",
+            "prefetch-index",
             "rustix",
             "serde",
             "sha2",

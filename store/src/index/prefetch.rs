@@ -1,0 +1,14 @@
+//! Loops over items that each need another line of the processor's cache. One after the other, these loads would take
+//! several times as long as the work on the items.
+
+/// The items that are loaded ahead: about as many as a processor loads at the same time.
+pub(super) const AHEAD: usize = 16;
+
+/// Returns the items, after it has passed each to `prefetch` a few items earlier.
+#[inline]
+pub(super) fn prefetched<T>(items: &[T], prefetch: impl Fn(&T)) -> impl Iterator<Item = &T> {
+    let (first, later) = items.split_at(AHEAD.min(items.len()));
+    first.iter().for_each(&prefetch);
+    let mut later = later.iter();
+    items.iter().inspect(move |_| later.next().map_or((), &prefetch))
+}
