@@ -2,7 +2,7 @@
 //! memory. It is part of the replicated state, so it is the same on every node.
 
 use alloc::{collections::VecDeque, string::String, vec, vec::Vec};
-use core::{fmt, hint::black_box, mem};
+use core::{fmt, hint::black_box};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -19,8 +19,6 @@ use texts::TextQueue;
 
 /// The number of text comparisons up to which preparing criteria does not pay.
 const UNPREPARED_COMPARISONS_MAX: usize = 256;
-/// Stands for no event where a position is expected: no event can have it.
-const NOWHERE: Position = Position(u64::MAX);
 /// An odd number whose bits have no pattern.
 const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -38,9 +36,9 @@ pub struct Tail {
     events: VecDeque<Summary>,
     /// The texts of all events: of each its type, its stream if it has one, and its tags.
     texts: TextQueue,
-    /// Of each bucket of ids the latest event. Each event refers to the one before it in its bucket, so that nothing
-    /// has to be removed with the oldest event.
-    buckets: Vec<Position>,
+    /// The events by their ids. Each event refers to the one before it in its bucket, so that nothing has to be removed
+    /// with the oldest event.
+    buckets: Vec<Bucket>,
     /// The seed of the hash that selects the bucket of an id. It differs on every node, so that a client cannot choose
     /// many ids for one bucket, and affects nothing else.
     seed: u64,
@@ -59,11 +57,34 @@ struct Summary {
     texts: u32,
     /// What it counts for the limit of bytes.
     bytes: u32,
-    /// The number of the texts that were added before them.
+    /// The offset of the first one.
     first_text: u64,
-    /// The latest earlier event whose id is in the same bucket.
-    same_bucket: Position,
+    /// The distance to the latest earlier event whose id is in the same bucket; 0 if there is none.
+    same_bucket: u32,
     has_stream: bool,
+}
+
+/// The events whose ids have similar hashes.
+#[derive(Clone, Copy, Debug, Default)]
+struct Bucket {
+    /// The lower half of the position of the latest one. If that is long forgotten, this may refer to an event of
+    /// another bucket, which does no harm: ids are compared.
+    latest: u32,
+    /// A bit for each, chosen by the hash of its id: so a search for a new id seldom reads an event.
+    bits: u32,
+}
+
+impl Bucket {
+    /// Adds the event at a position, which follows this many remembered ones; returns the distance to the one before it
+    /// in the bucket, or 0.
+    #[inline]
+    fn add(&mut self, at: Position, bit: u32, remembered: usize) -> u32 {
+        let distance = (at.0 as u32).wrapping_sub(self.latest);
+        // Without a branch, which the processor could not predict.
+        let kept = u32::from((self.bits != 0) & (distance as usize <= remembered));
+        *self = Self { latest: at.0 as u32, bits: (self.bits * kept) | bit };
+        distance * kept
+    }
 }
 
 /// A remembered event, as checkpoints have it.
@@ -164,7 +185,7 @@ impl Tail {
         tags: impl Iterator<Item = &'t str>,
     ) {
         self.bare += usize::from(!Event::may_be_derived(id));
-        let first_text = self.events.back().map_or(0, |last| last.first_text + u64::from(last.texts));
+        let first_text = self.texts.end();
         let (mut texts, mut bytes) = (0, EVENT_BYTES);
         [kind].into_iter().chain(stream).chain(tags).for_each(|text| {
             self.texts.push(text);
@@ -175,34 +196,37 @@ impl Tail {
         if self.events.len() >= self.buckets.len() {
             self.fill_buckets();
         }
-        let (bucket, at, has_stream) = (self.bucket(id), self.head(), stream.is_some());
-        let same_bucket = mem::replace(&mut self.buckets[bucket], at);
+        let ((bucket, bit), at, has_stream) = (self.bucket(id), self.head(), stream.is_some());
+        let same_bucket = self.buckets[bucket].add(at, bit, self.events.len());
         self.events.push_back(Summary { id, digest, texts, bytes, first_text, same_bucket, has_stream });
     }
 
     /// Distributes all events over two to four times as many buckets.
     fn fill_buckets(&mut self) {
-        self.buckets = vec![NOWHERE; 2 * self.events.len().next_power_of_two()];
+        self.buckets = vec![Bucket::default(); 2 * self.events.len().next_power_of_two()];
         self.seed = folded_product(self.buckets.as_ptr() as u64, ODD);
         for nth in 0..self.events.len() {
-            let bucket = self.bucket(self.events[nth].id);
+            let (bucket, bit) = self.bucket(self.events[nth].id);
             let at = Position(self.start.0 + nth as u64);
-            self.events[nth].same_bucket = mem::replace(&mut self.buckets[bucket], at);
+            self.events[nth].same_bucket = self.buckets[bucket].add(at, bit, nth);
         }
     }
 
-    /// Returns the bucket of an id; the number of buckets is a power of two.
-    fn bucket(&self, id: Uuid) -> usize {
+    /// Returns the bucket of an id and its bit there; the number of buckets is a power of two.
+    #[inline]
+    fn bucket(&self, id: Uuid) -> (usize, u32) {
         let (high, low) = id.as_u64_pair();
         let mixed = folded_product(high ^ self.seed, low ^ self.seed.wrapping_mul(ODD));
-        folded_product(mixed, ODD) as usize & (self.buckets.len() - 1)
+        let hash = folded_product(mixed, ODD);
+        (hash as usize & (self.buckets.len() - 1), 1 << (hash >> (u64::BITS - u32::BITS.ilog2())))
     }
 
     /// Forgets the oldest event and returns its bytes; `None` if it remembers none.
+    #[inline]
     pub(crate) fn forget_oldest(&mut self) -> Option<u64> {
         let oldest = self.events.pop_front()?;
         let bytes = u64::from(oldest.bytes);
-        self.texts.remove(oldest.texts as usize);
+        self.texts.remove_before(self.events.front().map_or(self.texts.end(), |next| next.first_text));
         self.bytes -= bytes;
         self.bare -= usize::from(!Event::may_be_derived(oldest.id));
         self.start = self.start.next();
@@ -213,16 +237,9 @@ impl Tail {
         Some(bytes)
     }
 
-    /// Returns the texts of a remembered event.
-    fn texts_of(&self, event: &Summary) -> impl Iterator<Item = &str> + Clone {
-        let removed = self.events.front().map_or(0, |first| first.first_text);
-        let first = (event.first_text - removed) as usize;
-        (first..first + event.texts as usize).map(|nth| self.texts.get(nth))
-    }
-
     /// Returns the type, the stream and the tags of a remembered event.
     fn names_of(&self, event: &Summary) -> (&str, Option<&str>, impl Iterator<Item = &str> + Clone) {
-        let mut texts = self.texts_of(event);
+        let mut texts = self.texts.starting_at(event.first_text).take(event.texts as usize);
         let kind = texts.next().unwrap_or_default();
         let stream = if event.has_stream { texts.next() } else { None };
         (kind, stream, texts)
@@ -247,7 +264,7 @@ impl Tail {
     /// reads, so that the loads overlap.
     pub(crate) fn preload(&self, ids: impl Iterator<Item = Uuid>) {
         if !self.buckets.is_empty() {
-            black_box(ids.fold(0, |all, id| all ^ self.buckets[self.bucket(id)].0));
+            black_box(ids.fold(0, |all, id| all ^ self.buckets[self.bucket(id).0].bits));
         }
     }
 
@@ -255,17 +272,25 @@ impl Tail {
     #[must_use]
     #[inline]
     pub fn id(&self, id: Uuid, from: Position) -> Option<(Position, u64)> {
-        if self.bare == 0 && !Event::may_be_derived(id) {
+        if self.events.is_empty() || (self.bare == 0 && !Event::may_be_derived(id)) {
             return None;
         }
-        let mut at = if self.buckets.is_empty() { NOWHERE } else { self.buckets[self.bucket(id)] };
-        while at >= from
-            && let Some(event) = self.at(at)
-        {
+        let (bucket, bit) = self.bucket(id);
+        let Bucket { latest, bits } = self.buckets[bucket];
+        if bits & bit == 0 { None } else { self.id_in_bucket(id, latest, from) }
+    }
+
+    /// Searches for an id among the events of a bucket.
+    fn id_in_bucket(&self, id: Uuid, latest: u32, from: Position) -> Option<(Position, u64)> {
+        let mut at = self.head();
+        let mut distance = (at.0 as u32).wrapping_sub(latest);
+        while distance > 0 {
+            at = at.0.checked_sub(distance.into()).map(Position).filter(|at| *at >= from)?;
+            let event = self.at(at)?;
             if event.id == id {
                 return Some((at, event.digest));
             }
-            at = event.same_bucket;
+            distance = event.same_bucket;
         }
         None
     }
@@ -328,21 +353,36 @@ mod tests {
 
     #[test]
     fn exactly_the_remembered_ids_are_found_while_a_tail_grows_and_shrinks() {
-        let mut tail = Tail::default();
-        // Consecutive numbers, as some producers make ids, in either half.
-        let id = |n: u128| if n.is_multiple_of(2) { n } else { n << 64 };
-        for n in 0..6_000_u128 {
-            let events_max = [4_000, 10, 700][n as usize / 2_000];
-            tail.push(&event(id(n)), 0, events_max, u32::MAX);
-            if n % 97 == 0 || n % 2_000 < 3 {
-                for known in 0..=n {
+        // Buckets have only the lower halves of positions.
+        for start in [0, (1 << 32) - 1_000, (5 << 32) - 5_000] {
+            let mut tail = Tail::of(Position(start), []);
+            // Consecutive numbers, as some producers make ids, in either half.
+            let id = |n: u128| if n.is_multiple_of(2) { n } else { n << 64 };
+            for n in 0..6_000_u128 {
+                let events_max = [4_000, 10, 700][n as usize / 2_000];
+                tail.push(&event(id(n)), 0, events_max, u32::MAX);
+                for known in (0..=n).take_while(|_| n % 97 == 0 || n % 2_000 < 3) {
                     let found = tail.id(Uuid::from_u128(id(known)), Position(0)).map(|(position, _)| position);
-                    assert_eq!(found, Some(Position(known as u64)).filter(|position| *position >= tail.start()));
+                    assert_eq!(found, Some(Position(start + known as u64)).filter(|at| *at >= tail.start()));
                 }
             }
+            while tail.forget_oldest().is_some() {}
+            assert!(tail.buckets.len() <= 16, "the memory of forgotten ids is returned");
         }
-        while tail.forget_oldest().is_some() {}
-        assert!(tail.buckets.len() <= 16, "the memory of forgotten ids is returned");
+    }
+
+    #[test]
+    fn buckets_that_were_last_used_four_billion_events_ago_hide_no_id_and_invent_none() {
+        let mut tail = Tail::default();
+        (0..600).for_each(|n| tail.push(&event(n), 0, 1_000, u32::MAX));
+        for (latest, bucket) in (0..).zip(&mut tail.buckets).filter(|(_, bucket)| bucket.bits == 0) {
+            *bucket = Bucket { latest, bits: u32::MAX };
+        }
+        (600..1_000).for_each(|n| tail.push(&event(n), 0, 1_000, u32::MAX));
+        for n in 0..5_000 {
+            let found = tail.id(Uuid::from_u128(n), Position(0)).map(|(position, _)| position.0);
+            assert_eq!(found, (n < 1_000).then_some(n as u64));
+        }
     }
 
     #[test]
