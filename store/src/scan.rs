@@ -13,6 +13,8 @@ use crate::{
 
 /// Bytes per read: enough for the longest frame, and few reads for short ones.
 const WINDOW_BYTES: usize = 2 * FRAME_BYTES_MAX;
+/// The bytes that are compared with zero together.
+const ZERO_BLOCK_BYTES: usize = 512;
 
 /// A scan of a chunk's file.
 pub(crate) struct Scan<'a> {
@@ -97,11 +99,35 @@ impl<'a> Scan<'a> {
         while end > self.location.offset {
             let start = end.saturating_sub(WINDOW_BYTES as u64).max(self.location.offset);
             let bytes = self.disk.read(&self.file, start, (end - start) as usize)?;
-            if let Some(at) = bytes.iter().rposition(|byte| *byte != 0) {
+            if let Some(at) = last_nonzero(&bytes) {
                 return Ok(Some(start + at as u64));
             }
             end = start;
         }
         Ok(None)
+    }
+}
+
+/// Returns the place of the last byte that is not zero. Every start searches the unused part of a chunk: byte by byte,
+/// that would take most of its time.
+fn last_nonzero(bytes: &[u8]) -> Option<usize> {
+    let block = bytes.chunks(ZERO_BLOCK_BYTES).rposition(|block| block.iter().fold(0, |all, byte| all | byte) != 0)?;
+    bytes[..bytes.len().min((block + 1) * ZERO_BLOCK_BYTES)].iter().rposition(|byte| *byte != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_byte_that_is_not_zero_is_found_at_every_place() {
+        for len in [0, 1, ZERO_BLOCK_BYTES, 2 * ZERO_BLOCK_BYTES + 7] {
+            let mut bytes = vec![0; len];
+            assert_eq!(last_nonzero(&bytes), None);
+            for at in 0..len {
+                bytes[at] = 1 << (at % 8);
+                assert_eq!(last_nonzero(&bytes), Some(at));
+            }
+        }
     }
 }
