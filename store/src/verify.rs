@@ -136,6 +136,10 @@ pub fn verify_checkpoints(disk: &dyn Disk) -> (Vec<(&'static str, Checkpoint)>, 
     (read, damaged)
 }
 
+/// The bytes after which other threads get the processor, if they wait for it. Chunks are checked while appends go on,
+/// and a whole one takes as long as fifty appends.
+const YIELD_BYTES: u64 = 256 << 10;
+
 struct Verification<'a, 'b> {
     disk: &'a dyn Disk,
     /// The file of the only chunk to verify; `None` if each is in its own.
@@ -276,6 +280,9 @@ impl<'a, 'b> Verification<'a, 'b> {
     /// Applies a valid frame, and compares the result with its chunk's footer.
     fn frame(&mut self, chunk: LogIndex, offset: u64, frame: &Frame, sealed: Option<&Verdict>) {
         self.report.frames += 1;
+        if offset / YIELD_BYTES != (offset + frame.bytes() as u64) / YIELD_BYTES {
+            std::thread::yield_now();
+        }
         let location = FrameLocation { chunk, offset };
         let verdict = match self.applies.then(|| (self.apply)(location, frame)) {
             None => sealed.cloned(),
