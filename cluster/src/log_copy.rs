@@ -113,6 +113,13 @@ pub(crate) async fn index_files(node: &Cluster) -> Result<Vec<String>, Error> {
 
 /// Answers a request for a part of a derived file.
 pub(crate) async fn read_derived(node: &Cluster, ReadDerived { file, offset }: ReadDerived) -> Result<Bytes, Error> {
+    if file == derived::CHECKPOINT && offset == 0 {
+        // The new node has to apply all later entries. In a task of its own, so that it is not cancelled.
+        let applied_state = node.applied_state.clone();
+        if let Ok(Err(error)) = tokio::spawn(async move { applied_state.renew_checkpoint().await }).await {
+            tracing::warn!(%error, "failed to write a checkpoint for a new node; it gets the last one");
+        }
+    }
     let disk = node.disk.clone();
     let read = blocking::run(move || derived::read_part(&*disk, &file, offset, PART_BYTES_MAX)).await;
     read.map(Bytes::from).map_err(|error| Error::new(Class::Refused, format!("failed to read the file: {error}")))

@@ -31,6 +31,8 @@ use crate::{background::Background, blocking, config::Checkpoint as Settings, vi
 
 /// How many nodes in a row write their checkpoints at different times.
 const CHECKPOINT_PHASES: u64 = 8;
+/// A checkpoint is recent until one part in this many of the time to the next one has passed.
+const RECENT_SHARE: u64 = 64;
 
 /// The data that applying an entry changes.
 #[derive(Clone)]
@@ -197,6 +199,15 @@ impl AppliedState {
     pub(crate) async fn checkpoint(&self) -> io::Result<()> {
         let _one = self.pace.checkpoint.lock().await;
         self.write_checkpoint().await
+    }
+
+    /// Writes a checkpoint, unless only few entries follow the last one.
+    pub(crate) async fn renew_checkpoint(&self) -> io::Result<()> {
+        let Pace { settings, entries, bytes, checkpoint, .. } = &*self.pace;
+        let _one = checkpoint.lock().await;
+        let is_recent = entries.load(Relaxed) <= settings.entries / RECENT_SHARE
+            && bytes.load(Relaxed) <= settings.bytes / RECENT_SHARE;
+        if is_recent { Ok(()) } else { self.write_checkpoint().await }
     }
 
     /// Checks the files of the checkpoints, and replaces them if one is damaged. Returns the bytes of the intact ones.

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use evener_store::{chunk::CHUNK_DIR, derived, disk::Op, events::Query};
+use evener_store::{chunk::CHUNK_DIR, derived, disk::Op, events::Query, verify::verify_checkpoints};
 
 use super::*;
+use crate::config::Checkpoint;
 
 /// What happens to a file at rest.
 #[derive(Clone, Copy, Debug)]
@@ -244,7 +245,7 @@ async fn a_new_node_copies_the_index_and_the_checkpoint_and_needs_neither() {
     let join = async |cluster: &mut TestCluster, nth: u64| {
         let config = cluster.config(nth);
         // It would not write such files itself.
-        let checkpoint = crate::config::Checkpoint::default();
+        let checkpoint = Checkpoint::default();
         cluster.start(Config { join: vec!["n1:7000".into()], checkpoint, ..config }).await.unwrap();
         let head = cluster.nodes[&nth].events().head(ContextId::DEFAULT);
         cluster.same().await;
@@ -260,6 +261,27 @@ async fn a_new_node_copies_the_index_and_the_checkpoint_and_needs_neither() {
         cluster.disks[&1].perform(vec![op]).unwrap();
         join(&mut cluster, nth).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_gets_a_checkpoint_that_few_entries_follow() {
+    let seldom = |config: &mut Config| config.checkpoint = Checkpoint { entries: 1_000, ..Checkpoint::default() };
+    let mut cluster = TestCluster::configured(61, 3, seldom).await;
+    for id in 0..200 {
+        cluster.append(1, id).await.unwrap();
+    }
+    let checkpoint = |cluster: &TestCluster, nth: u64| {
+        let (intact, _) = verify_checkpoints(&cluster.disks[&nth]);
+        intact.into_iter().map(|(_, checkpoint)| checkpoint.index).max()
+    };
+    assert_eq!(checkpoint(&cluster, 1), None);
+    cluster.join(4).await.unwrap();
+    let written = checkpoint(&cluster, 1);
+    assert!(written > Some(LogIndex(200)) && checkpoint(&cluster, 4) == written, "{written:?}");
+    cluster.join(5).await.unwrap();
+    assert_eq!([1, 5].map(|nth| checkpoint(&cluster, nth)), [written; 2], "a recent one is not written again");
+    cluster.same().await;
+    cluster.assert_whole(5, 200).await;
 }
 
 #[tokio::test(start_paused = true)]
