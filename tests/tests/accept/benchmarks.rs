@@ -35,5 +35,7 @@ async fn the_benchmarks_of_the_log_report_their_results() {
     assert_eq!(small("read").await.as_array().unwrap().len(), 5);
     assert_eq!(small("condition").await["rows"][4]["conditions"], "worst");
     assert_eq!(small("growth").await["rows"][10]["events"], 500);
-    assert!(small("join").await["caught_up_s"].as_f64() > Some(0.0));
+    let other = tempfile::tempdir().unwrap();
+    assert!(small(&format!("join --new-folder {}", other.path().display())).await["caught_up_s"].as_f64() > Some(0.0));
+    assert_eq!(other.path().read_dir().unwrap().count(), 0, "the data of the new node is removed");
 }

@@ -2,6 +2,7 @@
 //! before it was started.
 
 use std::{
+    os::unix::fs::symlink,
     path::Path,
     time::{Duration, Instant},
 };
@@ -41,12 +42,23 @@ pub(crate) struct JoinResults {
     pub machine: TimeShares,
 }
 
-/// Runs the benchmark in `folder`; `time` is that of the measurement before the new node starts.
+/// Runs the benchmark in `folder`; `time` is that of the measurement before the new node starts. That has
+/// its data in `new_folder`, an absolute path, if one is given.
 ///
 /// # Errors
 ///
 /// If the run fails.
-pub(crate) async fn run_join(load: Load, time: Duration, program: &Path, folder: &Path) -> Result<JoinResults, String> {
+pub(crate) async fn run_join(
+    load: Load,
+    time: Duration,
+    program: &Path,
+    folder: &Path,
+    new_folder: Option<&Path>,
+) -> Result<JoinResults, String> {
+    if let Some(new_folder) = new_folder {
+        let link = folder.join("n4");
+        symlink(new_folder, &link).map_err(|error| format!("cannot create {}: {error}", link.display()))?;
+    }
     let mut nodes = Nodes::new(program, folder, 4)?;
     let results = measure(&mut nodes, load, time, folder).await;
     nodes.stop().await;

@@ -51,7 +51,7 @@ pub(super) enum Command {
     /// Benchmark reading all events, against reading the files of the log
     Read(log::Args),
     /// Benchmark how long a new node takes to catch up, and the latency of 1,000 appends per second meanwhile
-    Join(log::Args),
+    Join(log::JoinArgs),
     /// Compare the saved results of two runs: `evener bench append -o json > before.json`
     Compare(CompareArgs),
 }
@@ -216,7 +216,7 @@ impl Command {
             Self::Growth(args) => args.growth(),
             Self::Condition(args) => args.condition(),
             Self::Read(args) => args.read(),
-            Self::Join(args) => args.join(),
+            Self::Join(args) => args.run(),
             Self::Compare(args) => args.run(),
         }
     }

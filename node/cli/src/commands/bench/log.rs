@@ -7,6 +7,7 @@ use std::{
 
 use evener::{codes, error::ApiError};
 use serde::Serialize;
+use tempfile::TempDir;
 
 use super::{bounded, check_append_size, interrupted, rounded};
 use crate::{
@@ -48,6 +49,24 @@ pub(in crate::commands) struct Args {
     output: Option<Format>,
 }
 
+/// The arguments of the benchmark of a new node.
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct JoinArgs {
+    #[command(flatten)]
+    log: Args,
+    /// Directory on another disk for the data of the new node, whose writes otherwise delay the syncs of the others
+    #[arg(long, value_name = "DIR")]
+    new_folder: Option<PathBuf>,
+}
+
+impl JoinArgs {
+    pub(super) fn run(self) -> Result<(), ApiError> {
+        let (program, new_folder) = (program()?, self.new_folder.as_deref().map(temporary_in).transpose()?);
+        let new_folder = new_folder.as_ref().map(TempDir::path);
+        self.log.run(async |load, folder| run_join(load, self.log.time, &program, folder, new_folder).await, join_text)
+    }
+}
+
 impl Args {
     pub(super) fn growth(self) -> Result<(), ApiError> {
         let (program, mut is_first) = (program()?, true);
@@ -67,11 +86,6 @@ impl Args {
         self.run(run_read, |rows| read_text(rows))
     }
 
-    pub(super) fn join(self) -> Result<(), ApiError> {
-        let program = program()?;
-        self.run(async |load, folder| run_join(load, self.time, &program, folder).await, join_text)
-    }
-
     /// Measures in a folder that is removed afterwards, also after Ctrl-C, and shows the results.
     fn run<T: Serialize>(
         &self,
@@ -81,10 +95,7 @@ impl Args {
         let Self { events, streams, batch, bytes, .. } = *self;
         check_append_size(batch, bytes)?;
         let load = Load { events: events as u64, streams: streams as u64, batch: batch as u64, bytes };
-        let parent = self.folder.clone().unwrap_or_else(std::env::temp_dir);
-        let folder = std::fs::create_dir_all(&parent)
-            .and_then(|()| tempfile::Builder::new().prefix("evener-bench-").tempdir_in(parent));
-        let folder = folder.map_err(|error| ApiError::new(&codes::FILE, error.to_string()))?;
+        let folder = temporary_in(&self.folder.clone().unwrap_or_else(std::env::temp_dir))?;
         let results = runtime()?.block_on(async {
             let mut interrupt = Interrupt::listen();
             tokio::select! {
@@ -94,6 +105,17 @@ impl Args {
         })?;
         self.output.unwrap_or(Format::Table).show(&results, || text(&results))
     }
+}
+
+/// Creates a folder that is removed when it is dropped.
+fn temporary_in(parent: &Path) -> Result<TempDir, ApiError> {
+    let folder = std::path::absolute(parent).and_then(|parent| {
+        std::fs::create_dir_all(&parent)?;
+        tempfile::Builder::new().prefix("evener-bench-").tempdir_in(parent)
+    });
+    folder.map_err(|error| {
+        ApiError::new(&codes::FILE, format!("failed to create a directory in {}: {error}", parent.display()))
+    })
 }
 
 fn condition_text(ConditionResults { baseline, rows }: &ConditionResults) -> String {
