@@ -3,7 +3,12 @@
 //! On its own, each takes a dozen locks that all threads share, a timer and a proposal, which is more work than storing
 //! its events. Here its caller takes one lock and encodes it into a batch, and all else is done once for the batch.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
 
 use evener_core::{
     append::{self, Appended, Request},
@@ -94,18 +99,18 @@ pub struct UnfinishedAppend {
     pub(crate) progress: Progress,
 }
 
-/// A short append in a batch.
+/// A short append in a batch. It ends with the batch, and fails if that is not known to have stored it.
 #[derive(Debug)]
 #[must_use = "it may not be stored unless it is finished"]
-pub(crate) struct QueuedAppend(oneshot::Receiver<Result<Appended, Box<UnfinishedAppend>>>);
+pub struct QueuedAppend(oneshot::Receiver<Result<Appended, Box<UnfinishedAppend>>>);
 
 impl ShortAppends {
     /// Adds an append to a batch. Returns `None` if it is long, has conditions or exceeds a limit, or if too many wait.
-    pub(crate) fn push(&self, request: &Request) -> Option<QueuedAppend> {
+    pub(crate) fn push(&self, request: &Request<impl EventContent>) -> Option<QueuedAppend> {
         let Request { context, events, .. } = request;
         let is_short = (1..=EVENTS_MAX).contains(&events.len())
             && !request.is_guarded()
-            && events.iter().map(Event::size).sum::<usize>() <= BYTES_MAX;
+            && events.iter().map(EventContent::size).sum::<usize>() <= BYTES_MAX;
         let runtime = Handle::try_current().ok().filter(|_| is_short)?;
         let (reply, answer) = oneshot::channel();
         let mut waiting = self.waiting.lock();
@@ -115,7 +120,7 @@ impl ShortAppends {
         if is_within {
             let ids = batch.ids.len();
             for event in events {
-                batch.ids.push(event.id);
+                batch.ids.push(event.id());
                 // Other bare ids exist only in contexts that take no batches.
                 batch.ids.extend(event.bare_id().filter(|id| Event::may_be_derived(*id)));
             }
@@ -196,14 +201,13 @@ impl Drop for InFlight {
     }
 }
 
-impl QueuedAppend {
-    /// Waits until its batch has ended.
-    ///
-    /// # Errors
-    ///
-    /// The batch has not stored it, or it is unknown whether it has.
-    pub(crate) async fn stored(self) -> Result<Appended, Box<UnfinishedAppend>> {
-        self.0.await.expect("a batch answers its callers when it is dropped")
+impl Future for QueuedAppend {
+    type Output = Result<Appended, Box<UnfinishedAppend>>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0)
+            .poll(context)
+            .map(|answer| answer.expect("a batch answers its callers when it is dropped"))
     }
 }
 

@@ -15,6 +15,7 @@
 //! `stream`: it is used if there is no `subject`, and rejected if it differs from it. An attribute that is `null`
 //! counts as absent. Line ends between JSON tokens become spaces, so that an event is always one line.
 
+mod identified;
 mod read;
 mod rules;
 mod strings;
@@ -27,7 +28,7 @@ use std::borrow::Cow;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
     append,
-    event::{DataKind, Event, EventContent},
+    event::{DataKind, Event, EventContent, GivenId},
     id::{Position, Revision},
     time::Timestamp,
 };
@@ -36,14 +37,15 @@ use sha1::{Digest as _, Sha1};
 use uuid::{Builder, Uuid};
 
 use self::read::{Identity, read, text};
+pub(crate) use self::{
+    identified::Identified,
+    read::{extension, given},
+    tags::unique_tags,
+};
 pub use self::{
     read::misspelt,
     rules::check,
     tags::{join_tags, split_tags},
-};
-pub(crate) use self::{
-    read::{extension, given},
-    tags::unique_tags,
 };
 use crate::{codes, error::ApiError, event::Stored};
 
@@ -165,9 +167,8 @@ pub(crate) fn uuid_v5(parts: impl IntoIterator<Item: AsRef<[u8]>>) -> Uuid {
 /// its producer gave it.
 pub fn identify(event: &mut Event) {
     if event.given_id.is_none() {
-        let given = event.id.hyphenated().encode_lower(&mut Uuid::encode_buffer()).to_owned();
-        event.id = derived_id(&event.source, &given);
-        event.given_id = Some(given);
+        let id = Identified::new(event).id();
+        (event.id, event.given_id) = (id, Some(GivenId::Uuid(event.id).into()));
     }
 }
 

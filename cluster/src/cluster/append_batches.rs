@@ -8,9 +8,10 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use evener_core::{
     append::{Append, Appended, Checked, Request},
     command::{Command, Outcome},
+    event::EventContent,
     id::{ContextId, FeatureLevel, LogIndex},
 };
-use futures::future::Either;
+use futures::future::{self, BoxFuture, Either, FutureExt};
 use tokio::time::{Instant, timeout};
 
 use super::{Cluster, append::answer_of};
@@ -19,11 +20,14 @@ use crate::{
     error::Error,
     proposal::Group,
     proposer::Proposer,
-    short_appends::{Batch, InFlight, Progress, UnfinishedAppend},
+    short_appends::{Batch, InFlight, Progress, QueuedAppend, UnfinishedAppend},
 };
 
 /// The time after which a batch delays the next one no longer, so that each append has about its whole deadline.
 const IN_FLIGHT_TIME: Duration = Duration::from_millis(50);
+
+/// The future of an append. It has a name, since an opaque type would borrow the events of the request.
+type StartedAppend<'c> = Either<QueuedAppend, BoxFuture<'c, Result<Appended, Box<UnfinishedAppend>>>>;
 
 /// Closes the queue of a node when it is dropped.
 struct Closing(Cluster);
@@ -35,28 +39,28 @@ impl Drop for Closing {
 }
 
 impl Cluster {
-    /// Starts an append without keeping the request: freeing its many blocks takes longer once they have left the
-    /// cache, or on another thread. Short appends enter a batch.
+    /// Starts an append; its future does not need the request. Short appends enter a batch.
     ///
     /// # Errors
     ///
     /// The append is not known to be stored: [`finish_append`](Self::finish_append) continues with it.
-    pub fn start_append(&self, request: Request) -> impl Future<Output = Result<Appended, Box<UnfinishedAppend>>> {
-        match self.short_appends.push(&request) {
-            Some(queued) => Either::Left(queued.stored()),
-            None => Either::Right(Box::pin(self.start_alone(request))),
+    pub fn start_append(&self, request: &Request<impl EventContent>) -> StartedAppend<'_> {
+        if let Some(queued) = self.short_appends.push(request) {
+            return Either::Left(queued);
         }
+        let limits = self.applied_state.view.state().limits;
+        let is_usual = !request.is_guarded() && self.accepts_as_usual(request.context);
+        Either::Right(match is_usual.then(|| self.check_briefly(request, &limits)).flatten() {
+            Some(Checked::Passed(stamp)) => self.propose_alone(Group::append(request, &stamp)).boxed(),
+            _ => {
+                let unchecked = UnfinishedAppend { request: request.owned(), progress: Progress::Unchecked };
+                future::err(Box::new(unchecked)).boxed()
+            }
+        })
     }
 
-    async fn start_alone(&self, request: Request) -> Result<Appended, Box<UnfinishedAppend>> {
-        let (context, limits) = (request.context, self.applied_state.view.state().limits);
-        let is_usual = !request.is_guarded() && self.accepts_as_usual(context);
-        let Some(Checked::Passed(stamp)) = is_usual.then(|| self.check_briefly(&request, &limits)).flatten() else {
-            return Err(Box::new(UnfinishedAppend { request, progress: Progress::Unchecked }));
-        };
-        let group = Group::append(&request, &stamp);
-        let command = group.commands[0].clone();
-        drop(request);
+    async fn propose_alone(&self, group: Group) -> Result<Appended, Box<UnfinishedAppend>> {
+        let (context, command) = (group.context, group.commands[0].clone());
         let decided = self.proposer.propose(group).await;
         match progress_of(&mut decided.map(|(index, outcomes)| (index, outcomes.into_iter()))) {
             Progress::Answered(Ok(appended)) => Ok(appended),

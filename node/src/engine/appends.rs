@@ -11,7 +11,10 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::local::Engine;
-use crate::{cloudevent, error::ApiError};
+use crate::{
+    cloudevent::{self, Identified},
+    error::ApiError,
+};
 
 type Answer = Result<Appended, ApiError>;
 
@@ -34,13 +37,13 @@ impl Engine {
         self.cluster().together(join_all(requests.iter().map(|request| self.append_identified(request)))).await
     }
 
-    /// Answers an append that began at `begun`, without keeping it meanwhile. It is returned with an error, to be
-    /// repeated.
-    pub(crate) fn append_owned(
+    /// Answers an append that began at `begun`, and whose events have their ids, without keeping it meanwhile. A copy
+    /// is returned with an error, to be repeated.
+    pub(crate) fn start_append(
         &self,
         begun: Instant,
-        request: Request,
-    ) -> impl Future<Output = Result<Appended, Box<(Request, ApiError)>>> {
+        request: &Request<Identified<'_>>,
+    ) -> impl Future<Output = Result<Appended, Box<(Request, ApiError)>>> + use<'_> {
         let started = self.cluster().start_append(request);
         async move {
             match started.await {

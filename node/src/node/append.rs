@@ -191,11 +191,14 @@ impl IntoFuture for Append {
                 drop(request);
                 return sent.await;
             }
-            cloudevent::identify_append(&mut request);
             let Some(running) = inner.running.as_ref().filter(|_| !is_needed) else {
+                cloudevent::identify_append(&mut request);
                 return Box::pin(node.append_prepared(&request, begun, None)).await;
             };
-            match running.engine.append_owned(begun, request).await {
+            let started = running.engine.start_append(begun, &cloudevent::Identified::append(&request));
+            // Freeing its many blocks takes longer once they have left the cache, or on another thread.
+            drop(request);
+            match started.await {
                 Ok(appended) => Ok(appended),
                 Err(failed) => Box::pin(node.append_prepared(&failed.0, begun, Some(&failed.1))).await,
             }

@@ -22,7 +22,7 @@ fn queue(node: &Cluster, requests: &[Request]) -> Vec<QueuedAppend> {
 }
 
 async fn finish(node: &Cluster, queued: Vec<QueuedAppend>) -> Vec<Result<Appended, Error>> {
-    let finish = async |queued: QueuedAppend| match queued.stored().await {
+    let finish = async |queued: QueuedAppend| match queued.await {
         Ok(appended) => Ok(appended),
         Err(unfinished) => node.finish_append(&unfinished).await,
     };
@@ -45,7 +45,7 @@ async fn p2_each_append_of_a_batch_gets_its_own_positions_in_one_entry() {
         let first = 1_000 * u128::from(*nth);
         let requests: Vec<_> = (0..50).map(|nth| short((0..=nth % 3).map(|id| first + 3 * nth + id))).collect();
         let before = node.status().applied;
-        let answers = join_all(queue(node, &requests).into_iter().map(QueuedAppend::stored)).await;
+        let answers = join_all(queue(node, &requests)).await;
         cluster.same().await;
         assert_eq!(node.status().applied, before.next());
         for (request, appended) in requests.iter().zip(answers.into_iter().map(Result::unwrap)) {
@@ -164,7 +164,7 @@ async fn p3_a_long_append_whose_request_was_dropped_is_finished_like_any_other()
     let guarded = Request { conditions: vec![Condition::default()], ..short(50..70) };
     // The second and the third one pass their checks before the first one is stored.
     let requests = [short(0..20), short(0..20), short(10..30), short(30..50), guarded];
-    let answers = join_all(requests.iter().map(async |request| match node.start_append(request.clone()).await {
+    let answers = join_all(requests.iter().map(async |request| match node.start_append(request).await {
         Ok(appended) => Some((appended.first.0, appended.repeated)),
         Err(unfinished) => {
             assert_eq!(unfinished.request, *request);
