@@ -451,19 +451,29 @@ pub fn within(limits: &Limits, request: &Request<impl EventContent>) -> Result<(
     }
     let source_bytes = tracking.as_ref().map_or(0, |tracking| tracking.source.len());
     LimitExceeded::check(LimitName::NameBytes, limits.name_bytes_max, source_bytes, || Measured::TrackedSource)?;
-    if events.len() > 1 {
-        let mut ids: Vec<u128> = events.iter().map(|event| event.id().as_u128()).collect();
-        ids.sort_unstable();
-        if let Some(twice) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
-            return Err(Refusal::SameIdTwice(Uuid::from_u128(twice[0])));
-        }
+    if let Some(id) = repeated_id(events) {
+        return Err(Refusal::SameIdTwice(id));
     }
+    let mut size = 0;
     for (nth, event) in events.iter().enumerate() {
+        size += event.size();
         event.within(limits, nth)?;
         if event.kind().is_empty() {
             return Err(Refusal::NoType(event.id()));
         }
     }
-    let size = events.iter().map(EventContent::size).sum();
     Ok(LimitExceeded::check(LimitName::AppendBytes, limits.append_bytes_max, size, || Measured::AppendBytes)?)
+}
+
+/// Returns the least id that two of these events have.
+fn repeated_id(events: &[impl EventContent]) -> Option<Uuid> {
+    fn repeated<T: Copy + Ord>(values: impl Iterator<Item = T>) -> Option<T> {
+        let mut values: Vec<T> = values.collect();
+        values.sort_unstable();
+        values.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| pair[0])
+    }
+    let ids = || events.iter().map(EventContent::id);
+    // Shorter numbers are sorted twice as fast, and seldom equal for different ids.
+    let folded = ids().map(|id| id.as_u64_pair()).map(|(high, low)| high ^ low);
+    if events.len() > 1 && repeated(folded).is_some() { repeated(ids()) } else { None }
 }
