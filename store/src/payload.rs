@@ -22,6 +22,7 @@ use evener_core::{
     id::{ContextId, Position, Revision},
     time::Timestamp,
 };
+use prefetch_index::prefetch_index;
 use uuid::Uuid;
 
 use crate::{
@@ -58,6 +59,8 @@ const ENTRY_ROW: usize = 6;
 const REQUEST: usize = 16;
 /// Bytes of one row of an append's table.
 const APPEND_ROW: usize = 4;
+/// The events that are loaded ahead while all of an append are read.
+const PREFETCHED_EVENTS: usize = 4;
 
 /// The kind number of an append.
 pub const KIND_APPEND: u16 = 2;
@@ -362,6 +365,15 @@ impl<'p> EncodedEvents<'p> {
         (0..self.count).map(move |nth| self.decode(nth))
     }
 
+    /// Starts to load the attributes of an event, if it exists, into the cache of the processor.
+    #[inline]
+    fn prefetch(&self, nth: usize) {
+        if nth < self.count {
+            let start = self.end(nth);
+            [0, 64, 128].into_iter().for_each(|line| prefetch_index(self.bytes, start.wrapping_add(line)));
+        }
+    }
+
     /// Returns the end of the first `count` events.
     fn end(&self, count: usize) -> usize {
         match count {
@@ -441,6 +453,7 @@ fn take_append<'p, E: From<EncodedEvent<'p>>>(body: &'p [u8], fields: &[u8]) -> 
     // The count is not verified yet, so it reserves no more than a few times the bytes that are there.
     let mut read = Vec::with_capacity(events.len().min(4 * body.len() / size_of::<E>().max(1)));
     for nth in 0..events.len() {
+        events.prefetch(nth + PREFETCHED_EVENTS);
         read.push(E::from(events.read(nth)?));
     }
     Ok(Append { request, checked_to, conditions, expect, events: read, tracking: take_tracking(fields)? })
