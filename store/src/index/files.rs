@@ -130,7 +130,8 @@ impl Index {
         let Some(Files { journal, sizes, .. }) = &self.0.files else { return Ok(()) };
         while from < to {
             let frames = journal.read_applied(from, to, READ_BYTES)?;
-            let Some((last, _)) = frames.last() else { break };
+            let missing = || io::Error::other(format!("failed to index entry {from}: the log lacks it or its result"));
+            let (last, _) = frames.last().ok_or_else(missing)?;
             from = last.index.next();
             for (frame, verdict) in frames.iter().filter(|(_, verdict)| verdict.events > 0) {
                 self.apply_accepted(frame.index, verdict.recorded, verdict.first, &verdict.accepted, &frame.payload)
