@@ -544,7 +544,7 @@ impl Inner {
         let mut hash = Xxh3::new();
         hash.update(&header);
         let end = u64::from(ends.last().copied().unwrap_or(0)).min(self.disk.len(&file)?.unwrap_or(0));
-        let mut scan = Scan::new(&*self.disk, first, end);
+        let mut scan = Scan::new(&*self.disk, first, end).yielding();
         for frame_end in ends {
             let (location, index) = (scan.location, scan.next);
             let damage = |error| Err(damaged_frame(first, location.offset, index, &error).into());

@@ -13,6 +13,8 @@ use crate::{
 
 /// Bytes per read: enough for the longest frame, and few reads for short ones.
 const WINDOW_BYTES: usize = 2 * FRAME_BYTES_MAX;
+/// The bytes after which a [yielding](Scan::yielding) scan yields: about 0.15 ms.
+const YIELD_BYTES: u64 = 256 << 10;
 /// The bytes that are compared with zero together.
 const ZERO_BLOCK_BYTES: usize = 512;
 
@@ -28,6 +30,7 @@ pub(crate) struct Scan<'a> {
     pub len: u64,
     window: Bytes,
     window_at: u64,
+    yields: bool,
 }
 
 /// The result of a step of a scan.
@@ -49,12 +52,18 @@ impl<'a> Scan<'a> {
     /// Creates a scan of a chunk that is in another file than its own.
     pub(crate) fn of_file(disk: &'a dyn Disk, file: String, first: LogIndex, len: u64) -> Self {
         let location = FrameLocation { chunk: first, offset: CHUNK_HEADER_BYTES as u64 };
-        Self { disk, file, location, next: first, len, window: Bytes::new(), window_at: 0 }
+        Self { disk, file, location, next: first, len, window: Bytes::new(), window_at: 0, yields: false }
     }
 
     /// Starts the scan at the header instead, for a file whose header is invalid.
     pub(crate) fn starting_at_header(self) -> Self {
         Self { location: FrameLocation { offset: 0, ..self.location }, ..self }
+    }
+
+    /// Makes it leave the processor to threads that wait for it, from time to time. Chunks are checked while appends go
+    /// on, and a whole one takes as long as fifty appends.
+    pub(crate) fn yielding(self) -> Self {
+        Self { yields: true, ..self }
     }
 
     /// Reads the next frame and moves behind it; does not move if there is no valid frame.
@@ -68,6 +77,9 @@ impl<'a> Scan<'a> {
             Ok(frame) if frame.index != self.next => Ok(ScanStep::WrongIndex(frame.index)),
             Ok(frame) => {
                 let bytes = bytes.slice(..frame.bytes());
+                if self.yields && self.location.offset % YIELD_BYTES + bytes.len() as u64 >= YIELD_BYTES {
+                    std::thread::yield_now();
+                }
                 self.location.offset += bytes.len() as u64;
                 self.next = self.next.next();
                 Ok(ScanStep::Frame(frame, bytes))

@@ -136,10 +136,6 @@ pub fn verify_checkpoints(disk: &dyn Disk) -> (Vec<(&'static str, Checkpoint)>, 
     (read, damaged)
 }
 
-/// The bytes after which other threads get the processor, if they wait for it. Chunks are checked while appends go on,
-/// and a whole one takes as long as fifty appends.
-const YIELD_BYTES: u64 = 256 << 10;
-
 struct Verification<'a, 'b> {
     disk: &'a dyn Disk,
     /// The file of the only chunk to verify; `None` if each is in its own.
@@ -213,7 +209,7 @@ impl<'a, 'b> Verification<'a, 'b> {
         let end = u64::from(*ends.last().expect("a full chunk has a frame"));
         let (mut hash, mut terms) = (Xxh3::new(), Vec::<(LogIndex, Term)>::new());
         hash.update(header);
-        let mut scan = Scan::of_file(self.disk, self.file_of(first), first, end);
+        let mut scan = Scan::of_file(self.disk, self.file_of(first), first, end).yielding();
         for (frame_end, verdict) in ends.iter().zip(&verdicts) {
             let (offset, frame_end) = (scan.location.offset, u64::from(*frame_end));
             let damage = match scan.step()? {
@@ -247,7 +243,7 @@ impl<'a, 'b> Verification<'a, 'b> {
 
     /// Reads a chunk without a footer: nothing after the first invalid frame can be located.
     fn unsealed(&mut self, first: LogIndex, len: u64, is_last: bool) -> io::Result<()> {
-        let mut scan = Scan::of_file(self.disk, self.file_of(first), first, len);
+        let mut scan = Scan::of_file(self.disk, self.file_of(first), first, len).yielding();
         while !is_full(scan.location.offset, self.chunk_bytes) {
             let (offset, index) = (scan.location.offset, scan.next);
             let damage = match scan.step()? {
@@ -280,9 +276,6 @@ impl<'a, 'b> Verification<'a, 'b> {
     /// Applies a valid frame, and compares the result with its chunk's footer.
     fn frame(&mut self, chunk: LogIndex, offset: u64, frame: &Frame, sealed: Option<&Verdict>) {
         self.report.frames += 1;
-        if offset / YIELD_BYTES != (offset + frame.bytes() as u64) / YIELD_BYTES {
-            std::thread::yield_now();
-        }
         let location = FrameLocation { chunk, offset };
         let verdict = match self.applies.then(|| (self.apply)(location, frame)) {
             None => sealed.cloned(),
