@@ -27,7 +27,7 @@ use crate::{
 /// The maximum bytes of a file in one answer. A sync of the log may have to wait while they are read or written: with a
 /// megabyte, one append in a hundred took 5 ms instead of 2.
 const PART_BYTES_MAX: usize = 256 << 10;
-/// The time limit for one part. The first one may wait for a quorum and for the disk.
+/// The time limit for one part. The first one of a file may wait for a quorum, the disk or a new checkpoint.
 const PART_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A part of a chunk's file, and how the log continues.
@@ -113,12 +113,8 @@ pub(crate) async fn index_files(node: &Cluster) -> Result<Vec<String>, Error> {
 
 /// Answers a request for a part of a derived file.
 pub(crate) async fn read_derived(node: &Cluster, ReadDerived { file, offset }: ReadDerived) -> Result<Bytes, Error> {
-    if file == derived::CHECKPOINT && offset == 0 {
-        // The new node has to apply all later entries. In a task of its own, so that it is not cancelled.
-        let applied_state = node.applied_state.clone();
-        if let Ok(Err(error)) = tokio::spawn(async move { applied_state.renew_checkpoint().await }).await {
-            tracing::warn!(%error, "failed to write a checkpoint for a new node; it gets the last one");
-        }
+    if file == derived::CHECKPOINT {
+        node.applied_state.prepare_checkpoint_copy(offset).await;
     }
     let disk = node.disk.clone();
     let read = blocking::run(move || derived::read_part(&*disk, &file, offset, PART_BYTES_MAX)).await;

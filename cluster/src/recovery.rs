@@ -24,15 +24,17 @@ use evener_store::{
 };
 use tokio::{
     sync::{Mutex, oneshot},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{background::Background, blocking, config::Checkpoint as Settings, view::StateView};
 
 /// How many nodes in a row write their checkpoints at different times.
 const CHECKPOINT_PHASES: u64 = 8;
-/// A checkpoint is recent until one part in this many of the time to the next one has passed.
-const RECENT_SHARE: u64 = 64;
+/// The time after the last read of the checkpoint in which another new node is assumed to copy it still.
+const COPY_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// How long a new node waits for a new checkpoint: well below the time limit of its request.
+const RENEWAL_WAIT: Duration = Duration::from_secs(5);
 
 /// The data that applying an entry changes.
 #[derive(Clone)]
@@ -57,6 +59,10 @@ struct Pace {
     writing: AtomicBool,
     /// Held while a checkpoint is written: one at a time.
     checkpoint: Mutex<()>,
+    /// Whether no more are written.
+    stopped: AtomicBool,
+    /// When a new node has last read a part of the checkpoint.
+    copied: parking_lot::Mutex<Option<Instant>>,
 }
 
 impl AppliedState {
@@ -85,6 +91,8 @@ impl AppliedState {
             names: AtomicUsize::new(PART_NAMES),
             writing: AtomicBool::new(false),
             checkpoint: Mutex::new(()),
+            stopped: AtomicBool::new(false),
+            copied: parking_lot::Mutex::new(None),
         };
         let (view, pace, background) = (Arc::new(view), Arc::new(pace), Arc::default());
         let applied_state = Self { view, index, journal: Some(journal.clone()), pace, background };
@@ -198,16 +206,31 @@ impl AppliedState {
     /// Writes a checkpoint of the current state.
     pub(crate) async fn checkpoint(&self) -> io::Result<()> {
         let _one = self.pace.checkpoint.lock().await;
-        self.write_checkpoint().await
+        let (entries, bytes) = (self.pace.entries.load(Relaxed), self.pace.bytes.load(Relaxed));
+        self.write_checkpoint().await?;
+        // Subtracted only after success, so that a failed checkpoint is due again.
+        self.pace.entries.fetch_sub(entries, Relaxed);
+        self.pace.bytes.fetch_sub(bytes, Relaxed);
+        Ok(())
     }
 
-    /// Writes a checkpoint, unless only few entries follow the last one.
-    pub(crate) async fn renew_checkpoint(&self) -> io::Result<()> {
-        let Pace { settings, entries, bytes, checkpoint, .. } = &*self.pace;
-        let _one = checkpoint.lock().await;
-        let is_recent = entries.load(Relaxed) <= settings.entries / RECENT_SHARE
-            && bytes.load(Relaxed) <= settings.bytes / RECENT_SHARE;
-        if is_recent { Ok(()) } else { self.write_checkpoint().await }
+    /// Prepares the checkpoint for a new node that reads it from this offset on. That has to apply all later entries,
+    /// so it gets a new one, unless this would replace the file that another node is copying. The next regular
+    /// checkpoint stays due at the same time.
+    pub(crate) async fn prepare_checkpoint_copy(&self, offset: u64) {
+        let copied = self.pace.copied.lock().replace(Instant::now());
+        if offset > 0 || copied.is_some_and(|copied| copied.elapsed() < COPY_PAUSE_MAX) {
+            return;
+        }
+        let applied_state = self.clone();
+        // In a task of its own, so that it is not cancelled.
+        let renewal = tokio::spawn(async move {
+            let _one = applied_state.pace.checkpoint.lock().await;
+            if let Err(error) = applied_state.write_checkpoint().await {
+                tracing::warn!(%error, "failed to write a checkpoint for a new node; it gets the last one");
+            }
+        });
+        let _ = timeout(RENEWAL_WAIT, renewal).await;
     }
 
     /// Checks the files of the checkpoints, and replaces them if one is damaged. Returns the bytes of the intact ones.
@@ -226,10 +249,12 @@ impl AppliedState {
 
     /// Writes a checkpoint; the caller holds the lock for that.
     async fn write_checkpoint(&self) -> io::Result<()> {
+        if self.pace.stopped.load(Relaxed) {
+            return Ok(());
+        }
         // Before the image is taken, so that the checkpoint covers the part.
         let has_part = self.index.complete_recent_part(self.pace.settings.index_events);
         let (Some(journal), Some((index, encode))) = (&self.journal, self.view.image()) else { return Ok(()) };
-        let (entries, bytes) = (self.pace.entries.load(Relaxed), self.pace.bytes.load(Relaxed));
         // The image may be of the middle of a batch: the journal accepts it once it has the verdicts of the whole
         // batch.
         if timeout(SETTLE_WAIT, self.view.wait_applied(index)).await.is_err() {
@@ -250,9 +275,6 @@ impl AppliedState {
         };
         blocking::start(save).await.map_err(io::Error::other)??;
         wait.await.map_err(|_| io::Error::other("the journal's writer has stopped"))??;
-        // Subtracted only after success, so that a failed checkpoint is due again.
-        self.pace.entries.fetch_sub(entries, Relaxed);
-        self.pace.bytes.fetch_sub(bytes, Relaxed);
         if has_part {
             self.write_index_files();
         }
@@ -264,7 +286,8 @@ impl AppliedState {
     pub(crate) async fn stop_writing(&self) {
         self.index.stop_writing();
         self.background.finished().await;
-        drop(self.pace.checkpoint.lock().await);
+        let _last = self.pace.checkpoint.lock().await;
+        self.pace.stopped.store(true, Relaxed);
     }
 }
 

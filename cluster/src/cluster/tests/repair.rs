@@ -264,8 +264,8 @@ async fn a_new_node_copies_the_index_and_the_checkpoint_and_needs_neither() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_node_gets_a_checkpoint_that_few_entries_follow() {
-    let seldom = |config: &mut Config| config.checkpoint = Checkpoint { entries: 1_000, ..Checkpoint::default() };
+async fn a_new_node_gets_a_new_checkpoint_unless_another_one_may_be_copying_it() {
+    let seldom = |config: &mut Config| config.checkpoint = Checkpoint::default();
     let mut cluster = TestCluster::configured(61, 3, seldom).await;
     for id in 0..200 {
         cluster.append(1, id).await.unwrap();
@@ -278,10 +278,25 @@ async fn a_new_node_gets_a_checkpoint_that_few_entries_follow() {
     cluster.join(4).await.unwrap();
     let written = checkpoint(&cluster, 1);
     assert!(written > Some(LogIndex(200)) && checkpoint(&cluster, 4) == written, "{written:?}");
+    cluster.append(1, 200).await.unwrap();
     cluster.join(5).await.unwrap();
-    assert_eq!([1, 5].map(|nth| checkpoint(&cluster, nth)), [written; 2], "a recent one is not written again");
+    assert_eq!([1, 5].map(|nth| checkpoint(&cluster, nth)), [written; 2]);
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    cluster.join(6).await.unwrap();
+    assert!(checkpoint(&cluster, 6) > written);
     cluster.same().await;
-    cluster.assert_whole(5, 200).await;
+    cluster.assert_whole(5, 201).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_ended_writes_no_checkpoint() {
+    let seldom = |config: &mut Config| config.checkpoint = Checkpoint::default();
+    let cluster = TestCluster::configured(62, 1, seldom).await;
+    let node = &cluster.nodes[&1];
+    node.kill().await;
+    node.applied_state.prepare_checkpoint_copy(0).await;
+    node.applied_state.checkpoint().await.unwrap();
+    assert!(verify_checkpoints(&cluster.disks[&1]).0.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
