@@ -57,7 +57,7 @@ struct Summary {
     texts: u32,
     /// What it counts for the limit of bytes.
     bytes: u32,
-    /// The offset of the first one.
+    /// The offset of its first text.
     first_text: u64,
     /// The distance to the latest earlier event whose id is in the same bucket; 0 if there is none.
     same_bucket: u32,

@@ -191,7 +191,8 @@ impl IntoFuture for Append {
                 drop(request);
                 return sent.await;
             }
-            let Some(running) = inner.running.as_ref().filter(|_| !is_needed) else {
+            // An append with conditions may have to be checked several times.
+            let Some(running) = inner.running.as_ref().filter(|_| !is_needed && !request.is_guarded()) else {
                 cloudevent::identify_append(&mut request);
                 return Box::pin(node.append_prepared(&request, begun, None)).await;
             };
