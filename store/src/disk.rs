@@ -139,4 +139,7 @@ pub trait Disk: Send + Sync + 'static {
     fn space(&self) -> io::Result<Space>;
     /// Returns its name for messages: the path of the directory.
     fn name(&self) -> String;
+
+    /// Leaves the processor to threads that wait for it, between the steps of a long read. A simulation has no others.
+    fn yield_thread(&self) {}
 }

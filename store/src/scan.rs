@@ -78,7 +78,7 @@ impl<'a> Scan<'a> {
             Ok(frame) => {
                 let bytes = bytes.slice(..frame.bytes());
                 if self.yields && self.location.offset % YIELD_BYTES + bytes.len() as u64 >= YIELD_BYTES {
-                    std::thread::yield_now();
+                    self.disk.yield_thread();
                 }
                 self.location.offset += bytes.len() as u64;
                 self.next = self.next.next();

@@ -179,6 +179,10 @@ impl Disk for FileDisk {
         }));
     }
 
+    fn yield_thread(&self) {
+        thread::yield_now();
+    }
+
     fn set_poll_time(&self, time: Duration) {
         self.job_queue.set_poll_time(time);
     }
