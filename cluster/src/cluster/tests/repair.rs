@@ -274,15 +274,19 @@ async fn a_new_node_gets_a_new_checkpoint_unless_another_one_may_be_copying_it()
         let (intact, _) = verify_checkpoints(&cluster.disks[&nth]);
         intact.into_iter().map(|(_, checkpoint)| checkpoint.index).max()
     };
+    let join = async |cluster: &mut TestCluster, nth: u64| {
+        let config = cluster.config(nth);
+        cluster.start(Config { join: vec!["n1:7000".into()], ..config }).await.unwrap();
+    };
     assert_eq!(checkpoint(&cluster, 1), None);
-    cluster.join(4).await.unwrap();
+    join(&mut cluster, 4).await;
     let written = checkpoint(&cluster, 1);
     assert!(written > Some(LogIndex(200)) && checkpoint(&cluster, 4) == written, "{written:?}");
     cluster.append(1, 200).await.unwrap();
-    cluster.join(5).await.unwrap();
+    join(&mut cluster, 5).await;
     assert_eq!([1, 5].map(|nth| checkpoint(&cluster, nth)), [written; 2]);
     tokio::time::sleep(Duration::from_secs(11)).await;
-    cluster.join(6).await.unwrap();
+    join(&mut cluster, 6).await;
     assert!(checkpoint(&cluster, 6) > written);
     cluster.same().await;
     cluster.assert_whole(5, 201).await;
