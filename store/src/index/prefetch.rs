@@ -1,7 +1,7 @@
 //! Loops over items that each need another line of the processor's cache. One after the other, these loads would take
 //! several times as long as the work on the items.
 
-/// The items that are loaded ahead: about as many as a processor loads at the same time.
+/// The prefetch distance in items: about the number of cache misses that a CPU can have outstanding.
 pub(super) const AHEAD: usize = 16;
 
 /// Returns the items, after it has passed each to `prefetch` a few items earlier.
