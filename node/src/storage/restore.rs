@@ -40,8 +40,9 @@ pub struct Restore {
     /// The moment that was restored.
     #[serde(flatten)]
     pub cut: Cut,
-    /// The number of events in the backup that are later than that moment, without those of `system`.
-    pub left_out: u64,
+    /// The number of events in the backup that are later than that moment, for each context but `system` that has
+    /// some. An event also counts for the contexts that its own is merged into.
+    pub left_out: BTreeMap<String, u64>,
     /// Its processors with their progress.
     pub processors: Vec<RestoredProcessor>,
 }
@@ -174,18 +175,21 @@ pub(super) fn restore_to(
             ApiError::new(&codes::USAGE, message).hint("name a later time; nothing was restored")
         }
     })?;
-    let events = |heads: &BTreeMap<String, u64>| {
-        heads.iter().filter(|(name, _)| context::of(name) != ContextId::SYSTEM).map(|(_, head)| head).sum::<u64>()
-    };
-    let backed_up = manifest.cut.as_ref().map_or(0, |cut| events(&cut.heads));
     let heads: BTreeMap<_, _> = heads.into_iter().map(|(context, head)| (context, head.0)).collect();
     let level = FeatureLevel::CURRENT.0;
     Ok(Restore {
         directory: target.name(),
         cluster: new.cluster.to_string(),
         backup_of: manifest.cluster.to_string(),
-        left_out: backed_up.saturating_sub(events(&heads)),
+        left_out: manifest.cut.as_ref().map(|cut| left_out(&cut.heads, &heads)).unwrap_or_default(),
         cut: Cut { entry: last.0, recorded: time_text(recorded), heads, level },
         processors,
     })
+}
+
+/// Returns by how much the heads of users' contexts in a backup exceed the restored ones.
+fn left_out(backed_up: &BTreeMap<String, u64>, restored: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
+    let of_users = backed_up.iter().filter(|(name, _)| context::of(name) != ContextId::SYSTEM);
+    let later = of_users.map(|(name, head)| (name.clone(), head.saturating_sub(*restored.get(name).unwrap_or(&0))));
+    later.filter(|(_, events)| *events > 0).collect()
 }

@@ -205,11 +205,10 @@ async fn a_backup_and_a_data_directory_count_the_events_of_all_contexts_of_users
     append(&node, 0..1).await;
     let event = |id| Event { id: Uuid::from_u128(id), source: "/test".into(), kind: "t".into(), ..Event::default() };
     node.context("orders").append_raw([event(2), event(3)]).await.unwrap();
-    node.backup(&backup).await.unwrap();
-    let earlier = restore(&backup, &home.path().join("earlier"), RestorePoint::Position(Position(0)), false).unwrap();
-    assert_eq!(earlier.left_out, 3);
     node.context("all").merge(["orders", "default"]).await.unwrap();
     node.backup(&backup).await.unwrap();
+    let earlier = restore(&backup, &home.path().join("earlier"), RestorePoint::Position(Position(0)), false).unwrap();
+    assert_eq!(earlier.left_out, [("all".into(), 3), ("default".into(), 1), ("orders".into(), 2)].into());
     restore(&backup, &restored, RestorePoint::End, false).unwrap();
     assert_eq!(verify(&restored).unwrap().node, None, "it has no name before its start");
     assert_eq!([backup, restored].map(|directory| verify(&directory).unwrap().events), [Some(3); 2]);
@@ -229,7 +228,7 @@ async fn a_directory_with_other_data_is_refused() {
     node.backup(directory("new")).await.unwrap();
     assert_eq!(verify(&directory("new")).unwrap().events, Some(1));
     let restored = restore(&directory("new"), &directory("restored"), RestorePoint::End, false).unwrap();
-    assert_eq!((restored.cut.heads["default"], restored.left_out), (1, 0));
+    assert_eq!((restored.cut.heads["default"], restored.left_out.len()), (1, 0));
     let again = restore(&directory("new"), &directory("restored"), RestorePoint::End, false).unwrap_err();
     assert!(again.is(&codes::NOT_EMPTY), "{again}");
 }

@@ -68,9 +68,10 @@ fn continues(processor: &RestoredProcessor) -> String {
 fn words(done: &Restore) -> String {
     let Restore { directory, cluster, backup_of, cut, left_out, processors } = done;
     let mut progress: String = processors.iter().map(continues).collect();
-    if *left_out > 0 {
-        let events = some(*left_out, "event");
-        progress += &format!("  left out: {events}; what handlers did with them elsewhere stays\n");
+    if !left_out.is_empty() {
+        let events: Vec<_> =
+            left_out.iter().map(|(name, events)| format!("{} of {name}", some(*events, "event"))).collect();
+        progress += &format!("  left out: {}; what handlers did with them elsewhere stays\n", events.join(", "));
     }
     format!(
         "{directory}: cluster {cluster}, restored from {backup_of} as of {}\n  {} up to entry {} of the log\n\

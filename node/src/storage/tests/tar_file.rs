@@ -78,7 +78,7 @@ async fn other_programs_extract_the_directory_of_a_backup_from_its_tar_file() {
     assert_eq!((packed.ok, packed.events), (true, Some(5)));
     assert_eq!(Report { directory: packed.directory.clone(), ..extracted }, packed);
     let restored = restore(&path, &home.path().join("data"), RestorePoint::End, false).unwrap();
-    assert_eq!((restored.cut.heads["default"], restored.left_out), (5, 0));
+    assert_eq!((restored.cut.heads["default"], restored.left_out.len()), (5, 0));
 }
 
 #[tokio::test]
