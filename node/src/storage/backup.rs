@@ -56,7 +56,7 @@ pub struct Backup {
 }
 
 /// Copies the log of the cluster that `answers` into a directory, or into a new file if `target` ends in `.tar`. Copies
-/// at most `rate` bytes per second.
+/// at most `rate` bytes per second; 0 sets no limit.
 ///
 /// # Errors
 ///
@@ -113,7 +113,8 @@ pub(super) async fn backup_to(
 ) -> Result<Backup, ApiError> {
     let known = Manifest::read(disk)?;
     let files = known.iter().flat_map(|manifest| &manifest.files);
-    let mut copy = Copy { answers, disk, files: BTreeMap::new(), copied: 0, rate: rate.max(1), begun: Instant::now() };
+    let rate = if rate == 0 { u64::MAX } else { rate };
+    let mut copy = Copy { answers, disk, files: BTreeMap::new(), copied: 0, rate, begun: Instant::now() };
     copy.files = files.filter_map(|entry| Some((entry.chunk()?, entry.clone()))).collect();
     copy.forget_unusable().map_err(|error| not_written(disk, &error))?;
     // Sealed chunks never change, so the copy continues after them.
@@ -229,6 +230,7 @@ impl Copy<'_> {
                 ])
                 .map_err(failed)?;
             loop {
+                sleep_until(self.begun + Duration::from_secs_f64(self.copied as f64 / self.rate as f64)).await;
                 let (offset, bytes) = (part.offset, part.bytes.len() as u64);
                 let write = Op::Write { file: file.clone(), offset, bytes: std::mem::take(&mut part.bytes) };
                 self.disk.perform(vec![write]).map_err(failed)?;
@@ -236,7 +238,6 @@ impl Copy<'_> {
                 if offset + bytes >= part.end {
                     break;
                 }
-                sleep_until(self.begun + Duration::from_secs_f64(self.copied as f64 / self.rate as f64)).await;
                 let offset = offset + bytes;
                 let request = BackupRequest { last: Some(last), chunk: Some(first.0), offset, verify: false };
                 part = self.ask(request).await?;

@@ -214,6 +214,21 @@ async fn a_backup_and_a_data_directory_count_the_events_of_all_contexts_of_users
     assert_eq!([backup, restored].map(|directory| verify(&directory).unwrap().events), [Some(3); 2]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_backup_keeps_its_rate_and_has_no_limit_at_zero() {
+    // A chunk is one part of the backup, or several.
+    for chunk_bytes in [Size(64 << 10), Size(8 << 20)] {
+        let node = Node::ephemeral().set(|settings| settings.chunk_bytes = Some(chunk_bytes)).start().await.unwrap();
+        append(&node, 0..200).await;
+        let answers = Limited { node, left: usize::MAX.into() };
+        for (rate, seconds) in [(1 << 20, 3), (0, 0)] {
+            let begun = tokio::time::Instant::now();
+            backup_to(&answers, &disk(&DiskImage::default()), rate, true).await.unwrap();
+            assert_eq!(begun.elapsed().as_secs(), seconds, "{chunk_bytes:?} at {rate} bytes per second");
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_directory_with_other_data_is_refused() {
     let (node, home) = (node().await, tempfile::tempdir().unwrap());

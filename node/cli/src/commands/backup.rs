@@ -35,7 +35,7 @@ pub(super) struct Args {
     /// New directory, or that of an earlier backup of this cluster; or a new file whose name ends in .tar
     #[arg(value_name = "DIR|FILE.tar")]
     target: PathBuf,
-    /// Maximum number of bytes copied per second
+    /// Maximum number of bytes copied per second; 0 sets no limit
     #[arg(long, value_name = "SIZE", value_parser = rate, default_value = "64MiB")]
     rate: Size,
     /// Make a new backup in a subdirectory of DIR, and delete all but the latest N there
@@ -52,7 +52,11 @@ pub(super) struct Args {
 fn rate(text: &str) -> Result<Size, String> {
     const LEAST: Size = Size(64 << 10);
     let rate = Size::parse(text)?;
-    if rate.0 < LEAST.0 { Err("it must be at least 64KiB per second".into()) } else { Ok(rate) }
+    if (1..LEAST.0).contains(&rate.0) {
+        Err("it must be at least 64KiB per second, or 0 for no limit".into())
+    } else {
+        Ok(rate)
+    }
 }
 
 impl Args {
@@ -131,5 +135,10 @@ mod tests {
     #[test]
     fn the_documented_rate_is_the_default() {
         assert_eq!(Size::parse("64MiB"), Ok(Size(evener::storage::BACKUP_RATE)));
+    }
+
+    #[test]
+    fn a_rate_is_zero_or_high_enough_to_end() {
+        assert_eq!(["0", "1", "63KiB", "64KiB"].map(|text| rate(text).is_ok()), [true, false, false, true]);
     }
 }
