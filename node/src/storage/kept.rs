@@ -136,3 +136,10 @@ fn delete(backup: &Path) -> io::Result<()> {
     }
     Ok(())
 }
+
+/// Returns the error for a directory of kept backups that was given in place of one of them; `None` if it has none.
+pub(super) fn several_backups(directory: &Path) -> Option<ApiError> {
+    let latest = kept(directory).ok()?.pop()?;
+    let message = format!("{} is not one backup: it has a subdirectory for each", directory.display());
+    Some(ApiError::new(&codes::NO_BACKUP, message).hint(format!("the latest is {}", latest.display())))
+}

@@ -22,7 +22,7 @@ use uuid::Uuid;
 use super::{
     OpenBackup,
     files::BackupFiles,
-    kept::kept,
+    kept::several_backups,
     manifest::{FileEntry, Manifest, hex},
     not_read, open_backup,
 };
@@ -96,12 +96,8 @@ fn open_node(directory: &Path) -> Result<OpenBackup, ApiError> {
 
 /// Returns the error for a directory without a manifest, which may have several backups in it.
 fn no_backup(directory: &Path) -> ApiError {
-    let error =
-        ApiError::new(&codes::NO_BACKUP, format!("{} holds no backup: it has no backup.json", directory.display()));
-    match kept(directory).ok().and_then(|mut kept| kept.pop()) {
-        Some(latest) => error.hint(format!("it holds several; the latest is {}", latest.display())),
-        None => error,
-    }
+    let message = format!("{} holds no backup: it has no backup.json", directory.display());
+    several_backups(directory).unwrap_or_else(|| ApiError::new(&codes::NO_BACKUP, message))
 }
 
 /// Checks that a directory is empty, or does not exist. A refused restore may have left the files that it is locked by.

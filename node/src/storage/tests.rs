@@ -259,6 +259,16 @@ async fn a_new_backup_is_kept_although_others_have_later_names() {
 }
 
 #[tokio::test]
+async fn verify_and_restore_name_the_latest_of_the_backups_in_a_directory() {
+    let (answers, home) = (Limited { node: node().await, left: usize::MAX.into() }, tempfile::tempdir().unwrap());
+    let [directory, data] = ["backups", "data"].map(|name| home.path().join(name));
+    let backup = backup_and_keep(&answers, &directory, 0, NonZeroUsize::MIN).await.unwrap();
+    for error in [verify(&directory).unwrap_err(), restore(&directory, &data, RestorePoint::End, false).unwrap_err()] {
+        assert!(error.is(&codes::NO_BACKUP) && format!("{error:?}").contains(&backup.directory), "{error:?}");
+    }
+}
+
+#[tokio::test]
 async fn the_latest_backups_are_kept_and_share_what_has_not_changed() {
     let (node, home) = (node().await, tempfile::tempdir().unwrap());
     let directory = home.path().join("backups");

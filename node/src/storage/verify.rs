@@ -8,7 +8,7 @@ use evener_store::{Disk, FileDisk, verify::hash_file};
 use super::{
     Report,
     files::BackupFiles,
-    kept::kept,
+    kept::several_backups,
     manifest::{MANIFEST, Manifest, hex},
     not_read, open_backup,
 };
@@ -28,12 +28,11 @@ pub fn verify(directory: &Path) -> Result<Report, ApiError> {
 
 fn verify_node(disk: &dyn Disk) -> Result<Report, ApiError> {
     let Some(found) = verify_directory(disk).map_err(not_read)? else {
+        if let Some(error) = several_backups(Path::new(&disk.name())) {
+            return Err(error);
+        }
         let message = format!("{} holds neither a node nor a backup", disk.name());
-        let latest = kept(Path::new(&disk.name())).ok().and_then(|mut kept| kept.pop());
-        let hint = match latest {
-            Some(latest) => format!("it holds several backups; the latest is {}", latest.display()),
-            None => "give the directory that `evener serve --data` or `evener backup` was given".to_owned(),
-        };
+        let hint = "give the directory that `evener serve --data` or `evener backup` was given";
         return Err(ApiError::new(&codes::FILE, message).hint(hint));
     };
     let DirectoryReport { identity, log, events, checkpoints, torn, .. } = found;
