@@ -155,12 +155,12 @@ async fn the_commands_of_the_tutorial_work_when_pasted() {
     let output = output.unwrap();
     let output = String::from_utf8(output.stdout).unwrap() + &String::from_utf8(output.stderr).unwrap();
     assert!(output.contains("3 events are stored: 3 new"), "{output}");
-    assert_eq!((output.matches("status 0").count(), output.matches("status 9").count()), (3, 1), "{output}");
+    assert_eq!((output.matches("status 0").count(), output.matches("status 9").count()), (5, 1), "{output}");
     assert!(
         output.contains("sequence 'account-7' of totals/") && output.contains("cause: KeyError('data')"),
         "{output}"
     );
     let mut totals: Vec<_> = output.lines().filter(|line| line.starts_with("account-")).collect();
     totals.sort_unstable();
-    assert_eq!(totals, ["account-7 100", "account-8 250"]);
+    assert_eq!(totals, ["account-7 100", "account-8 250", "account-8 40"]);
 }
