@@ -70,7 +70,7 @@ fn words(done: &Restore) -> String {
     let mut progress: String = processors.iter().map(continues).collect();
     if !left_out.is_empty() {
         let events: Vec<_> =
-            left_out.iter().map(|(name, events)| format!("{} of {name}", some(*events, "event"))).collect();
+            left_out.iter().map(|(name, events)| format!("{} in '{name}'", some(*events, "event"))).collect();
         progress += &format!("  left out: {}; what handlers did with them elsewhere stays\n", events.join(", "));
     }
     format!(
