@@ -93,13 +93,14 @@ impl Cluster {
     }
 
     /// Reads the whole chunk of a part from the disk, which blocks. Returns the hash of its bytes, which is the same on
-    /// every node, and the first damage in it, if there is any.
+    /// every node, and the first damage in it, if there is any. If the part has an offset, the hash ends there.
     ///
     /// # Errors
     ///
     /// The disk fails.
     pub fn verify_chunk(&self, part: &ChunkPart) -> io::Result<(u128, Option<String>)> {
-        let hash = hash_file(&*self.disk, &chunk_file(part.chunk), part.end)?;
+        let hashed = if part.offset == 0 { part.end } else { part.offset.min(part.end) };
+        let hash = hash_file(&*self.disk, &chunk_file(part.chunk), hashed)?;
         // Frames after the part may be incomplete, because they are being written.
         let damage = verify_chunk(&*self.disk, part.chunk, self.chunk_bytes());
         let damage = damage.into_iter().find(|damage| damage.offset < part.end);

@@ -61,7 +61,8 @@ pub struct BackupRequest {
     pub chunk: Option<u64>,
     /// The offset of the first byte in the chunk's file.
     pub offset: u64,
-    /// Whether the node verifies the whole chunk and returns its hash in place of its bytes.
+    /// Whether the node verifies the whole chunk and returns its hash in place of its bytes: that of the bytes before
+    /// `offset`, or of all if it is 0.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub verify: bool,
 }

@@ -235,7 +235,8 @@ fn schemas() -> Value {
             "last": {"type": "integer", "description": "The last entry of the backup; without it a backup begins."},
             "chunk": {"type": "integer", "description": "The first entry of the chunk; without it the first chunk."},
             "offset": {"type": "integer"},
-            "verify": {"type": "boolean", "description": "Verify the chunk, and return its hash without its bytes."}}},
+            "verify": {"type": "boolean", "description": "Verify the chunk, and return a hash instead of its bytes: \
+                of those before `offset`, or of all if it is 0."}}},
         "Change": {"type": "object", "properties": {"operation": {"type": "string"}, "reason": {"type": "string"},
             "dry_run": {"type": "boolean"}}},
         "Operation": {"type": "object", "required": ["operation", "state"], "properties": {

@@ -1,5 +1,5 @@
 //! Copies the log of a running cluster into a directory: everything else follows from the log. A later backup into the
-//! same directory copies only what is new.
+//! same directory copies only what is new, after a hash has shown that the cluster still has what was copied before.
 //!
 //! The order of writes that survives an interruption: the bytes of a file are appended after those that the manifest
 //! has; each file is synced and checked; then the manifest is replaced. So the directory always has the backup that its
@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     codes,
-    engine::{Answers, BackupPart, BackupRequest, Cut, Reply, Request},
+    engine::{Answers, BackupPart, BackupRequest, Cut, Reply, Request, VerifiedChunk},
     error::ApiError,
 };
 
@@ -34,6 +34,10 @@ pub const BACKUP_RATE: u64 = 64 << 20;
 
 /// The bytes of earlier sealed chunks that a backup reads again, to find damage on its disk: a second of work.
 const CHECKED_BYTES: u64 = 1 << 30;
+
+/// The least bytes at the end of the last backup that are compared with the cluster's log. They have the time of an
+/// append: logs of different histories may both end with a few equal entries of new leaders.
+const COMPARED_BYTES: u64 = 4 << 10;
 
 /// The result of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -116,14 +120,11 @@ pub(super) async fn backup_to(
     let rate = if rate == 0 { u64::MAX } else { rate };
     let mut copy = Copy { answers, disk, files: BTreeMap::new(), copied: 0, rate, begun: Instant::now() };
     copy.files = files.filter_map(|entry| Some((entry.chunk()?, entry.clone()))).collect();
-    copy.forget_unusable().map_err(|error| not_written(disk, &error))?;
-    // Sealed chunks never change, so the copy continues after them.
-    let open = copy.files.iter().find(|(_, entry)| !entry.sealed).or(copy.files.iter().next_back());
-    let (chunk, offset) = open.map_or((None, 0), |(first, entry)| (Some(first.0), entry.bytes));
-    let first = copy.ask(BackupRequest { chunk, offset, ..BackupRequest::default() }).await?;
+    // A part without bytes.
+    let first = copy.ask(BackupRequest { offset: u64::MAX, ..BackupRequest::default() }).await?;
     let Some(cut) = first.cut.clone() else { return Err(odd("the first part has no cut")) };
     let mut manifest = match known {
-        Some(known) => checked(known, &first, &cut, disk)?,
+        Some(known) => copy.check_history(&known, &first, &cut).await.map(|()| known)?,
         None => {
             let begun = Manifest::new(first.cluster, first.chunk_bytes);
             if is_continued {
@@ -132,7 +133,10 @@ pub(super) async fn backup_to(
             begun
         }
     };
-    let mut next = copy.chunk(first, cut.entry, manifest.chunk_bytes).await?;
+    copy.forget_unusable().map_err(|error| not_written(disk, &error))?;
+    // Sealed chunks never change, so the copy continues after them.
+    let open = copy.files.iter().find(|(_, entry)| !entry.sealed).or(copy.files.iter().next_back());
+    let mut next = Some(open.map_or(first.chunk, |(first, _)| first.0));
     while let Some(chunk) = next {
         let offset = copy.files.get(&LogIndex(chunk)).map_or(0, |entry| entry.bytes);
         let request = BackupRequest { last: Some(cut.entry), chunk: Some(chunk), offset, verify: false };
@@ -148,27 +152,6 @@ pub(super) async fn backup_to(
     Ok(Backup { directory, cluster, cut, files, bytes, copied, deleted: 0 })
 }
 
-/// Checks that a directory's backup is an earlier one of the same cluster.
-fn checked(known: Manifest, first: &BackupPart, cut: &Cut, disk: &dyn Disk) -> Result<Manifest, ApiError> {
-    let directory = disk.name();
-    if (known.cluster, known.chunk_bytes) != (first.cluster, first.chunk_bytes) {
-        let message = format!(
-            "{directory} has a backup of cluster {}, and the server is of cluster {}",
-            known.cluster, first.cluster
-        );
-        return Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("give this cluster a directory of its own"));
-    }
-    if let Some(before) = known.cut.as_ref().filter(|before| before.entry > cut.entry) {
-        let message = format!(
-            "the backup in {directory} has the log up to entry {}, and the cluster has it only up to {}",
-            before.entry, cut.entry
-        );
-        let hint = "the cluster has lost entries: keep this backup, and make the next one in another directory";
-        return Err(ApiError::new(&codes::OTHER_BACKUP, message).hint(hint));
-    }
-    Ok(known)
-}
-
 /// A copy in progress.
 struct Copy<'a> {
     answers: &'a dyn Answers,
@@ -181,6 +164,53 @@ struct Copy<'a> {
 }
 
 impl Copy<'_> {
+    /// Checks that the directory's backup is an earlier one of the same log. A cluster that was started with older
+    /// copies of its disks has the same id, and other entries in the places of those that it has lost.
+    async fn check_history(&self, known: &Manifest, first: &BackupPart, cut: &Cut) -> Result<(), ApiError> {
+        let directory = self.disk.name();
+        if (known.cluster, known.chunk_bytes) != (first.cluster, first.chunk_bytes) {
+            let (known, server) = (known.cluster, first.cluster);
+            let message = format!("{directory} has a backup of cluster {known}, and the server is of cluster {server}");
+            return Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("give this cluster a directory of its own"));
+        }
+        let Some(before) = known.cut.as_ref().map(|before| before.entry) else { return Ok(()) };
+        let found = if before > cut.entry {
+            format!("the cluster has it only up to {}", cut.entry)
+        } else if self.server_has_end(before).await? {
+            return Ok(());
+        } else {
+            "the cluster has other entries in their places".to_owned()
+        };
+        let message = format!("the backup in {directory} has the log up to entry {before}, and {found}");
+        let hint = "the cluster has lost entries: keep this backup, and make the next one in another directory";
+        Err(ApiError::new(&codes::OTHER_BACKUP, message).hint(hint))
+    }
+
+    /// Returns whether the server's log up to entry `last` ends with the same bytes as the backup.
+    async fn server_has_end(&self, last: u64) -> Result<bool, ApiError> {
+        let mut compared = 0;
+        for (first, entry) in self.files.iter().rev() {
+            match self.verify(*first, entry.bytes, last).await {
+                // Damage says nothing about the history, and a backup of what follows it is the more urgent.
+                Ok(VerifiedChunk { hash, damage }) if damage.is_some() || hash == entry.hash => compared += entry.bytes,
+                Ok(_) => return Ok(false),
+                // No chunk begins with that entry.
+                Err(error) if error.is(&codes::BAD_BODY) => return Ok(false),
+                Err(error) => return Err(error),
+            }
+            if compared >= COMPARED_BYTES {
+                break;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Makes the server verify a chunk of its log up to entry `last`; the hash is that of its first `bytes`.
+    async fn verify(&self, first: LogIndex, bytes: u64, last: u64) -> Result<VerifiedChunk, ApiError> {
+        let request = BackupRequest { last: Some(last), chunk: Some(first.0), offset: bytes, verify: true };
+        self.ask(request).await?.verified.ok_or_else(|| odd("it has not verified the chunk"))
+    }
+
     /// Forgets files that are missing, too short or damaged, so that they are copied again. Of the sealed ones, which
     /// several backups may share, it reads only some, beginning anywhere: the next backups read the others.
     fn forget_unusable(&mut self) -> io::Result<()> {
@@ -222,7 +252,11 @@ impl Copy<'_> {
         let failed = |error: io::Error| not_written(self.disk, &error);
         // An interrupted backup may have left the whole chunk.
         let is_there = known == 0 && part.sealed && self.disk.len(&file).map_err(failed)? == Some(part.end);
-        if !(is_there && verify_chunk(self.disk, first, chunk_bytes).is_empty()) {
+        let is_same = is_there && {
+            let VerifiedChunk { hash, damage } = self.verify(first, part.end, last).await?;
+            damage.is_none() && hash == hex(hash_file(self.disk, &file, part.end).map_err(failed)?)
+        };
+        if !is_same {
             self.disk
                 .perform(vec![
                     Op::Create { file: file.clone(), preallocate: 0 },

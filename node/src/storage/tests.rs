@@ -1,3 +1,4 @@
+mod history;
 mod tar_file;
 
 use std::{
@@ -162,6 +163,10 @@ async fn p8_a_flipped_bit_or_a_missing_or_cut_file_of_a_backup_is_found() {
 #[tokio::test]
 async fn a_backup_of_another_cluster_or_of_a_newer_version_is_left_alone() {
     let (node, other, target) = (node().await, self::node().await, disk(&DiskImage::default()));
+    let longer = disk(&DiskImage::default());
+    append(&other, 0..9).await;
+    back_up(&other, usize::MAX, &longer).await.unwrap();
+    assert!(back_up(&node, usize::MAX, &longer).await.unwrap_err().is(&codes::OTHER_BACKUP));
     append(&node, 0..1).await;
     back_up(&node, usize::MAX, &target).await.unwrap();
     let before = target.image().files();

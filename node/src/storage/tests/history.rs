@@ -1,0 +1,54 @@
+//! Backups of a cluster whose log is not what it was at the last backup.
+
+use super::*;
+
+/// Starts a node with short chunks on a disk in memory.
+async fn started(data: &MemoryDisk) -> Node {
+    let environment = Environment {
+        disk: Arc::new(data.clone()),
+        transport: Arc::new(sim_wire::SimNet::new(sim_wire::Settings::seeded(7)).host("127.0.0.1")),
+        clock: Arc::new(PausableClock::start()),
+        seed: rand::random(),
+    };
+    let builder = Node::ephemeral().set(|settings| settings.chunk_bytes = Some(Size(64 << 10)));
+    builder.with_environment(environment).start().await.unwrap()
+}
+
+/// Returns two nodes of the same cluster, each started with a copy of the same directory.
+async fn with_one_past() -> [Node; 2] {
+    let data = MemoryDisk::new();
+    let node = started(&data).await;
+    append(&node, 0..1).await;
+    node.stop().await;
+    let copy = disk(&data.image());
+    [started(&data).await, started(&copy).await]
+}
+
+#[tokio::test]
+async fn p1_a_backup_is_not_continued_with_another_history_of_its_cluster() {
+    for (lost, new) in (1..9).flat_map(|lost| [(lost, 0), (lost, lost), (lost, 12)]) {
+        let ([before, rolled_back], target) = (with_one_past().await, disk(&DiskImage::default()));
+        append(&before, 10..10 + lost).await;
+        back_up(&before, usize::MAX, &target).await.unwrap();
+        let files = target.image().files();
+        append(&rolled_back, 50..50 + new).await;
+        let error = back_up(&rolled_back, usize::MAX, &target).await.unwrap_err();
+        assert!(error.is(&codes::OTHER_BACKUP), "{lost} events lost, {new} new ones: {error}");
+        assert!(target.image().files() == files, "the backup has changed");
+    }
+}
+
+#[tokio::test]
+async fn p1_chunks_that_an_interrupted_backup_of_another_history_has_left_are_not_used() {
+    let ([before, rolled_back], target) = (with_one_past().await, disk(&DiskImage::default()));
+    append(&before, 10..30).await;
+    append(&rolled_back, 50..70).await;
+    back_up(&before, 4, &target).await.unwrap_err();
+    back_up(&rolled_back, usize::MAX, &target).await.unwrap();
+    let fresh = disk(&DiskImage::default());
+    back_up(&rolled_back, usize::MAX, &fresh).await.unwrap();
+    assert_eq!(
+        Manifest::read(&target).unwrap().unwrap().files[..3],
+        Manifest::read(&fresh).unwrap().unwrap().files[..3]
+    );
+}
