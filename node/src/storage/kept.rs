@@ -34,7 +34,7 @@ use crate::{
 const NEXT: &str = "next";
 
 /// Backs up the cluster that `answers` into a new subdirectory of `directory`, and then deletes all but the latest
-/// `keep` backups there.
+/// `keep` backups of that cluster there. Backups of other clusters, and those whose manifest cannot be read, stay.
 ///
 /// # Errors
 ///
@@ -62,10 +62,10 @@ pub async fn backup_and_keep(
     let is_of_cluster = |manifest: &Manifest| manifest.cluster.to_string() == cluster.cluster;
     if !Manifest::read(&disk).is_ok_and(|begun| begun.as_ref().is_some_and(is_of_cluster)) {
         clear(&disk).map_err(failed)?;
-        let latest = kept(directory).map_err(failed)?.pop();
-        if let Some(latest) = latest
-            && let Some((_, manifest)) = open_backup(&latest)?.filter(|(_, manifest)| is_of_cluster(manifest))
-        {
+        // One that cannot be read must not prevent new ones.
+        let open = |backup: PathBuf| Some((open_backup(&backup).ok()??.1, backup));
+        let backups = kept(directory).map_err(failed)?.into_iter().rev();
+        if let Some((manifest, latest)) = backups.filter_map(open).find(|(manifest, _)| is_of_cluster(manifest)) {
             share(&latest, &next, &manifest).and_then(|()| manifest.write(&disk)).map_err(failed)?;
         }
     }
@@ -75,11 +75,17 @@ pub async fn backup_and_keep(
     delete(&named).and_then(|()| fs::rename(&next, &named)).map_err(failed)?;
     File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed)?;
     done.directory = named.display().to_string();
-    // Another cluster may have left backups with later names.
-    let mut old = kept(directory).map_err(failed)?;
-    old.retain(|backup| *backup != named);
+    let mut others = kept(directory).map_err(failed)?;
+    others.retain(|backup| *backup != named);
+    // Their deletion was interrupted.
+    let (rests, others): (Vec<_>, _) =
+        others.into_iter().partition(|backup| backup.join(MANIFEST).try_exists().ok() == Some(false));
+    // Those of another cluster may be all that is left of it, if this one was created after its disks were lost.
+    let is_own =
+        |backup: &PathBuf| open_backup(backup).is_ok_and(|open| open.is_some_and(|(_, it)| is_of_cluster(&it)));
+    let mut old: Vec<_> = others.into_iter().filter(is_own).collect();
     old.truncate((old.len() + 1).saturating_sub(keep.get()));
-    old.iter().try_for_each(|backup| delete(backup)).map_err(failed)?;
+    old.iter().chain(&rests).try_for_each(|backup| delete(backup)).map_err(failed)?;
     done.deleted = old.len() as u64;
     Ok(done)
 }
@@ -113,10 +119,13 @@ fn clear(disk: &dyn Disk) -> io::Result<()> {
 }
 
 /// Puts the files of the backup in `from` into the directory `to`, which has none. Those of sealed chunks never change,
-/// so both backups can use the same.
+/// so both backups can use the same. The backup copies missing ones again.
 fn share(from: &Path, to: &Path, manifest: &Manifest) -> io::Result<()> {
     for entry in &manifest.files {
         let (from, to) = (from.join(&entry.file), to.join(&entry.file));
+        if !from.try_exists()? {
+            continue;
+        }
         // Some file systems have no hard links.
         if !entry.sealed || fs::hard_link(&from, &to).is_err() {
             fs::copy(&from, &to)?;

@@ -264,6 +264,25 @@ async fn a_new_backup_is_kept_although_others_have_later_names() {
 }
 
 #[tokio::test]
+async fn p8_no_missing_or_damaged_file_of_the_latest_backup_prevents_the_next_one() {
+    let (answers, home) = (Limited { node: node().await, left: usize::MAX.into() }, tempfile::tempdir().unwrap());
+    append(&answers.node, 0..5).await;
+    let back_up = async |nth| {
+        append(&answers.node, nth..nth + 1).await;
+        let backup = backup_and_keep(&answers, home.path(), 0, NonZeroUsize::MIN).await.unwrap();
+        assert!(verify(Path::new(&backup.directory)).unwrap().ok);
+        std::path::PathBuf::from(backup.directory)
+    };
+    let mut latest = back_up(5).await;
+    for (nth, file) in [(10, "chunks/00000000000000000000.chunk"), (20, MANIFEST)] {
+        std::fs::remove_file(latest.join(file)).unwrap();
+        std::fs::write(back_up(nth).await.join(file), "damaged").unwrap();
+        latest = back_up(nth + 1).await;
+    }
+    assert_eq!(kept::kept(home.path()).unwrap().len(), 2, "the one with a damaged manifest may be of any cluster");
+}
+
+#[tokio::test]
 async fn verify_and_restore_name_the_latest_of_the_backups_in_a_directory() {
     let (answers, home) = (Limited { node: node().await, left: usize::MAX.into() }, tempfile::tempdir().unwrap());
     let [directory, data] = ["backups", "data"].map(|name| home.path().join(name));
@@ -319,8 +338,11 @@ async fn the_latest_backups_are_kept_and_share_what_has_not_changed() {
     // Another cluster, such as a restored one, starts from the beginning.
     let other = self::node().await;
     append(&other, 0..3).await;
-    back_up(&other, usize::MAX).await.unwrap();
-    assert_eq!(events(), [(true, 21), (true, 3)]);
+    for nth in 3..6 {
+        append(&other, nth..nth + 1).await;
+        back_up(&other, usize::MAX).await.unwrap();
+    }
+    assert_eq!(events(), [(true, 20), (true, 21), (true, 5), (true, 6)], "those of the first one stay");
 
     let error = restore(&directory, &home.path().join("data"), RestorePoint::End, false).unwrap_err();
     assert!(error.is(&codes::NO_BACKUP) && error.hint.contains("the latest is"), "{error}");

@@ -38,7 +38,7 @@ pub(super) struct Args {
     /// Maximum number of bytes copied per second; 0 sets no limit
     #[arg(long, value_name = "SIZE", value_parser = rate, default_value = "64MiB")]
     rate: Size,
-    /// Make a new backup in a subdirectory of DIR, and delete all but the latest N there
+    /// Make a new backup in a subdirectory of DIR, and delete all but the latest N of this cluster there
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
     /// Repeat it at this interval, such as 1h, until interrupted
