@@ -93,7 +93,7 @@ impl Cluster {
     }
 
     /// Reads the whole chunk of a part from the disk, which blocks. Returns the hash of its bytes, which is the same on
-    /// every node, and the first damage in it, if there is any. If the part has an offset, the hash ends there.
+    /// every node, and the first damage in it, whose repair it starts. If the part has an offset, the hash ends there.
     ///
     /// # Errors
     ///
@@ -104,6 +104,10 @@ impl Cluster {
         // Frames after the part may be incomplete, because they are being written.
         let damage = verify_chunk(&*self.disk, part.chunk, self.chunk_bytes());
         let damage = damage.into_iter().find(|damage| damage.offset < part.end);
+        if damage.is_some() {
+            // The journal records the damage, which starts its repair.
+            let _ = self.journal.verify_chunk(part.chunk);
+        }
         Ok((hash, damage.map(|damage| damage.to_string())))
     }
 }

@@ -15,7 +15,7 @@ use evener_store::{
     verify::{hash_file, verify_chunk},
 };
 use serde::Serialize;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     manifest::{FileEntry, MANIFEST, Manifest, hex},
@@ -38,6 +38,10 @@ const CHECKED_BYTES: u64 = 1 << 30;
 /// The least bytes at the end of the last backup that are compared with the cluster's log. They have the time of an
 /// append: logs of different histories may both end with a few equal entries of new leaders.
 const COMPARED_BYTES: u64 = 4 << 10;
+
+/// How often a chunk is copied if it is damaged, and how long the server gets to repair it before the next time.
+const COPY_ATTEMPTS: u32 = 5;
+const REPAIR_WAIT: Duration = Duration::from_secs(2);
 
 /// The result of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -138,10 +142,7 @@ pub(super) async fn backup_to(
     let open = copy.files.iter().find(|(_, entry)| !entry.sealed).or(copy.files.iter().next_back());
     let mut next = Some(open.map_or(first.chunk, |(first, _)| first.0));
     while let Some(chunk) = next {
-        let offset = copy.files.get(&LogIndex(chunk)).map_or(0, |entry| entry.bytes);
-        let request = BackupRequest { last: Some(cut.entry), chunk: Some(chunk), offset, verify: false };
-        let part = copy.ask(request).await?;
-        next = copy.chunk(part, cut.entry, manifest.chunk_bytes).await?;
+        next = copy.intact_chunk(LogIndex(chunk), cut.entry, manifest.chunk_bytes).await?;
     }
     let copied = copy.copied;
     manifest.files = copy.files.into_values().collect();
@@ -238,6 +239,25 @@ impl Copy<'_> {
         }
     }
 
+    /// Copies what is missing of a chunk, and returns the next chunk. If it is damaged on the server, waits for its
+    /// repair.
+    async fn intact_chunk(&mut self, first: LogIndex, last: u64, chunk_bytes: u64) -> Result<Option<u64>, ApiError> {
+        let mut attempts = 1..;
+        loop {
+            let offset = self.files.get(&first).map_or(0, |entry| entry.bytes);
+            let part =
+                self.ask(BackupRequest { last: Some(last), chunk: Some(first.0), offset, verify: false }).await?;
+            match self.chunk(part, last, chunk_bytes).await {
+                Err(error) if error.is(&codes::BACKUP_DAMAGED) && attempts.next() < Some(COPY_ATTEMPTS) => {
+                    if self.verify(first, 0, last).await?.damage.is_some() {
+                        sleep(REPAIR_WAIT).await;
+                    }
+                }
+                copied => return copied,
+            }
+        }
+    }
+
     /// Copies a chunk, beginning with this part of it, and returns the next chunk.
     async fn chunk(&mut self, mut part: BackupPart, last: u64, chunk_bytes: u64) -> Result<Option<u64>, ApiError> {
         let first = LogIndex(part.chunk);
@@ -293,8 +313,8 @@ impl Copy<'_> {
 /// Returns the error of a chunk that was copied and is damaged.
 fn damaged_source(file: &str, found: &str) -> ApiError {
     ApiError::new(&codes::BACKUP_DAMAGED, format!("{file} was copied and is damaged: {found}")).hint(
-        "the disk of the server is damaged, or that of the backup: repeat it with another --server, and verify the \
-         server's data with `evener verify` once it is stopped",
+        "the disk of the server is damaged, or that of the backup: repeat it with another --server, and see \
+         `evener cluster verify`",
     )
 }
 

@@ -92,6 +92,18 @@ async fn p8_the_logs_of_running_nodes_are_verified_and_compared() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn p8_a_backup_makes_its_server_repair_a_damaged_chunk() {
+    let mut cluster = TestCluster::three_nodes(EVENER, &["--chunk-bytes", "64KiB", "--scrub-rate", "0"]).await;
+    cluster.run_ok(&["import", &file_of_events(&cluster)]).await;
+    cluster.run_ok(&["cluster", "verify"]).await;
+    flip_bit(&chunks(&cluster.folder().join("n2"))[1]);
+    let backup = cluster.new_folder("backup").display().to_string();
+    cluster.run_ok(&["backup", &backup, "--server", &cluster.url("n2")]).await;
+    cluster.run_ok(&["verify", &backup]).await;
+    cluster.run_ok(&["cluster", "verify"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn p8_damage_in_the_last_chunk_of_a_single_running_node_is_found() {
     let mut cluster = TestCluster::new(EVENER);
     cluster.add_node("n1", &["--scrub-rate", "0"]).await;

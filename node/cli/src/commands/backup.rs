@@ -68,8 +68,10 @@ impl Args {
             let begun = Instant::now();
             match self.back_up() {
                 Ok(()) => {}
-                // The next one may succeed: a node may be restarting.
-                Err(error) if error.may_repeat() || error.is(&codes::NO_SERVER) => print_error(&error),
+                // The next one may succeed: a node may be restarting, or repairing its log.
+                Err(error) if error.may_repeat() || error.is(&codes::NO_SERVER) || error.is(&codes::BACKUP_DAMAGED) => {
+                    print_error(&error);
+                }
                 Err(error) => return Err(error),
             }
             std::thread::sleep(interval.saturating_sub(begun.elapsed()));
