@@ -233,8 +233,9 @@ impl AppliedState {
         let _ = timeout(RENEWAL_WAIT, renewal).await;
     }
 
-    /// Checks the files of the checkpoints, and replaces them if one is damaged. Returns the bytes of the intact ones.
-    pub(crate) async fn scrub_checkpoints(&self, disk: Arc<dyn Disk>) -> io::Result<u64> {
+    /// Checks the files of the checkpoints, and replaces them if one is damaged. Returns the bytes of the intact ones,
+    /// and the name of a damaged one.
+    pub(crate) async fn scrub_checkpoints(&self, disk: Arc<dyn Disk>) -> io::Result<(u64, Option<String>)> {
         let _one = self.pace.checkpoint.lock().await;
         let (intact, damaged) = blocking::run(move || Ok(verify_checkpoints(&*disk))).await?;
         let bytes = intact.into_iter().map(|(_, checkpoint)| checkpoint.image.len() as u64).sum();
@@ -244,7 +245,7 @@ impl AppliedState {
             self.write_checkpoint().await?;
             self.write_checkpoint().await?;
         }
-        Ok(bytes)
+        Ok((bytes, damaged.into_iter().next().map(|damage| damage.file)))
     }
 
     /// Writes a checkpoint; the caller holds the lock for that.

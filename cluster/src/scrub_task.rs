@@ -16,6 +16,8 @@ const CONFIRM_DELAY: Duration = Duration::from_secs(1);
 const LOAD_BYTES_MIN: u64 = 256 << 10;
 /// How often that happens at most.
 const LOADS_PER_SECOND_MAX: u64 = 16;
+/// The bytes of the index that are checked for one request: as many as a chunk usually has.
+const VERIFIED_BYTES: u64 = 64 << 20;
 
 /// Checks the files until the node stops.
 pub(crate) async fn run(node: Cluster) {
@@ -25,10 +27,43 @@ pub(crate) async fn run(node: Cluster) {
     loop {
         chunks(&node).await;
         sleep(PASS_PAUSE).await;
-        let results = [small_files(&node).await, identity(&node).await, checkpoints(&node).await, index(&node).await];
+        let paced = async || {
+            pace(&node, checkpoints(&node).await?.0).await;
+            Ok(())
+        };
+        let results =
+            [small_files(&node).await.map(drop), identity(&node).await.map(drop), paced().await, index(&node).await];
         for error in results.into_iter().filter_map(Result::err) {
             tracing::warn!(%error, "failed to check or repair a file; trying again later");
         }
+    }
+}
+
+impl Cluster {
+    /// Checks and repairs the next of the files that are not chunks, without a limit of the rate: the index from byte
+    /// `offset` on, as if its files were one, and at 0 also all small files. Returns the names of the damaged ones, and
+    /// the next offset; `None` at the end.
+    ///
+    /// # Errors
+    ///
+    /// The disk fails, or a file cannot be repaired.
+    pub async fn verify_other_files(&self, mut offset: u64) -> io::Result<(Vec<String>, Option<u64>)> {
+        let (mut damaged, end) = (Vec::new(), offset.saturating_add(VERIFIED_BYTES));
+        if offset == 0 {
+            damaged.extend(
+                [small_files(self).await?, identity(self).await?, checkpoints(self).await?.1].into_iter().flatten(),
+            );
+        }
+        while offset < end {
+            let index = self.applied_state.index.clone();
+            let (bytes, file) = blocking::run(move || index.scrub(offset)).await?;
+            damaged.extend(file);
+            if bytes == 0 {
+                return Ok((damaged, None));
+            }
+            offset += bytes;
+        }
+        Ok((damaged, (offset < u64::MAX).then_some(offset)))
     }
 }
 
@@ -47,47 +82,49 @@ async fn chunks(node: &Cluster) {
     }
 }
 
-async fn small_files(node: &Cluster) -> io::Result<()> {
+/// Repairs the vote and the watermark; returns the name of a damaged one.
+async fn small_files(node: &Cluster) -> io::Result<Option<String>> {
     let damaged = || {
         let journal = node.journal.clone();
         blocking::run(move || Ok(journal.damaged_small_file()))
     };
     if damaged().await?.is_none() {
-        return Ok(());
+        return Ok(None);
     }
     sleep(CONFIRM_DELAY).await;
-    let Some(file) = damaged().await? else { return Ok(()) };
+    let Some(file) = damaged().await? else { return Ok(None) };
     tracing::warn!(file, "a file is damaged; writing it again");
     let journal = node.journal.clone();
-    blocking::write(move |done| journal.rewrite_small_files(done)).await
+    blocking::write(move |done| journal.rewrite_small_files(done)).await.map(|()| Some(file.to_owned()))
 }
 
-async fn identity(node: &Cluster) -> io::Result<()> {
+/// Repairs the identity; returns its name if it was damaged.
+async fn identity(node: &Cluster) -> io::Result<Option<String>> {
     let (disk, identity) = (node.disk.clone(), node.identity.clone());
     let check = move || match Identity::read(&*disk) {
-        Ok(Some(read)) if read == identity => Ok(()),
+        Ok(Some(read)) if read == identity => Ok(None),
         Ok(_) | Err(OpenError::Damaged(_)) => {
             tracing::warn!(file = "identity", "a file is damaged; writing it again");
-            identity.replace(&*disk)
+            identity.replace(&*disk).map(|()| Some("identity".to_owned()))
         }
         Err(error) => Err(error),
     };
     blocking::run(move || check().map_err(io::Error::other)).await
 }
 
-async fn checkpoints(node: &Cluster) -> io::Result<()> {
+/// Repairs the checkpoints; returns their bytes, and the name of a damaged one.
+async fn checkpoints(node: &Cluster) -> io::Result<(u64, Option<String>)> {
     let (applied_state, disk) = (node.applied_state.clone(), node.disk.clone());
     // In a task of its own, so that a stop waits for a checkpoint instead of cancelling it.
     let checked = tokio::spawn(async move { applied_state.scrub_checkpoints(disk).await });
-    pace(node, checked.await.map_err(io::Error::other)??).await;
-    Ok(())
+    checked.await.map_err(io::Error::other)?
 }
 
 async fn index(node: &Cluster) -> io::Result<()> {
     let mut offset = 0;
     loop {
         let index = node.applied_state.index.clone();
-        let bytes = blocking::run(move || index.scrub(offset)).await?;
+        let (bytes, _) = blocking::run(move || index.scrub(offset)).await?;
         if bytes == 0 {
             return Ok(());
         }

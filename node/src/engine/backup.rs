@@ -2,8 +2,9 @@
 //! other, and any node can answer each: the files are the same on all of them.
 
 use evener_core::id::LogIndex;
+use futures::future::OptionFuture;
 
-use super::{BackupPart, BackupRequest, Cut, VerifiedChunk, local::Engine};
+use super::{BackupPart, BackupRequest, Cut, VerifiedChunk, VerifiedFiles, local::Engine};
 use crate::{codes, describe::time_text, error::ApiError};
 
 /// Bytes of one part: `backup_part_bytes_max`. Enough that requests cost little, and little enough that a read delays
@@ -24,7 +25,10 @@ pub(super) async fn part(engine: &Engine, request: BackupRequest) -> Result<Back
     };
     cluster.wait_on_disk(last).await.map_err(|error| engine.api_error(error))?;
     let (id, chunk_bytes) = (cluster.id().0, cluster.chunk_bytes());
-    let BackupRequest { chunk, offset, verify, .. } = request;
+    let BackupRequest { chunk, offset, verify, others, .. } = request;
+    let others = OptionFuture::from(others.map(|offset| cluster.verify_other_files(offset))).await.transpose();
+    let others =
+        others.map_err(|error| ApiError::new(&codes::UNREADABLE, format!("failed to verify a file: {error}")))?;
     let read = move || {
         let part = cluster.read_chunk(chunk.map(LogIndex), offset, last, PART_BYTES_MAX)?;
         let verified = part.as_ref().filter(|_| verify).map(|part| cluster.verify_chunk(part)).transpose()?;
@@ -47,6 +51,7 @@ pub(super) async fn part(engine: &Engine, request: BackupRequest) -> Result<Back
         end: part.end,
         sealed: part.sealed,
         next: part.next.map(|next| next.0),
+        others: others.map(|(repaired, next)| VerifiedFiles { repaired, next }),
         bytes: if verify { Default::default() } else { part.bytes.into() },
         verified: verified.map(|(hash, damage)| VerifiedChunk { hash: format!("{hash:032x}"), damage }),
     })

@@ -67,7 +67,7 @@ pub use read::PageSize;
 pub use reply::{
     Attempt, BackupPart, BusySequence, Cluster, ComponentName, Context, Cut, DeadLetter, Disk, EditedPayload, Letter,
     Member, Note, Operation, OperationState, Page, Processor, Replay, Reply, Room, SavedSnapshot, Segment, SetAside,
-    StateHash, Status, Subject, Tracked, Unowned, Used, VerifiedChunk, WantedBy,
+    StateHash, Status, Subject, Tracked, Unowned, Used, VerifiedChunk, VerifiedFiles, WantedBy,
 };
 pub use request::{BackupRequest, Change, Consistency, OperationFilter, Read, Request};
 pub(crate) use system_events::report as report_system_events;

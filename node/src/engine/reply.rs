@@ -21,7 +21,7 @@ use crate::{
 mod backup;
 mod sequences;
 
-pub use backup::{BackupPart, Cut, VerifiedChunk};
+pub use backup::{BackupPart, Cut, VerifiedChunk, VerifiedFiles};
 pub use sequences::{Attempt, BusySequence, ComponentName, DeadLetter, EditedPayload, Letter};
 
 /// A reply to a request.

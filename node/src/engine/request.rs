@@ -65,6 +65,9 @@ pub struct BackupRequest {
     /// `offset`, or of all if it is 0.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub verify: bool,
+    /// Makes the node verify and repair its other files, from this offset on: 0, then the `next` of each answer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub others: Option<u64>,
 }
 
 /// Which events to read.

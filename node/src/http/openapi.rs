@@ -236,7 +236,9 @@ fn schemas() -> Value {
             "chunk": {"type": "integer", "description": "The first entry of the chunk; without it the first chunk."},
             "offset": {"type": "integer"},
             "verify": {"type": "boolean", "description": "Verify the chunk, and return a hash instead of its bytes: \
-                of those before `offset`, or of all if it is 0."}}},
+                of those before `offset`, or of all if it is 0."},
+            "others": {"type": "integer", "description": "Verify and repair the files that are not chunks, from this \
+                offset on: 0, then `others.next` of each answer."}}},
         "Change": {"type": "object", "properties": {"operation": {"type": "string"}, "reason": {"type": "string"},
             "dry_run": {"type": "boolean"}}},
         "Operation": {"type": "object", "required": ["operation", "state"], "properties": {

@@ -208,7 +208,8 @@ impl Copy<'_> {
 
     /// Makes the server verify a chunk of its log up to entry `last`; the hash is that of its first `bytes`.
     async fn verify(&self, first: LogIndex, bytes: u64, last: u64) -> Result<VerifiedChunk, ApiError> {
-        let request = BackupRequest { last: Some(last), chunk: Some(first.0), offset: bytes, verify: true };
+        let request =
+            BackupRequest { last: Some(last), chunk: Some(first.0), offset: bytes, verify: true, others: None };
         self.ask(request).await?.verified.ok_or_else(|| odd("it has not verified the chunk"))
     }
 
@@ -245,8 +246,9 @@ impl Copy<'_> {
         let mut attempts = 1..;
         loop {
             let offset = self.files.get(&first).map_or(0, |entry| entry.bytes);
-            let part =
-                self.ask(BackupRequest { last: Some(last), chunk: Some(first.0), offset, verify: false }).await?;
+            let part = self
+                .ask(BackupRequest { last: Some(last), chunk: Some(first.0), offset, ..BackupRequest::default() })
+                .await?;
             match self.chunk(part, last, chunk_bytes).await {
                 Err(error) if error.is(&codes::BACKUP_DAMAGED) && attempts.next() < Some(COPY_ATTEMPTS) => {
                     if self.verify(first, 0, last).await?.damage.is_some() {
@@ -293,7 +295,8 @@ impl Copy<'_> {
                     break;
                 }
                 let offset = offset + bytes;
-                let request = BackupRequest { last: Some(last), chunk: Some(first.0), offset, verify: false };
+                let request =
+                    BackupRequest { last: Some(last), chunk: Some(first.0), offset, ..BackupRequest::default() };
                 part = self.ask(request).await?;
                 if (part.chunk, part.offset) != (first.0, offset) || part.bytes.is_empty() {
                     return Err(odd("it is another part than was asked for"));

@@ -1,5 +1,5 @@
 //! Verifies the logs of all nodes of a running cluster against each other, chunk by chunk: every node has the same
-//! bytes.
+//! bytes. Then each node verifies its other files, which are its own.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use crate::{
     codes,
-    engine::{Answers, BackupPart, BackupRequest, Reply, Request, VerifiedChunk},
+    engine::{Answers, BackupPart, BackupRequest, Reply, Request, VerifiedChunk, VerifiedFiles},
     error::ApiError,
 };
 
@@ -39,13 +39,13 @@ pub struct Comparison {
     pub damage: Vec<Difference>,
 }
 
-/// A chunk that is damaged on a node, or differs from that of the other nodes.
+/// A file that is damaged on a node, or a chunk that differs from that of the other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
     /// The name of the node.
     pub node: String,
-    /// The first entry of the chunk.
-    pub chunk: u64,
+    /// The first entry of the chunk; `None` for another file.
+    pub chunk: Option<u64>,
     /// What is wrong.
     pub found: String,
 }
@@ -100,9 +100,31 @@ pub async fn compare(
         let Some(next) = part.next else { break };
         request.chunk = Some(next);
     }
-    found.nodes = remaining.iter().map(|(name, _)| name.clone()).collect();
+    for (name, answers) in remaining {
+        match verify_other_files(name, *answers, &mut found).await {
+            Ok(()) => found.nodes.push(name.clone()),
+            Err(error) => drop(found.unanswered.insert(name.clone(), error.message)),
+        }
+    }
     found.ok = found.damage.is_empty() && found.unanswered.is_empty();
     Ok(found)
+}
+
+/// Makes a node verify and repair its files that are not chunks, and records the damaged ones.
+async fn verify_other_files(node: &str, answers: &dyn Answers, found: &mut Comparison) -> Result<(), ApiError> {
+    // Without bytes of a chunk.
+    let mut request =
+        BackupRequest { last: Some(found.entry), offset: u64::MAX, others: Some(0), ..Default::default() };
+    while request.others.is_some() {
+        let missing = || ApiError::new(&codes::NOT_EVENER, "the node did not verify its files");
+        let VerifiedFiles { repaired, next } = ask(answers, request).await?.others.ok_or_else(missing)?;
+        found.damage.extend(repaired.into_iter().map(|file| {
+            let found = format!("{file} was damaged, and has been written again");
+            Difference { node: node.to_owned(), chunk: None, found }
+        }));
+        request.others = next;
+    }
+    Ok(())
 }
 
 /// A chunk that a node has verified.
@@ -133,7 +155,7 @@ fn compare_chunk<'a>(parts: &'a [Verified<'a>], damage: &mut Vec<Difference>) ->
             None if is_tie => format!("its content differs from that on {}, and either may be wrong", best.node),
             None => format!("its content differs from that on {}", best.node),
         };
-        damage.push(Difference { node: part.node.to_owned(), chunk: part.chunk, found });
+        damage.push(Difference { node: part.node.to_owned(), chunk: Some(part.chunk), found });
     }
     Some(best)
 }
@@ -210,6 +232,7 @@ mod tests {
                 sealed,
                 next: None,
                 verified: verify.then(|| VerifiedChunk { hash: hash.into(), damage: None }),
+                others: Some(VerifiedFiles::default()),
                 bytes: Default::default(),
             };
             async { Ok(Reply::Backup(part)) }.boxed()

@@ -35,9 +35,20 @@ mod tests {
     fn a_part_round_trips_whatever_its_bytes_are() {
         let (cluster, bytes) = (Uuid::from_u128(7), Bytes::from_static(b"{}\n\n\0\xff"));
         let (chunk, offset, end) = (5, 32, 100);
-        let (cut, next, verified) = (None, None, None);
-        let part =
-            BackupPart { cluster, chunk_bytes: 4096, cut, chunk, offset, end, sealed: true, next, verified, bytes };
+        let (cut, next, verified, others) = (None, None, None, None);
+        let part = BackupPart {
+            cluster,
+            chunk_bytes: 4096,
+            cut,
+            chunk,
+            offset,
+            end,
+            sealed: true,
+            next,
+            verified,
+            others,
+            bytes,
+        };
         let body = encode(&part);
         assert_eq!(decode(&body).unwrap(), part);
         let line = body.iter().position(|byte| *byte == b'\n').unwrap();

@@ -129,7 +129,7 @@ fn samples() -> Vec<Request> {
         Request::Tracked(evener_core::id::ContextId::SYSTEM, name()),
         Request::Operation(Uuid::from_u128(3)),
         Request::Backup(BackupRequest::default()),
-        Request::Backup(BackupRequest { last: Some(9), chunk: Some(3), offset: 32, verify: true }),
+        Request::Backup(BackupRequest { last: Some(9), chunk: Some(3), offset: 32, verify: true, others: Some(0) }),
     ];
     requests.extend(changes.into_iter().enumerate().map(|(n, what)| {
         Request::Change(Change { reason: Some("why".into()), dry_run: n % 2 == 0, ..Change::new(what) })

@@ -297,12 +297,12 @@ impl Index {
     }
 
     /// Checks the next pages of the files, from `offset` on as if all were one file, and builds a damaged file again.
-    /// Returns the number of bytes that were checked: 0 after the last file.
+    /// Returns the number of bytes that were checked, 0 after the last file, and the name of the damaged file.
     ///
     /// # Errors
     ///
     /// The disk fails, or the log cannot be read.
-    pub fn scrub(&self, mut offset: u64) -> io::Result<u64> {
+    pub fn scrub(&self, mut offset: u64) -> io::Result<(u64, Option<String>)> {
         use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
         use pages::{CONTENT_BYTES, PAGE_BYTES, PageFile};
 
@@ -318,16 +318,15 @@ impl Index {
             let bytes = (part.bytes() - offset).min(READ_BYTES as u64);
             let content = |bytes: u64| bytes / page * CONTENT_BYTES as u64;
             let opened = PageFile::open(files.disk.clone(), file.clone());
-            match opened.and_then(|pages| pages.read(content(offset), content(bytes) as usize)) {
+            return match opened.and_then(|pages| pages.read(content(offset), content(bytes) as usize)) {
                 Err(error) if matches!(error.kind(), InvalidData | NotFound | UnexpectedEof) => {
                     tracing::warn!(file, "an index file is damaged; building it again from the log");
-                    self.rebuild((first, next))?;
+                    self.rebuild((first, next)).map(|()| (bytes, Some(file)))
                 }
-                read => drop(read?),
-            }
-            return Ok(bytes);
+                read => read.map(|_| (bytes, None)),
+            };
         }
-        Ok(0)
+        Ok((0, None))
     }
 
     /// Builds the file of these entries again.

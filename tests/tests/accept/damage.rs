@@ -81,10 +81,23 @@ async fn p8_the_logs_of_running_nodes_are_verified_and_compared() {
     flip_bit(&chunks(&cluster.folder().join("n2"))[1]);
     let (status, stderr) = cluster.run_err(&["cluster", "verify"]).await;
     assert_eq!(status, 4, "{stderr}");
-    assert!(stderr.contains("the log is damaged in 1 place"), "{stderr}");
-    let output = cluster.run(&["cluster", "verify", "-o", "json"]).await;
-    let found: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!((found["ok"].as_bool(), found["damage"][0]["node"].as_str()), (Some(false), Some("n2")));
+    assert!(stderr.contains("the data is damaged in 1 place"), "{stderr}");
+    while !cluster.run(&["cluster", "verify"]).await.status.success() {
+        pause().await;
+    }
+    // It has an index file and a checkpoint after a stop.
+    assert_eq!(cluster.stop("n2").await, Some(0));
+    cluster.start("n2").await;
+    let data = cluster.folder().join("n2");
+    let index = fs::read_dir(data.join("index")).unwrap().next().expect("it has an index file").unwrap().path();
+    for file in ["identity", "vote", "checkpoint"].map(|name| data.join(name)).into_iter().chain([index]) {
+        flip_bit(&file);
+        let output = cluster.run(&["cluster", "verify", "-o", "json"]).await;
+        let found: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!((found["ok"].as_bool(), found["damage"][0]["node"].as_str()), (Some(false), Some("n2")), "{file:?}");
+        assert!(found["damage"][0]["found"].as_str().unwrap().contains(file.file_name().unwrap().to_str().unwrap()));
+        cluster.run_ok(&["cluster", "verify"]).await;
+    }
     cluster.kill("n3").await;
     let output = cluster.run(&["cluster", "verify", "-o", "json"]).await;
     let found: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -113,7 +126,7 @@ async fn p8_damage_in_the_last_chunk_of_a_single_running_node_is_found() {
     bytes[5_000] ^= 1;
     fs::write(&chunks(&cluster.folder().join("n1"))[0], bytes).unwrap();
     let (status, stderr) = cluster.run_err(&["cluster", "verify"]).await;
-    assert!(status == 4 && stderr.contains("the log is damaged in 1 place"), "{status}: {stderr}");
+    assert!(status == 4 && stderr.contains("the data is damaged in 1 place"), "{status}: {stderr}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

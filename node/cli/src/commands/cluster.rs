@@ -29,11 +29,11 @@ const PROGRESS_WAIT: Duration = Duration::from_secs(5);
 pub(super) enum Command {
     /// Show the members, the leader and the segments without an owner
     Status(Server),
-    /// Verify the logs of all running nodes, and compare them
+    /// Verify the files of all running nodes, and compare their logs
     ///
-    /// Each node reads its whole log, one chunk at a time, and verifies its checksums; every node must have the same
-    /// bytes. Changes nothing. To repair a damaged node, restart it: it first copies what is damaged from the others.
-    /// The exit status is 4 if a log is damaged, and 7 if a node did not answer.
+    /// Each node reads its whole log, one chunk at a time, and its other files, and verifies their checksums; every
+    /// node must have the same log. A node repairs the damage that it finds. The exit status is 4 if something was
+    /// damaged, and 7 if a node did not answer.
     Verify(Server),
     /// Admit a node that waits to join
     Join {
@@ -128,9 +128,9 @@ fn verify(server: &Server) -> Result<(), ApiError> {
     let found = block_on(compare(&nodes, &mut progress))?;
     server.format().show(&found, || verified(&found))?;
     if !found.damage.is_empty() {
-        let message = format!("the log is damaged in {}", some(found.damage.len() as u64, "place"));
-        let hint = "restart the damaged node: it first copies what is damaged from the others; replace its disk if \
-                    there is new damage";
+        let message = format!("the data is damaged in {}", some(found.damage.len() as u64, "place"));
+        let hint = "the nodes repair it now: repeat the command, and if it remains, see the log of that node; replace \
+                    its disk if there is new damage";
         return Err(ApiError::new(&codes::DAMAGED, message).hint(hint));
     }
     if !found.unanswered.is_empty() {
@@ -146,11 +146,12 @@ fn verified(found: &Comparison) -> String {
     let mut lines = vec![format!("cluster {cluster}: {read}, on {}", nodes.join(", "))];
     lines.extend(found.unanswered.iter().map(|(node, why)| format!("  {node} did not answer: {why}")));
     if found.damage.is_empty() {
-        lines.push("  nothing is damaged, and all of them have the same bytes".into());
+        lines.push("  nothing is damaged, and all of them have the same log".into());
     }
-    let damage = found.damage.iter();
-    lines
-        .extend(damage.map(|Difference { node, chunk, found }| format!("  {node}, chunk from entry {chunk}: {found}")));
+    lines.extend(found.damage.iter().map(|Difference { node, chunk, found }| match chunk {
+        Some(chunk) => format!("  {node}, chunk from entry {chunk}: {found}"),
+        None => format!("  {node}: {found}"),
+    }));
     wrapped(&(lines.join("\n") + "\n"))
 }
 

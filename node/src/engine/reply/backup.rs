@@ -29,6 +29,9 @@ pub struct BackupPart {
     /// The result of the chunk's verification, if it was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verified: Option<VerifiedChunk>,
+    /// The result of verifying the other files, if that was requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub others: Option<VerifiedFiles>,
     /// The bytes; none at the end of the chunk.
     #[serde(skip)]
     pub bytes: Bytes,
@@ -42,6 +45,15 @@ pub struct VerifiedChunk {
     /// What is damaged, if anything is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage: Option<String>,
+}
+
+/// The result of verifying some of a running node's files that are not chunks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifiedFiles {
+    /// The names of those that were damaged, and have been written again.
+    pub repaired: Vec<String>,
+    /// The offset of the next request; `None` if all are verified.
+    pub next: Option<u64>,
 }
 
 /// A moment of the log.
