@@ -163,10 +163,14 @@ impl Isolation {
         isolated.collect()
     }
 
+    /// Returns when the last request of a member arrived, if one ever did.
+    pub(crate) fn last_request(&self, member: NodeId) -> Option<Instant> {
+        self.requests.get(&member).map(|(arrived, _)| *arrived)
+    }
+
     /// Returns when the last request of a member arrived, if its requests have stopped.
     pub(crate) fn silent_since(&self, member: NodeId, now: Instant) -> Option<Instant> {
-        let (arrived, _) = self.requests.get(&member)?;
-        (now.saturating_duration_since(*arrived) >= self.timeout / 2).then_some(*arrived)
+        self.last_request(member).filter(|arrived| now.saturating_duration_since(*arrived) >= self.timeout / 2)
     }
 
     /// Forgets the nodes that are not in `members`.

@@ -11,6 +11,7 @@
 //! | a voter does not answer | no answer for `election_max` | a slow machine answers by then |
 //! | the lack of a majority or a leader is lasting | missing for `election_max` | waiting requests fail |
 //! | there is no leader | none answers for 1.5 `election_max` | an election takes that long |
+//! | the leader cannot reach this node | no request of it for 1.5 `election_max` | it connects again by then |
 //!
 //! Safety does not depend on this, only response times: Raft alone decides. The second line is the exception: it keeps
 //! the handlers of two sessions from running at the same time, see `crate::sessions`. It therefore depends on the lease
@@ -64,6 +65,8 @@ pub enum NoDecisionReason {
     NoMajority,
     /// No leader answers; holds the last leader, if one was known.
     NoLeader(Option<NodeId>),
+    /// The leader answers, but its own requests do not arrive, so this node gets no entries.
+    NotReached,
 }
 
 /// The state in which nothing can be decided.
@@ -95,6 +98,9 @@ impl NoDecision {
         match reason {
             NoDecisionReason::NoMajority => format!("no majority{lasts}: {answering} of {voters} voters {answers}"),
             NoDecisionReason::NoLeader(Some(_)) => format!("no leader{lasts}: the last leader does not answer"),
+            NoDecisionReason::NotReached => format!(
+                "no requests of the leader{lasts}: it cannot connect to this node; check `peer_advertise` and firewalls"
+            ),
             NoDecisionReason::NoLeader(None) => format!("no leader{lasts}: {answering} of {voters} voters {answers}"),
         }
     }
@@ -107,6 +113,8 @@ pub(crate) struct Observed<'a> {
     pub raft_status: &'a RaftStatus,
     /// For each other node, how long ago the last request that it answered was sent.
     pub answer_ages: &'a BTreeMap<NodeId, Duration>,
+    /// When the last heartbeat request of the leader arrived, if one ever did.
+    pub leader_request: Option<Instant>,
     /// The members whose process has exited.
     pub exited: &'a BTreeSet<NodeId>,
 }
@@ -150,6 +158,7 @@ impl LeadershipMonitor {
             (self.counted, self.begun) = (counted, now);
         }
         let no_decision = self.majority(observed, now).or_else(|| self.leader(observed, now));
+        let no_decision = no_decision.or_else(|| self.reached(observed, now));
         self.no_decision = no_decision.map(|no_decision| steady(no_decision, self.no_decision.as_ref()));
         Leadership { term: raft_status.term, leader: raft_status.leader, no_decision: self.no_decision.clone() }
     }
@@ -191,6 +200,14 @@ impl LeadershipMonitor {
         let reason = NoDecisionReason::NoLeader(leader.or(led));
         let is_missing = now.saturating_duration_since(since) > self.timeout * 3 / 2;
         is_missing.then(|| self.no_decision(reason, since, observed, now))
+    }
+
+    /// Returns that the leader cannot reach this node, if so. Each direction has connections of its own.
+    fn reached(&self, observed: Observed<'_>, now: Instant) -> Option<NoDecision> {
+        observed.raft_status.leader.filter(|leader| *leader != self.me && self.answers(*leader, observed, now))?;
+        let since = observed.leader_request.map_or(self.begun, |arrived| arrived.max(self.begun));
+        let is_missing = now.saturating_duration_since(since) > self.timeout * 3 / 2;
+        is_missing.then(|| self.no_decision(NoDecisionReason::NotReached, since, observed, now))
     }
 
     fn no_decision(
@@ -249,7 +266,12 @@ mod tests {
         exited: &BTreeSet<NodeId>,
         now: Instant,
     ) -> Option<NoDecision> {
-        monitor.update(Observed { raft_status, answer_ages: &raft_status.answer_ages, exited }, now).no_decision
+        monitor
+            .update(
+                Observed { raft_status, answer_ages: &raft_status.answer_ages, leader_request: Some(now), exited },
+                now,
+            )
+            .no_decision
     }
 
     /// Returns a monitor that has updated regularly for a minute, and the end of that minute.

@@ -30,8 +30,10 @@ pub(crate) async fn run(node: Cluster) {
         let (exited, now) = (node.links.exited().borrow().clone(), Instant::now());
         let answer_ages =
             if leader == Some(me) { raft_status.answer_ages.clone() } else { node.heartbeats.answer_ages() };
-        let leadership =
-            monitor.update(Observed { raft_status: &raft_status, answer_ages: &answer_ages, exited: &exited }, now);
+        let leader_request = leader.and_then(|leader| node.isolation.lock().last_request(leader));
+        let observed =
+            Observed { raft_status: &raft_status, answer_ages: &answer_ages, leader_request, exited: &exited };
+        let leadership = monitor.update(observed, now);
         let before = node.leadership.borrow().no_decision.clone();
         // If all nodes are stopped at once, the last ones have no majority.
         if !node.ending.load(Relaxed) {
@@ -77,10 +79,10 @@ fn log_change(node: &Cluster, before: Option<&NoDecision>, now: Option<&NoDecisi
                 NoDecisionReason::NoMajority => {
                     tracing::warn!("{why}; writes are refused until a majority answers; no answer from {unresponsive}")
                 }
-                NoDecisionReason::NoLeader(_) if unresponsive.is_empty() => {
+                NoDecisionReason::NoLeader(_) | NoDecisionReason::NotReached if unresponsive.is_empty() => {
                     tracing::warn!("{why}; writes are refused on this node")
                 }
-                NoDecisionReason::NoLeader(_) => {
+                NoDecisionReason::NoLeader(_) | NoDecisionReason::NotReached => {
                     tracing::warn!("{why}; writes are refused on this node; no answer from {unresponsive}");
                 }
             }

@@ -118,7 +118,12 @@ impl SimNet {
         }
     }
 
-    /// Ends all blocks and partitions.
+    /// Makes new connections to a host fail with this error, as a firewall does; the host can still open its own.
+    pub fn refuse_connections(&self, to: &str, error: std::io::ErrorKind) {
+        self.0.lock().unreachable.insert(to.to_owned(), error);
+    }
+
+    /// Ends all blocks, partitions and refusals.
     pub fn heal(&self) {
         self.0.lock().heal();
     }

@@ -16,6 +16,7 @@ use super::Cluster;
 use crate::{
     error::Error,
     isolation::Time,
+    leadership::{Leadership, NoDecisionReason},
     message::Kind,
     messages::{Renew, Renewed},
     proposal::Group,
@@ -53,8 +54,10 @@ impl Cluster {
     /// Renews this node's session at the leader.
     pub(crate) async fn renew(&self, session: SessionId, within: Duration) -> Renewed {
         let renew = Renew { node: self.me(), session };
-        let leader = self.leadership.borrow().leader;
-        match leader {
+        let Leadership { leader, no_decision, .. } = self.leadership.borrow().clone();
+        // A node that gets no entries must leave its segments to others.
+        let is_reached = no_decision.is_none_or(|missing| missing.reason != NoDecisionReason::NotReached);
+        match leader.filter(|_| is_reached) {
             None => Renewed::NotLeader,
             Some(leader) if leader == self.me() => self.serve_renew(renew),
             Some(leader) => {

@@ -28,6 +28,8 @@ pub(super) struct Net {
     start: Option<Instant>,
     listeners: BTreeMap<(String, u16), (u64, mpsc::Sender<Arrival>)>,
     blocked: BTreeMap<(String, String), Instant>,
+    /// The hosts to which no connection can be opened, each with the error of an attempt.
+    pub(super) unreachable: BTreeMap<String, io::ErrorKind>,
     connections: BTreeMap<u64, Connection>,
     numbers: u64,
     ports: u16,
@@ -121,6 +123,7 @@ impl Net {
             start: None,
             listeners: BTreeMap::new(),
             blocked: BTreeMap::new(),
+            unreachable: BTreeMap::new(),
             connections: BTreeMap::new(),
             numbers: 0,
             ports: 49_151,
@@ -187,6 +190,7 @@ impl Net {
     }
 
     pub(super) fn heal(&mut self) {
+        self.unreachable.clear();
         while let Some((from, to)) = self.blocked.keys().next().cloned() {
             self.unblock(&from, &to);
         }
@@ -251,6 +255,9 @@ impl Net {
     /// Connects, if there is a listener.
     pub(super) fn connect(net: &Arc<Mutex<Self>>, from: &str, to: &str, port: u16) -> io::Result<SimStream> {
         let mut this = net.lock();
+        if let Some(kind) = this.unreachable.get(to) {
+            return Err((*kind).into());
+        }
         let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused");
         let (_, arrivals) = this.listeners.get(&(to.to_owned(), port)).ok_or_else(refused)?.clone();
         let number = this.number();

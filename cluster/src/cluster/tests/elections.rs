@@ -158,6 +158,30 @@ async fn an_isolated_follower_refuses_requests_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn p7_a_node_that_the_leader_cannot_reach_reports_it_and_has_no_session() {
+    use std::io::ErrorKind::{ConnectionRefused, HostUnreachable};
+    // The first error looks as if the process had exited.
+    for (error, count) in [(ConnectionRefused, 3), (HostUnreachable, 3), (ConnectionRefused, 4), (HostUnreachable, 4)] {
+        let cluster = TestCluster::bootstrapped(5, count).await;
+        let (leader, host) = (&cluster.nodes[&cluster.leader().unwrap()], format!("n{count}"));
+        let node = &cluster.nodes[&count];
+        pass(Duration::from_secs(1)).await;
+        cluster.net.refuse_connections(&host, error);
+        (1..count).for_each(|other| cluster.net.cut(&format!("n{other}"), &host));
+        pass(Duration::from_secs(15)).await;
+        let (status, last) = (node.status(), leader.status().last);
+        let reason = status.leadership.no_decision.map(|missing| missing.reason);
+        assert_eq!((reason, status.session), (Some(crate::status::NoDecisionReason::NotReached), None), "{error}");
+        assert!(!leader.state().sessions.contains_key(&node.me()), "{error}");
+        pass(Duration::from_secs(15)).await;
+        assert_eq!(leader.status().last, last, "{error}: it does not begin one session after the other");
+        cluster.net.heal();
+        cluster.settle().await;
+        cluster.append(count, 1).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn of_five_members_five_vote_and_of_four_three() {
     let mut cluster = TestCluster::bootstrapped(2, 3).await;
     cluster.join(4).await.unwrap();
