@@ -146,6 +146,10 @@ impl Answers for Engine {
         }
     }
 
+    fn check_follows_log(&self) -> Result<(), ApiError> {
+        read::check_follows_log(self)
+    }
+
     fn limits(&self) -> Limits {
         self.cluster().state().limits
     }

@@ -72,6 +72,10 @@ impl Answers for EngineCell {
         self.engine().map_or_else(starting, |engine| engine.packed_page(request, size))
     }
 
+    fn check_follows_log(&self) -> Result<(), ApiError> {
+        self.engine().map_or(Ok(()), Answers::check_follows_log)
+    }
+
     fn limits(&self) -> Limits {
         self.engine().map_or(Limits::DEFAULT, Answers::limits)
     }

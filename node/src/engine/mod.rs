@@ -123,6 +123,15 @@ pub trait Answers: Send + Sync + 'static {
         })
     }
 
+    /// Checks that new events of the cluster would arrive here.
+    ///
+    /// # Errors
+    ///
+    /// This node has been without a leader or a majority for several seconds, so others may have newer events.
+    fn check_follows_log(&self) -> Result<(), ApiError> {
+        Ok(())
+    }
+
     /// Returns the limits in force, as far as this node knows them.
     fn limits(&self) -> Limits {
         Limits::DEFAULT

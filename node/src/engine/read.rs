@@ -21,7 +21,7 @@ use evener_store::{
 use tokio::time::timeout;
 
 pub(super) use self::first_at::first_at;
-use super::{Consistency, Page, Read, Tracked, local::Engine};
+use super::{Consistency, Page, Read, Tracked, leader, local::Engine};
 use crate::{codes, error::ApiError, snapshot::Snapshot};
 
 /// The most that a page has; one event always fits.
@@ -120,6 +120,14 @@ pub(super) async fn tail(engine: &Engine, read: &Read, size: PageSize) -> Result
         Err(_) => page(engine, &read, size).await,
     }
     .map(|page| Page { end: reached(&read, &page), ..page })
+}
+
+/// Fails if this node has had no leader for longer than a tail waits. Elections are shorter.
+pub(super) fn check_follows_log(engine: &Engine) -> Result<(), ApiError> {
+    let missing = engine.cluster().leadership().borrow().lasting_no_decision().cloned();
+    let Some(missing) = missing.filter(|missing| missing.since.elapsed() >= TAIL_WAIT) else { return Ok(()) };
+    let message = format!("this node gets no new events: {}", leader::missing(&engine.cluster().state(), &missing));
+    Err(ApiError::new(&codes::NO_LEADER, message).hint("continue on another node; see `evener cluster status`"))
 }
 
 /// Returns whether a tail has reached the requested end.

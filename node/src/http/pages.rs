@@ -93,6 +93,10 @@ impl Pages {
         }
         // A tail continues after the existing events.
         let end = if self.tail { self.read.to.is_some_and(|to| page.next >= to) } else { page.end };
+        if self.tail && !end && page.events.is_empty() {
+            // Otherwise the client would take a node that is cut off for an idle cluster.
+            self.api.answers.check_follows_log()?;
+        }
         Ok(Page { end, marker: self.marker.unwrap_or(page.marker), ..page })
     }
 
