@@ -116,6 +116,7 @@ fn query(verb: Verb) -> &'static [(&'static str, &'static str)] {
             ("context", "string"),
             ("from", "integer"),
             ("to", "integer"),
+            ("since", "string"),
             ("limit", "integer"),
             ("types", "list"),
             ("tags", "list"),

@@ -15,6 +15,7 @@ use evener::{client::Line, codes, engine::Consistency, error::ApiError};
 
 /// Follow new events, from the head or from --from
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("until", |until| until.hide(true)))]
 pub(super) struct Args {
     #[command(flatten)]
     read_args: ReadArgs,
