@@ -104,6 +104,37 @@ async fn a_decision_appends_its_events_or_refuses_or_has_nothing_to_do() {
     assert_eq!(orders.load::<Account>("a").await.unwrap().state.cents, 1);
 }
 
+/// An account with a snapshot at each debit, or whenever loading it takes any time.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct WithPolicy<const IS_BY_TIME: bool>(Account);
+
+impl<const IS_BY_TIME: bool> Aggregate for WithPolicy<IS_BY_TIME> {
+    type Event = Movement;
+    const SNAPSHOTS: Snapshots<Self> = match IS_BY_TIME {
+        true => Snapshots::named("by-time.v1").after_loading(Duration::ZERO),
+        false => Snapshots::named("by-type.v1").at_event("debited.v1"),
+    };
+
+    fn evolve(&mut self, movement: Movement) {
+        self.0.change(movement);
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_is_taken_at_a_type_of_events_or_after_slow_loading() {
+    let node = ephemeral().await;
+    node.append("a", [Credited { cents: 2 }, Credited { cents: 3 }]).await.unwrap();
+    for events in [2, 0] {
+        assert_eq!(node.load::<WithPolicy<true>>("a").await.unwrap().events, events);
+        assert_eq!(node.load::<WithPolicy<false>>("a").await.unwrap().events, 2);
+    }
+    node.append("a", [Debited { cents: 1 }, Credited { cents: 4 }]).await.unwrap();
+    for events in [4, 0] {
+        let loaded = node.load::<WithPolicy<false>>("a").await.unwrap();
+        assert_eq!((loaded.events, loaded.state.0.cents), (events, 8));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn after_a_snapshot_only_the_events_since_are_read() {
     let node = ephemeral().await;
