@@ -1,5 +1,6 @@
 //! P8: damage that no copy of a sealed chunk repairs: in the open chunk, in the other files, and on a majority.
 
+use evener_core::criteria::{Criteria, Criterion};
 use evener_store::{ChunkInfo, chunk::chunk_file, disk::Op, events::Query};
 
 use super::*;
@@ -40,17 +41,22 @@ impl TestCluster {
         self.disks[&nth].perform(vec![Op::Write { file: file.into(), offset, bytes }]).unwrap();
     }
 
-    /// Reads all events of a node, and returns whether that succeeds. If it does, they must be the appended ones.
+    /// Reads the events of a node by stream, by type and all, and returns whether that succeeds. Each read that does
+    /// must return the appended ones.
     pub(super) fn can_read(&self, nth: u64) -> bool {
-        let (node, criteria, context) = (&self.nodes[&nth], Default::default(), ContextId::DEFAULT);
-        let (from, to, limit) = (Position(0), None, usize::MAX);
-        let query = Query { context, from, to, limit, criteria: &criteria, stream: None, backwards: false };
-        let Ok(page) = node.events().read(&query) else { return false };
-        assert_eq!(page.events.len() as u64, node.status().head.0);
-        for (id, stored) in (0_u64..).zip(page.events) {
-            assert_eq!((stored.position, stored.event), (Position(id), event(id.into()).events.remove(0)));
-        }
-        true
+        let (node, context) = (&self.nodes[&nth], ContextId::DEFAULT);
+        let by_type = Criteria(vec![Criterion { types: vec!["happened".into()], tags: Vec::new() }]);
+        let reads =
+            [(&Criteria::ANY, Some("s3")), (&by_type, None), (&Criteria::ANY, None)].map(|(criteria, stream)| {
+                let (from, to, limit) = (Position(0), None, usize::MAX);
+                let query = Query { context, from, to, limit, criteria, stream, backwards: false };
+                let Ok(page) = node.events().read(&query) else { return false };
+                let appended = (0..node.status().head.0).map(|id| (Position(id), event(id.into()).events.remove(0)));
+                let wanted = appended.filter(|(_, event)| stream.is_none() || event.stream.as_deref() == stream);
+                assert!(page.events.into_iter().map(|stored| (stored.position, stored.event)).eq(wanted), "{query:?}");
+                true
+            });
+        reads == [true; 3]
     }
 
     /// Waits until the whole directory of a node verifies and its events can be read. The node must keep running.
