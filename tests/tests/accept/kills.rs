@@ -134,3 +134,19 @@ async fn stored_once_in_file_order(cluster: &TestCluster, path: &Path) {
         assert!(stored == lines, "{name} has {} events, {} were imported", stored.len(), lines.len());
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tail_leaves_a_node_that_is_cut_off() {
+    let mut cluster = TestCluster::three_nodes(EVENER, &[]).await;
+    // It stands for the majority, which has a new event.
+    let mut others = TestCluster::new(EVENER);
+    others.add_node("m1", &[]).await;
+    others.run_ok(&["append", "--type", "missed"]).await;
+    for name in ["n2", "n3"] {
+        cluster.kill(name).await;
+    }
+    let servers = format!("{},{}", cluster.url("n1"), others.urls());
+    let followed =
+        cluster.run_ok(&["tail", "--from", "0", "--limit", "1", "--timeout", "60s", "--server", &servers]).await;
+    assert!(followed.contains("missed"), "{followed}");
+}
