@@ -106,7 +106,7 @@ async fn p8_the_logs_of_running_nodes_are_verified_and_compared() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p8_a_backup_makes_its_server_repair_a_damaged_chunk() {
-    let mut cluster = TestCluster::three_nodes(EVENER, &["--chunk-bytes", "64KiB", "--scrub-rate", "0"]).await;
+    let cluster = TestCluster::three_nodes(EVENER, &["--chunk-bytes", "64KiB", "--scrub-rate", "0"]).await;
     cluster.run_ok(&["import", &file_of_events(&cluster)]).await;
     cluster.run_ok(&["cluster", "verify"]).await;
     flip_bit(&chunks(&cluster.folder().join("n2"))[1]);
