@@ -87,27 +87,31 @@ impl Cluster {
     ) -> io::Result<Option<ChunkPart>> {
         let first = || self.journal.chunks().first().map(|chunk| chunk.first);
         match chunk.or_else(first) {
-            Some(chunk) => self.journal.read_chunk(chunk, offset, last, bytes_max),
+            Some(chunk) => self.journal.read_chunk(chunk, offset, last, bytes_max).inspect_err(|_| self.suspect(chunk)),
             None => Ok(None),
         }
     }
 
     /// Reads the whole chunk of a part from the disk, which blocks. Returns the hash of its bytes, which is the same on
-    /// every node, and the first damage in it, whose repair it starts. If the part has an offset, the hash ends there.
+    /// every node, and the first damage in it, whose repair it starts.
     ///
     /// # Errors
     ///
     /// The disk fails.
     pub fn verify_chunk(&self, part: &ChunkPart) -> io::Result<(u128, Option<String>)> {
-        let hashed = if part.offset == 0 { part.end } else { part.offset.min(part.end) };
-        let hash = hash_file(&*self.disk, &chunk_file(part.chunk), hashed)?;
+        let hash =
+            hash_file(&*self.disk, &chunk_file(part.chunk), part.end).inspect_err(|_| self.suspect(part.chunk))?;
         // Frames after the part may be incomplete, because they are being written.
         let damage = verify_chunk(&*self.disk, part.chunk, self.chunk_bytes());
         let damage = damage.into_iter().find(|damage| damage.offset < part.end);
         if damage.is_some() {
-            // The journal records the damage, which starts its repair.
-            let _ = self.journal.verify_chunk(part.chunk);
+            self.suspect(part.chunk);
         }
         Ok((hash, damage.map(|damage| damage.to_string())))
+    }
+
+    /// Makes the journal verify a chunk: it records damage, which starts the repair.
+    fn suspect(&self, chunk: LogIndex) {
+        let _ = self.journal.verify_chunk(chunk);
     }
 }

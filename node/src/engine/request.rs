@@ -61,8 +61,7 @@ pub struct BackupRequest {
     pub chunk: Option<u64>,
     /// The offset of the first byte in the chunk's file.
     pub offset: u64,
-    /// Whether the node verifies the whole chunk and returns its hash in place of its bytes: that of the bytes before
-    /// `offset`, or of all if it is 0.
+    /// Whether the node verifies the whole chunk and returns its hash in place of its bytes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub verify: bool,
     /// Makes the node verify and repair its other files, from this offset on: 0, then the `next` of each answer.

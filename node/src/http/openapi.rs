@@ -236,8 +236,7 @@ fn schemas() -> Value {
             "last": {"type": "integer", "description": "The last entry of the backup; without it a backup begins."},
             "chunk": {"type": "integer", "description": "The first entry of the chunk; without it the first chunk."},
             "offset": {"type": "integer"},
-            "verify": {"type": "boolean", "description": "Verify the chunk, and return a hash instead of its bytes: \
-                of those before `offset`, or of all if it is 0."},
+            "verify": {"type": "boolean", "description": "Verify the chunk, and return its hash without its bytes."},
             "others": {"type": "integer", "description": "Verify and repair the files that are not chunks, from this \
                 offset on: 0, then `others.next` of each answer."}}},
         "Change": {"type": "object", "properties": {"operation": {"type": "string"}, "reason": {"type": "string"},

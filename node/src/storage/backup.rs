@@ -1,11 +1,11 @@
 //! Copies the log of a running cluster into a directory: everything else follows from the log. A later backup into the
-//! same directory copies only what is new, after a hash has shown that the cluster still has what was copied before.
+//! same directory copies only what is new, if the log of the cluster still has the end of what was copied before.
 //!
 //! The order of writes that survives an interruption: the bytes of a file are appended after those that the manifest
 //! has; each file is synced and checked; then the manifest is replaced. So the directory always has the backup that its
 //! manifest describes. A backup into one file is written from its beginning, and gets its name at the end.
 
-use std::{collections::BTreeMap, fs, io, path::Path, time::Duration};
+use std::{collections::BTreeMap, fs, io, ops::Range, path::Path, time::Duration};
 
 use evener_core::id::LogIndex;
 use evener_store::{
@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     codes,
-    engine::{Answers, BackupPart, BackupRequest, Cut, Reply, Request, VerifiedChunk},
+    engine::{Answers, BackupPart, BackupRequest, Cut, Reply, Request},
     error::ApiError,
 };
 
@@ -35,9 +35,14 @@ pub const BACKUP_RATE: u64 = 64 << 20;
 /// The bytes of earlier sealed chunks that a backup reads again, to find damage on its disk: a second of work.
 const CHECKED_BYTES: u64 = 1 << 30;
 
-/// The least bytes at the end of the last backup that are compared with the cluster's log. They have the time of an
-/// append: logs of different histories may both end with a few equal entries of new leaders.
-const COMPARED_BYTES: u64 = 4 << 10;
+/// The bytes at the end of what was copied that are compared with the cluster's log. That is more than the longest
+/// entry, so they have the time at which one was made, which differs between histories.
+const COMPARED_BYTES: u64 = 2 << 20;
+
+/// The bytes at the end of a sealed chunk that identify it: they have the hash of all others.
+const FOOTER_END_BYTES: u64 = 64;
+/// The fault of an answer that does not fit its request.
+const OTHER_PART: &str = "it is another part than was asked for";
 
 /// How often a chunk is copied if it is damaged, and how long the server gets to repair it before the next time.
 const COPY_ATTEMPTS: u32 = 5;
@@ -124,6 +129,7 @@ pub(super) async fn backup_to(
     let rate = if rate == 0 { u64::MAX } else { rate };
     let mut copy = Copy { answers, disk, files: BTreeMap::new(), copied: 0, rate, begun: Instant::now() };
     copy.files = files.filter_map(|entry| Some((entry.chunk()?, entry.clone()))).collect();
+    copy.forget_unusable().map_err(|error| not_written(disk, &error))?;
     // A part without bytes.
     let first = copy.ask(BackupRequest { offset: u64::MAX, ..BackupRequest::default() }).await?;
     let Some(cut) = first.cut.clone() else { return Err(odd("the first part has no cut")) };
@@ -137,12 +143,13 @@ pub(super) async fn backup_to(
             begun
         }
     };
-    copy.forget_unusable().map_err(|error| not_written(disk, &error))?;
     // Sealed chunks never change, so the copy continues after them.
     let open = copy.files.iter().find(|(_, entry)| !entry.sealed).or(copy.files.iter().next_back());
     let mut next = Some(open.map_or(first.chunk, |(first, _)| first.0));
     while let Some(chunk) = next {
-        next = copy.intact_chunk(LogIndex(chunk), cut.entry, manifest.chunk_bytes).await?;
+        // What is written to a tar file cannot be replaced.
+        let attempts = if is_continued { COPY_ATTEMPTS } else { 1 };
+        next = copy.intact_chunk(LogIndex(chunk), &cut, manifest.chunk_bytes, attempts).await?;
     }
     let copied = copy.copied;
     manifest.files = copy.files.into_values().collect();
@@ -167,7 +174,7 @@ struct Copy<'a> {
 impl Copy<'_> {
     /// Checks that the directory's backup is an earlier one of the same log. A cluster that was started with older
     /// copies of its disks has the same id, and other entries in the places of those that it has lost.
-    async fn check_history(&self, known: &Manifest, first: &BackupPart, cut: &Cut) -> Result<(), ApiError> {
+    async fn check_history(&mut self, known: &Manifest, first: &BackupPart, cut: &Cut) -> Result<(), ApiError> {
         let directory = self.disk.name();
         if (known.cluster, known.chunk_bytes) != (first.cluster, first.chunk_bytes) {
             let (known, server) = (known.cluster, first.cluster);
@@ -177,7 +184,7 @@ impl Copy<'_> {
         let Some(before) = known.cut.as_ref().map(|before| before.entry) else { return Ok(()) };
         let found = if before > cut.entry {
             format!("the cluster has it only up to {}", cut.entry)
-        } else if self.server_has_end(before).await? {
+        } else if self.server_has_end(cut.entry).await? {
             return Ok(());
         } else {
             "the cluster has other entries in their places".to_owned()
@@ -187,30 +194,66 @@ impl Copy<'_> {
         Err(ApiError::new(&codes::OTHER_BACKUP, message).hint(hint))
     }
 
-    /// Returns whether the server's log up to entry `last` ends with the same bytes as the backup.
-    async fn server_has_end(&self, last: u64) -> Result<bool, ApiError> {
-        let mut compared = 0;
-        for (first, entry) in self.files.iter().rev() {
-            match self.verify(*first, entry.bytes, last).await {
-                // Damage says nothing about the history, and a backup of what follows it is the more urgent.
-                Ok(VerifiedChunk { hash, damage }) if damage.is_some() || hash == entry.hash => compared += entry.bytes,
-                Ok(_) => return Ok(false),
-                // No chunk begins with that entry.
-                Err(error) if error.is(&codes::BAD_BODY) => return Ok(false),
-                Err(error) => return Err(error),
+    /// Returns whether the server's log up to entry `last` has the last bytes of the backup.
+    async fn server_has_end(&mut self, last: u64) -> Result<bool, ApiError> {
+        let mut left = COMPARED_BYTES;
+        for (first, entry) in self.files.clone().into_iter().rev().filter(|(_, entry)| entry.bytes > 0) {
+            let from = entry.bytes.saturating_sub(left);
+            if self.server_has(first, from..entry.bytes, last).await? {
+                left -= entry.bytes - from;
+            } else if hash_file(self.disk, &entry.file, entry.bytes).is_ok_and(|hash| hex(hash) == entry.hash) {
+                return Ok(false);
+            } else {
+                // The file is damaged here, and is copied again.
+                self.files.insert(first, FileEntry { bytes: 0, sealed: false, ..entry });
             }
-            if compared >= COMPARED_BYTES {
+            if left == 0 {
                 break;
             }
         }
         Ok(true)
     }
 
-    /// Makes the server verify a chunk of its log up to entry `last`; the hash is that of its first `bytes`.
-    async fn verify(&self, first: LogIndex, bytes: u64, last: u64) -> Result<VerifiedChunk, ApiError> {
+    /// Returns whether these bytes of a chunk here are those of the server's log up to entry `last`.
+    ///
+    /// # Errors
+    ///
+    /// Also if they differ and the server's chunk is damaged: then it is not known.
+    async fn server_has(&self, first: LogIndex, mut bytes: Range<u64>, last: u64) -> Result<bool, ApiError> {
+        let file = chunk_file(first);
+        while !bytes.is_empty() {
+            let part = match self.part(first, bytes.start, last).await {
+                // No chunk begins with that entry.
+                Err(error) if error.is(&codes::BAD_BODY) => return Ok(false),
+                part => part?,
+            };
+            let len = part.bytes.len().min((bytes.end - bytes.start) as usize);
+            if len == 0 {
+                // The server may not have written the footer yet.
+                return Ok(!part.sealed);
+            }
+            if self.disk.read(&file, bytes.start, len).map_err(|error| not_written(self.disk, &error))?
+                != part.bytes[..len]
+            {
+                return self.damage(first, last).await?.map_or(Ok(false), |found| Err(damaged_source(&file, &found)));
+            }
+            bytes.start += len as u64;
+        }
+        Ok(true)
+    }
+
+    /// Makes the server verify a chunk of its log up to entry `last`; returns the damage, whose repair has begun.
+    async fn damage(&self, first: LogIndex, last: u64) -> Result<Option<String>, ApiError> {
         let request =
-            BackupRequest { last: Some(last), chunk: Some(first.0), offset: bytes, verify: true, others: None };
-        self.ask(request).await?.verified.ok_or_else(|| odd("it has not verified the chunk"))
+            BackupRequest { last: Some(last), chunk: Some(first.0), verify: true, ..BackupRequest::default() };
+        Ok(self.ask(request).await?.verified.and_then(|verified| verified.damage))
+    }
+
+    /// Returns the next bytes of a chunk of the server's log up to entry `last`.
+    async fn part(&self, first: LogIndex, offset: u64, last: u64) -> Result<BackupPart, ApiError> {
+        let request = BackupRequest { last: Some(last), chunk: Some(first.0), offset, ..BackupRequest::default() };
+        let part = self.ask(request).await?;
+        if (part.chunk, part.offset) == (first.0, offset) { Ok(part) } else { Err(odd(OTHER_PART)) }
     }
 
     /// Forgets files that are missing, too short or damaged, so that they are copied again. Of the sealed ones, which
@@ -242,31 +285,37 @@ impl Copy<'_> {
 
     /// Copies what is missing of a chunk, and returns the next chunk. If it is damaged on the server, waits for its
     /// repair.
-    async fn intact_chunk(&mut self, first: LogIndex, last: u64, chunk_bytes: u64) -> Result<Option<u64>, ApiError> {
-        let mut attempts = 1..;
+    async fn intact_chunk(
+        &mut self,
+        first: LogIndex,
+        cut: &Cut,
+        chunk_bytes: u64,
+        mut attempts: u32,
+    ) -> Result<Option<u64>, ApiError> {
         loop {
-            let offset = self.files.get(&first).map_or(0, |entry| entry.bytes);
-            let part = self
-                .ask(BackupRequest { last: Some(last), chunk: Some(first.0), offset, ..BackupRequest::default() })
-                .await?;
-            match self.chunk(part, last, chunk_bytes).await {
-                Err(error) if error.is(&codes::BACKUP_DAMAGED) && attempts.next() < Some(COPY_ATTEMPTS) => {
-                    if self.verify(first, 0, last).await?.damage.is_some() {
-                        sleep(REPAIR_WAIT).await;
-                    }
-                }
+            let error = match self.chunk(first, cut.entry, chunk_bytes).await {
+                Err(error) if error.is(&codes::UNREADABLE) => error,
                 copied => return copied,
+            };
+            let is_intact = self.damage(first, cut.entry).await.is_ok_and(|damage| damage.is_none());
+            attempts -= 1;
+            if attempts == 0 {
+                return Err(error);
+            }
+            if !is_intact {
+                sleep(REPAIR_WAIT).await;
             }
         }
     }
 
-    /// Copies a chunk, beginning with this part of it, and returns the next chunk.
-    async fn chunk(&mut self, mut part: BackupPart, last: u64, chunk_bytes: u64) -> Result<Option<u64>, ApiError> {
-        let first = LogIndex(part.chunk);
+    /// Copies what is missing of a chunk of the log up to entry `last`, and returns the next chunk.
+    async fn chunk(&mut self, first: LogIndex, last: u64, chunk_bytes: u64) -> Result<Option<u64>, ApiError> {
         let file = chunk_file(first);
-        let known = self.files.get(&first).map_or(0, |entry| entry.bytes);
-        if part.offset != known || part.end < known {
-            return Err(odd("it is another part than was asked for"));
+        let (known, is_sealed) = self.files.get(&first).map_or((0, false), |entry| (entry.bytes, entry.sealed));
+        let mut part = self.part(first, known, last).await?;
+        // This server may not have written a footer that another one had.
+        if part.end < known && !is_sealed {
+            return Err(odd(OTHER_PART));
         }
         if part.bytes.is_empty() && known > 0 {
             return Ok(part.next);
@@ -274,10 +323,9 @@ impl Copy<'_> {
         let failed = |error: io::Error| not_written(self.disk, &error);
         // An interrupted backup may have left the whole chunk.
         let is_there = known == 0 && part.sealed && self.disk.len(&file).map_err(failed)? == Some(part.end);
-        let is_same = is_there && {
-            let VerifiedChunk { hash, damage } = self.verify(first, part.end, last).await?;
-            damage.is_none() && hash == hex(hash_file(self.disk, &file, part.end).map_err(failed)?)
-        };
+        let is_same = is_there
+            && verify_chunk(self.disk, first, chunk_bytes).is_empty()
+            && self.server_has(first, part.end.saturating_sub(FOOTER_END_BYTES)..part.end, last).await?;
         if !is_same {
             self.disk
                 .perform(vec![
@@ -294,12 +342,9 @@ impl Copy<'_> {
                 if offset + bytes >= part.end {
                     break;
                 }
-                let offset = offset + bytes;
-                let request =
-                    BackupRequest { last: Some(last), chunk: Some(first.0), offset, ..BackupRequest::default() };
-                part = self.ask(request).await?;
-                if (part.chunk, part.offset) != (first.0, offset) || part.bytes.is_empty() {
-                    return Err(odd("it is another part than was asked for"));
+                part = self.part(first, offset + bytes, last).await?;
+                if part.bytes.is_empty() {
+                    return Err(odd(OTHER_PART));
                 }
             }
             self.disk.perform(vec![Op::SyncData { file: file.clone() }]).map_err(failed)?;
@@ -313,10 +358,10 @@ impl Copy<'_> {
     }
 }
 
-/// Returns the error of a chunk that was copied and is damaged.
+/// Returns the error of a chunk that is damaged on the server, or in its new copy.
 fn damaged_source(file: &str, found: &str) -> ApiError {
-    ApiError::new(&codes::BACKUP_DAMAGED, format!("{file} was copied and is damaged: {found}")).hint(
-        "the disk of the server is damaged, or that of the backup: repeat it with another --server, and see \
+    ApiError::new(&codes::UNREADABLE, format!("{file} is damaged: {found}")).hint(
+        "the disk of the server is damaged, or that of the backup: repeat it, perhaps with another --server, and see \
          `evener cluster verify`",
     )
 }

@@ -117,12 +117,15 @@ async fn an_interrupted_backup_leaves_the_previous_one_intact_and_is_continued()
     }
     back_up(&node, usize::MAX, &target).await.unwrap();
     append(&node, 8..20).await;
-    for calls in 0..4 {
-        back_up(&node, calls, &target).await.unwrap_err();
+    let mut calls = 0;
+    let last = loop {
+        if let Ok(done) = back_up(&node, calls, &target).await {
+            break done;
+        }
         let report = verified(&target.image()).unwrap();
         assert_eq!((report.ok, report.events), (true, Some(8)), "after {calls} parts: {report:?}");
-    }
-    let last = back_up(&node, usize::MAX, &target).await.unwrap();
+        calls += 1;
+    };
     assert!(last.copied < last.bytes / 2, "what was copied is used: {last:?}");
     assert_eq!(verified(&target.image()).unwrap().events, Some(20));
 }

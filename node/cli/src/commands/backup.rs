@@ -69,7 +69,7 @@ impl Args {
             match self.back_up() {
                 Ok(()) => {}
                 // The next one may succeed: a node may be restarting, or repairing its log.
-                Err(error) if error.may_repeat() || error.is(&codes::NO_SERVER) || error.is(&codes::BACKUP_DAMAGED) => {
+                Err(error) if error.may_repeat() || error.is(&codes::NO_SERVER) || error.is(&codes::UNREADABLE) => {
                     print_error(&error);
                 }
                 Err(error) => return Err(error),

@@ -40,7 +40,7 @@ pub struct BackupPart {
 /// The result of verifying a chunk of a running node's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifiedChunk {
-    /// The XXH3-128 of its bytes up to `end`, or up to an `offset` above 0: the same on every node.
+    /// The XXH3-128 of its bytes up to `end`: the same on every node.
     pub hash: String,
     /// What is damaged, if anything is.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -20,7 +20,11 @@ async fn with_one_past() -> [Node; 2] {
     let node = started(&data).await;
     append(&node, 0..1).await;
     node.stop().await;
-    let copy = disk(&data.image());
+    let copy = MemoryDisk::new();
+    for (file, bytes) in data.image().files() {
+        let create = Op::Create { file: file.clone(), preallocate: 0 };
+        copy.perform(vec![create, Op::Write { file, offset: 0, bytes: bytes.into() }]).unwrap();
+    }
     [started(&data).await, started(&copy).await]
 }
 
@@ -31,7 +35,8 @@ async fn p1_a_backup_is_not_continued_with_another_history_of_its_cluster() {
         append(&before, 10..10 + lost).await;
         back_up(&before, usize::MAX, &target).await.unwrap();
         let files = target.image().files();
-        append(&rolled_back, 50..50 + new).await;
+        // The same events, as after an import that was repeated.
+        append(&rolled_back, 10..10 + new).await;
         let error = back_up(&rolled_back, usize::MAX, &target).await.unwrap_err();
         assert!(error.is(&codes::OTHER_BACKUP), "{lost} events lost, {new} new ones: {error}");
         assert!(target.image().files() == files, "the backup has changed");
@@ -51,4 +56,21 @@ async fn p1_chunks_that_an_interrupted_backup_of_another_history_has_left_are_no
         Manifest::read(&target).unwrap().unwrap().files[..3],
         Manifest::read(&fresh).unwrap().unwrap().files[..3]
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_a_damaged_chunk_of_the_server_never_replaces_an_intact_copy() {
+    let (data, target) = (MemoryDisk::new(), disk(&DiskImage::default()));
+    let node = started(&data).await;
+    append(&node, 0..10).await;
+    back_up(&node, 2, &target).await.unwrap_err();
+    let file = "chunks/00000000000000000000.chunk".to_owned();
+    data.perform(vec![Op::Write { file, offset: 30_000, bytes: vec![0xaa; 9].into() }]).unwrap();
+    back_up(&node, usize::MAX, &target).await.unwrap();
+    assert_eq!(verified(&target.image()).unwrap().events, Some(10));
+
+    // Nor does its damage count as another history, or as the same one.
+    let files = target.image().files();
+    assert!(back_up(&node, usize::MAX, &target).await.unwrap_err().is(&codes::UNREADABLE));
+    assert!(target.image().files() == files, "the backup has changed");
 }
