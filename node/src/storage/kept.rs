@@ -32,6 +32,8 @@ use crate::{
 
 /// The name of the backup in progress.
 const NEXT: &str = "next";
+/// The name of a backup while it is deleted.
+const DELETED: &str = "being-deleted";
 
 /// Backs up the cluster that `answers` into a new subdirectory of `directory`, and then deletes all but the latest
 /// `keep` backups of that cluster there. Backups of other clusters, and those whose manifest cannot be read, stay.
@@ -77,15 +79,12 @@ pub async fn backup_and_keep(
     done.directory = named.display().to_string();
     let mut others = kept(directory).map_err(failed)?;
     others.retain(|backup| *backup != named);
-    // Their deletion was interrupted.
-    let (rests, others): (Vec<_>, _) =
-        others.into_iter().partition(|backup| backup.join(MANIFEST).try_exists().ok() == Some(false));
     // Those of another cluster may be all that is left of it, if this one was created after its disks were lost.
     let is_own =
         |backup: &PathBuf| open_backup(backup).is_ok_and(|open| open.is_some_and(|(_, it)| is_of_cluster(&it)));
     let mut old: Vec<_> = others.into_iter().filter(is_own).collect();
     old.truncate((old.len() + 1).saturating_sub(keep.get()));
-    old.iter().chain(&rests).try_for_each(|backup| delete(backup)).map_err(failed)?;
+    old.iter().try_for_each(|backup| delete(backup)).map_err(failed)?;
     done.deleted = old.len() as u64;
     Ok(done)
 }
@@ -135,10 +134,11 @@ fn share(from: &Path, to: &Path, manifest: &Manifest) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes a backup if it exists. Without its manifest it is none, so that is deleted first.
+/// Deletes a backup if it exists. It loses its name first, so that an interruption leaves no part of it there.
 fn delete(backup: &Path) -> io::Result<()> {
-    for deleted in [fs::remove_file(backup.join(MANIFEST)), fs::remove_dir_all(backup)] {
-        match deleted {
+    let deleted = backup.with_file_name(DELETED);
+    for step in [fs::remove_dir_all(&deleted), fs::rename(backup, &deleted), fs::remove_dir_all(&deleted)] {
+        match step {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
@@ -148,7 +148,13 @@ fn delete(backup: &Path) -> io::Result<()> {
 
 /// Returns the error for a directory of kept backups that was given in place of one of them; `None` if it has none.
 pub(super) fn several_backups(directory: &Path) -> Option<ApiError> {
-    let latest = kept(directory).ok()?.pop()?;
+    let mut backups = kept(directory).ok()?;
+    let cluster = |backup: &Path| Some(open_backup(backup).ok()??.1.cluster);
+    let latest = backups.pop()?;
+    let (mut hint, own) = (format!("the latest is {}", latest.display()), cluster(&latest));
+    if let Some(other) = backups.iter().rfind(|backup| cluster(backup).is_some_and(|other| Some(other) != own)) {
+        hint += &format!("; the latest of an earlier cluster is {}", other.display());
+    }
     let message = format!("{} is not one backup: it has a subdirectory for each", directory.display());
-    Some(ApiError::new(&codes::NO_BACKUP, message).hint(format!("the latest is {}", latest.display())))
+    Some(ApiError::new(&codes::NO_BACKUP, message).hint(hint))
 }

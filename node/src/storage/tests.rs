@@ -282,7 +282,7 @@ async fn p8_no_missing_or_damaged_file_of_the_latest_backup_prevents_the_next_on
         std::fs::write(back_up(nth).await.join(file), "damaged").unwrap();
         latest = back_up(nth + 1).await;
     }
-    assert_eq!(kept::kept(home.path()).unwrap().len(), 2, "the one with a damaged manifest may be of any cluster");
+    assert_eq!(kept::kept(home.path()).unwrap().len(), 3, "those without a valid manifest may be of any cluster");
 }
 
 #[tokio::test]
@@ -348,7 +348,7 @@ async fn the_latest_backups_are_kept_and_share_what_has_not_changed() {
     assert_eq!(events(), [(true, 20), (true, 21), (true, 5), (true, 6)], "those of the first one stay");
 
     let error = restore(&directory, &home.path().join("data"), RestorePoint::End, false).unwrap_err();
-    assert!(error.is(&codes::NO_BACKUP) && error.hint.contains("the latest is"), "{error}");
+    assert!(error.is(&codes::NO_BACKUP) && error.hint.contains("the latest of an earlier cluster is"), "{error}");
 }
 
 /// Restores the backup on a disk, and returns the data directory.
