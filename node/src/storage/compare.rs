@@ -102,8 +102,9 @@ pub async fn compare(
     }
     for (name, answers) in remaining {
         match verify_other_files(name, *answers, &mut found).await {
-            Ok(()) => found.nodes.push(name.clone()),
-            Err(error) => drop(found.unanswered.insert(name.clone(), error.message)),
+            // An older version refuses that request, and has verified its log.
+            Err(error) if !error.is(&codes::BAD_BODY) => drop(found.unanswered.insert(name.clone(), error.message)),
+            _ => found.nodes.push(name.clone()),
         }
     }
     found.ok = found.damage.is_empty() && found.unanswered.is_empty();
