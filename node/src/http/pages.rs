@@ -87,16 +87,18 @@ impl Pages {
         let read = Read { limit: self.left, ..self.read.clone() };
         let request = if self.tail && wait == Wait::ForEvents { Request::Tail(read) } else { Request::Read(read) };
         let mut page = self.api.answers.packed_page(&request, PageSize::SMALL).await?;
+        // Otherwise the client would take a node that is cut off for an idle cluster. The first page is always sent, so
+        // a client that repeats the tail outlasts the loss of a majority.
+        let has_waited = matches!(request, Request::Tail(_)) && page.events.is_empty() && !page.end;
+        if has_waited {
+            self.api.answers.check_follows_log()?;
+        }
         if let Some(since) = self.read.since.filter(|_| self.tail) {
             // It may be a time in the future.
             page.events = page.events.since(since);
         }
         // A tail continues after the existing events.
         let end = if self.tail { self.read.to.is_some_and(|to| page.next >= to) } else { page.end };
-        if self.tail && !end && page.events.is_empty() {
-            // Otherwise the client would take a node that is cut off for an idle cluster.
-            self.api.answers.check_follows_log()?;
-        }
         Ok(Page { end, marker: self.marker.unwrap_or(page.marker), ..page })
     }
 
