@@ -137,6 +137,11 @@ impl Heartbeats {
         self.0.lock().get(&of).map(|answer| answer.sent.elapsed())
     }
 
+    /// Returns the leader that a member named in its last answer.
+    pub(crate) fn leader_of(&self, member: NodeId) -> Option<NodeId> {
+        self.0.lock().get(&member)?.heartbeat.leader
+    }
+
     /// Returns the number of entries in the last answer of a member; 0 if it never answered.
     pub(crate) fn entries_of(&self, member: NodeId) -> u64 {
         self.0.lock().get(&member).map_or(0, |answer| answer.heartbeat.entries)

@@ -52,6 +52,11 @@ impl Leadership {
         self.no_decision.as_ref().filter(|no_decision| no_decision.lasting)
     }
 
+    /// Returns the leader if it cannot reach this node.
+    pub(crate) fn unreaching_leader(&self) -> Option<NodeId> {
+        self.leader.filter(|_| self.no_decision.as_ref().is_some_and(|it| it.reason == NoDecisionReason::NotReached))
+    }
+
     /// Returns whether this node is the leader in this term.
     pub(crate) fn is_led_by(&self, node: NodeId, term: Term) -> bool {
         self.leader == Some(node) && self.term == term
@@ -119,6 +124,8 @@ pub(crate) struct Observed<'a> {
     pub exited: &'a BTreeSet<NodeId>,
 }
 
+/// The least time that the leader gets to connect again, however short elections are.
+const RECONNECT_TIME: Duration = Duration::from_secs(3);
 /// Two values of `since` that differ by less than this are considered equal.
 const SINCE_JITTER: Duration = Duration::from_millis(50);
 
@@ -206,7 +213,7 @@ impl LeadershipMonitor {
     fn reached(&self, observed: Observed<'_>, now: Instant) -> Option<NoDecision> {
         observed.raft_status.leader.filter(|leader| *leader != self.me && self.answers(*leader, observed, now))?;
         let since = observed.leader_request.map_or(self.begun, |arrived| arrived.max(self.begun));
-        let is_missing = now.saturating_duration_since(since) > self.timeout * 3 / 2;
+        let is_missing = now.saturating_duration_since(since) > RECONNECT_TIME.max(self.timeout * 3 / 2);
         is_missing.then(|| self.no_decision(NoDecisionReason::NotReached, since, observed, now))
     }
 

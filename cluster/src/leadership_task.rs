@@ -30,7 +30,9 @@ pub(crate) async fn run(node: Cluster) {
         let (exited, now) = (node.links.exited().borrow().clone(), Instant::now());
         let answer_ages =
             if leader == Some(me) { raft_status.answer_ages.clone() } else { node.heartbeats.answer_ages() };
-        let leader_request = leader.and_then(|leader| node.isolation.lock().last_request(leader));
+        // A learner does not hear of a new leader that cannot reach it, except from the old one.
+        let newest = leader.and_then(|known| node.heartbeats.leader_of(known)).filter(|named| *named != me).or(leader);
+        let leader_request = newest.and_then(|leader| node.isolation.lock().last_request(leader));
         let observed =
             Observed { raft_status: &raft_status, answer_ages: &answer_ages, leader_request, exited: &exited };
         let leadership = monitor.update(observed, now);

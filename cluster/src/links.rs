@@ -368,6 +368,15 @@ impl Links {
         timeout(CONNECT_WAIT, pin!(removed).next()).await.ok().flatten()
     }
 
+    /// Opens and closes a new connection to a member. If that has applied the removal of this node, it says so in the
+    /// handshake, and [`PeerEvent::Removed`] is emitted.
+    pub(crate) async fn check_admission(&self, by: NodeId) {
+        let Some(address) = self.address(by) else { return };
+        if let Ok(link) = self.connect(&address, Purpose::Peer, Some(by)).await {
+            link.close();
+        }
+    }
+
     /// Keeps a connection to every other member, so that its closing is noticed. Runs as long as the node does.
     pub(crate) async fn watch(self: Arc<Self>) {
         let Some(mut applied) = self.log.get().map(|log| log.view.changes()) else { return };

@@ -16,7 +16,6 @@ use super::Cluster;
 use crate::{
     error::Error,
     isolation::Time,
-    leadership::{Leadership, NoDecisionReason},
     message::Kind,
     messages::{Renew, Renewed},
     proposal::Group,
@@ -54,10 +53,9 @@ impl Cluster {
     /// Renews this node's session at the leader.
     pub(crate) async fn renew(&self, session: SessionId, within: Duration) -> Renewed {
         let renew = Renew { node: self.me(), session };
-        let Leadership { leader, no_decision, .. } = self.leadership.borrow().clone();
+        let leadership = self.leadership.borrow().clone();
         // A node that gets no entries must leave its segments to others.
-        let is_reached = no_decision.is_none_or(|missing| missing.reason != NoDecisionReason::NotReached);
-        match leader.filter(|_| is_reached) {
+        match leadership.leader.filter(|_| leadership.unreaching_leader().is_none()) {
             None => Renewed::NotLeader,
             Some(leader) if leader == self.me() => self.serve_renew(renew),
             Some(leader) => {

@@ -175,6 +175,11 @@ async fn p7_a_node_that_the_leader_cannot_reach_reports_it_and_has_no_session() 
         assert!(!leader.state().sessions.contains_key(&node.me()), "{error}");
         pass(Duration::from_secs(15)).await;
         assert_eq!(leader.status().last, last, "{error}: it does not begin one session after the other");
+        if (error, count) == (HostUnreachable, 4) {
+            leader.propose(Command::Remove(node.me())).await.unwrap();
+            cluster.until("it learns of its removal", |_| node.status().stopped.is_some()).await;
+            continue;
+        }
         cluster.net.heal();
         cluster.settle().await;
         cluster.append(count, 1).await.unwrap();
