@@ -229,8 +229,8 @@ impl Copy<'_> {
             };
             let len = part.bytes.len().min((bytes.end - bytes.start) as usize);
             if len == 0 {
-                // The server may not have written the footer yet.
-                return Ok(!part.sealed);
+                // The server may not have written the footer of a full chunk yet.
+                return Ok(!part.sealed && part.end >= part.chunk_bytes);
             }
             if self.disk.read(&file, bytes.start, len).map_err(|error| not_written(self.disk, &error))?
                 != part.bytes[..len]

@@ -2,22 +2,24 @@
 
 use super::*;
 
-/// Starts a node with short chunks on a disk in memory.
-async fn started(data: &MemoryDisk) -> Node {
+const SHORT_CHUNKS: Size = Size(64 << 10);
+
+/// Starts a node on a disk in memory.
+async fn started(data: &MemoryDisk, chunk_bytes: Size) -> Node {
     let environment = Environment {
         disk: Arc::new(data.clone()),
         transport: Arc::new(sim_wire::SimNet::new(sim_wire::Settings::seeded(7)).host("127.0.0.1")),
         clock: Arc::new(PausableClock::start()),
         seed: rand::random(),
     };
-    let builder = Node::ephemeral().set(|settings| settings.chunk_bytes = Some(Size(64 << 10)));
+    let builder = Node::ephemeral().set(|settings| settings.chunk_bytes = Some(chunk_bytes));
     builder.with_environment(environment).start().await.unwrap()
 }
 
 /// Returns two nodes of the same cluster, each started with a copy of the same directory.
-async fn with_one_past() -> [Node; 2] {
+async fn with_one_past(chunk_bytes: Size) -> [Node; 2] {
     let data = MemoryDisk::new();
-    let node = started(&data).await;
+    let node = started(&data, chunk_bytes).await;
     append(&node, 0..1).await;
     node.stop().await;
     let copy = MemoryDisk::new();
@@ -25,13 +27,13 @@ async fn with_one_past() -> [Node; 2] {
         let create = Op::Create { file: file.clone(), preallocate: 0 };
         copy.perform(vec![create, Op::Write { file, offset: 0, bytes: bytes.into() }]).unwrap();
     }
-    [started(&data).await, started(&copy).await]
+    [started(&data, chunk_bytes).await, started(&copy, chunk_bytes).await]
 }
 
 #[tokio::test]
 async fn p1_a_backup_is_not_continued_with_another_history_of_its_cluster() {
     for (lost, new) in (1..9).flat_map(|lost| [(lost, 0), (lost, lost), (lost, 12)]) {
-        let ([before, rolled_back], target) = (with_one_past().await, disk(&DiskImage::default()));
+        let ([before, rolled_back], target) = (with_one_past(SHORT_CHUNKS).await, disk(&DiskImage::default()));
         append(&before, 10..10 + lost).await;
         back_up(&before, usize::MAX, &target).await.unwrap();
         let files = target.image().files();
@@ -44,8 +46,23 @@ async fn p1_a_backup_is_not_continued_with_another_history_of_its_cluster() {
 }
 
 #[tokio::test]
+async fn p1_nor_is_it_continued_with_more_entries_that_have_far_fewer_bytes() {
+    let ([before, rolled_back], target) = (with_one_past(Size(8 << 20)).await, disk(&DiskImage::default()));
+    append(&before, 10..160).await;
+    back_up(&before, usize::MAX, &target).await.unwrap();
+    for id in (1..200).map(Uuid::from_u128) {
+        rolled_back
+            .append_raw([Event { id, source: "/other".into(), kind: "t".into(), ..Event::default() }])
+            .await
+            .unwrap();
+    }
+    let error = back_up(&rolled_back, usize::MAX, &target).await.unwrap_err();
+    assert!(error.is(&codes::OTHER_BACKUP), "{error}");
+}
+
+#[tokio::test]
 async fn p1_chunks_that_an_interrupted_backup_of_another_history_has_left_are_not_used() {
-    let ([before, rolled_back], target) = (with_one_past().await, disk(&DiskImage::default()));
+    let ([before, rolled_back], target) = (with_one_past(SHORT_CHUNKS).await, disk(&DiskImage::default()));
     append(&before, 10..30).await;
     append(&rolled_back, 50..70).await;
     back_up(&before, 4, &target).await.unwrap_err();
@@ -61,7 +78,7 @@ async fn p1_chunks_that_an_interrupted_backup_of_another_history_has_left_are_no
 #[tokio::test(start_paused = true)]
 async fn p8_a_damaged_chunk_of_the_server_never_replaces_an_intact_copy() {
     let (data, target) = (MemoryDisk::new(), disk(&DiskImage::default()));
-    let node = started(&data).await;
+    let node = started(&data, SHORT_CHUNKS).await;
     append(&node, 0..10).await;
     back_up(&node, 2, &target).await.unwrap_err();
     let file = "chunks/00000000000000000000.chunk".to_owned();
