@@ -82,15 +82,19 @@ async fn p8_the_logs_of_running_nodes_are_verified_and_compared() {
     let (status, stderr) = cluster.run_err(&["cluster", "verify"]).await;
     assert_eq!(status, 4, "{stderr}");
     assert!(stderr.contains("the data is damaged in 1 place"), "{stderr}");
-    while !cluster.run(&["cluster", "verify"]).await.status.success() {
-        pause().await;
-    }
-    // It has an index file and a checkpoint after a stop.
+    let repaired = async {
+        while !cluster.run(&["cluster", "verify"]).await.status.success() {
+            pause().await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(60), repaired)
+        .await
+        .expect("the node repairs what it has found");
+    // It has a checkpoint after a stop.
     assert_eq!(cluster.stop("n2").await, Some(0));
     cluster.start("n2").await;
     let data = cluster.folder().join("n2");
-    let index = fs::read_dir(data.join("index")).unwrap().next().expect("it has an index file").unwrap().path();
-    for file in ["identity", "vote", "checkpoint"].map(|name| data.join(name)).into_iter().chain([index]) {
+    for file in ["identity", "vote", "checkpoint"].map(|name| data.join(name)) {
         flip_bit(&file);
         let output = cluster.run(&["cluster", "verify", "-o", "json"]).await;
         let found: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();

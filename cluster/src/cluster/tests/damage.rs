@@ -312,3 +312,17 @@ async fn p8_a_frame_that_a_lost_write_has_left_is_replaced_and_no_other() {
     cluster.disks[&1].perform(vec![Op::Write { file: chunk_file(chunk), offset, bytes: bytes.into() }]).unwrap();
     cluster.until_repaired(1).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn p8_a_running_node_verifies_and_repairs_each_of_its_other_files_on_request() {
+    let cluster = TestCluster::filled(77, 1, cold_without_scrubbing).await;
+    let names = || cluster.disks[&1].image().files().into_iter().map(|(file, _)| file);
+    let index: Vec<_> = names().filter(|file| file.starts_with("index/")).collect();
+    assert!(!index.is_empty(), "it has index files");
+    for file in index.into_iter().chain(["identity", "vote", "checkpoint"].map(String::from)) {
+        cluster.flip(1, &file, 20);
+        for damaged in [vec![file], Vec::new()] {
+            assert_eq!(cluster.nodes[&1].verify_other_files(0).await.unwrap(), (damaged, None));
+        }
+    }
+}

@@ -75,7 +75,7 @@ async fn p1_chunks_that_an_interrupted_backup_of_another_history_has_left_are_no
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn p8_a_damaged_chunk_of_the_server_never_replaces_an_intact_copy() {
     let (data, target) = (MemoryDisk::new(), disk(&DiskImage::default()));
     let node = started(&data, SHORT_CHUNKS).await;
