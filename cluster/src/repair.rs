@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::{
+    blocking,
     config::Config,
     damage_survey::{DamagedStart, Finding, survey},
     error::{StartError, StartRefusal},
@@ -28,6 +29,7 @@ use crate::{
     new_node::NewNode,
     raft::check_membership,
     recovery::state_of,
+    rollback,
 };
 
 /// How long a start waits for the answer whether this node has missed much of the log.
@@ -92,6 +94,12 @@ impl StartingNode<'_> {
         let asked = members.iter().map(async |at| self.is_far_behind(at, here).await.then(|| at.clone()));
         let mut ahead = pin!(asked.collect::<FuturesUnordered<_>>().filter_map(std::future::ready));
         let Some(at) = timeout(CATCH_UP_WAIT, ahead.next()).await.ok().flatten() else { return Ok(()) };
+        // The copy would hide that the directory is an older one, with an older vote. The start refuses such a one.
+        let disk = self.disk.clone();
+        let Ok(end) = blocking::run(move || repair::end_of_frames(&*disk, here)).await else { return Ok(()) };
+        if rollback::is_rolled_back(self.links, &members, end.0).await {
+            return Ok(());
+        }
         tracing::info!(at, "this node has missed a large part of the log; copying it");
         match self.repair_from(&at, here, &mut BTreeSet::new()).await {
             Ok(()) => tracing::info!(at, "copied the log"),

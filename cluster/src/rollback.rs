@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use evener_core::id::Incarnation;
-use evener_store::{Disk, Journal, rejoin::Rejoin};
+use evener_store::{Disk, rejoin::Rejoin};
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::timeout;
 
@@ -38,9 +38,8 @@ pub(crate) fn answer(node: &Cluster, from: &PeerIdentity) -> Bytes {
     Bytes::copy_from_slice(&member.map_or(0, |member| node.heartbeats.entries_of(member)).to_le_bytes())
 }
 
-/// Returns whether one of these members knows that this node had more entries than its log has.
-pub(crate) async fn is_rolled_back(links: &Links, peers: &BTreeSet<String>, journal: &Journal) -> bool {
-    let entries = journal.last().map_or(0, |(last, _)| last.next().0);
+/// Returns whether one of these members knows that this node had more than so many entries.
+pub(crate) async fn is_rolled_back(links: &Links, peers: &BTreeSet<String>, entries: u64) -> bool {
     let ask = async |at: &String| {
         let answer = links.inquire(at, Kind::ENTRIES, Bytes::new(), ANSWER_WAIT).await.ok()?;
         Some(u64::from_le_bytes(*answer.first_chunk()?))

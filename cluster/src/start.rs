@@ -258,7 +258,8 @@ impl Parts {
         let mut peers: BTreeSet<String> = self.config.join.iter().cloned().collect();
         peers.extend(applied_state.view.state().members.values().map(|member| member.peer.clone()));
         peers.remove(&self.peer);
-        if !rollback::is_rolled_back(&self.links, &peers, journal).await {
+        let entries = journal.last().map_or(0, |(last, _)| last.next().0);
+        if !rollback::is_rolled_back(&self.links, &peers, entries).await {
             return Ok(());
         }
         rollback::mark_to_rejoin(&self.config, self.disk.clone(), peers).await;

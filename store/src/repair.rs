@@ -11,6 +11,7 @@ use crate::{
     disk::{Disk, Op},
     error::{Damage, OpenError},
     recovery::{UNFINISHED, chunk_files, read_footer},
+    scan::{Scan, ScanStep},
     verify::verify_chunk_in,
 };
 
@@ -40,6 +41,18 @@ pub fn first_to_copy(disk: &dyn Disk, damage: &Damage) -> Result<Option<LogIndex
 /// The chunks cannot be listed.
 pub fn chunk_at(disk: &dyn Disk, frame: LogIndex) -> Result<LogIndex, OpenError> {
     Ok(chunk_files(disk)?.into_iter().rfind(|first| *first <= frame).unwrap_or_default())
+}
+
+/// Returns the index after the valid frames at the start of a chunk. Reads the whole chunk.
+///
+/// # Errors
+///
+/// The file cannot be read.
+pub fn end_of_frames(disk: &dyn Disk, chunk: LogIndex) -> io::Result<LogIndex> {
+    let Some(len) = disk.len(&chunk_file(chunk))? else { return Ok(chunk) };
+    let mut scan = Scan::new(disk, chunk, len);
+    while let ScanStep::Frame(..) = scan.step()? {}
+    Ok(scan.next)
 }
 
 /// Returns the number of chunks.

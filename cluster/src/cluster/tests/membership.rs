@@ -325,6 +325,35 @@ async fn p8_a_rolled_back_directory_comes_back_as_a_learner_at_its_next_start() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn p8_a_rolled_back_directory_is_refused_however_much_it_has_lost_and_missed() {
+    for (lost, missed) in [(3, 0), (3, 200), (200, 0), (200, 200)] {
+        let mut cluster = TestCluster::bootstrapped(18, 3).await;
+        pass(Duration::from_secs(1)).await;
+        let older = cluster.disks[&3].image();
+        for id in 0..lost + missed {
+            cluster.append(1, id).await.unwrap();
+            if id + 1 == lost {
+                pass(Duration::from_secs(1)).await;
+                cluster.kill(3).await;
+            }
+        }
+        cluster.disks.insert(3, disk_of(older));
+        let config = Config { join: vec!["n1:7000".into()], ..cluster.config(3) };
+        let why = cluster.start(config).await.expect_err("it has an older vote").to_string();
+        assert!(why.contains("older copy"), "{lost} entries lost, {missed} missed: {why}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p1_no_cluster_is_created_under_the_id_of_another() {
+    let mut cluster = TestCluster::bootstrapped(19, 1).await;
+    let config = Config { bootstrap: true, cluster: Some(cluster.nodes[&1].id()), ..cluster.config(2) };
+    let why = cluster.start(config.clone()).await.unwrap_err().to_string();
+    assert!(why.contains("--join"), "{why}");
+    cluster.start(Config { join: vec!["n1:7000".into()], ..config }).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_interrupted_join_is_resumed() {
     let mut cluster = TestCluster::bootstrapped(15, 1).await;
     let at = cluster.nodes[&1].peer_addr().to_owned();
