@@ -179,8 +179,8 @@ pub(crate) async fn query_node(links: &Links, at: &str, asker: Option<&str>) -> 
 fn check_wanted(config: &Config, (at, info, cluster): (&str, &NodeInfo, ClusterId)) -> Result<(), StartError> {
     let Some(wanted) = config.cluster.filter(|wanted| *wanted != cluster) else { return Ok(()) };
     let why = format!(
-        "refused to create cluster {wanted}: node {} of cluster {cluster} answers at {at}; to join that one omit its \
-         id, else omit --join {at}",
+        "refused to create cluster {wanted}: node {} of cluster {cluster} answers at {at}; to join that one omit \
+         --cluster, else give the address of a member of the other with --join",
         info.name
     );
     Err(StartError::Refused { reason: StartRefusal::ClusterAnswers, message: why })

@@ -134,8 +134,9 @@ pub(crate) async fn become_member(
             Some(members) => join(config, links, peer, incarnation, members).await?,
             None => {
                 check_no_log(disk)?;
+                check_no_cluster_wanted(config, disk)?;
                 Identity {
-                    cluster: config.cluster.unwrap_or(ClusterId(unique_id(config.random_id, IdPurpose::Cluster, 0))),
+                    cluster: ClusterId(unique_id(config.random_id, IdPurpose::Cluster, 0)),
                     node: FOUNDER,
                     name: config.name.clone(),
                     incarnation,
@@ -189,6 +190,18 @@ fn check_no_log(disk: &dyn Disk) -> Result<(), StartError> {
         disk.name()
     );
     Err(StartError::Refused { reason: StartRefusal::InvalidConfig, message: why })
+}
+
+/// Checks that a node that would create a cluster does not expect an existing one. A second log with the same id would be
+/// taken for the first by backups, index files and the other members.
+fn check_no_cluster_wanted(config: &Config, disk: &dyn Disk) -> Result<(), StartError> {
+    let Some(wanted) = config.cluster else { return Ok(()) };
+    let message = format!(
+        "{} holds no node of cluster {wanted}, and no member of it answers; give the address of one with --join, or omit \
+         --cluster to create a new cluster",
+        disk.name()
+    );
+    Err(StartError::Refused { reason: StartRefusal::InvalidConfig, message })
 }
 
 /// Checks that a new node can have this name.

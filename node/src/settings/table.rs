@@ -134,7 +134,7 @@ settings! {
         "Join the cluster of the nodes at these peer addresses if the data directory is empty",
         "a node never joins a cluster that was not specified";
     "cluster.id" cluster: Option<Uuid> = "", "cluster",
-        "Refuse to start unless the cluster has this id",
+        "Refuse to start unless the cluster has this id; no cluster is created then",
         "the data directory contains it";
     "cluster.lease" lease: Duration = "5s", "lease",
         "Lease of a node's session: the cluster reassigns the node's segments if it does not renew the session for \
