@@ -49,7 +49,8 @@ impl Group {
     pub(crate) fn append(request: &Request<impl EventContent>, stamp: &Stamp) -> Self {
         let events = u32::try_from(request.events.len()).unwrap_or(u32::MAX);
         let commands = vec![EncodedCommand::append(request, stamp)];
-        Self { context: request.context, events, repeatable: true, commands }
+        // A repetition is recognized by the ids of its events.
+        Self { context: request.context, events, repeatable: events > 0, commands }
     }
 
     /// Returns the bytes that it takes in an entry.

@@ -237,7 +237,8 @@ pub enum Checked {
 pub fn check(history: &impl History, limits: &Limits, request: &Request<impl EventContent>) -> Checked {
     let context = request.context;
     let checked_to = history.head(context);
-    if request.events.is_empty() {
+    // Without events, only the position of a source is worth an entry.
+    if request.events.is_empty() && request.tracking.is_none() {
         return Checked::Answered(Appended { first: checked_to, next: checked_to, repeated: false });
     }
     if let Err(refusal) = within(limits, request) {

@@ -1,5 +1,5 @@
 //! How far a program has processed a source of its own, such as another event store. The position is recorded with the
-//! events that the program made of the source, in one append, so that the two never differ.
+//! events that the program made of the source, in one append, so that the two never differ; or alone, if it made none.
 
 use alloc::{collections::BTreeMap, string::String};
 

@@ -203,10 +203,10 @@ pub(crate) fn check_append(request: &mut append::Request) -> Result<(), ApiError
     Ok(())
 }
 
-/// Refuses conditions without events: such an append is not written to the log, so they would never be checked.
+/// Refuses conditions without events: there is nothing that they could prevent.
 pub(crate) fn check_has_events(request: &append::Request<impl EventContent>) -> Result<(), ApiError> {
-    if request.events.is_empty() && request.is_guarded() {
-        let why = "the append has conditions, expected revisions or the position of a source, but no events";
+    if request.events.is_empty() && !(request.conditions.is_empty() && request.expect.is_empty()) {
+        let why = "the append has conditions or expected revisions, but no events";
         return Err(ApiError::new(&codes::INVALID_APPEND, why));
     }
     Ok(())

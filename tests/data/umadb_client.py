@@ -64,6 +64,10 @@ class Tracking(unittest.TestCase):
             client.append([other], condition=condition)
         with self.assertRaises(IntegrityError):
             client.append([other], tracking_info=upstream)
+        client.append([], tracking_info=TrackingInfo(source, 5))
+        self.assertEqual(5, client.get_tracking_info(source))
+        reading = client.read(backwards=True, limit=2)
+        self.assertEqual(list(reading)[-1].position, reading.head())
         self.assertEqual(ServingStatus.SERVING, client.check_health("umadb.v1.DCB"))
 
 

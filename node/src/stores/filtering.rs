@@ -48,8 +48,9 @@ impl EventStore for FilteringStore {
     fn append(&self, request: append::Request) -> BoxFuture<'_, Result<Appended, ApiError>> {
         Box::pin(async move {
             let mut request = cloudevent::prepared(request)?;
+            let had_events = !request.events.is_empty();
             request.events.retain(|event| (self.accepts)(event));
-            if !request.events.is_empty() {
+            if !request.events.is_empty() || !had_events {
                 return self.inner.append(request).await;
             }
             if let Some(refusal) = lookup::first_refusal(&*self.inner, &request).await? {

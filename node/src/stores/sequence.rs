@@ -95,6 +95,9 @@ impl Inner {
         let request = cloudevent::prepared(request)?;
         let end = self.end(request.context).await?;
         if end == Position(0) || request.events.is_empty() {
+            if request.events.is_empty() {
+                self.check_tracking(&request).await?;
+            }
             let appended = self.new.append(request).await?;
             return Ok(renumbered(end, appended));
         }

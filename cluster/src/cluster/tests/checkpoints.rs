@@ -110,3 +110,24 @@ async fn a_start_with_another_clusters_checkpoint_replays_the_log() {
         assert_eq!(cluster.nodes[&1].state().cluster, cluster.nodes[&1].id());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn p1_a_position_without_events_is_replicated_sealed_and_recovered() {
+    let mut cluster = TestCluster::bootstrapped(78, 3).await;
+    for position in 1..200 {
+        let tracking = Some(evener_core::tracking::Tracking { source: "queue".into(), position });
+        cluster.nodes[&(1 + position % 3)].append(&Request { tracking, ..Request::default() }).await.unwrap();
+        if position % 50 == 0 {
+            cluster.append(1, position.into()).await.unwrap();
+        }
+    }
+    cluster.kill(2).await;
+    cluster.revive(2).await;
+    cluster.join(4).await.unwrap();
+    cluster.settle().await;
+    for nth in [2, 4] {
+        assert_eq!(cluster.nodes[&nth].state().contexts[&ContextId::DEFAULT].tracked.position("queue"), Some(199));
+        cluster.assert_whole(nth, 3).await;
+        assert_eq!(crate::verify::verify_directory(&cluster.disks[&nth]).unwrap().unwrap().log.damage, []);
+    }
+}

@@ -64,7 +64,7 @@ pub(super) async fn append_all(
     let facts = Facts::lock(connection, context, candidates).await?;
     let mut group = Group::after(facts);
     let answers = candidates.iter().map(|candidate| group.add(&candidate.request)).collect();
-    if !group.events.is_empty() {
+    if !(group.events.is_empty() && group.sources.is_empty()) {
         group.store(connection, context).await?;
     }
     Ok(answers)

@@ -102,4 +102,9 @@ pub(super) async fn the_position_of_a_source_only_grows(store: &dyn EventStore) 
     assert_eq!((head(store).await, recorded().await.unwrap()), (before, Some(5)));
     store.append(at(9, "q9")).await.unwrap();
     assert_eq!(recorded().await.unwrap(), Some(9));
+    // The source's event has resulted in none.
+    let (alone, before) = (Request { events: Vec::new(), ..at(12, "none") }, head(store).await);
+    assert_eq!(store.append(alone.clone()).await.unwrap().next, before);
+    assert!(store.append(alone).await.unwrap_err().is(&codes::TRACKED));
+    assert_eq!((head(store).await, recorded().await.unwrap()), (before, Some(12)));
 }
