@@ -11,6 +11,10 @@
 //! UmaDB stores events whose ids it has already, unless their condition fails: then it takes the append for a
 //! repetition and returns the first answer. Ids are unique here, so such events are stored under the same id with a
 //! suffix.
+//!
+//! Unlike there: an append without a condition that repeats an earlier one is stored once; a condition whose `after` is
+//! beyond the head is refused; an append without events is answered with the head; and an append that is stored with
+//! suffixes is not recognized when it is repeated.
 
 use std::{
     collections::BTreeSet,
@@ -120,12 +124,12 @@ impl Service {
         };
         // The range of such a read may end before the head.
         let known = if read.to.is_some() { Some(head(&self.0, ContextId::DEFAULT).await?) } else { None };
-        // The end of the latest page with events: the last page may have none.
+        // The last event that was sent: the last page may have none.
         let reached = Arc::new(AtomicU64::new(0));
         let answer = move |page, _| {
             let page = Page::unpack(page)?;
             let head = if limit.is_some() {
-                if let Some(end) = page.events.iter().map(|stored| stored.position.next().0).max() {
+                if let Some(end) = page.events.last().map(|stored| stored.position.next().0) {
                     reached.store(end, Relaxed);
                 }
                 last(reached.load(Relaxed))
@@ -207,6 +211,9 @@ fn event(
     let tags = unique_tags(event.tags.iter().map(|tag| Ok(tag.into())))?;
     let metadata: serde_json::Map<_, _> =
         event.metadata.iter().map(|entry| (entry.key.clone(), entry.value.clone().into())).collect();
+    if metadata.len() < event.metadata.len() {
+        return Err(cloudevent::Error::wrong(METADATA, "has a key twice".to_owned()));
+    }
     let metadata = (!metadata.is_empty()).then(|| (METADATA.to_owned(), serde_json::Value::from(metadata).to_string()));
     let tracking = tracking.map(|tracking| {
         let json = serde_json::json!({"source": tracking.source, "position": tracking.position});
