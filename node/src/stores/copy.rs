@@ -1,7 +1,7 @@
 //! Copies events from one store to another.
 
 use evener_core::{
-    append::{Condition, Request},
+    append::Request,
     id::{ContextId, Position},
     tracking::Tracking,
 };
@@ -83,14 +83,18 @@ pub(super) async fn store_all(
     Ok(new + store(to, request(batch, last)).await?)
 }
 
-/// Returns whether a store, which has events, has this one. The request is an append whose condition never holds: it
-/// succeeds only as the repetition of an earlier one.
-pub(super) async fn is_stored(to: &dyn EventStore, context: ContextId, event: RawEvent) -> Result<bool, ApiError> {
-    let request =
-        Request { context, events: vec![event], conditions: vec![Condition::default()], ..Request::default() };
+/// Returns whether a store has this event, or would not keep it. The request is an append with a position that is
+/// recorded already: it succeeds only as the repetition of an earlier one, or if a filter leaves nothing of it.
+pub(super) async fn is_copied(
+    to: &dyn EventStore,
+    context: ContextId,
+    event: RawEvent,
+    recorded: Tracking,
+) -> Result<bool, ApiError> {
+    let request = Request { context, events: vec![event], tracking: Some(recorded), ..Request::default() };
     match to.append(cloudevent::prepared(request)?).await {
-        Ok(appended) => Ok(appended.repeated),
-        Err(error) if error.is(&codes::CONDITION) => Ok(false),
+        Ok(_) => Ok(true),
+        Err(error) if error.is(&codes::TRACKED) => Ok(false),
         Err(error) => Err(error),
     }
 }
@@ -101,7 +105,7 @@ async fn store(to: &dyn EventStore, request: Request) -> Result<u64, ApiError> {
     while !request.events.is_empty() {
         let error = match to.append(request.clone()).await {
             Ok(appended) if appended.repeated => return Ok(0),
-            Ok(_) => return Ok(request.events.len() as u64),
+            Ok(appended) => return Ok(appended.next.0 - appended.first.0),
             Err(error) => error,
         };
         let known = error.conflict.as_deref().map(|conflict| &conflict.stored[..]).unwrap_or_default();

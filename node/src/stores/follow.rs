@@ -20,7 +20,7 @@ use tokio::{
 
 use super::{
     EventStore,
-    copy::{EVENTS_MAX, is_stored, store_all},
+    copy::{EVENTS_MAX, is_copied, store_all},
 };
 use crate::{
     codes,
@@ -223,7 +223,9 @@ impl Source<'_> {
     /// be omitted.
     async fn begin(&self, to: &dyn EventStore) -> Result<Position, ApiError> {
         let Read { context, from, .. } = self.read;
-        let Some(recorded) = to.tracked(context, recorded_name(&self.name, &self.read)).await? else { return Ok(from) };
+        let source = recorded_name(&self.name, &self.read);
+        let Some(recorded) = to.tracked(context, source.clone()).await? else { return Ok(from) };
+        let tracking = Tracking { source, position: recorded };
         // The position is recorded with an event, the one before it.
         let last = Read {
             from: Position(recorded.saturating_sub(1)),
@@ -236,7 +238,9 @@ impl Source<'_> {
         let problem = match self.store.head(context).await? {
             head if head.0 < recorded => format!("but this store has only {head} events"),
             _ => match self.store.read(last).await?.events.pop() {
-                Some(last) if is_stored(to, context, last.event.clone()).await? => return Ok(Position(recorded)),
+                Some(last) if is_copied(to, context, last.event.clone(), tracking).await? => {
+                    return Ok(Position(recorded));
+                }
                 _ => "but the event before it in this store is not in the other one".to_owned(),
             },
         };

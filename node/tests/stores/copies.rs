@@ -178,6 +178,20 @@ async fn another_selection_under_the_same_name_omits_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_copy_into_a_filter_continues_after_an_event_that_was_left_out() {
+    let (there, here) = (ephemeral().await, ephemeral().await);
+    let filtered = FilteringStore::new(here.clone(), |event| event.kind == "kept");
+    for count in 1..=3 {
+        let events = ["kept", "left out"].map(|kind| event(&format!("{kind} {count}"), kind));
+        EventStore::append(&there, request(events)).await.unwrap();
+        tokio::select! {
+            ended = follow(&there, Read::default(), &filtered, "there") => panic!("{ended:?}"),
+            () = wait_for(&here, "default", count) => {}
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn several_stores_are_followed_in_an_order_of_their_events() {
     let (berlin, paris, here) = (ephemeral().await, ephemeral().await, ephemeral().await);
     // The key of an event is its place in the order.
