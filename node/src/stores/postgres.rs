@@ -128,12 +128,17 @@ impl PostgresStore {
     /// An append that is refused changes nothing, and the transaction can continue.
     ///
     /// # Errors
-    /// Those of [`EventStore::append`].
+    /// Those of [`EventStore::append`]; or the connection is not in a transaction that sqlx has begun.
     pub async fn append_within(
         &self,
         transaction: &mut PgConnection,
         request: appends::Request,
     ) -> Result<Appended, ApiError> {
+        // Otherwise the lock would end with its statement, and concurrent appends could pass the same condition.
+        if !transaction.is_in_transaction() {
+            let error = ApiError::new(&codes::USAGE, "the connection of `append_within` is not in a transaction");
+            return Err(error.hint("pass the transaction from `pool.begin()`, or use `append`"));
+        }
         let request = checked(request)?;
         let events = request.events.clone();
         let answer = append::append(transaction, request).await.map_err(|error| unavailable(&error))?;

@@ -37,6 +37,8 @@ async fn an_append_within_a_transaction_is_stored_if_that_commits() {
     // A second program finds the tables.
     let other = PostgresStore::new(&pool).await.unwrap();
     sqlx::query("CREATE TABLE mine (id TEXT)").execute(&pool).await.unwrap();
+    let without = store.append_within(&mut pool.acquire().await.unwrap(), request([event("a", "t")])).await;
+    assert!(without.unwrap_err().is(&evener::codes::USAGE), "nothing would hold its lock");
     for commits in [false, true] {
         let mut transaction = pool.begin().await.unwrap();
         sqlx::query("INSERT INTO mine VALUES ('a')").execute(&mut *transaction).await.unwrap();
