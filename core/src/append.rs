@@ -88,6 +88,7 @@ impl<E: EventContent> Request<E> {
 
 /// Fails the append if an event that matches is at or after `marker`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Condition {
     /// The events that make the condition fail.
     pub criteria: Criteria,

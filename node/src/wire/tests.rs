@@ -173,6 +173,11 @@ fn a_misspelt_field_is_refused() {
         let error = call.parse(verb).unwrap_err();
         assert!(error.message.contains(part), "{}", error.message);
     };
+    check(
+        Verb::Append,
+        r#"{"events":[],"conditions":[{"criteria":[],"marker":0,"after":3}]}"#,
+        "unknown field `after`",
+    );
     check(Verb::Pause, r#"{"dryrun":true}"#, "unknown field `dryrun`");
     check(Verb::Release, "{}", "missing field `segment`");
     check(Verb::Retry, "{}", "one of `sequence`, `cause`");
