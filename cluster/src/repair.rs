@@ -97,7 +97,7 @@ impl StartingNode<'_> {
         // The copy would hide that the directory is an older one, with an older vote. The start refuses such a one.
         let disk = self.disk.clone();
         let Ok(end) = blocking::run(move || repair::end_of_frames(&*disk, here)).await else { return Ok(()) };
-        if rollback::is_rolled_back(self.links, &members, end.0).await {
+        if rollback::is_rolled_back(self.links, &self.members(), end.0).await {
             return Ok(());
         }
         tracing::info!(at, "this node has missed a large part of the log; copying it");
