@@ -201,7 +201,7 @@ impl Copy<'_> {
             let from = entry.bytes.saturating_sub(left);
             if self.server_has(first, from..entry.bytes, last).await? {
                 left -= entry.bytes - from;
-            } else if hash_file(self.disk, &entry.file, entry.bytes).is_ok_and(|hash| hex(hash) == entry.hash) {
+            } else if is_intact(self.disk, &entry) {
                 return Ok(false);
             } else {
                 // The file is damaged here, and is copied again.
@@ -269,7 +269,7 @@ impl Copy<'_> {
             let is_whole = is_there && self.disk.len(&file)?.unwrap_or(0) >= entry.bytes;
             let is_checked = !entry.sealed || checked < CHECKED_BYTES;
             checked += if entry.sealed { entry.bytes } else { 0 };
-            if !is_whole || is_checked && hex(hash_file(self.disk, &file, entry.bytes)?) != entry.hash {
+            if !is_whole || is_checked && !is_intact(self.disk, entry) {
                 (entry.bytes, entry.sealed) = (0, false);
             }
         }
@@ -297,12 +297,12 @@ impl Copy<'_> {
                 Err(error) if error.is(&codes::UNREADABLE) => error,
                 copied => return copied,
             };
-            let is_intact = self.damage(first, cut.entry).await.is_ok_and(|damage| damage.is_none());
+            let needs_no_repair = self.damage(first, cut.entry).await.is_ok_and(|damage| damage.is_none());
             attempts -= 1;
             if attempts == 0 {
                 return Err(error);
             }
-            if !is_intact {
+            if !needs_no_repair {
                 sleep(REPAIR_WAIT).await;
             }
         }
@@ -327,12 +327,8 @@ impl Copy<'_> {
             && verify_chunk(self.disk, first, chunk_bytes).is_empty()
             && self.server_has(first, part.end.saturating_sub(FOOTER_END_BYTES)..part.end, last).await?;
         if !is_same {
-            self.disk
-                .perform(vec![
-                    Op::Create { file: file.clone(), preallocate: 0 },
-                    Op::Truncate { file: file.clone(), len: known },
-                ])
-                .map_err(failed)?;
+            // It is not truncated first: kept backups may share it, and this copy may be interrupted.
+            self.disk.perform(vec![Op::Create { file: file.clone(), preallocate: 0 }]).map_err(failed)?;
             loop {
                 sleep_until(self.begun + Duration::from_secs_f64(self.copied as f64 / self.rate as f64)).await;
                 let (offset, bytes) = (part.offset, part.bytes.len() as u64);
@@ -347,7 +343,11 @@ impl Copy<'_> {
                     return Err(odd(OTHER_PART));
                 }
             }
-            self.disk.perform(vec![Op::SyncData { file: file.clone() }]).map_err(failed)?;
+            let is_longer = self.disk.len(&file).map_err(failed)? > Some(part.end);
+            let truncate = is_longer.then(|| Op::Truncate { file: file.clone(), len: part.end });
+            self.disk
+                .perform(truncate.into_iter().chain([Op::SyncData { file: file.clone() }]).collect())
+                .map_err(failed)?;
             if let Some(damage) = verify_chunk(self.disk, first, chunk_bytes).first() {
                 return Err(damaged_source(&file, &damage.found));
             }
@@ -356,6 +356,11 @@ impl Copy<'_> {
         self.files.insert(first, FileEntry { file, bytes: part.end, sealed: part.sealed, hash });
         Ok(part.next)
     }
+}
+
+/// Returns whether a file of a backup can be read, and has the hash in the manifest.
+fn is_intact(disk: &dyn Disk, entry: &FileEntry) -> bool {
+    hash_file(disk, &entry.file, entry.bytes).is_ok_and(|hash| hex(hash) == entry.hash)
 }
 
 /// Returns the error of a chunk that is damaged on the server, or in its new copy.

@@ -118,16 +118,13 @@ fn clear(disk: &dyn Disk) -> io::Result<()> {
 }
 
 /// Puts the files of the backup in `from` into the directory `to`, which has none. Those of sealed chunks never change,
-/// so both backups can use the same. The backup copies missing ones again.
+/// so both backups can use the same. The backup copies those again that are missing or cannot be read.
 fn share(from: &Path, to: &Path, manifest: &Manifest) -> io::Result<()> {
     for entry in &manifest.files {
         let (from, to) = (from.join(&entry.file), to.join(&entry.file));
-        if !from.try_exists()? {
-            continue;
-        }
         // Some file systems have no hard links.
-        if !entry.sealed || fs::hard_link(&from, &to).is_err() {
-            fs::copy(&from, &to)?;
+        let is_linked = entry.sealed && fs::hard_link(&from, &to).is_ok();
+        if !is_linked && fs::copy(&from, &to).is_ok() {
             File::open(&to)?.sync_all()?;
         }
     }

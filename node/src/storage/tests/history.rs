@@ -91,3 +91,19 @@ async fn p8_a_damaged_chunk_of_the_server_never_replaces_an_intact_copy() {
     assert!(back_up(&node, usize::MAX, &target).await.unwrap_err().is(&codes::UNREADABLE));
     assert!(target.image().files() == files, "the backup has changed");
 }
+
+#[tokio::test]
+async fn p8_an_interrupted_repair_of_a_file_of_a_backup_takes_no_bytes_from_it() {
+    let (node, target) = (started(&MemoryDisk::new(), Size(3 << 20)).await, disk(&DiskImage::default()));
+    append(&node, 0..170).await;
+    back_up(&node, usize::MAX, &target).await.unwrap();
+    let file = "chunks/00000000000000000000.chunk";
+    let len = target.len(file).unwrap();
+    target.perform(vec![Op::Write { file: file.into(), offset: 3_000_000, bytes: vec![0xaa; 9].into() }]).unwrap();
+    let mut calls = 0;
+    while back_up(&node, calls, &target).await.is_err() {
+        calls += 1;
+        assert!(target.len(file).unwrap() == len && calls < 20, "after {calls} requests");
+    }
+    assert!(verified(&target.image()).unwrap().ok);
+}
