@@ -207,7 +207,8 @@ codes! {
         "read the recorded position (`evener tracking SOURCE`) and continue after it",
         "An append can record the position up to which its sender has processed a source of its own. The position must \
          grow, so that a restarted program, or two programs at a time, process no part of the source twice. Nothing is \
-         stored.";
+         stored. An append without events has no ids, so it also gets this error if an earlier attempt of it has \
+         recorded the position.";
     BAD_SNAPSHOT = "EV0208" Invalid 400 "a snapshot is incomplete or does not match its stream",
         "save it with the `position` of the last event of the stream that it includes, as a read returned it",
         "A snapshot is what was derived from the events of a stream, up to one of them. It needs the stream, a name \

@@ -95,9 +95,7 @@ impl Inner {
         let request = cloudevent::prepared(request)?;
         let end = self.end(request.context).await?;
         if end == Position(0) || request.events.is_empty() {
-            if request.events.is_empty() {
-                self.check_tracking(&request).await?;
-            }
+            self.check_tracking(&request).await?;
             let appended = self.new.append(request).await?;
             return Ok(renumbered(end, appended));
         }
@@ -162,10 +160,18 @@ impl Inner {
         }))
     }
 
+    /// Returns the position of a source in the old store, which may not have the context.
+    async fn old_tracked(&self, context: ContextId, source: String) -> Result<Option<u64>, ApiError> {
+        match self.old.tracked(context, source).await {
+            Err(error) if error.is(&codes::UNKNOWN_CONTEXT) => Ok(None),
+            recorded => recorded,
+        }
+    }
+
     /// Refuses a position of a source that the old store has recorded already.
     async fn check_tracking(&self, request: &Request) -> Result<(), ApiError> {
         let Some(tracking) = &request.tracking else { return Ok(()) };
-        let recorded = self.old.tracked(request.context, tracking.source.clone()).await?;
+        let recorded = self.old_tracked(request.context, tracking.source.clone()).await?;
         match recorded.filter(|recorded| *recorded >= tracking.position) {
             Some(recorded) => {
                 let (source, position) = (tracking.source.clone(), tracking.position);
@@ -278,7 +284,7 @@ impl EventStore for SequenceStore {
     fn tracked(&self, context: ContextId, source: String) -> BoxFuture<'_, Result<Option<u64>, ApiError>> {
         Box::pin(async move {
             match self.0.new.tracked(context, source.clone()).await? {
-                None => self.0.old.tracked(context, source).await,
+                None => self.0.old_tracked(context, source).await,
                 recorded => Ok(recorded),
             }
         })

@@ -178,6 +178,17 @@ async fn another_selection_under_the_same_name_omits_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_sequence_knows_the_positions_of_sources_in_an_old_store_without_events() {
+    let (old, new) = (ephemeral().await, ephemeral().await);
+    let at = |position| Some(evener_core::tracking::Tracking { source: "queue".into(), position });
+    EventStore::append(&old, Request { tracking: at(10), ..Request::default() }).await.unwrap();
+    new.context("new").create().await.unwrap();
+    let both = SequenceStore::new(old, new);
+    assert!(both.append(Request { tracking: at(5), ..request(events(0..1)) }).await.unwrap_err().is(&codes::TRACKED));
+    InContext::new(both, "new").append(Request { tracking: at(5), ..Request::default() }).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_copy_into_a_filter_continues_after_an_event_that_was_left_out() {
     let (there, here) = (ephemeral().await, ephemeral().await);
     let filtered = FilteringStore::new(here.clone(), |event| event.kind == "kept");
