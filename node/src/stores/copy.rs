@@ -83,18 +83,18 @@ pub(super) async fn store_all(
     Ok(new + store(to, request(batch, last)).await?)
 }
 
-/// Returns whether a store has this event, or would not keep it. The request is an append with a position that is
-/// recorded already: it succeeds only as the repetition of an earlier one, or if a filter leaves nothing of it.
+/// Returns whether a store has this event; `None` if it would not keep it. The request is an append with a position that
+/// is recorded already: it succeeds only as the repetition of an earlier one, or if a filter leaves nothing of it.
 pub(super) async fn is_copied(
     to: &dyn EventStore,
     context: ContextId,
     event: RawEvent,
     recorded: Tracking,
-) -> Result<bool, ApiError> {
+) -> Result<Option<bool>, ApiError> {
     let request = Request { context, events: vec![event], tracking: Some(recorded), ..Request::default() };
     match to.append(cloudevent::prepared(request)?).await {
-        Ok(_) => Ok(true),
-        Err(error) if error.is(&codes::TRACKED) => Ok(false),
+        Ok(appended) => Ok(appended.repeated.then_some(true)),
+        Err(error) if error.is(&codes::TRACKED) => Ok(Some(false)),
         Err(error) => Err(error),
     }
 }

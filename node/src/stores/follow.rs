@@ -219,6 +219,32 @@ impl Source<'_> {
         sleep(RETRY_DELAY).await;
     }
 
+    /// Returns whether `to` has the events before a recorded position. That is recorded with a batch that ends with the
+    /// event before it, and of which a filter has kept at least one.
+    async fn was_copied_up_to(&self, to: &dyn EventStore, recorded: Tracking) -> Result<bool, ApiError> {
+        let end = Position(recorded.position);
+        let (from, limit) = (Position(0), Some(EVENTS_MAX));
+        let mut read = Read { from, to: Some(end), backwards: true, snapshot: None, limit, ..self.read.clone() };
+        let mut seen = 0;
+        while seen < EVENTS_MAX {
+            let page = self.store.read(read.clone()).await?;
+            if seen == 0 && page.events.first().is_none_or(|last| last.position.next() != end) {
+                return Ok(false);
+            }
+            for stored in page.events {
+                seen += 1;
+                if let Some(is_copied) = is_copied(to, read.context, stored.event, recorded.clone()).await? {
+                    return Ok(is_copied);
+                }
+            }
+            if page.end {
+                break;
+            }
+            (read.to, read.continues) = (Some(page.next), true);
+        }
+        Ok(false)
+    }
+
     /// Returns the first position that is not copied yet. Fails if the recorded one is of another store: events would
     /// be omitted.
     async fn begin(&self, to: &dyn EventStore) -> Result<Position, ApiError> {
@@ -226,23 +252,10 @@ impl Source<'_> {
         let source = recorded_name(&self.name, &self.read);
         let Some(recorded) = to.tracked(context, source.clone()).await? else { return Ok(from) };
         let tracking = Tracking { source, position: recorded };
-        // The position is recorded with an event, the one before it.
-        let last = Read {
-            from: Position(recorded.saturating_sub(1)),
-            to: Some(Position(recorded)),
-            backwards: false,
-            snapshot: None,
-            limit: Some(1),
-            ..self.read.clone()
-        };
         let problem = match self.store.head(context).await? {
             head if head.0 < recorded => format!("but this store has only {head} events"),
-            _ => match self.store.read(last).await?.events.pop() {
-                Some(last) if is_copied(to, context, last.event.clone(), tracking).await? => {
-                    return Ok(Position(recorded));
-                }
-                _ => "but the event before it in this store is not in the other one".to_owned(),
-            },
+            _ if self.was_copied_up_to(to, tracking).await? => return Ok(Position(recorded)),
+            _ => "but the event before it in this store is not in the other one".to_owned(),
         };
         let message = format!("{:?} was copied up to position {recorded}, {problem}", self.name);
         let hint = "another store was copied under this name, or this one was restored from an older backup: use a new \

@@ -200,6 +200,11 @@ async fn a_copy_into_a_filter_continues_after_an_event_that_was_left_out() {
             () = wait_for(&here, "default", count) => {}
         }
     }
+    let other = ephemeral().await;
+    let events = (0..7).map(|nth| event(&format!("other {nth}"), if nth == 0 { "kept" } else { "left out" }));
+    EventStore::append(&other, request(events.collect::<Vec<_>>())).await.unwrap();
+    let error = follow(&other, Read::default(), &filtered, "there").await.unwrap_err();
+    assert!(error.message.contains("is not in the other one"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
