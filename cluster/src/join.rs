@@ -192,13 +192,13 @@ fn check_no_log(disk: &dyn Disk) -> Result<(), StartError> {
     Err(StartError::Refused { reason: StartRefusal::InvalidConfig, message: why })
 }
 
-/// Checks that a node that would create a cluster does not expect an existing one. A second log with the same id would be
-/// taken for the first by backups, index files and the other members.
+/// Checks that a node that would create a cluster does not expect an existing one. A second log with the same id would
+/// be taken for the first by backups, index files and the other members.
 fn check_no_cluster_wanted(config: &Config, disk: &dyn Disk) -> Result<(), StartError> {
     let Some(wanted) = config.cluster else { return Ok(()) };
     let message = format!(
-        "{} holds no node of cluster {wanted}, and no member of it answers; give the address of one with --join, or omit \
-         --cluster to create a new cluster",
+        "{} holds no node of cluster {wanted}, and no member of it answers; give the address of one with --join, or \
+         omit --cluster to create a new cluster",
         disk.name()
     );
     Err(StartError::Refused { reason: StartRefusal::InvalidConfig, message })

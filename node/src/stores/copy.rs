@@ -83,8 +83,8 @@ pub(super) async fn store_all(
     Ok(new + store(to, request(batch, last)).await?)
 }
 
-/// Returns whether a store has this event; `None` if it would not keep it. The request is an append with a position that
-/// is recorded already: it succeeds only as the repetition of an earlier one, or if a filter leaves nothing of it.
+/// Returns whether a store has this event; `None` if it would not keep it. The request is an append with a position
+/// that is recorded already: it succeeds only as the repetition of an earlier one, or if a filter leaves nothing of it.
 pub(super) async fn is_copied(
     to: &dyn EventStore,
     context: ContextId,
