@@ -77,8 +77,8 @@ async fn a_start_with_another_clusters_checkpoint_replays_the_log() {
     for events in [45, 150] {
         let mut other = TestCluster::new(43);
         let config = other.config(1);
-        let cluster = Some(ClusterId(Uuid::from_u128(7)));
-        other.start(Config { bootstrap: true, cluster, ..config }).await.unwrap();
+        // The id of the cluster follows from this one.
+        other.start(Config { bootstrap: true, random_id: Uuid::from_u128(7), ..config }).await.unwrap();
         other.settle().await;
         for id in 0..events {
             other.append(1, 1000 + id).await.unwrap();

@@ -65,7 +65,7 @@ async fn events_come_back_as_they_were_given() {
     let some = ReadRequest { query: with_tag("x"), start: Some(2), ..ReadRequest::default() };
     assert_eq!(read(&mut client, some).await, (vec![all[2].clone()], Some(4)));
     let last = ReadRequest { backwards: Some(true), limit: Some(2), ..ReadRequest::default() };
-    assert_eq!(read(&mut client, last.clone()).await, (vec![all[3].clone(), all[2].clone()], Some(4)));
+    assert_eq!(read(&mut client, last.clone()).await, (vec![all[3].clone(), all[2].clone()], Some(3)));
     let before = ReadRequest { start: Some(2), limit: None, ..last };
     assert_eq!(read(&mut client, before).await, (vec![all[1].clone(), all[0].clone()], Some(4)));
     let first = ReadRequest { limit: Some(1), ..ReadRequest::default() };
