@@ -195,6 +195,8 @@ pub(super) struct FilePart {
     pub contents: FileRange,
     pub contexts: Vec<FileContext>,
     pub checksums: Table<BlockChecksum>,
+    /// The checksum of the places that were read when it was opened.
+    layout: u32,
     /// Whether a larger file replaces it.
     obsolete: AtomicBool,
 }
@@ -229,6 +231,7 @@ impl FilePart {
             return Err(damage("its contents are too long"));
         }
         let contents = file.read(offset, len as usize)?;
+        let layout = crc32c::crc32c(&contents);
         let contents: Contents = codec::take("the contents of an index file", &contents).map_err(io::Error::other)?;
         let Contents { cluster, first: from, next: to, term, level, contexts, checksums } = contents;
         if (from, to) != (first, next) {
@@ -238,7 +241,7 @@ impl FilePart {
         let contexts = contexts.collect::<io::Result<_>>()?;
         let contents = FileRange { cluster, first, next, term, level };
         let checksums = Table::open(&file, checksums)?;
-        Ok(Self { file, contents, contexts, checksums, obsolete: AtomicBool::new(false) })
+        Ok(Self { file, contents, contexts, checksums, layout, obsolete: AtomicBool::new(false) })
     }
 
     /// Reads those of its filters that are not in memory, unless a larger file has replaced it.
@@ -282,9 +285,13 @@ impl FilePart {
         self.obsolete.store(true, Relaxed);
     }
 
-    /// Reads and checks every page of the file.
+    /// Reads and checks every page of the file, and that it is still the one that was opened: an earlier file of the
+    /// same entries has valid pages too, and may have its tables in other places.
     pub(super) fn verify(&self) -> io::Result<()> {
-        pages::verify(&*self.file.disk, &self.file.file).map(drop)
+        pages::verify(&*self.file.disk, &self.file.file)?;
+        let now = Self::open_without_filters(self.file.disk.clone(), self.contents.first, self.contents.next)?;
+        let replaced = || Damage::new(&self.file.file, 0, "another file has replaced it").into();
+        if now.layout == self.layout { Ok(()) } else { Err(replaced()) }
     }
 }
 
