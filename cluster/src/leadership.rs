@@ -11,7 +11,7 @@
 //! | a voter does not answer | no answer for `election_max` | a slow machine answers by then |
 //! | the lack of a majority or a leader is lasting | missing for `election_max` | waiting requests fail |
 //! | there is no leader | none answers for 1.5 `election_max` | an election takes that long |
-//! | the leader cannot reach this node | no request of it for 1.5 `election_max` | it connects again by then |
+//! | the leader cannot reach this node | no request from it for 1.5 `election_max` | it connects again by then |
 //!
 //! Safety does not depend on this, only response times: Raft alone decides. The second line is the exception: it keeps
 //! the handlers of two sessions from running at the same time, see `crate::sessions`. It therefore depends on the lease
@@ -53,7 +53,7 @@ impl Leadership {
     }
 
     /// Returns the leader if it cannot reach this node.
-    pub(crate) fn unreaching_leader(&self) -> Option<NodeId> {
+    pub(crate) fn disconnected_leader(&self) -> Option<NodeId> {
         self.leader.filter(|_| self.no_decision.as_ref().is_some_and(|it| it.reason == NoDecisionReason::NotReached))
     }
 
@@ -104,7 +104,7 @@ impl NoDecision {
             NoDecisionReason::NoMajority => format!("no majority{lasts}: {answering} of {voters} voters {answers}"),
             NoDecisionReason::NoLeader(Some(_)) => format!("no leader{lasts}: the last leader does not answer"),
             NoDecisionReason::NotReached => format!(
-                "no requests of the leader{lasts}: it cannot connect to this node; check `peer_advertise` and firewalls"
+                "no request from the leader{lasts}: it cannot connect to this node; check its address and firewalls"
             ),
             NoDecisionReason::NoLeader(None) => format!("no leader{lasts}: {answering} of {voters} voters {answers}"),
         }

@@ -94,7 +94,7 @@ impl StartingNode<'_> {
         let asked = members.iter().map(async |at| self.is_far_behind(at, here).await.then(|| at.clone()));
         let mut ahead = pin!(asked.collect::<FuturesUnordered<_>>().filter_map(std::future::ready));
         let Some(at) = timeout(CATCH_UP_WAIT, ahead.next()).await.ok().flatten() else { return Ok(()) };
-        // The copy would hide that the directory is an older one, with an older vote. The start refuses such a one.
+        // Copying would hide a rolled-back directory, whose vote is stale. The start refuses that directory later.
         let disk = self.disk.clone();
         let Ok(end) = blocking::run(move || repair::end_of_frames(&*disk, here)).await else { return Ok(()) };
         if rollback::is_rolled_back(self.links, &self.members(), end.0).await {

@@ -16,7 +16,7 @@ const CONFIRM_DELAY: Duration = Duration::from_secs(1);
 const LOAD_BYTES_MIN: u64 = 256 << 10;
 /// How often that happens at most.
 const LOADS_PER_SECOND_MAX: u64 = 16;
-/// The bytes of the index that are checked for one request: as many as a chunk usually has.
+/// The maximum index bytes verified per request: the default chunk size, so it takes about as long as one chunk.
 const VERIFIED_BYTES: u64 = 64 << 20;
 
 /// Checks the files until the node stops.
@@ -40,9 +40,9 @@ pub(crate) async fn run(node: Cluster) {
 }
 
 impl Cluster {
-    /// Checks and repairs the next of the files that are not chunks, without a limit of the rate: the index from byte
-    /// `offset` on, as if its files were one, and at 0 also all small files. Returns the names of the damaged ones, and
-    /// the next offset; `None` at the end.
+    /// Verifies and repairs files other than chunks, without a rate limit. `offset` counts bytes across all index
+    /// files; at 0, the identity, vote, watermark and checkpoints are verified too. Returns the names of the damaged
+    /// files, and the next offset, or `None` at the end.
     ///
     /// # Errors
     ///

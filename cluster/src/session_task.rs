@@ -68,8 +68,8 @@ async fn begin(node: &Cluster, nth: u64) -> Lease {
             Ok(other) => tracing::warn!(node = %node.me(), ?other, "no session for this node yet"),
             Err(error) => tracing::debug!(node = %node.me(), %error, "no session for this node yet"),
         }
-        // Such a node proposes nothing and gets no entries, so nothing else would tell it of its removal.
-        let unreached = node.leadership.borrow().unreaching_leader();
+        // A node that the leader cannot reach has no other way to learn that it was removed.
+        let unreached = node.leadership.borrow().disconnected_leader();
         if let Some(leader) = unreached {
             node.links.check_admission(leader).await;
             sleep(node.config.raft.election_min).await;

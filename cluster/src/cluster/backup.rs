@@ -87,7 +87,9 @@ impl Cluster {
     ) -> io::Result<Option<ChunkPart>> {
         let first = || self.journal.chunks().first().map(|chunk| chunk.first);
         match chunk.or_else(first) {
-            Some(chunk) => self.journal.read_chunk(chunk, offset, last, bytes_max).inspect_err(|_| self.suspect(chunk)),
+            Some(chunk) => {
+                self.journal.read_chunk(chunk, offset, last, bytes_max).inspect_err(|_| self.start_repair(chunk))
+            }
             None => Ok(None),
         }
     }
@@ -100,18 +102,18 @@ impl Cluster {
     /// The disk fails.
     pub fn verify_chunk(&self, part: &ChunkPart) -> io::Result<(u128, Option<String>)> {
         let hash =
-            hash_file(&*self.disk, &chunk_file(part.chunk), part.end).inspect_err(|_| self.suspect(part.chunk))?;
+            hash_file(&*self.disk, &chunk_file(part.chunk), part.end).inspect_err(|_| self.start_repair(part.chunk))?;
         // Frames after the part may be incomplete, because they are being written.
         let damage = verify_chunk(&*self.disk, part.chunk, self.chunk_bytes());
         let damage = damage.into_iter().find(|damage| damage.offset < part.end);
         if damage.is_some() {
-            self.suspect(part.chunk);
+            self.start_repair(part.chunk);
         }
         Ok((hash, damage.map(|damage| damage.to_string())))
     }
 
     /// Makes the journal verify a chunk: it records damage, which starts the repair.
-    fn suspect(&self, chunk: LogIndex) {
+    fn start_repair(&self, chunk: LogIndex) {
         let _ = self.journal.verify_chunk(chunk);
     }
 }

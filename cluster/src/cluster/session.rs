@@ -55,7 +55,7 @@ impl Cluster {
         let renew = Renew { node: self.me(), session };
         let leadership = self.leadership.borrow().clone();
         // A node that gets no entries must leave its segments to others.
-        match leadership.leader.filter(|_| leadership.unreaching_leader().is_none()) {
+        match leadership.leader.filter(|_| leadership.disconnected_leader().is_none()) {
             None => Renewed::NotLeader,
             Some(leader) if leader == self.me() => self.serve_renew(renew),
             Some(leader) => {

@@ -35,13 +35,13 @@ pub const BACKUP_RATE: u64 = 64 << 20;
 /// The bytes of earlier sealed chunks that a backup reads again, to find damage on its disk: a second of work.
 const CHECKED_BYTES: u64 = 1 << 30;
 
-/// The bytes at the end of what was copied that are compared with the cluster's log. That is more than the longest
-/// entry, so they have the time at which one was made, which differs between histories.
+/// The bytes at the end of a backup that are compared with the cluster's log. This exceeds the longest entry, so it
+/// includes an entry's timestamp, which differs between histories.
 const COMPARED_BYTES: u64 = 2 << 20;
 
-/// The bytes at the end of a sealed chunk that identify it: they have the hash of all others.
+/// The bytes at the end of a sealed chunk that identify it: they contain the hash of the chunk.
 const FOOTER_END_BYTES: u64 = 64;
-/// The fault of an answer that does not fit its request.
+/// The error text for an answer that does not match its request.
 const OTHER_PART: &str = "it is another part than was asked for";
 
 /// How often a chunk is copied if it is damaged, and how long the server gets to repair it before the next time.
@@ -218,7 +218,7 @@ impl Copy<'_> {
     ///
     /// # Errors
     ///
-    /// Also if they differ and the server's chunk is damaged: then it is not known.
+    /// The bytes cannot be read; or they differ and the server's chunk is damaged, so the answer is unknown.
     async fn server_has(&self, first: LogIndex, mut bytes: Range<u64>, last: u64) -> Result<bool, ApiError> {
         let file = chunk_file(first);
         while !bytes.is_empty() {
