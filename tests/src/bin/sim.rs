@@ -1,25 +1,80 @@
-//! One simulated run in its own process: `sim --seed N [--seconds N] [--trace]`.
-//!
-//! The exit status is 0 if every promise held, 1 if one was broken, and 2 if the run was invalid.
+//! The simulator's command line: one run (`--seed N`), or a soak of many (`--for 10m`).
 
-use std::{process::ExitCode, time::Duration};
+use std::{
+    io,
+    num::NonZero,
+    path::PathBuf,
+    process::ExitCode,
+    time::{Duration, Instant},
+};
 
-use evener_tests::sim::{plan::Plan, report::Verdict, run};
+use clap::Parser;
+use evener_tests::sim::{case::Case, plan::Plan, report::Verdict, run, soak::Soak};
+use tokio::signal::unix::{SignalKind, signal};
+
+/// The exit status after a panic, as for a panic of the main thread.
+const PANICKED: i32 = 101;
+
+/// Run whole nodes under faults in virtual time
+#[derive(Parser)]
+#[command(
+    after_help = "Exit status: 0 if every promise held, 1 if one was broken, 2 if the run was invalid, 101 after \
+                        a panic. EVENER_LOG=info shows the logs of the nodes."
+)]
+struct Args {
+    /// Run this seed; with --for, begin at this seed instead of a random one
+    #[arg(long, required_unless_present = "duration")]
+    seed: Option<u64>,
+    /// Inject faults for this many virtual seconds
+    #[arg(long, default_value_t = 60)]
+    seconds: u64,
+    /// Print the trace on stderr
+    #[arg(long, conflicts_with = "duration")]
+    trace: bool,
+    /// Print a summary as JSON, and the report on stderr
+    #[arg(long, conflicts_with = "duration")]
+    json: bool,
+    /// Run fresh seeds for this much real time, such as 10m
+    #[arg(long = "for", value_parser = duration)]
+    duration: Option<Duration>,
+    /// Run this many seeds at a time [default: one per core]
+    #[arg(long, requires = "duration")]
+    jobs: Option<NonZero<usize>>,
+    /// Count a seed as hung after this much real time
+    #[arg(long, value_parser = duration, default_value = "10m", requires = "duration")]
+    timeout: Duration,
+    /// Keep the output of failing seeds in this directory
+    #[arg(long, default_value = "target/soak", requires = "duration")]
+    output: PathBuf,
+}
+
+fn duration(text: &str) -> Result<Duration, jiff::Error> {
+    text.parse::<jiff::SignedDuration>()?.try_into()
+}
 
 fn main() -> ExitCode {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    let value = |flag: &str| {
-        let at = args.iter().position(|arg| arg == flag)?;
-        Some(args.get(at + 1).and_then(|number| number.parse().ok()).expect("the flag has a number"))
-    };
-    let seed = value("--seed").expect("--seed N is required");
-    let plan = Plan::new(seed, Duration::from_secs(value("--seconds").unwrap_or(60)));
+    let args = Args::parse();
+    let seed = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
+    let Some(duration) = args.duration else { return run_one(&args, Case::new(seed, args.seconds)) };
+    soak(&args, seed, duration).unwrap_or_else(|error| {
+        eprintln!("failed to run seeds with their output in {}: {error}", args.output.display());
+        ExitCode::FAILURE
+    })
+}
+
+fn run_one(args: &Args, case: Case) -> ExitCode {
     if let Ok(filter) = std::env::var("EVENER_LOG") {
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).without_time().init();
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr).without_time().init();
     }
-    let started = std::time::Instant::now();
-    let report = run::run(plan, args.iter().any(|arg| arg == "--trace"));
-    print!("{report}");
+    exit_on_panic(case);
+    let started = Instant::now();
+    let report = run::run(Plan::new(case), args.trace);
+    if args.json {
+        eprint!("{report}");
+        println!("{}", serde_json::to_string(&report.summary()).expect("a summary is plain data"));
+    } else {
+        print!("{report}");
+    }
     let took = started.elapsed().as_secs_f64();
     eprintln!("{:.0} times as fast as real time ({took:.1} s)", report.virtual_time.as_secs_f64() / took);
     match report.verdict() {
@@ -27,4 +82,31 @@ fn main() -> ExitCode {
         Verdict::Broken => ExitCode::from(1),
         Verdict::Invalid => ExitCode::from(2),
     }
+}
+
+/// Makes a panic in any task fail the run. The runtime would catch it, and the cluster might recover without the task.
+fn exit_on_panic(case: Case) {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print(panic);
+        eprintln!("  repeat: {}", case.command());
+        std::process::exit(PANICKED);
+    }));
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn soak(args: &Args, first: u64, duration: Duration) -> io::Result<ExitCode> {
+    let jobs = args.jobs.map_or_else(std::thread::available_parallelism, Ok)?.get();
+    let (program, output) = (std::env::current_exe()?, args.output.clone());
+    let soak = Soak { program, duration, jobs, timeout: args.timeout, output };
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let interrupted = async {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    };
+    let tally = soak.run((first..=u64::MAX).map(|seed| Case::new(seed, args.seconds)), interrupted).await?;
+    print!("{tally}");
+    Ok(if tally.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

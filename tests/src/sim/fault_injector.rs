@@ -1,6 +1,6 @@
 //! Injects the faults of a run as its plan says, and counts those that took effect.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use evener_cluster::{
     Config,
@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::{
+    counts::Counts,
     handlers::HandlerContext,
     machine::Machine,
     plan::{FaultKind, Plan},
@@ -34,7 +35,7 @@ pub struct FaultInjector {
     /// The state that all handlers share.
     pub handler_context: HandlerContext,
     /// The number of faults that took effect, by kind.
-    pub effective_faults: Arc<Mutex<BTreeMap<FaultKind, u64>>>,
+    pub effective_faults: Arc<Mutex<Counts<FaultKind>>>,
     /// The reasons why processes did not start.
     pub failures: Arc<Mutex<Vec<String>>>,
 }
@@ -101,7 +102,7 @@ impl FaultInjector {
             }
         };
         if took_effect {
-            *self.effective_faults.lock().entry(kind).or_default() += 1;
+            self.effective_faults.lock().add(kind, 1);
         }
     }
 

@@ -11,9 +11,12 @@
 //! other runs of recorded seeds.
 
 pub mod run;
+pub mod soak;
 
+pub mod case;
 pub mod plan;
 pub mod report;
+pub mod tally;
 
 pub mod client;
 pub mod fault_injector;
@@ -22,5 +25,6 @@ pub mod machine;
 pub mod operators;
 pub mod turnover;
 
+pub mod counts;
 pub mod sim_rng;
 pub mod trace;

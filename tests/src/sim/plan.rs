@@ -7,10 +7,12 @@
 
 use std::time::Duration;
 
-use super::sim_rng::SimRng;
+use serde::{Deserialize, Serialize};
+
+use super::{case::Case, sim_rng::SimRng};
 
 /// A kind of fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FaultKind {
     /// A machine loses power: unsynced writes may be lost, sector by sector.
     PowerCut,
@@ -86,9 +88,10 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Creates the plan of a seed.
+    /// Creates the plan of a case.
     #[must_use]
-    pub fn new(seed: u64, safety: Duration) -> Self {
+    pub fn new(case: Case) -> Self {
+        let (seed, safety) = (case.seed, Duration::from_secs(case.seconds));
         let mut rng = SimRng::new(seed).derive("plan");
         let mut kinds: Vec<_> = FAULT_KINDS.into_iter().filter(|_| rng.once_in(2)).collect();
         if kinds.is_empty() {
@@ -109,6 +112,12 @@ impl Plan {
             chunk_bytes: rng.pick(&[64 << 10, 128 << 10, 1 << 20]),
         }
     }
+
+    /// Returns the case from which the plan follows.
+    #[must_use]
+    pub fn case(&self) -> Case {
+        Case::new(self.seed, self.safety.as_secs())
+    }
 }
 
 #[cfg(test)]
@@ -117,7 +126,7 @@ mod tests {
 
     #[test]
     fn each_kind_of_fault_occurs_in_about_half_of_the_seeds_and_at_least_one_in_each() {
-        let plans: Vec<_> = (0..400).map(|seed| Plan::new(seed, Duration::from_secs(60))).collect();
+        let plans: Vec<_> = (0..400).map(|seed| Plan::new(Case::new(seed, 60))).collect();
         assert!(plans.iter().all(|plan| !plan.kinds.is_empty()));
         for kind in FAULT_KINDS {
             let on = plans.iter().filter(|plan| plan.kinds.contains(&kind)).count();

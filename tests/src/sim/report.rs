@@ -1,8 +1,13 @@
 //! The result of a run.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
-use super::plan::{FaultKind, Plan};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    counts::Counts,
+    plan::{FaultKind, Plan},
+};
 use crate::oracle::Violation;
 
 /// The minimum rate of acknowledgements in a valid run.
@@ -24,15 +29,26 @@ pub struct Report {
     /// The number of handled events, counted per processor.
     pub handled: u64,
     /// The number of faults that took effect, by kind.
-    pub effective_faults: BTreeMap<FaultKind, u64>,
+    pub effective_faults: Counts<FaultKind>,
     /// The virtual time of the run.
     pub virtual_time: Duration,
     /// The number of lines in the trace, and their hash.
     pub trace: (u64, u64),
 }
 
+/// The figures of a run that a soak adds up.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Summary {
+    /// The verdict.
+    pub verdict: Verdict,
+    /// The virtual time of the run.
+    pub virtual_seconds: u64,
+    /// The number of faults that took effect, by kind.
+    pub faults: Counts<FaultKind>,
+}
+
 /// The verdict on a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
     /// Every promise held under faults and load.
     Held,
@@ -47,7 +63,7 @@ impl Report {
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         let seconds = self.plan.safety.as_secs();
-        let effective_faults: u64 = self.effective_faults.values().sum();
+        let effective_faults = self.effective_faults.total();
         if !self.violations.is_empty() {
             Verdict::Broken
         } else if self.acknowledged < seconds * ACKNOWLEDGED_PER_SECOND_MIN
@@ -59,29 +75,27 @@ impl Report {
         }
     }
 
-    /// Returns the command that repeats the run.
+    /// Returns the figures that a soak adds up.
     #[must_use]
-    pub fn command(&self) -> String {
-        let (seed, seconds) = (self.plan.seed, self.plan.safety.as_secs());
-        format!("cargo run -p evener-tests --bin sim -- --seed {seed} --seconds {seconds} --trace")
+    pub fn summary(&self) -> Summary {
+        let (virtual_seconds, faults) = (self.virtual_time.as_secs(), self.effective_faults.clone());
+        Summary { verdict: self.verdict(), virtual_seconds, faults }
     }
 }
 
 impl std::fmt::Display for Report {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let effective_faults: Vec<_> =
-            self.effective_faults.iter().map(|(kind, count)| format!("{kind:?} {count}")).collect();
         writeln!(
             f,
-            "seed {} {:?}: {} acknowledged, {} events, {} handled in {:.0} virtual s; effective faults: {}; \
+            "{} {:?}: {} acknowledged, {} events, {} handled in {:.0} virtual s; effective faults: {}; \
              {} lines of trace {:016x}",
-            self.plan.seed,
+            self.plan.case(),
             self.verdict(),
             self.acknowledged,
             self.events,
             self.handled,
             self.virtual_time.as_secs_f64(),
-            effective_faults.join(", "),
+            self.effective_faults,
             self.trace.0,
             self.trace.1,
         )?;
@@ -89,7 +103,7 @@ impl std::fmt::Display for Report {
             writeln!(f, "  {violation}")?;
         }
         if self.verdict() != Verdict::Held {
-            writeln!(f, "  repeat: {}", self.command())?;
+            writeln!(f, "  repeat: {}", self.plan.case().command())?;
         }
         Ok(())
     }
@@ -98,16 +112,23 @@ impl std::fmt::Display for Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sim::case::Case;
+
+    fn kills(count: u64) -> Counts<FaultKind> {
+        let mut faults = Counts::default();
+        faults.add(FaultKind::Kill, count);
+        faults
+    }
 
     #[test]
     fn a_run_with_too_little_load_or_faults_is_invalid_and_one_with_a_violation_is_broken() {
         let mut report = Report {
-            plan: Plan::new(1, Duration::from_secs(60)),
+            plan: Plan::new(Case::new(1, 60)),
             violations: Vec::new(),
             acknowledged: 600,
             events: 600,
             handled: 0,
-            effective_faults: BTreeMap::from([(FaultKind::Kill, 6)]),
+            effective_faults: kills(6),
             virtual_time: Duration::from_secs(80),
             trace: (1, 1),
         };
@@ -115,7 +136,7 @@ mod tests {
         report.acknowledged = 599;
         assert_eq!(report.verdict(), Verdict::Invalid);
         report.acknowledged = 600;
-        report.effective_faults = BTreeMap::from([(FaultKind::Kill, 5)]);
+        report.effective_faults = kills(5);
         assert_eq!(report.verdict(), Verdict::Invalid);
         report.violations.push(Violation { promise: "P1", what: "x".into() });
         assert_eq!(report.verdict(), Verdict::Broken);

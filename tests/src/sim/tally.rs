@@ -1,0 +1,60 @@
+//! The totals of a soak.
+
+use std::{fmt, time::Duration};
+
+use super::{
+    case::Case,
+    counts::Counts,
+    plan::FaultKind,
+    report::{Summary, Verdict},
+};
+
+/// How the process of a run ended.
+#[derive(Clone, Debug)]
+pub struct Outcome {
+    /// The result of the run; `None` after a panic or a hang.
+    pub summary: Option<Summary>,
+    /// Why the run failed, if it did.
+    pub failure: Option<String>,
+}
+
+/// The totals of a soak.
+#[derive(Debug, Default)]
+pub struct Tally {
+    /// The real time that the soak took.
+    pub real_time: Duration,
+    runs: u64,
+    invalid: u64,
+    virtual_seconds: u64,
+    faults: Counts<FaultKind>,
+    failures: Vec<(Case, String)>,
+}
+
+impl Tally {
+    /// Counts a run.
+    pub fn add(&mut self, case: Case, outcome: Outcome) {
+        self.runs += 1;
+        self.failures.extend(outcome.failure.map(|failure| (case, failure)));
+        let Some(summary) = outcome.summary else { return };
+        self.invalid += u64::from(summary.verdict == Verdict::Invalid);
+        self.virtual_seconds += summary.virtual_seconds;
+        self.faults.merge(summary.faults);
+    }
+
+    /// Returns whether no run has failed.
+    #[must_use]
+    pub fn passed(&self) -> bool {
+        self.failures.is_empty()
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { runs, invalid, faults, failures, .. } = self;
+        let (minutes, hours) = (self.real_time.as_secs_f64() / 60.0, self.virtual_seconds as f64 / 3600.0);
+        writeln!(f, "{runs} seeds in {minutes:.1} min of real time: {hours:.1} simulated hours")?;
+        writeln!(f, "effective faults: {faults}")?;
+        writeln!(f, "{} failing seeds; {invalid} with too few faults or appends to prove anything", failures.len())?;
+        failures.iter().try_for_each(|(case, failure)| writeln!(f, "{case}: {failure}\n  repeat: {}", case.command()))
+    }
+}
