@@ -8,6 +8,7 @@ use std::{io, sync::Arc};
 
 use bytes::Bytes;
 
+mod blocks;
 mod direct;
 mod file;
 mod job_queue;
@@ -22,7 +23,11 @@ mod memory;
 pub use file::FileDisk;
 
 #[cfg(any(test, feature = "testing"))]
-pub use self::{faulty::FaultyDisk, image::DiskImage, memory::MemoryDisk};
+pub use self::{
+    faulty::FaultyDisk,
+    image::{DiskImage, GarbledSector},
+    memory::MemoryDisk,
+};
 
 /// Called once with the result.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
@@ -106,7 +111,11 @@ impl Op {
     /// failed sync the content of the disk is unknown.
     pub(crate) fn waits_for_space(&self, error: &io::Error) -> bool {
         let full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-        full && !matches!(self, Self::SyncData { .. } | Self::SyncDir { .. })
+        full && !self.is_sync()
+    }
+
+    pub(crate) fn is_sync(&self) -> bool {
+        matches!(self, Self::SyncData { .. } | Self::SyncDir { .. })
     }
 }
 

@@ -1,36 +1,20 @@
 //! Appends that bypass the page cache (`O_DIRECT`), for the log.
 //!
 //! They take no memory from the cache, which is left to the index and to events that are read. They also allow writing
-//! zeros ahead at little cost: a sync of blocks that were only allocated has to write metadata too, and takes twice as
-//! long as one of blocks that were written before.
+//! zeros ahead at little cost. `blocks.rs` decides which blocks an append writes.
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path, sync::Arc};
 
 use bytes::Bytes;
 
-/// The alignment of offsets, lengths and memory.
-const BLOCK_BYTES: usize = 4 << 10;
-/// Zeros are written ahead only while appends are shorter on average: they double the bytes that the disk writes, and
-/// longer appends share the cost of metadata among more events.
-const SHORT_APPEND_BYTES: usize = 12 << 10;
-/// The zeros that are written at a time.
-const ZEROS_BYTES: u64 = 256 << 10;
+use super::blocks::BlockAppender;
 
 /// The file that is being appended to.
 pub(super) struct DirectFile {
     /// Its name in the data directory.
     pub name: String,
     pub file: Arc<File>,
-    /// The end of its last whole block.
-    len: u64,
-    /// The end of the last append.
-    end: u64,
-    /// The bytes before `end` in the same block.
-    last_block: Vec<u8>,
-    /// The end of the blocks that were written.
-    written: u64,
-    /// The moving average of the bytes of an append.
-    average: usize,
+    blocks: BlockAppender,
     buffer: Vec<u8>,
 }
 
@@ -38,51 +22,23 @@ impl DirectFile {
     /// Opens a file for appends from `end` on. `cached` is the same file, opened as usual.
     pub(super) fn open(directory: &Path, name: &str, cached: &File, end: u64) -> io::Result<Self> {
         let file = open_direct(&directory.join(name))?;
-        let len = file.metadata()?.len() / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
-        let mut last_block = vec![0; (end % BLOCK_BYTES as u64) as usize];
-        let start = end - last_block.len() as u64;
-        cached.read_exact_at(&mut last_block, start)?;
-        Ok(Self {
-            name: name.to_owned(),
-            file: Arc::new(file),
-            len,
-            end,
-            last_block,
-            written: end,
-            average: SHORT_APPEND_BYTES,
-            buffer: Vec::new(),
-        })
+        let read = |offset, len| {
+            let mut bytes = vec![0; len];
+            cached.read_exact_at(&mut bytes, offset).map(|()| bytes)
+        };
+        let blocks = BlockAppender::new(file.metadata()?.len(), end, read)?;
+        Ok(Self { name: name.to_owned(), file: Arc::new(file), blocks, buffer: Vec::new() })
     }
 
     /// Returns whether an append at this place follows the last one.
     pub(super) fn ends_at(&self, name: &str, offset: u64) -> bool {
-        self.name == name && self.end == offset
+        self.name == name && self.blocks.end() == offset
     }
 
     /// Writes the whole blocks that have these bytes. Returns `false`, and writes nothing, if the file would grow.
     pub(super) fn append(&mut self, parts: &[Bytes]) -> io::Result<bool> {
-        let bytes: usize = parts.iter().map(Bytes::len).sum();
-        let (from, end) = (self.end - self.last_block.len() as u64, self.end + bytes as u64);
-        let mut to = end.next_multiple_of(BLOCK_BYTES as u64);
-        if to > self.len {
-            return Ok(false);
-        }
-        self.average = (self.average * 15 + bytes) / 16;
-        if to > self.written && self.average < SHORT_APPEND_BYTES {
-            to = self.len.min(to + ZEROS_BYTES);
-        }
-        let (buffer, len) = (&mut self.buffer, (to - from) as usize);
-        buffer.clear();
-        buffer.reserve(len + BLOCK_BYTES);
-        let start = buffer.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
-        buffer.resize(start, 0);
-        buffer.extend_from_slice(&self.last_block);
-        parts.iter().for_each(|part| buffer.extend_from_slice(part));
-        self.last_block.clear();
-        self.last_block.extend_from_slice(&buffer[buffer.len() - (end % BLOCK_BYTES as u64) as usize..]);
-        buffer.resize(start + len, 0);
-        self.file.write_all_at(&buffer[start..], from)?;
-        (self.end, self.written) = (end, self.written.max(to));
+        let Some((offset, blocks)) = self.blocks.append(parts, &mut self.buffer) else { return Ok(false) };
+        self.file.write_all_at(blocks, offset)?;
         Ok(true)
     }
 }
@@ -103,7 +59,10 @@ mod tests {
     use proptest::{collection::vec, prelude::*};
 
     use super::*;
-    use crate::disk::{Disk, FileDisk, Op};
+    use crate::disk::{
+        Disk, DiskImage, FileDisk, Op,
+        blocks::{BLOCK_BYTES, SHORT_APPEND_BYTES},
+    };
 
     /// What happens to a file that is appended to.
     #[derive(Clone, Debug)]
@@ -131,7 +90,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(80))]
 
-        /// The file is read after each step, so that its end is in the page cache while it is written.
+        /// The file is read after each step, so that its end is in the page cache while it is written. A simulated
+        /// disk gets the same operations.
         #[test]
         fn p1_appends_equal_writes_in_place(steps in steps(), len in 0..400_000_usize, is_direct: bool) {
             let home = tempfile::tempdir().unwrap();
@@ -141,6 +101,8 @@ mod tests {
             }
             let create = || Op::Create { file: name(), preallocate: len as u64 };
             disk.perform(vec![create()]).unwrap();
+            let mut simulated = DiskImage::default();
+            simulated.perform(create()).unwrap();
             let mut model: Vec<u8> = Vec::new();
             for (byte, step) in (1..).zip(steps) {
                 let (file, end) = (name(), model.len());
@@ -164,10 +126,12 @@ mod tests {
                         }
                     }
                 }
+                ops.iter().for_each(|op| simulated.perform(op.clone()).unwrap());
                 disk.perform(ops).unwrap();
                 let mut expected = model.clone();
                 expected.resize(len.max(model.len()), 0);
                 prop_assert!(std::fs::read(home.path().join(name())).unwrap() == expected, "after step {}", byte);
+                prop_assert!(simulated.files() == [(name(), expected)], "simulated, after step {}", byte);
             }
         }
     }

@@ -1,11 +1,11 @@
-//! A disk in memory with faults on demand: power cuts and failing writes and syncs. It records its operations, so
-//! that a run can be interrupted at each of them.
+//! A disk in memory with faults on demand: power cuts, changed bytes, slow syncs, and failing writes and syncs. It
+//! records its operations, so that a run can be interrupted at each of them.
 
 use std::{io, sync::Arc};
 
 use parking_lot::Mutex;
 
-use super::{Disk, DiskImage, Done, MemoryDisk, Op, Scheduler, Space};
+use super::{Disk, DiskImage, Done, GarbledSector, MemoryDisk, Op, Scheduler, Space};
 
 /// A disk with faults on demand. Clones refer to the same disk.
 #[derive(Clone)]
@@ -63,6 +63,39 @@ impl FaultyDisk {
         self.successor(self.image().crash(seed))
     }
 
+    /// Cuts the power as [`FaultyDisk::crash`] does, and also returns the sectors that this has garbled. See
+    /// [`DiskImage::crash_garbling`].
+    #[must_use]
+    pub fn crash_garbling(&self, seed: u64) -> (Self, Vec<GarbledSector>) {
+        self.disk.kill();
+        let (image, garbled) = self.disk.with_image(|image| image.crash_garbling(seed));
+        (self.successor(image), garbled)
+    }
+
+    /// Returns whether [`FaultyDisk::crash_garbling`] has a write to garble now.
+    pub fn has_chunk_write_in_flight(&self) -> bool {
+        self.disk.with_image(|image| image.has_chunk_write_in_flight())
+    }
+
+    /// Changes its content, whether a process uses it or not: see [`DiskImage::flip`], [`DiskImage::misdirect`] and
+    /// [`DiskImage::revert`]. `fault` must not use this disk.
+    pub fn corrupt<T>(&self, fault: impl FnOnce(&mut DiskImage) -> T) -> T {
+        self.disk.with_image(fault)
+    }
+
+    /// Kills the process, and returns a disk with the content `image`, such as an older copy of this one.
+    #[must_use]
+    pub fn restore(&self, image: DiskImage) -> Self {
+        self.disk.kill();
+        self.successor(image)
+    }
+
+    /// Makes each submitted sync wait for `scheduler` too, on this disk and on those that succeed it. The writes before
+    /// the sync stay in flight for that time.
+    pub fn set_sync_scheduler(&self, scheduler: Scheduler) {
+        self.disk.set_sync_scheduler(Some(scheduler));
+    }
+
     /// Kills the process but not the machine: no performed operation is lost.
     #[must_use]
     pub fn kill(&self) -> Self {
@@ -73,6 +106,7 @@ impl FaultyDisk {
     fn successor(&self, image: DiskImage) -> Self {
         let next = Self::new(image, self.scheduler.clone());
         next.disk.set_capacity(self.disk.capacity());
+        next.disk.set_sync_scheduler(self.disk.sync_scheduler());
         next
     }
 
@@ -128,5 +162,31 @@ impl Disk for FaultyDisk {
 
     fn name(&self) -> String {
         "faulty".into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_syncs_wait_for_the_scheduler_of_syncs_also_after_a_restart() {
+        let first = FaultyDisk::new(DiskImage::default(), Arc::new(|job| job()));
+        let (sender, syncs) = std::sync::mpsc::channel();
+        first.set_sync_scheduler(Arc::new(move |job| sender.send(job).unwrap()));
+        let (disk, file) = (first.restore(DiskImage::default()), || "chunks/a".to_owned());
+        let ops = vec![
+            Op::Create { file: file(), preallocate: 4096 },
+            Op::Append { file: file(), offset: 0, parts: vec!["frame".into()] },
+            Op::SyncData { file: file() },
+            Op::SyncDir { dir: "chunks".into() },
+        ];
+        disk.submit(ops, Box::new(Result::unwrap));
+        assert_eq!((disk.performed(), disk.has_chunk_write_in_flight()), (2, true));
+        for performed in [3, 4] {
+            syncs.try_recv().unwrap()();
+            assert_eq!((disk.performed(), disk.has_chunk_write_in_flight()), (performed, false));
+        }
+        assert!(syncs.try_recv().is_err());
     }
 }

@@ -2,10 +2,21 @@
 //!
 //! Each unsynced sector, change of a file's length and change of a directory survives or is lost independently. That is
 //! stricter than any file system, so data that survives here survives on real disks.
+//!
+//! An append writes the same whole blocks as on the real disk.
 
-use std::{collections::BTreeMap, io, sync::Arc};
+mod faults;
 
-use super::{Op, SECTOR_BYTES};
+use std::{collections::BTreeMap, io, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+
+use super::{
+    Op, SECTOR_BYTES,
+    blocks::{BLOCK_BYTES, BlockAppender},
+};
+
+pub use faults::GarbledSector;
 
 type Sector = Arc<[u8; SECTOR_BYTES]>;
 
@@ -20,6 +31,8 @@ pub struct DiskImage {
     dir_changes: Vec<DirChange>,
     files: BTreeMap<u64, File>,
     next_file: u64,
+    /// The file of the last append, as long as nothing else has changed it. This is memory of the process.
+    appending: Option<(String, BlockAppender)>,
 }
 
 /// An unsynced change of a directory.
@@ -35,6 +48,8 @@ struct File {
     live: Content,
     durable: Content,
     pending: Vec<FileChange>,
+    /// The blocks of each unsynced write that is not atomic.
+    in_flight: Vec<Range<u64>>,
 }
 
 /// An unsynced change of a file.
@@ -66,17 +81,19 @@ impl DiskImage {
                     file.change(FileChange::Len(preallocate));
                 }
             }
-            Op::Write { file, offset, bytes } => self.file(&file)?.write(offset, &bytes),
-            Op::Append { file, offset, parts } => self.file(&file)?.write(offset, &parts.concat()),
+            Op::Write { file, offset, bytes } => self.change_file(&file)?.write(offset, &bytes),
+            Op::Append { file, offset, parts } => self.append(file, offset, &parts)?,
             Op::SyncData { file } => self.file(&file)?.sync(),
             Op::SyncDir { dir } => self.sync_dir(&dir),
-            Op::Truncate { file, len } => self.file(&file)?.change(FileChange::Len(len)),
+            Op::Truncate { file, len } => self.change_file(&file)?.change(FileChange::Len(len)),
             Op::Rename { from, to } => {
+                self.appending.take_if(|(name, _)| *name == from || *name == to);
                 let file = self.live.remove(&from).ok_or(io::ErrorKind::NotFound)?;
                 self.live.insert(to.clone(), file);
                 self.dir_changes.push(DirChange::Rename { from, to, file });
             }
             Op::Remove { file } => {
+                self.appending.take_if(|(name, _)| *name == file);
                 if self.live.remove(&file).is_some() {
                     self.dir_changes.push(DirChange::Unlink { name: file });
                 }
@@ -132,15 +149,6 @@ impl DiskImage {
         self.live.iter().map(|(name, file)| (name.clone(), bytes(file))).collect()
     }
 
-    /// Flips a bit of a file, durably, as bit rot does.
-    pub fn flip(&mut self, file: &str, offset: u64, bit: u8) {
-        let mut byte = self.read(file, offset, 1).expect("a byte of a file");
-        byte[0] ^= 1 << bit;
-        let file = self.file(file).expect("a file");
-        file.write(offset, &byte);
-        file.sync();
-    }
-
     /// Returns what a power cut leaves. Seed 0 loses all unsynced changes, seed 1 none, any other a random subset.
     #[must_use]
     pub fn crash(&self, seed: u64) -> Self {
@@ -156,9 +164,37 @@ impl DiskImage {
             let file = &self.files[id];
             let mut content = file.durable.clone();
             file.pending.iter().filter(|_| rng.survives()).for_each(|change| content.apply(change));
-            image.files.insert(*id, File { live: content.clone(), durable: content, pending: Vec::new() });
+            image.files.insert(*id, File::synced(content));
         }
         image
+    }
+
+    /// Forgets what the process that has written this image had in memory.
+    pub(super) fn end_process(&mut self) {
+        self.appending = None;
+    }
+
+    /// Appends as the real disk does: whole blocks, unless the file would grow or its last block cannot be read.
+    fn append(&mut self, name: String, offset: u64, parts: &[Bytes]) -> io::Result<()> {
+        let len = self.len(&name).ok_or(io::ErrorKind::NotFound)?;
+        let last = self.appending.take().filter(|(last, blocks)| *last == name && blocks.end() == offset);
+        let open = || BlockAppender::new(len, offset, |offset, len| self.read(&name, offset, len)).ok();
+        let mut buffer = Vec::new();
+        if let Some(mut appender) = last.map(|(_, appender)| appender).or_else(open)
+            && let Some((from, blocks)) = appender.append(parts, &mut buffer)
+        {
+            self.file(&name)?.write(from, blocks);
+            self.appending = Some((name, appender));
+        } else {
+            self.file(&name)?.write(offset, &parts.concat());
+        }
+        Ok(())
+    }
+
+    /// Returns a file to change it otherwise than by an append.
+    fn change_file(&mut self, name: &str) -> io::Result<&mut File> {
+        self.appending.take_if(|(last, _)| last == name);
+        self.file(name)
     }
 
     fn file(&mut self, name: &str) -> io::Result<&mut File> {
@@ -211,19 +247,31 @@ impl DirChange {
 }
 
 impl File {
+    fn synced(content: Content) -> Self {
+        Self { live: content.clone(), durable: content, ..Self::default() }
+    }
+
     fn write(&mut self, offset: u64, bytes: &[u8]) {
         let end = offset + bytes.len() as u64;
         if end > self.live.len {
             self.change(FileChange::Len(end));
+        }
+        // The page cache writes whole blocks too.
+        if end > SECTOR_BYTES as u64 && !bytes.is_empty() {
+            self.in_flight.push(offset - offset % BLOCK_BYTES as u64..end.next_multiple_of(BLOCK_BYTES as u64));
         }
         let (mut at, mut rest) = (offset, bytes);
         while !rest.is_empty() {
             let number = at / SECTOR_BYTES as u64;
             let within = (at % SECTOR_BYTES as u64) as usize;
             let (now, later) = rest.split_at(rest.len().min(SECTOR_BYTES - within));
-            let mut sector = self.live.sectors.get(&number).map_or([0; SECTOR_BYTES], |sector| **sector);
-            sector[within..within + now.len()].copy_from_slice(now);
-            self.change(FileChange::Sector(number, Arc::new(sector)));
+            let old = self.live.sector(number);
+            // Most of the blocks of an append are unchanged: the kept bytes and the zeros.
+            if old[within..within + now.len()] != *now {
+                let mut sector = *old;
+                sector[within..within + now.len()].copy_from_slice(now);
+                self.change(FileChange::Sector(number, Arc::new(sector)));
+            }
             at += now.len() as u64;
             rest = later;
         }
@@ -238,11 +286,16 @@ impl File {
     }
 
     fn sync(&mut self) {
+        self.in_flight.clear();
         self.pending.drain(..).for_each(|change| self.durable.apply(&change));
     }
 }
 
 impl Content {
+    fn sector(&self, number: u64) -> &[u8; SECTOR_BYTES] {
+        self.sectors.get(&number).map_or(&[0; SECTOR_BYTES], |sector| sector)
+    }
+
     fn apply(&mut self, change: &FileChange) {
         match change {
             FileChange::Sector(number, sector) => {
@@ -296,21 +349,26 @@ impl Rng {
         if self.seed < 2 {
             return self.seed == 1;
         }
+        // The share of survivors depends on the seed.
+        self.below(8) < 1 + self.seed % 7
+    }
+
+    fn below(&mut self, end: u64) -> u64 {
+        self.next() % end
+    }
+
+    fn next(&mut self) -> u64 {
         // splitmix64
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut random = self.state;
         random = (random ^ (random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         random = (random ^ (random >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        random ^= random >> 31;
-        // The share of survivors depends on the seed.
-        random % 8 < 1 + self.seed % 7
+        random ^ (random >> 31)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
 
     fn image(ops: &[Op]) -> DiskImage {

@@ -26,6 +26,8 @@ struct Shared {
     image: Mutex<DiskImage>,
     queue: Mutex<Queue>,
     scheduler: Scheduler,
+    /// The scheduler that each submitted sync passes in addition, if any.
+    sync_scheduler: Mutex<Option<Scheduler>>,
     fault_hook: Mutex<Option<FaultHook>>,
     /// The limit of the total bytes, if any.
     capacity: Mutex<Option<u64>>,
@@ -39,6 +41,8 @@ struct Queue {
     running: bool,
     /// Whether the first operation waits for space.
     stalled: bool,
+    /// Whether the first operation is a sync that was passed to the scheduler of syncs.
+    sync_scheduled: bool,
     killed: bool,
 }
 
@@ -62,11 +66,13 @@ impl MemoryDisk {
     }
 
     /// Creates a disk with the content `image`; each operation is a job for `scheduler`.
-    pub fn with(image: DiskImage, scheduler: Scheduler) -> Self {
+    pub fn with(mut image: DiskImage, scheduler: Scheduler) -> Self {
+        image.end_process();
         let shared = Shared {
             image: Mutex::new(image),
             queue: Mutex::default(),
             scheduler,
+            sync_scheduler: Mutex::default(),
             fault_hook: Mutex::default(),
             capacity: Mutex::default(),
             writes: AtomicU64::new(0),
@@ -77,6 +83,18 @@ impl MemoryDisk {
 
     pub(super) fn set_fault_hook(&self, fault_hook: FaultHook) {
         *self.shared.fault_hook.lock() = Some(fault_hook);
+    }
+
+    pub(super) fn set_sync_scheduler(&self, scheduler: Option<Scheduler>) {
+        *self.shared.sync_scheduler.lock() = scheduler;
+    }
+
+    pub(super) fn sync_scheduler(&self) -> Option<Scheduler> {
+        self.shared.sync_scheduler.lock().clone()
+    }
+
+    pub(super) fn with_image<T>(&self, access: impl FnOnce(&mut DiskImage) -> T) -> T {
+        access(&mut self.shared.image.lock())
     }
 
     /// Limits the total bytes of all files. Operations that wait for space continue if there is enough.
@@ -146,6 +164,14 @@ impl Shared {
     /// Performs the next operation, and reports the end of a list of them.
     fn step(self: &Arc<Self>) {
         let mut queue = self.queue.lock();
+        let is_sync = queue.waiting.front().and_then(|(ops, _)| ops.front()).is_some_and(Op::is_sync);
+        let is_new_sync = is_sync && !std::mem::take(&mut queue.sync_scheduled);
+        if let Some(scheduler) = is_new_sync.then(|| self.sync_scheduler.lock().clone()).flatten() {
+            queue.sync_scheduled = true;
+            drop(queue);
+            let next = self.clone();
+            return scheduler(Box::new(move || next.step()));
+        }
         let Some((ops, _)) = queue.waiting.front_mut() else {
             queue.running = false;
             return;
