@@ -10,6 +10,7 @@ mod parts;
 mod replay;
 mod reshape;
 mod test_cluster;
+mod unnamed;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -161,6 +162,7 @@ fn disturb(cluster: &mut TestCluster, disturbance: Disturbance) {
                 cluster.slow.insert(NodeId(node));
             }
         }
+        Disturbance::LoseNames(_) if !unnamed::can_lack_names(cluster) => {}
         Disturbance::LoseNames(node) => drop(cluster.unnamed.insert(NodeId(node), 3)),
         Disturbance::TakeStep(which) => {
             let enabled = cluster.enabled();
