@@ -16,10 +16,12 @@
 //! writes, and a full chunk stays full. Until the chunk is sealed, the file is longer than its frames: the rest is
 //! preallocated zeros. Nothing in a chunk is produced by one node alone.
 
+use std::io;
+
 use evener_core::id::LogIndex;
 
 use crate::{
-    disk::Op,
+    disk::{Disk, Op},
     error::Damage,
     frame::{FRAME_BYTES_MAX, Frame, FrameError},
 };
@@ -106,6 +108,17 @@ fn header_checksum(header: &[u8; CHUNK_HEADER_BYTES]) -> u32 {
 /// Returns the operation that creates the file of a chunk, preallocated for its frames.
 pub(crate) fn create(first: LogIndex, chunk_bytes: u64) -> Op {
     Op::Create { file: chunk_file(first), preallocate: chunk_bytes }
+}
+
+/// Reads bytes of a chunk that were written: a shorter or a missing file is damaged.
+pub(crate) fn read_written(disk: &dyn Disk, first: LogIndex, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    let file = chunk_file(first);
+    disk.read(&file, offset, len).map_err(|error| match error.kind() {
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound => {
+            Damage::new(file, offset, format!("{len} bytes were written here and are missing: {error}")).into()
+        }
+        _ => error,
+    })
 }
 
 /// Returns the damage of an invalid frame.

@@ -23,6 +23,8 @@
 //!      -4      4  "SEAL"
 //! ```
 
+use std::ops::Range;
+
 use evener_core::{
     id::{ContextId, LogIndex, Position, Term},
     time::Timestamp,
@@ -34,7 +36,7 @@ use crate::{
     disk::SECTOR_BYTES,
     frame::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES},
     varint,
-    verdict::{ACCEPTED_MAX, Verdict, decode_accepted, encode_accepted},
+    verdict::{ACCEPTED_MAX, Verdict, decode_accepted, encode_accepted, skip_accepted},
 };
 
 const MAGIC: &[u8; 8] = b"EVNRFOOT";
@@ -46,6 +48,8 @@ const HASH_AND_TRAILER_BYTES: usize = 24;
 pub(crate) const TRAILER_BYTES: usize = 8;
 /// The shortest footer.
 pub(crate) const FOOTER_BYTES_MIN: usize = FIXED_BYTES + HASH_AND_TRAILER_BYTES;
+/// What is wrong with a footer whose checksum matches, as a faulty build would write it.
+pub(crate) const INCONSISTENT: &str = "its footer is inconsistent";
 
 /// The footer of a sealed chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +62,23 @@ pub(crate) struct Footer {
     pub verdicts: Vec<Verdict>,
     /// xxh3-128 of the file up to the hash.
     pub hash: u128,
+}
+
+/// The parts of a footer that do not grow with its frames.
+pub(crate) struct Summary {
+    first: LogIndex,
+    /// The index after the last frame.
+    pub next: LogIndex,
+    /// The offset of the footer.
+    offset: u32,
+    /// The first index of each term.
+    pub terms: Vec<(LogIndex, Term)>,
+    /// xxh3-128 of the file up to the hash.
+    pub hash: u128,
+    /// The bytes of the rows of contexts.
+    contexts: Range<usize>,
+    /// The bytes of the rows of frames.
+    pub rows: Range<usize>,
 }
 
 struct ContextRow {
@@ -164,6 +185,11 @@ pub(crate) fn is_fully_written(offset: u64, bytes: &[u8]) -> bool {
 
 /// Decodes the footer at `offset` of the chunk whose first frame is `first`.
 pub(crate) fn decode(first: LogIndex, offset: u64, bytes: &[u8]) -> Result<Footer, String> {
+    summarize(first, offset, bytes)?.decode(bytes)
+}
+
+/// Verifies the checksum of a footer as [`decode`] does, and decodes all but the rows of its frames.
+pub(crate) fn summarize(first: LogIndex, offset: u64, bytes: &[u8]) -> Result<Summary, String> {
     let u32_at = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
     if bytes.len() < FOOTER_BYTES_MIN || &bytes[..8] != MAGIC || u32_at(8) as usize != bytes.len() {
         return Err("there is no footer here".into());
@@ -176,33 +202,60 @@ pub(crate) fn decode(first: LogIndex, offset: u64, bytes: &[u8]) -> Result<Foote
     if version != VERSION || bytes[18..20] != [0; 2] {
         return Err(format!("the format {version} of its footer is unknown to this build; start a newer build"));
     }
-    parse(first, offset, bytes).ok_or_else(|| "its footer is inconsistent".into())
+    parse_summary(first, offset, bytes).ok_or_else(|| INCONSISTENT.into())
 }
 
-fn parse(first: LogIndex, offset: u32, bytes: &[u8]) -> Option<Footer> {
+impl Summary {
+    /// Decodes the rest of the footer that it summarizes.
+    pub(crate) fn decode(self, bytes: &[u8]) -> Result<Footer, String> {
+        parse_rows(self, bytes).ok_or_else(|| INCONSISTENT.into())
+    }
+}
+
+/// Removes the row of a frame from the front of `rows`, and returns the length of the frame.
+pub(crate) fn take_frame_bytes(rows: &mut &[u8]) -> Option<u32> {
+    let length = take_length(rows)?;
+    // The time, the context and the number of events.
+    (0..3).try_for_each(|_| varint::decode(rows).map(drop)).ok()?;
+    skip_accepted(rows).ok()?;
+    Some(length as u32)
+}
+
+fn take_length(rows: &mut &[u8]) -> Option<u64> {
+    varint::decode(rows).ok().filter(|length| (FRAME_HEADER_BYTES as u64..=FRAME_BYTES_MAX as u64).contains(length))
+}
+
+fn parse_summary(first: LogIndex, offset: u32, bytes: &[u8]) -> Option<Summary> {
     let u32_at = |at: usize| Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
     let u64_at = |at: usize| Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
     let body = bytes.len() - HASH_AND_TRAILER_BYTES;
     let (frames, contexts, terms) = (u32_at(20)? as usize, u32_at(24)? as usize, u32_at(28)? as usize);
     let contexts = FIXED_BYTES..rows_end(FIXED_BYTES, contexts, 20, body)?;
     let terms = contexts.end..rows_end(contexts.end, terms, 16, body)?;
-    let terms_read = terms.clone().step_by(16).map(|at| Some((LogIndex(u64_at(at)?), Term(u64_at(at + 8)?))));
+    let rows = terms.end..body;
+    let terms = terms.step_by(16).map(|at| Some((LogIndex(u64_at(at)?), Term(u64_at(at + 8)?))));
+    let terms = terms.collect::<Option<Vec<_>>>()?;
+    let next = LogIndex(first.0.checked_add(frames as u64)?);
+    // A row has at least five bytes.
+    let frames_fit = frames <= rows.len() / 5 && frames <= offset as usize / FRAME_HEADER_BYTES;
+    let has_all_terms = terms.first()?.0 == first && terms.last()?.0 < next && terms.is_sorted_by(|a, b| a.0 < b.0);
+    let hash = u128::from_le_bytes(bytes[body..body + 16].try_into().ok()?);
+    (frames_fit && has_all_terms).then_some(Summary { first, next, offset, terms, hash, contexts, rows })
+}
+
+fn parse_rows(summary: Summary, bytes: &[u8]) -> Option<Footer> {
+    let Summary { first, next, offset, terms, hash, contexts, rows } = summary;
+    let u32_at = |at: usize| Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
+    let u64_at = |at: usize| Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
     let mut heads = contexts
         .step_by(20)
         .map(|at| Some((ContextId(u32_at(at)?), Position(u64_at(at + 4)?), u64_at(at + 12)?)))
         .collect::<Option<Vec<_>>>()?;
-    let mut rest = &bytes[terms.end..body];
-    // A row has at least five bytes.
-    if frames > rest.len() / 5 {
-        return None;
-    }
+    let (mut rest, frames) = (&bytes[rows], (next.0 - first.0) as usize);
     let (mut ends, mut verdicts) = (Vec::with_capacity(frames), Vec::with_capacity(frames));
     let (mut end, mut recorded, mut accepted_left) = (CHUNK_HEADER_BYTES as u64, u64_at(32)?, ACCEPTED_MAX);
     for number in 0..frames {
-        let length = varint::decode(&mut rest).ok()?;
-        if !(FRAME_HEADER_BYTES as u64..=FRAME_BYTES_MAX as u64).contains(&length) {
-            return None;
-        }
+        let length = take_length(&mut rest)?;
         end += length;
         recorded = recorded.checked_add(varint::decode(&mut rest).ok()?)?;
         let row = usize::try_from(varint::decode(&mut rest).ok()?).ok()?;
@@ -224,13 +277,7 @@ fn parse(first: LogIndex, offset: u32, bytes: &[u8]) -> Option<Footer> {
         head.0 = head.0.checked_add(u64::from(events))?;
     }
     let whole = rest.is_empty() && end == u64::from(offset) && heads.iter().all(|(_, _, left)| *left == 0);
-    let hash = u128::from_le_bytes(bytes[body..body + 16].try_into().ok()?);
-    (whole && recorded == u64_at(40)?).then_some(Footer {
-        ends,
-        terms: terms_read.collect::<Option<_>>()?,
-        verdicts,
-        hash,
-    })
+    (whole && recorded == u64_at(40)?).then_some(Footer { ends, terms, verdicts, hash })
 }
 
 fn rows_end(start: usize, rows: usize, bytes: usize, end_max: usize) -> Option<usize> {
@@ -335,6 +382,21 @@ mod tests {
         hash.update(&[9; 122]);
         let (bytes, _) = encode(LogIndex(7), &ends, &terms, &verdicts, hash).unwrap();
         assert_eq!(decode(LogIndex(7), 122, &bytes).unwrap().verdicts, verdicts);
+    }
+
+    #[test]
+    fn a_summary_does_not_decode_the_rows_of_frames() {
+        let (mut bytes, hash) = encoded();
+        let rows = summarize(LogIndex(7), 240, &bytes).unwrap().rows;
+        let mut rest = &bytes[rows.clone()];
+        assert!(std::iter::from_fn(|| take_frame_bytes(&mut rest)).eq([40, 50, 36, 42, 40]));
+        bytes[rows].fill(0xff);
+        assert!(summarize(LogIndex(7), 240, &bytes).is_err(), "the checksum covers them");
+        let sum = checksum(LogIndex(7), 240, &bytes);
+        bytes[12..16].copy_from_slice(&sum.to_le_bytes());
+        let summary = summarize(LogIndex(7), 240, &bytes).unwrap();
+        assert_eq!((summary.next, &summary.terms, summary.hash), (LogIndex(12), &sample().1, hash));
+        assert_eq!(summary.decode(&bytes), Err(INCONSISTENT.into()));
     }
 
     #[test]

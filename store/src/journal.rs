@@ -25,14 +25,16 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
     checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint, SavedCheckpoint},
-    chunk::{CHUNK_HEADER_BYTES, chunk_file, damaged_frame, is_full},
+    chunk::{CHUNK_HEADER_BYTES, chunk_file, damaged_frame, is_full, read_written},
     disk::{Disk, Done, Space},
     error::{Damage, OpenError},
     footer,
     frame::{FRAME_BYTES_MAX, Frame, FrameError, FrameLocation},
-    log::{Chunk, Phase},
+    log::{Chunk, Extent, Phase},
+    offsets::SealedOffsets,
     recovery::{self, AcceptCheckpoint, Recovered},
     scan::{Scan, ScanStep},
+    sealed::SealedChunk,
     settings::JournalSettings,
     verdict::Verdict,
     writer::{Effects, Input, Writer},
@@ -63,6 +65,7 @@ struct Inner {
     disk: Arc<dyn Disk>,
     chunk_bytes: u64,
     writer: Mutex<Writer>,
+    offsets: SealedOffsets,
     /// The verdicts of the sealed chunk that was read last, by its first index.
     footer: Mutex<Option<(LogIndex, Arc<Vec<Verdict>>)>>,
     /// The chunks in which a read has found damage.
@@ -92,6 +95,7 @@ impl Journal {
             disk,
             chunk_bytes: settings.chunk_bytes,
             writer: Mutex::new(writer),
+            offsets: SealedOffsets::default(),
             footer: Mutex::default(),
             damaged: Mutex::default(),
             on_damage: OnceLock::new(),
@@ -192,7 +196,7 @@ impl Journal {
         let writer = self.inner.writer.lock();
         let info = |chunk: &Chunk| {
             let (bytes, hash) = match chunk.phase {
-                Phase::Sealed { hash, bytes } => (bytes, Some(hash)),
+                Phase::Sealed(SealedChunk { hash, bytes, .. }) => (bytes, Some(hash)),
                 Phase::Open | Phase::Sealing => (chunk.end(), None),
             };
             ChunkInfo { first: chunk.first, last: LogIndex(chunk.next().0 - 1), bytes, hash }
@@ -203,27 +207,24 @@ impl Journal {
     /// Returns how many bytes the chunks of the log take on disk, footers included.
     #[must_use]
     pub fn log_bytes(&self) -> u64 {
-        let bytes = |chunk: &Chunk| match chunk.phase {
-            Phase::Sealed { bytes, .. } => bytes,
-            Phase::Open | Phase::Sealing => chunk.end(),
-        };
+        let bytes = |chunk: &Chunk| chunk.sealed().map_or(chunk.end(), |sealed| sealed.bytes);
         self.inner.writer.lock().log.chunks.iter().map(bytes).sum()
     }
 
     /// Returns the verdict of a frame, or `None` if it is not applied.
     pub fn verdict(&self, index: LogIndex) -> io::Result<Option<Verdict>> {
-        let (chunk, end, bytes) = {
+        let chunk = {
             let writer = self.inner.writer.lock();
             let Some(chunk) = writer.log.chunk_of(index) else { return Ok(None) };
-            let Phase::Sealed { bytes, .. } = chunk.phase else {
+            let Some(sealed) = chunk.sealed() else {
                 let first = writer.verdicts.front().map_or(LogIndex(u64::MAX), |verdict| verdict.index);
                 let number = index.0.checked_sub(first.0);
                 return Ok(number.and_then(|number| writer.verdicts.get(number as usize).cloned()));
             };
-            (chunk.first, chunk.end(), bytes)
+            sealed
         };
-        let verdicts = self.inner.sealed_verdicts(chunk, end, bytes)?;
-        Ok(verdicts.get((index.0 - chunk.0) as usize).cloned())
+        let verdicts = self.inner.sealed_verdicts(&chunk)?;
+        Ok(verdicts.get((index.0 - chunk.first.0) as usize).cloned())
     }
 
     /// Records the verdicts of applied frames, and seals the chunks that are full: see [`record`](Self::record).
@@ -279,19 +280,14 @@ impl Journal {
     fn check_replayed(&self, verdicts: &[Verdict]) -> io::Result<()> {
         let mut rest = verdicts;
         while let Some(first) = rest.first() {
-            let (chunk, next, end, bytes) = {
-                let writer = self.inner.writer.lock();
-                let Some(chunk) = writer.log.chunk_of(first.index) else { return Ok(()) };
-                let Phase::Sealed { bytes, .. } = chunk.phase else { return Ok(()) };
-                (chunk.first, chunk.next(), chunk.end(), bytes)
-            };
-            let sealed = self.inner.sealed_verdicts(chunk, end, bytes)?;
-            let (here, later) = rest.split_at(rest.partition_point(|verdict| verdict.index < next));
-            let recorded = |verdict: &Verdict| sealed.get((verdict.index.0 - chunk.0) as usize);
+            let Some(chunk) = self.sealed_chunk_of(first.index) else { return Ok(()) };
+            let sealed = self.inner.sealed_verdicts(&chunk)?;
+            let (here, later) = rest.split_at(rest.partition_point(|verdict| verdict.index < chunk.next));
+            let recorded = |verdict: &Verdict| sealed.get((verdict.index.0 - chunk.first.0) as usize);
             let differs = |verdict: &&Verdict| !recorded(verdict).is_some_and(|sealed| sealed.agrees_with(verdict));
             if let Some(verdict) = here.iter().find(differs) {
                 let found = "its footer records another result of applying the frame";
-                return Err(Damage::new(chunk_file(chunk), end, found).with_frame(verdict.index).into());
+                return Err(Damage::new(chunk_file(chunk.first), chunk.end, found).with_frame(verdict.index).into());
             }
             rest = later;
         }
@@ -345,7 +341,7 @@ impl Journal {
         let chunks = self.inner.writer.lock().log.chunks.clone();
         for chunk in chunks {
             match chunk.phase {
-                Phase::Sealed { bytes, .. } => self.inner.verify_sealed(chunk, bytes)?,
+                Phase::Sealed(sealed) => self.inner.verify_sealed(&sealed)?,
                 Phase::Open | Phase::Sealing => {
                     let mut from = chunk.first;
                     while let Some(last) = self.read(from, chunk.next(), FRAME_BYTES_MAX)?.last() {
@@ -376,6 +372,12 @@ impl Journal {
     /// Returns why the journal has stopped, or `None` while it runs.
     pub fn stopped(&self) -> Option<String> {
         self.inner.writer.lock().failed.clone()
+    }
+
+    /// Returns the number of frame offsets for which the log has memory.
+    #[cfg(test)]
+    pub(crate) fn offsets_in_log(&self) -> usize {
+        self.inner.writer.lock().log.chunks.iter().map(|chunk| chunk.ends.capacity()).sum()
     }
 
     fn step(&self, input: Input) {
@@ -476,20 +478,9 @@ impl Inner {
         Completions(completions)
     }
 
-    /// Reads bytes of a chunk that were written: a shorter or a missing file is damaged.
-    fn read_bytes(&self, file: &str, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-        self.disk.read(file, offset, len).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound => {
-                Damage::new(file, offset, format!("{len} bytes were written here and are missing: {error}")).into()
-            }
-            _ => error,
-        })
-    }
-
     /// Reads adjacent frames from a chunk and checks each.
-    fn read_frames(&self, location: FrameLocation, len: usize, first: LogIndex) -> io::Result<Vec<Frame>> {
-        let file = chunk_file(location.chunk);
-        let bytes = Bytes::from(self.read_bytes(&file, location.offset, len)?);
+    fn read_frames(&self, Extent { location, len, first }: Extent) -> io::Result<Vec<Frame>> {
+        let bytes = Bytes::from(read_written(&*self.disk, location.chunk, location.offset, len)?);
         let mut frames = Vec::new();
         let (mut at, mut index) = (0, first);
         while at < bytes.len() {
@@ -504,48 +495,54 @@ impl Inner {
         Ok(frames)
     }
 
-    fn sealed_verdicts(&self, chunk: LogIndex, end: u64, bytes: u64) -> io::Result<Arc<Vec<Verdict>>> {
-        if let Some((_, verdicts)) = self.footer.lock().as_ref().filter(|(first, _)| *first == chunk) {
+    fn sealed_verdicts(&self, chunk: &SealedChunk) -> io::Result<Arc<Vec<Verdict>>> {
+        if let Some((_, verdicts)) = self.footer.lock().as_ref().filter(|(first, _)| *first == chunk.first) {
             return Ok(verdicts.clone());
         }
-        let file = chunk_file(chunk);
-        let read = self.read_bytes(&file, end, (bytes - end) as usize);
-        let decode =
-            |read: Vec<u8>| footer::decode(chunk, end, &read).map_err(|found| Damage::new(&file, end, found).into());
-        let verdicts = Arc::new(self.noting_damage(chunk, read.and_then(decode))?.verdicts);
-        *self.footer.lock() = Some((chunk, verdicts.clone()));
+        let (footer, _) = self.noting_damage(chunk.first, chunk.read_footer(&*self.disk))?;
+        let verdicts = Arc::new(footer.verdicts);
+        *self.footer.lock() = Some((chunk.first, verdicts.clone()));
         Ok(verdicts)
     }
 
-    /// Checks that a sealed chunk has exactly the footer that follows from its frames and verdicts.
-    fn verify_sealed(&self, chunk: Chunk, bytes: u64) -> io::Result<()> {
-        let (first, end, file) = (chunk.first, chunk.end(), chunk_file(chunk.first));
-        let read = self.read_bytes(&file, end, (bytes - end) as usize)?;
-        let footer = footer::decode(first, end, &read).map_err(|found| Damage::new(&file, end, found))?;
-        let sealing = SealInput { first, ends: chunk.ends, terms: footer.terms, verdicts: footer.verdicts, hash: None };
+    /// Checks that a sealed chunk has exactly the footer that follows from its frames and verdicts. Returns the damage
+    /// that comes first in the file, which nodes compare.
+    fn verify_sealed(&self, chunk: &SealedChunk) -> io::Result<()> {
+        let SealedChunk { first, next, end, .. } = *chunk;
+        let footer = chunk.read_footer(&*self.disk);
+        let (footer, read) = footer.or_else(|error| self.hash_frames(first, next, end, &[]).and(Err(error)))?;
+        let sealing =
+            SealInput { first, ends: footer.ends, terms: footer.terms, verdicts: footer.verdicts, hash: None };
         let (made, _) = self.footer_of(&sealing)?;
         if made != read {
-            return Err(Damage::new(&file, end, "its footer does not match its frames").into());
+            return Err(chunk.damaged_footer("its footer does not match its frames"));
         }
         Ok(())
     }
 
     /// Encodes the footer of a chunk. Unless its hash is known, reads it and checks each frame.
     fn footer_of(&self, sealing: &SealInput) -> io::Result<(Vec<u8>, u128)> {
-        let hash = sealing.hash.clone().map_or_else(|| self.hash_frames(sealing.first, &sealing.ends), Ok)?;
+        let hash = sealing.hash.clone().map_or_else(|| self.hash_frames_ending(sealing.first, &sealing.ends), Ok)?;
         footer::encode(sealing.first, &sealing.ends, &sealing.terms, &sealing.verdicts, hash).map_err(io::Error::other)
     }
 
     /// Reads and checks the header of a chunk and the frames that end at these offsets, and returns their hash.
-    fn hash_frames(&self, first: LogIndex, ends: &[u32]) -> io::Result<Xxh3> {
+    fn hash_frames_ending(&self, first: LogIndex, ends: &[u32]) -> io::Result<Xxh3> {
+        let end = ends.last().copied().unwrap_or(0);
+        self.hash_frames(first, LogIndex(first.0 + ends.len() as u64), end.into(), ends)
+    }
+
+    /// Reads and checks the header of a chunk and its frames before `next`, which end at `end`, and returns their hash.
+    /// `ends` are the offsets at which the frames end, as far as they are known.
+    fn hash_frames(&self, first: LogIndex, next: LogIndex, end: u64, ends: &[u32]) -> io::Result<Xxh3> {
         let file = chunk_file(first);
-        let header = self.read_bytes(&file, 0, CHUNK_HEADER_BYTES)?;
+        let header = read_written(&*self.disk, first, 0, CHUNK_HEADER_BYTES)?;
         crate::chunk::decode_header(first, &header)?;
         let mut hash = Xxh3::new();
         hash.update(&header);
-        let end = u64::from(ends.last().copied().unwrap_or(0)).min(self.disk.len(&file)?.unwrap_or(0));
+        let end = end.min(self.disk.len(&file)?.unwrap_or(0));
         let mut scan = Scan::new(&*self.disk, first, end).yielding();
-        for frame_end in ends {
+        for number in 0..(next.0 - first.0) as usize {
             let (location, index) = (scan.location, scan.next);
             let damage = |error| Err(damaged_frame(first, location.offset, index, &error).into());
             match scan.step()? {
@@ -553,7 +550,7 @@ impl Inner {
                 ScanStep::Invalid(error) => return damage(error),
                 ScanStep::WrongIndex(_) => return damage(FrameError::Empty),
             }
-            if scan.location.offset != u64::from(*frame_end) {
+            if ends.get(number).is_some_and(|end| scan.location.offset != u64::from(*end)) {
                 let found = "the frame here had another length when it was written";
                 return Err(Damage::new(file, location.offset, found).with_frame(index).into());
             }

@@ -1,11 +1,11 @@
 //! Bytes on disk: the Raft log, which is also the event log, the vote of a node, and the checkpoints of its state.
 //!
 //! Read in this order: the interface to the disk ([`disk`]); the formats ([`frame`], [`chunk`], `footer`, and the
-//! small files `watermark`, `vote`, [`identity`], [`checkpoint`]); the log in memory (`log`); the order of writes
-//! (`writer`); recovery at a start ([`recovery`]), verification at rest ([`verify`]), and repair ([`repair`]); the
-//! handle for users ([`journal`]). Then the encoding of an entry ([`payload`], [`codec`]), the index of events
-//! ([`index`]), reading events ([`events`]), and the history that conditions of appends are checked against
-//! ([`history`]).
+//! small files `watermark`, `vote`, [`identity`], [`checkpoint`]); the log in memory (`log`), and what is read on
+//! demand (`sealed`, `offsets`); the order of writes (`writer`); recovery at a start ([`recovery`]), verification at
+//! rest ([`verify`]), and repair ([`repair`]); the handle for users ([`journal`]). Then the encoding of an entry
+//! ([`payload`], [`codec`]), the index of events ([`index`]), reading events ([`events`]), and the history that
+//! conditions of appends are checked against ([`history`]).
 
 pub mod disk;
 pub mod error;
@@ -24,13 +24,16 @@ mod small;
 pub mod vote;
 mod watermark;
 
+mod cache;
 pub mod derived;
 pub mod journal;
 mod log;
+mod offsets;
 pub mod patch;
 pub mod recovery;
 pub mod repair;
 mod scan;
+mod sealed;
 mod settings;
 pub mod verify;
 mod writer;

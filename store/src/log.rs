@@ -1,5 +1,5 @@
-//! The log in memory: the location of each frame, the recent frames, and which frames are hidden. It changes at once;
-//! the disk follows.
+//! The log in memory: its chunks and terms, the location of each frame in unsealed chunks, the recent frames, and which
+//! frames are hidden. It changes at once; the disk follows. Nothing in it grows with the frames of sealed chunks.
 
 use std::collections::VecDeque;
 
@@ -8,14 +8,15 @@ use evener_core::id::{LogIndex, Term};
 use crate::{
     chunk::{CHUNK_HEADER_BYTES, is_full},
     frame::{Frame, FrameLocation},
+    sealed::SealedChunk,
 };
 
-/// The table of one chunk: four bytes per frame.
+/// A chunk of the log.
 #[derive(Clone, Debug)]
 pub(crate) struct Chunk {
     /// The index of its first frame.
     pub first: LogIndex,
-    /// The end offset of each frame.
+    /// The end offset of each frame until it is sealed; from then on only its footer has them.
     pub ends: Vec<u32>,
     /// Its phase.
     pub phase: Phase,
@@ -28,7 +29,7 @@ pub(crate) enum Phase {
     /// Its footer is being written.
     Sealing,
     /// It never changes again.
-    Sealed { hash: u128, bytes: u64 },
+    Sealed(SealedChunk),
 }
 
 impl Chunk {
@@ -37,20 +38,34 @@ impl Chunk {
     }
 
     pub(crate) fn end(&self) -> u64 {
-        self.ends.last().map_or(CHUNK_HEADER_BYTES as u64, |end| u64::from(*end))
+        match self.phase {
+            Phase::Sealed(sealed) => sealed.end,
+            Phase::Open | Phase::Sealing => self.ends.last().map_or(CHUNK_HEADER_BYTES as u64, |end| u64::from(*end)),
+        }
     }
 
     /// Returns the index after its last frame.
     pub(crate) fn next(&self) -> LogIndex {
-        LogIndex(self.first.0 + self.ends.len() as u64)
+        self.sealed().map_or(LogIndex(self.first.0 + self.ends.len() as u64), |sealed| sealed.next)
     }
 
-    /// Returns the start offset of frame `index`, which must be in the chunk or its next frame.
-    pub(crate) fn start_of(&self, index: LogIndex) -> u64 {
-        match (index.0 - self.first.0) as usize {
-            0 => CHUNK_HEADER_BYTES as u64,
-            number => u64::from(self.ends[number - 1]),
+    /// Returns the start offset of frame `index`, which must be in the chunk or its next frame. Fails with the sealed
+    /// chunk if only its footer has the offset.
+    pub(crate) fn start_of(&self, index: LogIndex) -> Result<u64, SealedChunk> {
+        assert!((self.first..=self.next()).contains(&index), "frame {index} is in chunk {} or next", self.first);
+        match self.phase {
+            Phase::Sealed(sealed) if index == sealed.next => Ok(sealed.end),
+            Phase::Sealed(_) if index == self.first => Ok(CHUNK_HEADER_BYTES as u64),
+            Phase::Sealed(sealed) => Err(sealed),
+            Phase::Open | Phase::Sealing => Ok(FrameOffsets::of_chunk(self.first, &self.ends).start_of(index)),
         }
+    }
+
+    /// Records that its footer is on the disk, and frees the offsets of its frames.
+    pub(crate) fn seal(&mut self, hash: u128, bytes: u64) {
+        assert!(self.phase == Phase::Sealing && bytes > self.end(), "a chunk is sealed once, by a footer");
+        self.phase = Phase::Sealed(SealedChunk { first: self.first, next: self.next(), end: self.end(), bytes, hash });
+        self.ends = Vec::new();
     }
 
     /// Returns the location after its last frame.
@@ -59,8 +74,60 @@ impl Chunk {
     }
 
     pub(crate) fn is_sealed(&self) -> bool {
-        matches!(self.phase, Phase::Sealed { .. })
+        self.sealed().is_some()
     }
+
+    pub(crate) fn sealed(&self) -> Option<SealedChunk> {
+        if let Phase::Sealed(sealed) = self.phase { Some(sealed) } else { None }
+    }
+}
+
+/// The offsets of consecutive frames of a chunk.
+pub(crate) struct FrameOffsets<'a> {
+    /// The index of the first frame.
+    pub first: LogIndex,
+    /// The start offset of the first frame.
+    pub start: u64,
+    /// The end offset of each frame.
+    pub ends: &'a [u32],
+}
+
+impl<'a> FrameOffsets<'a> {
+    pub(crate) fn of_chunk(first: LogIndex, ends: &'a [u32]) -> Self {
+        Self { first, start: CHUNK_HEADER_BYTES as u64, ends }
+    }
+
+    /// Returns the index after the last frame.
+    pub(crate) fn next(&self) -> LogIndex {
+        LogIndex(self.first.0 + self.ends.len() as u64)
+    }
+
+    /// Returns the start offset of one of the frames, or of the next one.
+    pub(crate) fn start_of(&self, index: LogIndex) -> u64 {
+        match (index.0 - self.first.0) as usize {
+            0 => self.start,
+            number => u64::from(self.ends[number - 1]),
+        }
+    }
+
+    /// Returns the first frames of `[from, to)` among these: at least one, then as many as `bytes_max` allows.
+    pub(crate) fn extent(&self, chunk: LogIndex, from: LogIndex, to: LogIndex, bytes_max: usize) -> Extent {
+        assert!(self.first <= from && from < to.min(self.next()), "the first frame to read is among these");
+        let start = self.start_of(from);
+        let ends = &self.ends[(from.0 - self.first.0) as usize..(to.min(self.next()).0 - self.first.0) as usize];
+        let taken = ends.partition_point(|end| u64::from(*end) - start <= bytes_max as u64).max(1);
+        let len = (u64::from(ends[taken - 1]) - start) as usize;
+        Extent { location: FrameLocation { chunk, offset: start }, len, first: from }
+    }
+}
+
+/// The bytes of adjacent frames in a chunk.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Extent {
+    pub location: FrameLocation,
+    pub len: usize,
+    /// The index of the first frame.
+    pub first: LogIndex,
 }
 
 /// The log in memory.
@@ -97,8 +164,10 @@ pub(crate) struct Truncation {
 pub(crate) enum FrameSource {
     /// The frames, from memory.
     Memory(Vec<Frame>),
-    /// Adjacent frames in a chunk.
-    Chunk { location: FrameLocation, len: usize, first: LogIndex },
+    /// Adjacent frames in an unsealed chunk.
+    Unsealed(Extent),
+    /// The frames `[from, to)` of a sealed chunk, whose offsets have to be looked up.
+    Sealed { chunk: SealedChunk, from: LogIndex, to: LogIndex },
     /// No frames.
     Empty,
 }
@@ -164,13 +233,14 @@ impl Log {
     }
 
     /// Adds a sealed chunk.
-    pub(crate) fn restore(&mut self, chunk: Chunk, terms: &[(LogIndex, Term)]) {
+    pub(crate) fn restore(&mut self, chunk: SealedChunk, terms: &[(LogIndex, Term)]) {
+        assert!(self.chunks.last().is_none_or(|last| last.next() == chunk.first), "chunks have no gaps");
         for (index, term) in terms {
             self.record_term(*index, *term);
         }
         // The recent frames have no gaps, and the frames of this chunk are not among them.
         (self.recent, self.recent_bytes) = (VecDeque::new(), 0);
-        self.chunks.push(chunk);
+        self.chunks.push(Chunk { phase: Phase::Sealed(chunk), ..Chunk::new(chunk.first) });
     }
 
     /// Appends a frame; returns its location and whether it starts a chunk.
@@ -181,6 +251,7 @@ impl Log {
             self.chunks.push(Chunk::new(frame.index));
         }
         let chunk = self.chunks.last_mut().expect("one was pushed if there was none");
+        assert_eq!(chunk.phase, Phase::Open, "only a full chunk is sealed");
         let location = chunk.end_location();
         let end = location.offset + frame.bytes() as u64;
         chunk.ends.push(u32::try_from(end).expect("a chunk is at most 1 GiB and a frame"));
@@ -213,7 +284,7 @@ impl Log {
         let next = last.map_or(LogIndex(0), LogIndex::next);
         let mut truncation = Truncation { removed: Vec::new(), shortened: None };
         while let Some(chunk) = self.chunks.last_mut().filter(|chunk| chunk.next() > next) {
-            debug_assert!(!chunk.is_sealed(), "applied frames are not removed");
+            assert!(!chunk.is_sealed(), "applied frames are not removed");
             if chunk.first >= next {
                 truncation.removed.push(chunk.first);
                 self.chunks.pop();
@@ -252,15 +323,15 @@ impl Log {
             return FrameSource::Memory(frames.take_while(fits).map(|(_, frame)| frame.clone()).collect());
         }
         let chunk = self.chunk_of(from).expect("a frame between the first and the last is in a chunk");
-        let start = chunk.start_of(from);
-        let number = (from.0 - chunk.first.0) as usize;
         // Recent frames may not be on the disk yet, where a truncated frame may still be in their place.
         let to = to.min(chunk.next()).min(self.recent.front().map_or(to, |oldest| oldest.index));
-        let most = (to.0 - from.0) as usize;
-        let ends = &chunk.ends[number..number + most];
-        let taken = ends.partition_point(|end| u64::from(*end) - start <= bytes_max as u64).max(1);
-        let len = (u64::from(ends[taken - 1]) - start) as usize;
-        FrameSource::Chunk { location: FrameLocation { chunk: chunk.first, offset: start }, len, first: from }
+        match chunk.sealed() {
+            Some(chunk) => FrameSource::Sealed { chunk, from, to },
+            None => {
+                let offsets = FrameOffsets::of_chunk(chunk.first, &chunk.ends);
+                FrameSource::Unsealed(offsets.extent(chunk.first, from, to, bytes_max))
+            }
+        }
     }
 
     /// Returns the chunk of a frame.

@@ -27,10 +27,11 @@ use crate::{
     },
     disk::{Disk, Op},
     error::{Damage, OpenError},
-    footer::{self, Footer, TRAILER_BYTES},
+    footer::{self, Footer},
     frame::{FrameError, FrameLocation},
-    log::{Chunk, Log, Phase},
+    log::{Chunk, FrameOffsets, Log},
     scan::{Scan, ScanStep},
+    sealed::{SealedChunk, read_footer_bytes},
     settings::JournalSettings,
     small::SmallFile,
     verdict::Verdict,
@@ -233,12 +234,8 @@ pub(crate) fn read_footer(
     len: u64,
     chunk_bytes: u64,
 ) -> io::Result<Option<(Footer, Vec<u8>)>> {
-    let Some(trailer_at) = len.checked_sub(TRAILER_BYTES as u64) else { return Ok(None) };
-    let Some(length) = footer::length(&disk.read(file, trailer_at, TRAILER_BYTES)?) else { return Ok(None) };
-    let Some(end) = len.checked_sub(length as u64) else { return Ok(None) };
-    let bytes = disk.read(file, end, length)?;
-    let footer = footer::decode(first, end, &bytes).ok().filter(|_| is_full(end, chunk_bytes));
-    Ok(footer.map(|footer| (footer, bytes)))
+    let Some((end, bytes)) = read_footer_bytes(disk, file, len, chunk_bytes)? else { return Ok(None) };
+    Ok(footer::decode(first, end, &bytes).ok().map(|footer| (footer, bytes)))
 }
 
 struct Recovery<'a> {
@@ -311,12 +308,11 @@ impl<'a> Recovery<'a> {
 
     /// Reads the chunk from its footer, if it is valid; returns whether it is.
     fn sealed(&mut self, first: LogIndex, len: u64) -> Result<bool, OpenError> {
-        let read = read_footer(self.disk, &chunk_file(first), first, len, self.chunk_bytes);
+        let read = SealedChunk::find(self.disk, first, len, self.chunk_bytes);
         let doing = || format!("read the footer of {} in {}", chunk_file(first), self.disk.name());
         // If there is none, the scan of the frames finds its offset, and whether it was written completely.
-        let Some((footer, _)) = read.map_err(OpenError::io(doing()))? else { return Ok(false) };
-        let chunk = Chunk { first, ends: footer.ends, phase: Phase::Sealed { hash: footer.hash, bytes: len } };
-        self.log.restore(chunk, &footer.terms);
+        let Some((chunk, terms)) = read.map_err(OpenError::io(doing()))? else { return Ok(false) };
+        self.log.restore(chunk, &terms);
         Ok(true)
     }
 
@@ -408,10 +404,13 @@ impl<'a> Recovery<'a> {
         }
         let Some((location, next)) = self.watermark.end else { return Ok(()) };
         let chunk = self.log.chunks.iter().find(|chunk| chunk.first == location.chunk);
-        let holds = chunk.is_some_and(|chunk| {
-            (chunk.first..=chunk.next()).contains(&next) && chunk.start_of(next) == location.offset
-        });
-        if holds {
+        let chunk = chunk.filter(|chunk| (chunk.first..=chunk.next()).contains(&next));
+        let from_footer = |sealed: SealedChunk| {
+            let doing = format!("read the footer of {} in {}", chunk_file(sealed.first), self.disk.name());
+            let (footer, _) = sealed.read_footer(self.disk).map_err(OpenError::io(doing))?;
+            Ok::<_, OpenError>(FrameOffsets::of_chunk(sealed.first, &footer.ends).start_of(next))
+        };
+        if chunk.map(|chunk| chunk.start_of(next).or_else(from_footer)).transpose()? == Some(location.offset) {
             return Ok(());
         }
         let found = format!("frames up to {next} were synced, but they do not end here");

@@ -72,6 +72,15 @@ pub(crate) fn decode_accepted(bytes: &mut &[u8], max: usize) -> Result<Vec<u32>,
     Ok(accepted)
 }
 
+/// Removes accepted numbers from the front of `bytes`.
+pub(crate) fn skip_accepted(bytes: &mut &[u8]) -> Result<(), InvalidVarint> {
+    for _ in 0..varint::decode(bytes)? {
+        varint::decode(bytes)?;
+        varint::decode(bytes)?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -84,6 +93,8 @@ mod tests {
             let numbers: Vec<u32> = numbers.into_iter().filter(|number| *number < u32::MAX).collect();
             let mut out = Vec::new();
             encode_accepted(&numbers, &mut out);
+            let mut rest = &out[..];
+            prop_assert!(skip_accepted(&mut rest).is_ok() && rest.is_empty());
             prop_assert_eq!(decode_accepted(&mut &out[..], numbers.len()), Ok(numbers));
         }
 

@@ -426,8 +426,7 @@ impl Writer {
                 self.synced_watermark = lowered;
             }
             Work::Ops(_, OnDone::Sealed { chunk, hash, bytes }) => {
-                let sealed = self.log.chunk_mut(chunk).expect("a sealed chunk stays");
-                sealed.phase = Phase::Sealed { hash, bytes };
+                self.log.chunk_mut(chunk).expect("a sealed chunk stays").seal(hash, bytes);
                 self.forget_verdicts();
             }
         }

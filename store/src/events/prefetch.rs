@@ -20,6 +20,7 @@ impl EventReader {
         if alone.len() < PREFETCH_READS_MIN || self.journal.is_cached(alone[alone.len() / 2].index) {
             return;
         }
+        alone.iter().for_each(|event| self.journal.prefetch_offset(event.index));
         let mut in_long_entries = Vec::new();
         for event in alone {
             let mut is_long = false;

@@ -10,7 +10,6 @@ use crate::{
     disk::{Done, Op},
     error::Damage,
     frame::Frame,
-    log::Phase,
     patch::Patch,
     repair,
     writer::Input,
@@ -68,7 +67,12 @@ impl Journal {
     pub fn patch_chunk(&self, first: LogIndex, done: Done) {
         let Inner { disk, chunk_bytes, .. } = &*self.inner;
         let Some(last) = self.last_final() else { return done(Ok(())) };
-        let ends = self.inner.writer.lock().log.chunk_mut(first).map(|chunk| chunk.ends.clone()).unwrap_or_default();
+        let chunk = self.inner.writer.lock().log.chunk_mut(first).cloned();
+        // The frames can be patched although the footer is damaged.
+        let ends = chunk.map_or_else(Vec::new, |chunk| match chunk.sealed() {
+            Some(sealed) => sealed.read_footer(&**disk).map(|(footer, _)| footer.ends).unwrap_or_default(),
+            None => chunk.ends,
+        });
         match Patch::find(&**disk, first, *chunk_bytes, last, &ends, |index| self.get_recent(index)) {
             Ok(patch) => self.submit_repair(patch.into_ops(), done),
             Err(error) => done(Err(error)),
@@ -123,9 +127,10 @@ impl Inner {
             (log.chunk_mut(first).cloned(), log.durable.filter(|durable| *durable >= first))
         };
         let (Some(chunk), Some(durable)) = (chunk, durable) else { return Ok(()) };
+        if let Some(sealed) = chunk.sealed() {
+            return self.verify_sealed(&sealed);
+        }
         let synced = &chunk.ends[..(durable.next().min(chunk.next()).0 - first.0) as usize];
-        let Phase::Sealed { bytes, .. } = chunk.phase else { return self.hash_frames(first, synced).map(drop) };
-        // The footer is checked first, but nodes compare the damage that comes first in the file.
-        self.verify_sealed(chunk.clone(), bytes).or_else(|error| self.hash_frames(first, synced).and(Err(error)))
+        self.hash_frames_ending(first, synced).map(drop)
     }
 }

@@ -45,10 +45,14 @@ impl Journal {
             let Ok(at) = chunks.binary_search_by_key(&chunk, |chunk| chunk.first) else { return Ok(None) };
             let found = &chunks[at];
             let (end, sealed) = match found.phase {
-                Phase::Sealed { bytes, .. } if found.next() <= last.next() => (bytes, true),
-                _ => (found.start_of(found.next().min(last.next())), false),
+                Phase::Sealed(sealed) if sealed.next <= last.next() => (Ok(sealed.bytes), true),
+                _ => (found.start_of(last.next().clamp(found.first, found.next())), false),
             };
             (end, sealed, chunks.get(at + 1).map(|next| next.first).filter(|next| *next <= last))
+        };
+        let end = match end {
+            Ok(end) => end,
+            Err(sealed) => self.inner.page(&sealed, last)?.offsets().start_of(last.next()),
         };
         let left = usize::try_from(end.saturating_sub(offset)).unwrap_or(usize::MAX);
         let bytes = match left.min(bytes_max) {

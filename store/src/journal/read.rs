@@ -4,11 +4,13 @@ use std::io;
 
 use evener_core::id::LogIndex;
 
-use super::Journal;
+use super::{Inner, Journal};
 use crate::{
     chunk::chunk_file,
     frame::{FRAME_HEADER_BYTES, Frame, FrameLocation},
-    log::FrameSource,
+    log::{Chunk, Extent, FrameSource},
+    offsets::Page,
+    sealed::SealedChunk,
     verdict::Verdict,
 };
 
@@ -44,7 +46,7 @@ impl Journal {
         match self.inner.writer.lock().log.source(from, to, bytes_max) {
             FrameSource::Empty => Some(Vec::new()),
             FrameSource::Memory(frames) => Some(frames),
-            FrameSource::Chunk { .. } => None,
+            FrameSource::Unsealed(_) | FrameSource::Sealed { .. } => None,
         }
     }
 
@@ -53,37 +55,53 @@ impl Journal {
         Ok(self.read_some(index, index.next(), 0)?.pop().filter(|frame| frame.index == index))
     }
 
-    /// Reads frames as [`Journal::read`] does, from memory or from one chunk.
+    /// Reads frames as [`Journal::read`] does, from memory or with one read of a chunk. It may end early.
     pub(crate) fn read_some(&self, from: LogIndex, to: LogIndex, bytes_max: usize) -> io::Result<Vec<Frame>> {
         loop {
             let (source, truncations) = {
                 let writer = self.inner.writer.lock();
                 (writer.log.source(from, to, bytes_max), writer.log.truncations)
             };
-            let (location, len, first) = match source {
+            let extent = match source {
                 FrameSource::Empty => return Ok(Vec::new()),
                 FrameSource::Memory(frames) => return Ok(frames),
-                FrameSource::Chunk { location, len, first } => (location, len, first),
+                FrameSource::Unsealed(extent) => extent,
+                FrameSource::Sealed { chunk, from, to } => self.inner.sealed_extent(&chunk, from, to, bytes_max)?,
             };
-            let frames = self.inner.read_frames(location, len, first);
+            let frames = self.inner.read_frames(extent);
             // A concurrent truncation may have changed the bytes that were read: then the read is repeated.
             if frames.is_ok() || self.inner.writer.lock().log.truncations == truncations {
-                return self.inner.noting_damage(location.chunk, frames);
+                return self.inner.noting_damage(extent.location.chunk, frames);
             }
         }
     }
 
-    /// Returns where the payload of an applied frame begins, and its length; `None` if the frame is in memory.
+    /// Returns where the payload of an applied frame begins, and its length; `None` if the frame is in memory, or
+    /// if its offset cannot be read, which a read of the frame reports.
     pub(crate) fn payload_on_disk(&self, index: LogIndex) -> Option<(FrameLocation, usize)> {
         let source = self.inner.writer.lock().log.source(index, index.next(), 0);
-        let FrameSource::Chunk { location, len, .. } = source else { return None };
+        let Extent { location, len, .. } = match source {
+            FrameSource::Empty | FrameSource::Memory(_) => return None,
+            FrameSource::Unsealed(extent) => extent,
+            FrameSource::Sealed { chunk, from, to } => self.inner.sealed_extent(&chunk, from, to, 0).ok()?,
+        };
         let offset = location.offset + FRAME_HEADER_BYTES as u64;
         Some((FrameLocation { offset, ..location }, len - FRAME_HEADER_BYTES))
     }
 
     /// Returns whether the start of a frame can be read without waiting for the device.
     pub(crate) fn is_cached(&self, index: LogIndex) -> bool {
+        if self.sealed_chunk_of(index).is_some_and(|chunk| !self.inner.offsets.is_loaded(&chunk, index)) {
+            return self.get_recent(index).is_some();
+        }
         self.payload_on_disk(index).is_none_or(|(at, _)| self.inner.disk.is_cached(&chunk_file(at.chunk), at.offset))
+    }
+
+    /// Starts to load the offset of a frame, for which [`Journal::prefetch`] waits.
+    pub(crate) fn prefetch_offset(&self, index: LogIndex) {
+        if let Some(chunk) = self.sealed_chunk_of(index) {
+            self.inner.offsets.prefetch(&*self.inner.disk, &chunk, index);
+        }
     }
 
     /// Prefetches the start of a frame. `wanted` gets the length of the payload, and returns the bytes to load.
@@ -108,5 +126,20 @@ impl Journal {
             with_verdicts.push((frame, verdict));
         }
         Ok(with_verdicts)
+    }
+
+    pub(super) fn sealed_chunk_of(&self, index: LogIndex) -> Option<SealedChunk> {
+        self.inner.writer.lock().log.chunk_of(index).and_then(Chunk::sealed)
+    }
+}
+
+impl Inner {
+    /// Returns the offsets around a frame of a sealed chunk. May read the disk, so the writer must not be locked.
+    pub(super) fn page(&self, chunk: &SealedChunk, index: LogIndex) -> io::Result<Page> {
+        self.noting_damage(chunk.first, self.offsets.page(&*self.disk, chunk, index))
+    }
+
+    fn sealed_extent(&self, chunk: &SealedChunk, from: LogIndex, to: LogIndex, bytes_max: usize) -> io::Result<Extent> {
+        Ok(self.page(chunk, from)?.offsets().extent(chunk.first, from, to, bytes_max))
     }
 }

@@ -26,7 +26,8 @@ impl Journal {
         let log = &writer.log;
         let end = log.durable.and_then(|last| {
             let chunk = log.chunk_of(last)?;
-            Some((FrameLocation { chunk: chunk.first, offset: chunk.start_of(last.next()) }, last.next()))
+            let offset = chunk.start_of(last.next()).expect("all frames of a sealed chunk are durable");
+            Some((FrameLocation { chunk: chunk.first, offset }, last.next()))
         });
         if writer.failed.is_none() {
             let watermark = Watermark { base: end.and(log.base()), end, committed: writer.committed() };
