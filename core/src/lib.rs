@@ -20,6 +20,9 @@ pub mod time;
 
 pub mod clocks;
 
+pub mod election;
+pub mod log_match;
+
 pub mod event;
 
 pub mod criteria;
