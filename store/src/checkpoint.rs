@@ -32,7 +32,7 @@ pub const CHECKPOINT_BYTES_MAX: usize = 1 << 30;
 /// which processors are scaled, version 11 had the type of each letter as a text, version 13 listed all letters, in
 /// version 14 commands and webhooks handled one event of a segment at a time, and in version 15 the latest events
 /// always had digests.
-const VERSION: u16 = 16;
+pub const VERSION: u16 = 16;
 
 const FILE: SmallFile =
     SmallFile { file: "checkpoint", magic: b"EVNRSTAT", version: VERSION, body_bytes_max: CHECKPOINT_BYTES_MAX };

@@ -20,6 +20,7 @@ mod image;
 #[cfg(any(test, feature = "testing"))]
 mod memory;
 
+pub(crate) use blocks::BLOCK_BYTES;
 pub use file::FileDisk;
 
 #[cfg(any(test, feature = "testing"))]

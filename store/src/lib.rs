@@ -19,6 +19,8 @@ pub mod verdict;
 
 pub mod checkpoint;
 pub mod identity;
+pub mod lost_tail;
+pub mod members;
 pub mod rejoin;
 mod small;
 pub mod vote;
@@ -26,8 +28,10 @@ mod watermark;
 
 mod cache;
 pub mod derived;
+pub mod garbled_tail;
 pub mod journal;
 mod log;
+pub mod log_match;
 mod offsets;
 pub mod patch;
 pub mod recovery;

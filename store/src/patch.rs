@@ -106,7 +106,7 @@ impl Patch {
 }
 
 /// Returns the frame at an offset, if it is valid and has this index.
-fn frame_at(scan: &mut Scan<'_>, offset: u64, index: LogIndex) -> io::Result<Option<Frame>> {
+pub(crate) fn frame_at(scan: &mut Scan<'_>, offset: u64, index: LogIndex) -> io::Result<Option<Frame>> {
     if offset >= scan.len {
         return Ok(None);
     }

@@ -1,8 +1,9 @@
 //! Recovery of a data directory at a start. It distinguishes four cases:
 //!
 //! - Nothing after the last frame: the node was stopped, or a crash tore no write.
-//! - Invalid bytes after the watermark, at most a group long, in the last chunk: a torn write, which was never
-//!   acknowledged. It is truncated, with a log line.
+//! - Invalid bytes after the watermark, at most a group long, in the last chunk: a torn write. It may have
+//!   destroyed acknowledged frames in the same block, so the directory is marked as having a [`LostTail`] before the
+//!   write is truncated.
 //! - After the frames of a full chunk, a footer with missing sectors: a crash occurred while it was written. It is
 //!   rebuilt from the frames.
 //! - Anything else is damage: synced bytes have changed. Nothing is modified and the directory is not opened, because a
@@ -25,11 +26,12 @@ use crate::{
         CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file, chunk_file_bytes_max, chunk_first,
         create, damaged_frame, decode_header, is_full,
     },
-    disk::{Disk, Op},
+    disk::{Disk, Op, SECTOR_BYTES},
     error::{Damage, OpenError},
     footer::{self, Footer},
     frame::{FrameError, FrameLocation},
     log::{Chunk, FrameOffsets, Log},
+    lost_tail::LostTail,
     scan::{Scan, ScanStep},
     sealed::{SealedChunk, read_footer_bytes},
     settings::JournalSettings,
@@ -51,7 +53,7 @@ pub struct Recovered {
     pub torn: Option<TornWrite>,
 }
 
-/// A torn write, which was truncated. It was never acknowledged.
+/// A torn write, which was truncated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornWrite {
     /// Its first frame.
@@ -94,6 +96,10 @@ pub(crate) fn recover(
     let (vote_record, watermark) = found.map_or_else(|| initialize(disk), Ok)?;
     let mut recovery = Recovery::read(disk, settings, &firsts, &vote_record, watermark)?;
     let (saved, has_checkpoint) = recovery.checkpoint(accept)?;
+    if recovery.may_have_lost_tail() {
+        // First, since the repairs remove the evidence.
+        recovery.repairs.splice(..0, LostTail::mark(disk, watermark.committed)?);
+    }
     let watermark = recovery.sync()?;
     remove_unfinished(disk).map_err(OpenError::io(format!("remove unfinished copies in {}", disk.name())))?;
     let Recovery { log, torn, .. } = recovery;
@@ -162,7 +168,9 @@ pub fn adopt_chunks(disk: &dyn Disk, settings: JournalSettings) -> Result<(), Op
     let voted = VoteRecord::read(disk).map_err(OpenError::io(format!("read the vote in {}", disk.name())))?;
     let vote_record = voted.unwrap_or_default();
     let firsts = chunk_files(disk)?;
-    let mut recovery = Recovery::read(disk, settings, &firsts, &vote_record, Watermark::default())?;
+    let committed = Watermark::read(disk).ok().flatten().and_then(|watermark| watermark.committed);
+    let watermark = Watermark { committed, ..Watermark::default() };
+    let mut recovery = Recovery::read(disk, settings, &firsts, &vote_record, watermark)?;
     if let Some(TornWrite { frame, location, .. }) = recovery.torn {
         let found = "the frame is incomplete in a copy of the log";
         return Err(Damage::new(chunk_file(location.chunk), location.offset, found).with_frame(frame).into());
@@ -380,7 +388,7 @@ impl<'a> Recovery<'a> {
         if bytes > 0 || whole_file {
             tracing::warn!(
                 chunk = %location.chunk, offset = location.offset, %frame, bytes,
-                "a crash tore the end of the log, which was not acknowledged; truncating it"
+                "a crash tore the end of the log; truncating it"
             );
             self.torn = Some(TornWrite { frame, location, bytes });
         }
@@ -394,6 +402,14 @@ impl<'a> Recovery<'a> {
             self.repairs.push(Op::SyncData { file });
         }
         Ok(())
+    }
+
+    /// Returns whether frames may be missing that were synced after the watermark was. Sectors that a power cut has
+    /// left as zeros leave no invalid bytes if a frame began with the first of them.
+    fn may_have_lost_tail(&self) -> bool {
+        let end = self.log.chunks.last().filter(|chunk| !chunk.is_sealed()).map(Chunk::end_location);
+        let is_unconfirmed = end != self.watermark.end.map(|(synced, _)| synced);
+        self.torn.is_some() || (is_unconfirmed && end.is_some_and(|end| end.offset.is_multiple_of(SECTOR_BYTES as u64)))
     }
 
     /// Checks that the log has all frames that the watermark covers.
@@ -512,7 +528,8 @@ impl<'a> Recovery<'a> {
         let watermark = Watermark {
             base: self.log.base(),
             end: self.log.chunks.last().map(|chunk| (chunk.end_location(), chunk.next())),
-            committed: self.watermark.committed,
+            // Frames that are appended later are not committed because lost ones at their indexes were.
+            committed: self.watermark.committed.min(self.log.last().map(|(last, _)| last)),
         };
         ops.extend(watermark.write_and_sync());
         self.disk.perform(ops).map_err(OpenError::io(format!("repair and sync the log in {}", self.disk.name())))?;

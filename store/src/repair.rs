@@ -120,16 +120,24 @@ pub(crate) fn hash_of_copy(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) -
     Ok(read_footer(disk, &file, chunk, len, chunk_bytes)?.map(|(footer, _)| footer.hash))
 }
 
-/// Verifies a complete copy, and puts it in the place of its chunk.
+/// Verifies a complete copy, and puts it in the place of its chunk. The caller must know that it has the same entries;
+/// otherwise see [`crate::log_match::place`].
 ///
 /// # Errors
 ///
 /// The copy is damaged, or the disk fails.
 pub fn place_copy(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) -> io::Result<()> {
+    verify_copy(disk, chunk, chunk_bytes)?;
+    place_verified_copy(disk, chunk, chunk_bytes)
+}
+
+pub(crate) fn verify_copy(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) -> io::Result<()> {
+    let first_damage = verify_chunk_in(disk, copy_file(chunk), chunk, chunk_bytes).into_iter().next();
+    first_damage.map_or(Ok(()), |damage| Err(damage.into()))
+}
+
+pub(crate) fn place_verified_copy(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) -> io::Result<()> {
     let file = copy_file(chunk);
-    if let Some(damage) = verify_chunk_in(disk, file.clone(), chunk, chunk_bytes).into_iter().next() {
-        return Err(damage.into());
-    }
     // As by the journal, a chunk that accepts more frames has space for them.
     let is_open = disk.len(&file)?.is_none_or(|len| len < chunk_bytes);
     let preallocate = if is_open { chunk_bytes } else { 0 };

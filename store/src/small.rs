@@ -263,6 +263,21 @@ mod golden {
     }
 
     #[test]
+    fn golden_lost_tails() {
+        use crate::lost_tail::LostTail;
+        let marks = [None, Some(LogIndex(8))].map(|committed| LostTail { committed });
+        let write = |mark: &LostTail, disk: &dyn Disk| disk.perform(LostTail::mark(disk, mark.committed).unwrap());
+        check("lost-tail", &marks, |disk| LostTail::read(disk).unwrap(), |mark, disk| write(mark, disk).unwrap());
+    }
+
+    #[test]
+    fn golden_members() {
+        use crate::members::KnownMembers;
+        let two = KnownMembers { peers: ["n1:4751", "n2:4751"].map(String::from).into(), has_voter: true };
+        check("members", &[KnownMembers::default(), two], KnownMembers::read, |it, disk| it.write(disk).unwrap());
+    }
+
+    #[test]
     fn golden_watermarks() {
         let end = Some((FrameLocation { chunk: LogIndex(5), offset: 0x1234 }, LogIndex(9)));
         let watermarks =

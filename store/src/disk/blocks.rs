@@ -14,7 +14,7 @@ use std::io;
 use bytes::Bytes;
 
 /// The alignment of offsets, lengths and memory.
-pub(super) const BLOCK_BYTES: usize = 4 << 10;
+pub(crate) const BLOCK_BYTES: usize = 4 << 10;
 /// Zeros are written ahead only while appends are shorter on average: they double the bytes that the disk writes, and
 /// longer appends share the cost of metadata among more events.
 pub(super) const SHORT_APPEND_BYTES: usize = 12 << 10;

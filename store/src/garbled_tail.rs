@@ -1,0 +1,120 @@
+//! Synced frames that a power cut has garbled (P1). An append rewrites the block that holds the frames before it, so
+//! that block can be destroyed together with the write in flight, on several nodes at once.
+//!
+//! A start reports this as damage, and the node copies the log from the others. If too few of them run for that, it
+//! cuts the tail off like a torn write, and takes part with the mark of a [`LostTail`].
+
+use std::io;
+
+use evener_core::id::LogIndex;
+
+use crate::{
+    checkpoint::SavedCheckpoint,
+    chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file, create, decode_header, is_full},
+    disk::{BLOCK_BYTES, Disk, Op},
+    error::{Damage, OpenError},
+    frame::{FRAME_HEADER_BYTES, Frame, FrameError, FrameLocation},
+    lost_tail::LostTail,
+    recovery::chunk_files,
+    repair::is_sealed,
+    scan::{Scan, ScanStep},
+    watermark::Watermark,
+};
+
+/// Damage at the end of the log that a write in flight explains, although the watermark or a checkpoint covers it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GarbledTail {
+    /// The first frame that is lost.
+    pub next: LogIndex,
+    /// The last frame that the node knows to be committed. It may be among the lost ones.
+    pub committed: Option<LogIndex>,
+    location: FrameLocation,
+    watermark: Watermark,
+    chunk_bytes: u64,
+}
+
+impl GarbledTail {
+    /// Returns the tail that has this damage, which prevents a start; `None` if the damage is of another kind.
+    ///
+    /// # Errors
+    ///
+    /// The disk fails.
+    pub fn find(disk: &dyn Disk, chunk_bytes: u64, damage: &Damage) -> Result<Option<Self>, OpenError> {
+        let (Some(&chunk), Ok(Some(watermark))) = (chunk_files(disk)?.last(), Watermark::read(disk)) else {
+            return Ok(None);
+        };
+        let action = || OpenError::io(format!("read the end of the log in {}", disk.name()));
+        let len = disk.len(&chunk_file(chunk)).map_err(action())?.unwrap_or(0);
+        let Some((location, next, reach)) = end_of_frames(disk, chunk, len, chunk_bytes).map_err(action())? else {
+            return Ok(None);
+        };
+        let is_in_checkpoint = damage.file == SavedCheckpoint::FILES[0] && damage.frame >= Some(next);
+        let is_rewritten = watermark.end.is_none_or(|(synced, _)| {
+            let block = synced.offset - synced.offset % BLOCK_BYTES as u64;
+            synced.chunk < chunk || (synced.chunk == chunk && synced.offset <= len && reach > block)
+        });
+        if !is_rewritten || (damage.file != chunk_file(chunk) && !is_in_checkpoint) {
+            return Ok(None);
+        }
+        let marked = LostTail::read(disk)?.and_then(|mark| mark.committed);
+        let applied = SavedCheckpoint::read(disk).0.iter().map(|saved| saved.checkpoint.index).max();
+        let committed = watermark.committed.max(applied).max(marked);
+        Ok(Some(Self { next, committed, location, watermark, chunk_bytes }))
+    }
+
+    /// Marks the directory, and cuts the tail off. After a crash in between, a start finds the tail again.
+    ///
+    /// # Errors
+    ///
+    /// The disk fails.
+    pub fn cut(self, disk: &dyn Disk) -> Result<(), OpenError> {
+        let Self { next, committed, location, watermark, chunk_bytes } = self;
+        let mut ops = LostTail::mark(disk, committed)?;
+        for file in SavedCheckpoint::FILES {
+            if SavedCheckpoint::read_from(disk, file).ok().flatten().is_some_and(|it| it.checkpoint.index >= next) {
+                ops.extend([Op::Remove { file: file.into() }, Op::SyncDir { dir: String::new() }]);
+            }
+        }
+        let base = watermark.base.filter(|base| *base < next);
+        ops.extend(Watermark { base, end: None, committed }.write_and_sync());
+        let file = chunk_file(location.chunk);
+        if next == location.chunk {
+            ops.extend([Op::Remove { file }, Op::SyncDir { dir: CHUNK_DIR.into() }]);
+        } else {
+            let truncate = Op::Truncate { file: file.clone(), len: location.offset };
+            ops.extend([truncate, create(location.chunk, chunk_bytes), Op::SyncData { file }]);
+        }
+        disk.perform(ops).map_err(OpenError::io(format!("cut off the end of the log in {}", disk.name())))
+    }
+}
+
+/// Returns where the valid frames of a chunk end, the index there, and the offset up to which the invalid bytes there
+/// belong together. Returns `None` if no torn write leaves such a chunk.
+fn end_of_frames(
+    disk: &dyn Disk,
+    chunk: LogIndex,
+    len: u64,
+    chunk_bytes: u64,
+) -> io::Result<Option<(FrameLocation, LogIndex, u64)>> {
+    let file = chunk_file(chunk);
+    if is_sealed(disk, chunk, chunk_bytes)? {
+        return Ok(None);
+    }
+    if decode_header(chunk, &disk.read(&file, 0, CHUNK_HEADER_BYTES.min(len as usize))?).is_err() {
+        return Ok(Some((FrameLocation { chunk, offset: 0 }, chunk, CHUNK_HEADER_BYTES as u64)));
+    }
+    let mut scan = Scan::new(disk, chunk, len);
+    while !is_full(scan.location.offset, chunk_bytes) {
+        match scan.step()? {
+            ScanStep::Frame(..) => {}
+            ScanStep::WrongIndex(_)
+            | ScanStep::Invalid(FrameError::Version(_) | FrameError::Kind(_) | FrameError::Flags(_)) => {
+                return Ok(None);
+            }
+            ScanStep::Invalid(_) => break,
+        }
+    }
+    let offset = scan.location.offset;
+    let length = Frame::length(&disk.read(&file, offset, (len - offset).min(4) as usize)?);
+    Ok(Some((scan.location, scan.next, offset + length.unwrap_or(FRAME_HEADER_BYTES) as u64)))
+}
