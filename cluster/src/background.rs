@@ -1,11 +1,12 @@
 //! Work that a node does on its data directory beside the log, on threads for blocking work: sealing full chunks, which
-//! may read them, and writing index files, which may take minutes if large ones are merged.
+//! may read them, and writing index files, which may take minutes if large ones are merged. A node that stops waits for
+//! it, so that the directory is free afterwards.
 
-use std::mem;
+use std::{io, mem};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::task::JoinHandle;
+use tokio::{sync::oneshot, task::JoinHandle};
 
 use crate::blocking;
 
@@ -20,6 +21,13 @@ impl Background {
         let mut running = self.0.lock();
         running.retain(|work| !work.is_finished());
         running.push(started);
+    }
+
+    /// Does work on a thread of its own, and returns its result.
+    pub(crate) async fn run(&self, work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+        let (done, result) = oneshot::channel();
+        self.start(move || drop(done.send(work())));
+        result.await.map_err(io::Error::other)?
     }
 
     /// Waits until all work has ended.

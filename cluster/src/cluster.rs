@@ -11,7 +11,7 @@ mod shutdown;
 mod transfer;
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     ops::Deref,
     sync::{
         Arc, OnceLock, Weak,
@@ -22,7 +22,7 @@ use std::{
 
 use evener_core::{
     balance::Loads,
-    id::{ClusterId, LogIndex, NodeId, SessionId},
+    id::{ClusterId, LogIndex, NodeId, SessionId, Term},
     state::State,
     time::Timestamp,
 };
@@ -36,7 +36,7 @@ use crate::{
     config::Config,
     disk_reserve::DiskStatus,
     error::Error,
-    heartbeat::{Heartbeat, Heartbeats},
+    heartbeat::{Heartbeat, Heartbeats, Replica},
     isolation::{Isolation, Promise},
     leadership::Leadership,
     link::Server,
@@ -92,6 +92,10 @@ pub struct Inner {
     pub(crate) server: Arc<Server>,
     pub(crate) links: Arc<Links>,
     pub(crate) heartbeats: Heartbeats,
+    /// The members that have not found this node's directory to be an older copy, see [`crate::rollback`].
+    pub(crate) witnesses: Mutex<BTreeSet<NodeId>>,
+    /// The members that have applied other entries than this node, see [`crate::divergence`].
+    pub(crate) differences: Mutex<BTreeMap<NodeId, LogIndex>>,
     pub(crate) isolation: Mutex<Isolation>,
     /// The free space on this node's disk.
     pub(crate) disk_status: watch::Sender<DiskStatus>,
@@ -314,6 +318,30 @@ impl Cluster {
         self.unrepaired.lock().as_ref().map(|damage| damage.why.clone())
     }
 
+    /// Describes why this node, which has started and has no leader yet, does not vote, and what to do about it.
+    #[must_use]
+    pub fn withheld_vote(&self) -> Option<String> {
+        use evener_core::election::guard::Objection::{Behind, LacksCommitted, Unanswered, Unheard};
+        let raft_status = self.consensus.status();
+        let name = |node: &NodeId| raft_status.raft_members.get(node).map_or(self.name_of(*node), |it| it.name.clone());
+        let names = |nodes: BTreeSet<NodeId>| nodes.iter().map(name).collect::<Vec<_>>().join(", ");
+        let accept = "stop the other nodes, run `evener accept-loss DIR` on each, and start them again";
+        Some(match self.consensus.guard().objection_to_all()? {
+            Unanswered(voters) => format!("it does not vote until more voters have answered: {}", names(voters)),
+            Unheard(voters) => format!(
+                "a crash destroyed the end of its log, so it does not vote until it has heard from {}, where \
+                 acknowledged events may have their only copy; start what is down; if that is lost for good, {accept}",
+                names(voters)
+            ),
+            Behind(voter) => format!("it votes only for a log that is as long as that of {}", name(&voter)),
+            LacksCommitted(index, member) => format!(
+                "{} knows that entry {index} was committed, and no voter that answers has it; start the voters that \
+                 are down; if none has it, {accept}",
+                name(&member)
+            ),
+        })
+    }
+
     /// Returns the next multiple of `period` since the start of the node. Periodic tasks wait for these, so that they
     /// wake the thread together: waking it is most of what an idle node costs.
     pub(crate) fn next_tick(&self, period: Duration) -> Instant {
@@ -398,8 +426,16 @@ impl Cluster {
         let others = leader.filter(|leader| *leader != self.me());
         let since_leader_answer = others.and_then(|leader| self.heartbeats.since_answer(leader)).unwrap_or_default();
         let (wall, disk_low) = (self.wall.wall(), self.disk_status.borrow().low);
-        let entries = self.journal.last_final().map_or(0, |last| last.next().0);
-        Heartbeat { wall, leader, since_leader_answer, disk_low, silent: silent.unwrap_or_default(), entries }
+        // Until the asker has said what it knows of earlier processes, this one's reports must not add to that.
+        let has_testified = asker.is_some_and(|asker| self.witnesses.lock().contains(&asker));
+        let entries = self.journal.last_final().filter(|_| has_testified).map_or(0, |last| last.next().0);
+        let replica = Some(Replica {
+            term: if has_testified { self.consensus.synced_term() } else { Term(0) },
+            has_lost_tail: self.consensus.guard().lost_tail().is_some(),
+            state_version: evener_store::checkpoint::VERSION,
+            digests: self.applied_state.view.digests().newest(),
+        });
+        Heartbeat { wall, leader, since_leader_answer, disk_low, silent: silent.unwrap_or_default(), entries, replica }
     }
 }
 

@@ -24,6 +24,7 @@ use crate::{
     messages::{Join, Joined, NodeInfo, ReadAt, ReadDerived, ReadLog, Renew, Renewed, TransferLeadership},
     proposal::{self, Group, ProposalResult},
     raft,
+    testimony::Testimony,
     transport::BoxedStream,
 };
 
@@ -36,6 +37,7 @@ pub fn decoders() -> Vec<Decoder> {
         Decoder::new("peer-message", messages, message_samples),
         Decoder::new("proposal", proposals, proposal_samples),
         Decoder::new("pulse", heartbeat, heartbeat_samples),
+        Decoder::new("testimony", testimony, testimony_samples),
         Decoder::new("log-part", log_parts, log_part_samples),
     ];
     decoders.extend(raft::fuzz::decoders());
@@ -52,9 +54,27 @@ fn heartbeat(bytes: &[u8]) {
 fn heartbeat_samples() -> Vec<Vec<u8>> {
     let since_leader_answer = Duration::from_millis(1_500);
     let (wall, silent) = (Timestamp(1_700_000_000_000), vec![(NodeId(2), since_leader_answer)]);
-    let heartbeat =
-        Heartbeat { wall, leader: Some(NodeId(3)), since_leader_answer, disk_low: true, silent, entries: 8 };
+    let heartbeat = Heartbeat {
+        wall,
+        leader: Some(NodeId(3)),
+        since_leader_answer,
+        disk_low: true,
+        silent,
+        entries: 8,
+        replica: Some(Default::default()),
+    };
     vec![heartbeat.encode().to_vec(), Heartbeat { leader: None, ..heartbeat }.encode().to_vec()]
+}
+
+/// Decodes the answer to a node that starts, and checks that it is encoded again unchanged.
+fn testimony(bytes: &[u8]) {
+    if let Some(testimony) = Testimony::decode(bytes) {
+        assert_eq!(Testimony::decode(&testimony.encode()), Some(testimony));
+    }
+}
+
+fn testimony_samples() -> Vec<Vec<u8>> {
+    vec![Testimony::sample().encode().to_vec()]
 }
 
 /// Decodes a part of a log, and checks that it is encoded again unchanged.

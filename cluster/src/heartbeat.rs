@@ -10,9 +10,14 @@
 //! ```text
 //!  0         1            9            17           21         22      24
 //!  +---------+------------+------------+------------+----------+-------+-----------------+---------+------ - -
-//!  | version | wall clock | leader     | answer age | disk low | count | silent members  | entries | later versions
+//!  | version | wall clock | leader     | answer age | disk low | count | silent members  | entries | continued
 //!  +---------+------------+------------+------------+----------+-------+-----------------+---------+------ - -
 //!   u8        u64          u64, or 0    u32          u8         u16     id u64, age u32   u64
+//!
+//!  - - ---+------+-----------+---------------+---------------------+------ - -
+//!         | term | lost tail | state version | two digests         | later versions
+//!  - - ---+------+-----------+---------------+---------------------+------ - -
+//!          u64    u8          u16             index u64, hash u64
 //! ```
 //!
 //! Numbers are little-endian, and ages are in milliseconds. The answer age is the time since the leader's last answer.
@@ -25,7 +30,12 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use evener_core::{id::NodeId, time::Timestamp};
+use evener_core::{
+    election::guard::Held,
+    id::{LogIndex, NodeId, Term},
+    log_match::Digest,
+    time::Timestamp,
+};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -50,12 +60,36 @@ pub(crate) struct Heartbeat {
     pub silent: Vec<(NodeId, Duration)>,
     /// The number of entries that the node has synced and knows to be committed, see [`crate::rollback`].
     pub entries: u64,
+    /// What older versions do not report.
+    pub replica: Option<Replica>,
+}
+
+/// The part of a heartbeat by which nodes check each other's data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Replica {
+    /// The term of the node's synced vote, see [`crate::rollback`].
+    pub term: Term,
+    /// Whether the node has cut off the end of its log, and has not been caught up since.
+    pub has_lost_tail: bool,
+    /// The version of its state. Digests of different versions cannot be compared.
+    pub state_version: u16,
+    /// The newest digests of its state, see [`crate::divergence`].
+    pub digests: [Digest; 2],
+}
+
+impl Replica {
+    fn decode(mut from: &[u8]) -> Option<Self> {
+        let (term, has_lost_tail) = (Term(from.try_get_u64_le().ok()?), from.try_get_u8().ok()? != 0);
+        let state_version = from.try_get_u16_le().ok()?;
+        let mut digest = || Some((LogIndex(from.try_get_u64_le().ok()?), from.try_get_u64_le().ok()?));
+        Some(Self { term, has_lost_tail, state_version, digests: [digest()?, digest()?] })
+    }
 }
 
 impl Heartbeat {
     /// Encodes the heartbeat.
     pub(crate) fn encode(&self) -> Bytes {
-        let mut to = BytesMut::with_capacity(HEARTBEAT_BYTES + 11);
+        let mut to = BytesMut::with_capacity(HEARTBEAT_BYTES + 54);
         to.put_u8(VERSION);
         to.put_u64_le(self.wall.0);
         to.put_u64_le(self.leader.map_or(0, |leader| leader.0));
@@ -68,6 +102,12 @@ impl Heartbeat {
             to.put_u32_le(u32::try_from(age.as_millis()).unwrap_or(u32::MAX));
         }
         to.put_u64_le(self.entries);
+        if let Some(Replica { term, has_lost_tail, state_version, digests }) = self.replica {
+            to.put_u64_le(term.0);
+            to.put_u8(u8::from(has_lost_tail));
+            to.put_u16_le(state_version);
+            digests.into_iter().flat_map(|(index, hash)| [index.0, hash]).for_each(|number| to.put_u64_le(number));
+        }
         to.freeze()
     }
 
@@ -84,7 +124,7 @@ impl Heartbeat {
         });
         let silent = silent.collect::<Option<_>>()?;
         let (leader, entries) = ((leader != 0).then_some(NodeId(leader)), from.try_get_u64_le().unwrap_or(0));
-        Some(Self { wall, leader, since_leader_answer, disk_low, silent, entries })
+        Some(Self { wall, leader, since_leader_answer, disk_low, silent, entries, replica: Replica::decode(from) })
     }
 }
 
@@ -97,6 +137,8 @@ pub(crate) struct Answer {
     pub offset_ms: i64,
     /// The heartbeat in the answer.
     pub heartbeat: Heartbeat,
+    /// The most that the member has reported in any answer: the heartbeats of an older copy do not lower it.
+    pub held: Held,
 }
 
 /// The last answers of all members.
@@ -108,7 +150,11 @@ impl Heartbeats {
     /// clock showed `wall`.
     pub(crate) fn record(&self, member: NodeId, heartbeat: Heartbeat, sent: Instant, wall: Timestamp) {
         let offset_ms = offset(wall.after(sent.elapsed() / 2), heartbeat.wall);
-        self.0.lock().insert(member, Answer { sent, offset_ms, heartbeat });
+        let mut answers = self.0.lock();
+        let before = answers.get(&member).map(|answer| answer.held).unwrap_or_default();
+        let term = heartbeat.replica.unwrap_or_default().term;
+        let held = Held { entries: before.entries.max(heartbeat.entries), term: before.term.max(term) };
+        answers.insert(member, Answer { sent, offset_ms, heartbeat, held });
     }
 
     /// Removes the answers of nodes that are not in `members`.
@@ -142,9 +188,14 @@ impl Heartbeats {
         self.0.lock().get(&member)?.heartbeat.leader
     }
 
-    /// Returns the number of entries in the last answer of a member; 0 if it never answered.
-    pub(crate) fn entries_of(&self, member: NodeId) -> u64 {
-        self.0.lock().get(&member).map_or(0, |answer| answer.heartbeat.entries)
+    /// Returns the most that a member has reported to hold; nothing if it never answered.
+    pub(crate) fn held_by(&self, member: NodeId) -> Held {
+        self.0.lock().get(&member).map(|answer| answer.held).unwrap_or_default()
+    }
+
+    /// Returns whether the last answer of a member was that of a version without [`Replica`].
+    pub(crate) fn is_older_version(&self, member: NodeId) -> bool {
+        self.0.lock().get(&member).is_some_and(|answer| answer.heartbeat.replica.is_none())
     }
 
     /// Returns how far the wall clocks of these members are ahead of this node's, in milliseconds, for each member that
@@ -207,6 +258,7 @@ mod tests {
             disk_low: true,
             silent,
             entries: 8,
+            replica: None,
         };
         let golden = [1, 2, 1, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 5, 4, 0, 0, 1];
         let golden = [&golden[..], &[1, 0, 6, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0], &[8, 0, 0, 0, 0, 0, 0, 0]].concat();
@@ -215,12 +267,19 @@ mod tests {
         assert_eq!(Heartbeat::decode(&later), Some(heartbeat.clone()));
         assert_eq!(
             Heartbeat::decode(&golden[..HEARTBEAT_BYTES]),
-            Some(Heartbeat { disk_low: false, silent: Vec::new(), entries: 0, ..heartbeat }),
+            Some(Heartbeat { disk_low: false, silent: Vec::new(), entries: 0, ..heartbeat.clone() }),
             "a heartbeat of an older version"
         );
         for cut in 0..HEARTBEAT_BYTES {
             assert_eq!(Heartbeat::decode(&golden[..cut]), None);
         }
+        let digests = [(LogIndex(11), 12), (LogIndex(13), 14)];
+        let replica = Some(Replica { term: Term(9), has_lost_tail: true, state_version: 10, digests });
+        let numbers = [11_u64, 12, 13, 14].map(u64::to_le_bytes).concat();
+        let golden = [&golden[..], &[9, 0, 0, 0, 0, 0, 0, 0, 1, 10, 0], &numbers].concat();
+        let newest = Heartbeat { replica, ..heartbeat.clone() };
+        assert_eq!(newest.encode()[..], golden);
+        assert_eq!(Heartbeat::decode(&[&golden[..], &[9]].concat()), Some(newest));
         let without_leader = Heartbeat { leader: None, ..heartbeat };
         assert_eq!(Heartbeat::decode(&without_leader.encode()), Some(without_leader));
     }
@@ -237,7 +296,10 @@ mod tests {
         let answer_of = |(member, age, since_leader_answer): &(u64, u64, u64)| {
             let since_leader_answer = Duration::from_millis(*since_leader_answer);
             let heartbeat = Heartbeat { leader: Some(NodeId(1)), since_leader_answer, ..Heartbeat::default() };
-            (NodeId(*member), Answer { sent: now - Duration::from_millis(*age), offset_ms: 0, heartbeat })
+            (
+                NodeId(*member),
+                Answer { sent: now - Duration::from_millis(*age), offset_ms: 0, heartbeat, held: Held::default() },
+            )
         };
         let heartbeats = Heartbeats(Mutex::new(answers.iter().map(answer_of).collect()));
         let found = heartbeats.unresponsive_leader(NodeId(2), &raft_status, TIMEOUT, awake, now);

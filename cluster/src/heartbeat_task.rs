@@ -6,7 +6,7 @@ use evener_core::id::NodeId;
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
 
-use crate::{cluster::Cluster, heartbeat::Heartbeat, isolation::Promise, message::Kind};
+use crate::{cluster::Cluster, divergence, heartbeat::Heartbeat, isolation::Promise, message::Kind};
 
 /// Requests heartbeats from all members, one request at a time to each, until the node stops.
 pub(crate) async fn run(node: Cluster) {
@@ -37,7 +37,14 @@ async fn ask(node: &Cluster, member: NodeId) {
     let answer = node.links.request_if_open(member, Kind::HEARTBEAT, promise, within).await;
     if let Some(heartbeat) = answer.and_then(|answer| Heartbeat::decode(&answer)) {
         node.isolation.lock().on_answer(member, sent, &heartbeat.silent, node.now().steady);
+        let replica = heartbeat.replica;
         node.heartbeats.record(member, heartbeat, sent.steady, wall);
         node.confirm_contact();
+        let Some(replica) = replica else { return };
+        divergence::compare(node, member, &replica);
+        if replica.has_lost_tail && node.consensus.has_lost_entries(member) {
+            tracing::warn!("a crash destroyed the end of the log of {}; sending it again", node.name_of(member));
+            node.consensus.take_back(member).await;
+        }
     }
 }

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     cluster::Cluster,
     membership::{self, MembershipStep},
+    succession,
 };
 
 /// Waits for the next tick of this period, or until this node is no longer the leader in this term.
@@ -146,7 +147,7 @@ async fn step(node: &Cluster) -> Result<bool, String> {
 pub(crate) async fn on_peer_exit(node: Cluster, member: NodeId, session: Option<SessionId>) {
     if !node.leads() {
         tracing::debug!("the process of {} has exited", node.name_of(member));
-        campaign(&node, member).await;
+        succession::replace_leader(&node, member).await;
         // Otherwise the segments of an exited leader would wait for the next check.
         let mut leadership = node.leadership();
         let succeeded = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != member));
@@ -163,38 +164,5 @@ pub(crate) async fn on_peer_exit(node: Cluster, member: NodeId, session: Option<
         let Err(error) = node.expire(member, session).await else { return };
         tracing::debug!(%error, "failed to end the session of an exited process");
         sleep(node.config.raft.heartbeat / 50).await;
-    }
-}
-
-/// Asks for votes without waiting for Raft's election timeout, if this node votes and `member`, which has exited or
-/// does not answer, is the leader.
-pub(crate) async fn campaign(node: &Cluster, member: NodeId) {
-    let raft_status = node.consensus.status();
-    if raft_status.leader != Some(member) || !raft_status.voters.contains(&node.me()) {
-        return;
-    }
-    // Voters campaign one after the other, so that they do not split the vote; the first that can win does.
-    let rank = raft_status.voters.iter().filter(|voter| **voter != member && **voter < node.me()).count();
-    let rank = u32::try_from(rank).unwrap_or(u32::MAX);
-    let heartbeat = node.config.raft.heartbeat;
-    let must_win =
-        tokio::time::timeout(heartbeat * rank, node.consensus.has_longer_log(raft_status.term)).await.is_ok();
-    if must_win {
-        // Of several voters with longer logs, too, the first one campaigns.
-        sleep(heartbeat / 5 * rank.saturating_sub(1)).await;
-    }
-    if node.consensus.status().leader != Some(member) {
-        return;
-    }
-    tracing::info!("the leader {} has exited or does not answer; asking for votes", node.name_of(member));
-    // A voter whose log is too short to win still votes for itself and so uses a term that the others do not learn of.
-    // Each voter before this one may have done so.
-    let pause = if must_win { heartbeat / 25 } else { heartbeat / 5 };
-    for _ in 0..=rank {
-        node.consensus.campaign().await;
-        sleep(pause).await;
-        if node.consensus.status().leader.is_some() {
-            return;
-        }
     }
 }

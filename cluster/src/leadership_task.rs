@@ -12,9 +12,9 @@ use tokio::{
 
 use crate::{
     cluster::Cluster,
-    leader_duties::campaign,
     leadership::{Leadership, LeadershipMonitor, NoDecision, NoDecisionReason, Observed},
     raft::{LeaderChanges, RaftStatus},
+    succession::replace_leader,
 };
 
 /// Runs until the node stops. A leader change reported by Raft is published at once; the rest is updated twice per
@@ -124,5 +124,5 @@ impl Election {
 
 async fn campaign_until_stopped(node: Cluster, leader: NodeId) {
     let stop = node.stop.clone();
-    let _ = stop.run_until_cancelled(campaign(&node, leader)).await;
+    let _ = stop.run_until_cancelled(replace_leader(&node, leader)).await;
 }

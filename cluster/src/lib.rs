@@ -9,7 +9,7 @@
 //! stops (`session_task` to `scrub_task`), and `start`, which starts them.
 //!
 //! Apart from all that: verification of the directory of a stopped node ([`verify`]) and the restore of a copied log
-//! ([`restore`]), which apply the log without a node (`replay`).
+//! ([`restore`]), which apply the log without a node (`replay`); and [`accept_loss`].
 
 pub mod transport;
 
@@ -34,6 +34,7 @@ mod refusal;
 
 mod raft;
 
+pub mod accept_loss;
 mod replay;
 pub mod restore;
 pub mod verify;
@@ -45,6 +46,7 @@ pub mod error;
 mod messages;
 mod searches;
 mod sessions;
+mod testimony;
 
 mod disk_reserve;
 mod heartbeat;
@@ -66,15 +68,19 @@ mod background;
 mod blocking;
 mod capacity;
 mod damage_survey;
+mod divergence;
 mod join;
 mod log_copy;
 mod peer_service;
 mod rollback;
+mod succession;
 
 mod disk_task;
+mod guard_task;
 mod heartbeat_task;
 mod leader_duties;
 mod leadership_task;
+mod members_task;
 mod new_node;
 mod peer_events;
 mod session_task;

@@ -80,7 +80,8 @@ kinds! {
     READ_LOG = 14 "read-log",
     /// From a member that cannot repair its log: returns whether this node is damaged at the same place.
     DAMAGE = 15 "damage",
-    /// From a member that starts: returns how many entries it has last reported to hold.
+    /// From a member that starts or looks for a new leader: returns what it has reported to hold, and the standing of
+    /// this node.
     ENTRIES = 16 "entries",
     /// From a member that has no log yet: returns the names of the index files.
     INDEX_FILES = 17 "index-files",

@@ -2,8 +2,8 @@
 
 use std::{fmt::Display, sync::Arc, time::Duration};
 
-use evener_core::id::LogIndex;
-use evener_store::{Disk, derived, repair};
+use evener_core::{id::LogIndex, log_match::Placement};
+use evener_store::{Disk, derived, log_match, repair};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -72,7 +72,14 @@ impl NewNode<'_> {
     async fn copy_chunk(&self, Copied { chunk, last, .. }: Copied) -> Result<(), String> {
         let copied = self.source.copy_chunk(self.disk, chunk, Some(last)).await?;
         let (disk, chunk_bytes) = (self.disk.clone(), self.chunk_bytes);
-        blocking::run(move || repair::place_copy(&*disk, copied.chunk, chunk_bytes)).await.map_err(text)
+        // All that an interrupted copy has left was committed.
+        let place = move || log_match::place(&*disk, copied.chunk, chunk_bytes, Some(LogIndex(u64::MAX)));
+        match blocking::run(place).await.map_err(text)? {
+            Placement::Replace | Placement::ReplaceSuffix => Ok(()),
+            Placement::TooShort | Placement::Diverged(_) => {
+                Err(format!("its chunk {chunk} does not continue what an earlier start has copied"))
+            }
+        }
     }
 
     /// Copies the index files and the checkpoint, which is not placed yet; returns its last entry. The member may

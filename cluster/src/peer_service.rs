@@ -134,7 +134,10 @@ impl Service for PeerService {
                 Kind::PROPOSE => node.proposer.serve(payload, node.append_refusal().as_deref()).await.map_err(refusal),
                 Kind::READ_INDEX => encode(&node.serve_read_index().await),
                 Kind::RENEW => encode(&node.serve_renew(read(&payload)?)),
-                Kind::HEARTBEAT => Ok(node.heartbeat(from.node(), Promise::decode(&payload)).encode()),
+                Kind::HEARTBEAT => {
+                    rollback::check_asker(&node, &from).await;
+                    Ok(node.heartbeat(from.node(), Promise::decode(&payload)).encode())
+                }
                 Kind::STATUS => status(&node).await,
                 Kind::LEAD => {
                     let TransferLeadership { to } = read(&payload)?;

@@ -46,7 +46,8 @@ pub(crate) struct AppliedState {
     /// `None` in openraft's test suite for state machines, which has no log.
     journal: Option<Journal>,
     pace: Arc<Pace>,
-    background: Arc<Background>,
+    /// The work on the data directory for which a stop waits.
+    pub background: Arc<Background>,
 }
 
 /// Determines when the next checkpoint is due.

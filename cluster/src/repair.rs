@@ -3,10 +3,14 @@
 
 use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
-use evener_core::id::LogIndex;
+use evener_core::{election::guard::Held, id::LogIndex, id::Term, log_match::Placement};
 use evener_store::{
     Damage, Disk, Identity, JournalSettings, OpenError,
     chunk::chunk_file,
+    garbled_tail::GarbledTail,
+    log_match,
+    lost_tail::LostTail,
+    members::KnownMembers,
     patch,
     recovery::{adopt_chunks, prepare_copy},
     repair, verify,
@@ -19,6 +23,7 @@ use crate::{
     blocking,
     config::Config,
     damage_survey::{DamagedStart, Finding, survey},
+    divergence,
     error::{StartError, StartRefusal},
     founding::{self, RETRY_DELAY},
     join::{self, JOIN_TIMEOUT},
@@ -34,6 +39,10 @@ use crate::{
 
 /// How long a start waits for the answer whether this node has missed much of the log.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
+
+/// The hint for a garbled tail that no member can restore.
+const GARBLED: &str = "a power cut may have destroyed the last entries: to continue without them, run \
+                       `evener accept-loss DIR`";
 
 /// A member that does not take part in its cluster yet.
 pub(crate) struct StartingNode<'n> {
@@ -97,7 +106,9 @@ impl StartingNode<'_> {
         // Copying would hide a rolled-back directory, whose vote is stale. The start refuses that directory later.
         let disk = self.disk.clone();
         let Ok(end) = blocking::run(move || repair::end_of_frames(&*disk, here)).await else { return Ok(()) };
-        if rollback::is_rolled_back(self.links, &self.members(), end.0).await {
+        let held = Held { entries: end.0, term: Term(u64::MAX) };
+        let answers = rollback::ask_all(self.links, &self.members()).await;
+        if answers.iter().any(|answer| held.is_older_than(answer.reported(), false)) {
             return Ok(());
         }
         tracing::info!(at, "this node has missed a large part of the log; copying it");
@@ -113,7 +124,8 @@ impl StartingNode<'_> {
     async fn is_far_behind(&self, at: &str, chunk: LogIndex) -> bool {
         let source = self.source(at);
         // Without a leader it would have to wait for one to know what is committed.
-        if founding::query_node(self.links, at, None).await.is_none_or(|info| info.leader.is_none()) {
+        let leader = founding::query_node(self.links, at, None).await.and_then(|info| info.leader);
+        if leader.is_none_or(|leader| leader == self.identity.node) {
             return false;
         }
         let Ok(end) = source.chunk_end(chunk, None).await else { return false };
@@ -121,7 +133,8 @@ impl StartingNode<'_> {
         source.chunk_end(next, Some(end.last)).await.is_ok_and(|end| end.sealed)
     }
 
-    /// Replaces the damaged part of the log, and returns when it is whole. Waits for a quorum of the other members.
+    /// Replaces the damaged part of the log, and returns when it is whole. Waits for a quorum of the other members,
+    /// unless the damage is a garbled tail that can be cut off.
     ///
     /// # Errors
     ///
@@ -130,33 +143,38 @@ impl StartingNode<'_> {
         let Some(from) = repair::first_to_copy(&**self.disk, &damage)? else {
             return Err(OpenError::from(damage).into());
         };
-        let members = self.members();
+        let (members, tail) = (self.members(), GarbledTail::find(&**self.disk, self.identity.chunk_bytes, &damage)?);
         if members.is_empty() {
-            return Err(OpenError::from(damage).into());
+            let found = if tail.is_some() { format!("{}; {GARBLED}", damage.found) } else { damage.found };
+            return Err(OpenError::from(Damage { found, ..damage }).into());
         }
         let Damage { file, offset, found, .. } = &damage;
         tracing::warn!(file, offset, found, "the log is damaged; copying the damaged part from other members");
         let (identity, peers) = (self.identity.clone(), members.clone());
         *self.damaged.lock() = Some(DamagedStart { identity, damage: damage.clone(), peers, lost: None });
-        let repaired = self.repair_from_any(members, from, &damage).await;
+        let repaired = self.repair_from_any(members, from, &damage, tail).await;
         *self.damaged.lock() = None;
-        let at = repaired?;
-        tracing::info!(file, at, "the log is repaired");
+        match repaired? {
+            Some(at) => tracing::info!(file, at, "the log is repaired"),
+            None => tracing::warn!(file, "cut off the end of the log; the next leader sends it again"),
+        }
         Ok(())
     }
 
     /// Tries all members until one has repaired the damage, and returns its address; or until all have the same damage.
+    /// Returns no address if it has cut off the garbled `tail` instead.
     async fn repair_from_any(
         &self,
         mut members: BTreeSet<String>,
         from: LogIndex,
         damage: &Damage,
-    ) -> Result<String, StartError> {
+        tail: Option<GarbledTail>,
+    ) -> Result<Option<String>, StartError> {
         let mut failures = BTreeSet::new();
         loop {
             for at in members.clone() {
                 match self.repair_from(&at, from, &mut members).await {
-                    Ok(()) => return Ok(at),
+                    Ok(()) => return Ok(Some(at)),
                     Err(Failure::Permanent(error)) => return Err(error),
                     Err(Failure::Temporary(why)) => {
                         let why = format!("failed to copy the log from {at}: {why}");
@@ -168,24 +186,40 @@ impl StartingNode<'_> {
             }
             for at in &members {
                 if damage.file == chunk_file(from) && self.repair_committed(at, from, damage).await {
-                    return Ok(at.clone());
+                    return Ok(Some(at.clone()));
                 }
+            }
+            if let Some(tail) = tail
+                && self.may_cut(&tail, &members).await
+            {
+                return Ok(tail.cut(&**self.disk).map(|()| None)?);
             }
             let lost = self.damaged.lock().as_mut().and_then(|start| start.lost.take());
             let finding = match lost {
                 Some(why) => Finding::Lost(why),
                 None => survey(self.links, self.identity, self.peer, &mut members, damage).await,
             };
+            let hint = if tail.is_some() { format!("; {GARBLED}") } else { String::new() };
             match finding {
-                Finding::Lost(why) => return Err(StartError::Failed(why)),
+                Finding::Lost(why) => return Err(StartError::Failed(why + &hint)),
                 Finding::Waiting(why) | Finding::Majority(why) => {
                     if failures.insert(why.clone()) {
-                        tracing::error!("{why}");
+                        tracing::error!("{why}{hint}");
                     }
                 }
             }
             sleep(RETRY_DELAY).await;
         }
+    }
+
+    /// Returns whether a garbled tail can be cut off, so that this node helps to form the quorum that restores it: some
+    /// voter must have all that this node knows to be committed. The only voter has nobody to wait for.
+    async fn may_cut(&self, tail: &GarbledTail, members: &BTreeSet<String>) -> bool {
+        let witnesses = rollback::ask_all(self.links, members).await.into_iter().filter_map(|answer| answer.witness);
+        let mut voters = witnesses.filter(|it| it.cluster == self.identity.cluster && it.standing.has_voter(it.node));
+        let has_voter = KnownMembers::read(&**self.disk).is_some_and(|known| known.has_voter);
+        (has_voter && tail.committed < Some(tail.next))
+            || voters.any(|voter| voter.standing.end.map(|(_, last)| last) >= tail.committed)
     }
 
     /// Repairs only entries that this node knows to be committed, and keeps all later ones. That needs no quorum, so a
@@ -197,7 +231,10 @@ impl StartingNode<'_> {
         // Without a leader, the member may never learn that the newest of these entries are committed.
         for last in [committed, LogIndex(committed.0.midpoint(frame.0 + 1))] {
             let Ok(copied) = source.copy_chunk(self.disk, chunk, Some(last)).await else { continue };
-            let is_complete = copied.chunk == chunk && copied.sealed && copied.next.is_some();
+            if copied.chunk != chunk || !matches!(log_match::discard_if_different(disk, chunk, chunk_bytes), Ok(None)) {
+                return false;
+            }
+            let is_complete = copied.sealed && copied.next.is_some();
             return (is_complete && repair::place_copy(disk, chunk, chunk_bytes).is_ok())
                 || patch::patch_at_rest(disk, chunk, chunk_bytes, last).unwrap_or(false);
         }
@@ -205,17 +242,22 @@ impl StartingNode<'_> {
     }
 
     /// Returns the addresses of the other members, as far as this node knows them.
-    fn members(&self) -> BTreeSet<String> {
+    pub(crate) fn members(&self) -> BTreeSet<String> {
+        let known = KnownMembers::read(&**self.disk).map_or_else(|| self.members_in_checkpoints(), |known| known.peers);
+        known.into_iter().chain(self.config.join.iter().cloned()).filter(|at| at != self.peer).collect()
+    }
+
+    fn members_in_checkpoints(&self) -> BTreeSet<String> {
         let (checkpoints, _) = verify::verify_checkpoints(&**self.disk);
         let states = checkpoints.iter().filter_map(|(_, checkpoint)| {
             Some(state_of(self.identity.cluster, checkpoint, check_membership).ok()?.state().members.clone())
         });
         let known = states.flat_map(|members| members.into_values().map(|member| (member.node, member.peer)));
-        let others = known.filter(|(node, _)| *node != self.identity.node).map(|(_, peer)| peer);
-        others.chain(self.config.join.iter().cloned()).filter(|at| at != self.peer).collect()
+        known.filter(|(node, _)| *node != self.identity.node).map(|(_, peer)| peer).collect()
     }
 
-    /// Copies the log from one member, from a chunk up to the next one that is intact here.
+    /// Copies the log from one member, from a chunk up to the next one that is intact here. Begins no later than with
+    /// the last entry that is known to be committed, so that [`log_match::place`] sees where the two logs part.
     ///
     /// This node may have acknowledged entries that it has lost. Those that were committed, or that the present leader
     /// may still commit by counting this acknowledgement, precede the entry by which the member admits this node again.
@@ -226,6 +268,10 @@ impl StartingNode<'_> {
     async fn repair_from(&self, at: &str, from: LogIndex, members: &mut BTreeSet<String>) -> Result<(), Failure> {
         let (disk, identity) = (&**self.disk, self.identity);
         let source = self.source(at);
+        let (copies, chunk_bytes) = (self.disk.clone(), identity.chunk_bytes);
+        let committed = blocking::start(move || log_match::committed(&*copies, chunk_bytes)).await;
+        let committed = committed.map_err(|error| Failure::Temporary(error.to_string()))??;
+        let from = from.min(repair::chunk_at(disk, committed.unwrap_or_default())?);
         let (mut entry, mut last) = (from, None);
         let intact = repair::sealed_after(disk, from, identity.chunk_bytes)?;
         match intact {
@@ -245,21 +291,45 @@ impl StartingNode<'_> {
                     return Err(Failure::Temporary(why));
                 }
             };
-            let placed = repair::place_copy(disk, copied.chunk, identity.chunk_bytes);
-            placed.map_err(|error| Failure::Temporary(error.to_string()))?;
+            self.place(at, entry, copied.chunk, committed).await?;
             last = Some(copied.last);
             if intact.is_some_and(|intact| copied.next.is_none_or(|next| next >= intact)) {
                 return Ok(());
             }
             let Some(next) = copied.next else {
                 repair::remove_chunks_after(disk, copied.chunk)?;
-                return Ok(adopt_chunks(disk, self.journal_settings())?);
+                adopt_chunks(disk, self.journal_settings())?;
+                return Ok(LostTail::remove(disk)?);
             };
             let sealed = repair::is_sealed(disk, next, identity.chunk_bytes);
             if copied.sealed && sealed.map_err(OpenError::io("read the next chunk"))? {
                 return Ok(());
             }
             entry = next;
+        }
+    }
+
+    /// Makes the copy of a member's chunk part of the log. `wanted` is where this node's own chunk begins.
+    async fn place(
+        &self,
+        at: &str,
+        wanted: LogIndex,
+        chunk: LogIndex,
+        committed: Option<LogIndex>,
+    ) -> Result<(), Failure> {
+        let diverged = |index| StartError::Failed(divergence::describe(index, at)).into();
+        // Where a chunk ends follows from the entries before it, and those were committed.
+        if chunk != wanted {
+            return Err(diverged(wanted));
+        }
+        let (disk, chunk_bytes) = (self.disk.clone(), self.identity.chunk_bytes);
+        match blocking::run(move || log_match::place(&*disk, chunk, chunk_bytes, committed)).await {
+            Ok(Placement::Replace | Placement::ReplaceSuffix) => Ok(()),
+            Ok(Placement::Diverged(index)) => Err(diverged(index)),
+            Ok(Placement::TooShort) => {
+                Err(Failure::Temporary(format!("its chunk {chunk} is shorter than this node's")))
+            }
+            Err(error) => Err(Failure::Temporary(error.to_string())),
         }
     }
 

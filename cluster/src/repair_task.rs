@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use evener_core::id::LogIndex;
-use evener_store::{ChunkInfo, Damage, chunk::chunk_file};
+use evener_store::{ChunkInfo, Damage, chunk::chunk_file, log_match};
 use tokio::{sync::Notify, time::timeout};
 
 use crate::{
@@ -72,6 +72,10 @@ async fn repair(node: &Cluster, chunk: LogIndex) -> Result<(), Failure> {
         // Without a limit of the rate: Raft may be waiting for the chunk, and stops the node after a minute.
         let (source, journal) = (Source::new(&node.links, at, 0), node.journal.clone());
         match source.copy_chunk(&node.disk, chunk, Some(last)).await {
+            Ok(_) if !is_of_same_log(node, chunk).await => {
+                failure = format!(" (the copy from {at} has other entries than this node)");
+                continue;
+            }
             // If the copy cannot replace the chunk, its frames are used.
             Ok(_) => drop(blocking::run(move || journal.replace_chunk(chunk)).await),
             Err(why) => failure = format!(" (failed to copy it from {at}: {why})"),
@@ -91,6 +95,14 @@ async fn repair(node: &Cluster, chunk: LogIndex) -> Result<(), Failure> {
         Finding::Majority(why) => Failure::Retry(Unrepaired { stops_appends: true, why: why + &failure }),
         Finding::Lost(why) => Failure::Stop(why),
     })
+}
+
+/// Returns whether the copy of a chunk agrees with the chunk's intact frames; removes it otherwise.
+async fn is_of_same_log(node: &Cluster, chunk: LogIndex) -> bool {
+    let (disk, chunk_bytes) = (node.disk.clone(), node.chunk_bytes());
+    let differs = blocking::run(move || log_match::discard_if_different(&*disk, chunk, chunk_bytes)).await;
+    // A chunk that cannot be read is replaced only by one with its hash.
+    !differs.is_ok_and(|difference| difference.is_some())
 }
 
 /// Repairs the frames that are in memory or in the copy of a chunk, and returns the first damage that is left.

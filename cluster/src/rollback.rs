@@ -1,15 +1,20 @@
 //! Detects a data directory that was replaced by an older copy, before its node votes (P8).
 //!
-//! Each [heartbeat](crate::heartbeat) says how many entries its sender has both synced and seen committed. A log never
-//! gets shorter than that, whatever leaders follow. So a starting node asks the other members what it last reported. If
-//! none of them has been running since then, only a leader can detect the loss, see `raft::acknowledged`.
+//! Each [heartbeat](crate::heartbeat) says how many entries its sender has both synced and seen committed, and the term
+//! of its vote. Neither ever decreases, whatever leaders follow, and each member remembers the most that it was told.
+//! So a node asks every member once after its start, and reports nothing to a member before that has answered. How many
+//! answers it needs to vote is the rule of [`evener_core::election::guard`]. If no member has been running since the
+//! copy was made, only a leader can detect the loss, see `raft::acknowledged`.
 
-use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use evener_core::id::Incarnation;
-use evener_store::{Disk, rejoin::Rejoin};
-use futures::{StreamExt, stream::FuturesUnordered};
+use evener_core::{
+    election::guard::Held,
+    id::{Incarnation, NodeId},
+};
+use evener_store::{Disk, Journal, rejoin::Rejoin};
+use futures::future::join_all;
 use tokio::time::timeout;
 
 use crate::{
@@ -19,10 +24,12 @@ use crate::{
     handshake::PeerIdentity,
     links::Links,
     message::Kind,
+    raft::{Role, vote_of},
+    testimony::{Testimony, Witness},
     unique_id::{IdPurpose, unique_id},
 };
 
-/// How long a start waits for the answers of the other members.
+/// How long a start waits for the answers of the other members. A node that runs goes on asking.
 const ANSWER_WAIT: Duration = Duration::from_millis(500);
 
 /// The reason to stop for a node that has lost acknowledged entries.
@@ -31,22 +38,58 @@ pub(crate) const LOST_ENTRIES: &str = "it has lost entries that it had acknowled
                                        directory, without the file `rejoin`; or with this one, so that it joins again \
                                        as a new member";
 
-/// Returns how many entries the asking member last reported to hold, as a little-endian `u64`; 0 if that is not known.
+/// Returns what a journal holds.
+pub(crate) fn held_in(journal: &Journal) -> Held {
+    Held { entries: journal.last().map_or(0, |(last, _)| last.next().0), term: vote_of(journal).0 }
+}
+
+/// Answers a member that asks what it has reported.
 pub(crate) fn answer(node: &Cluster, from: &PeerIdentity) -> Bytes {
     let incarnation = from.identity.incarnation;
     let member = node.state().members.values().find(|member| member.incarnation == incarnation).map(|it| it.node);
-    Bytes::copy_from_slice(&member.map_or(0, |member| node.heartbeats.entries_of(member)).to_le_bytes())
+    let Held { entries, term } = member.map(|member| node.heartbeats.held_by(member)).unwrap_or_default();
+    let witness =
+        Witness { cluster: node.id(), node: node.me(), askers_term: term, standing: node.consensus.standing() };
+    Testimony { entries, witness: Some(witness) }.encode()
 }
 
-/// Returns whether one of these members knows that this node had more than so many entries.
-pub(crate) async fn is_rolled_back(links: &Links, peers: &BTreeSet<String>, entries: u64) -> bool {
+/// Asks the nodes at these addresses, before this one takes part. Returns the answers that arrive in time.
+pub(crate) async fn ask_all(links: &Links, peers: &BTreeSet<String>) -> Vec<Testimony> {
     let ask = async |at: &String| {
-        let answer = links.inquire(at, Kind::ENTRIES, Bytes::new(), ANSWER_WAIT).await.ok()?;
-        Some(u64::from_le_bytes(*answer.first_chunk()?))
+        let answer = timeout(ANSWER_WAIT, links.inquire(at, Kind::ENTRIES, Bytes::new(), ANSWER_WAIT)).await;
+        Testimony::decode(&answer.ok()?.ok()?)
     };
-    let answers: FuturesUnordered<_> = peers.iter().map(ask).collect();
-    let is_lost = pin!(answers.any(|reported| std::future::ready(reported > Some(entries))));
-    timeout(ANSWER_WAIT, is_lost).await.unwrap_or(false)
+    join_all(peers.iter().map(ask)).await.into_iter().flatten().collect()
+}
+
+/// Asks a member, once this node takes part.
+pub(crate) async fn ask(node: &Cluster, member: NodeId) -> Option<Testimony> {
+    let answer = node.links.request(member, Kind::ENTRIES, Bytes::new(), node.config.raft.election_max).await;
+    Testimony::decode(&answer.ok()?)
+}
+
+/// Stops a node that leads alone if a member that it has never admitted contacts it: its directory was copied before
+/// that member joined. No other check finds this, since such a node knows nobody to ask.
+pub(crate) async fn check_asker(node: &Cluster, from: &PeerIdentity) {
+    // Before the state is read: once an entry of its own term is applied, a leader knows every number.
+    let applied = node.applied_state.view.last().unwrap_or_default().0;
+    if from.node() <= Some(node.state().issued.node) {
+        return;
+    }
+    let status = node.consensus.status();
+    if status.role == Role::Leader && status.voters == [node.me()] && status.term == applied {
+        stop_to_rejoin(node).await;
+    }
+}
+
+/// Marks the directory, so that its next start joins as a new member, and stops the node.
+pub(crate) async fn stop_to_rejoin(node: &Cluster) {
+    // Handlers must not wait for the disk to stop.
+    node.session.send_replace(None);
+    let mut peers = node.other_peers();
+    peers.extend(node.consensus.status().raft_members.into_values().map(|member| member.peer));
+    mark_to_rejoin(&node.config, node.disk.clone(), peers).await;
+    node.fail(LOST_ENTRIES.into());
 }
 
 /// Marks the directory, so that its next start joins as a new member.

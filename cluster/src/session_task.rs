@@ -11,7 +11,7 @@ use crate::{
     cluster::Cluster,
     leadership::Leadership,
     messages::Renewed,
-    rollback::{LOST_ENTRIES, mark_to_rejoin},
+    rollback,
     sessions::Lease,
     unique_id::{IdPurpose, unique_id},
     view::Applied,
@@ -92,6 +92,9 @@ async fn renew_until_lost(node: &Cluster, mut lease: Lease) -> &'static str {
             _ = suspended.changed() => {}
             () = sleep_until(next), if !*node.suspended.borrow() => {
                 let (sent, boot) = (Instant::now(), node.wall.boot());
+                // A leader sends a lost tail again as soon as a heartbeat tells it of the loss.
+                let is_taken_back = node.consensus.guard().lost_tail().is_some()
+                    && !known.1.is_some_and(|leader| node.heartbeats.is_older_version(leader));
                 // The request to an unresponsive leader is abandoned once it has a successor.
                 let renewed = tokio::select! {
                     renewed = node.renew(lease.session, length / 5) => Some(renewed),
@@ -105,11 +108,11 @@ async fn renew_until_lost(node: &Cluster, mut lease: Lease) -> &'static str {
                         sent + length / RENEWALS
                     }
                     Renewed::SessionEnded => return "the log ended it",
-                    Renewed::LostEntries => {
-                        stop_to_rejoin(node).await;
+                    Renewed::LostEntries if !is_taken_back => {
+                        rollback::stop_to_rejoin(node).await;
                         return "this node has lost acknowledged entries";
                     }
-                    Renewed::NotLeader => sent.max(Instant::now()) + length / 50,
+                    Renewed::NotLeader | Renewed::LostEntries => sent.max(Instant::now()) + length / 50,
                 };
             }
             () = led(&mut leadership, known) => next = Instant::now(),
@@ -121,14 +124,6 @@ async fn renew_until_lost(node: &Cluster, mut lease: Lease) -> &'static str {
             }
         }
     }
-}
-
-/// Marks the directory, so that its next start joins as a new member, and stops the node.
-async fn stop_to_rejoin(node: &Cluster) {
-    // Handlers must not wait for the disk to stop.
-    node.session.send_replace(None);
-    mark_to_rejoin(&node.config, node.disk.clone(), node.other_peers()).await;
-    node.fail(LOST_ENTRIES.into());
 }
 
 /// Waits until the lease is over, and returns why.

@@ -7,8 +7,14 @@ use std::{
     time::Duration,
 };
 
-use evener_core::id::{ClusterId, Incarnation, NodeId};
-use evener_store::{Disk, EventReader, Identity, Journal, JournalSettings, OpenError, Recovered};
+use evener_core::{
+    election::{
+        Standing,
+        guard::{Held, VoteGuard},
+    },
+    id::{ClusterId, Incarnation, NodeId},
+};
+use evener_store::{Disk, EventReader, Identity, Journal, JournalSettings, OpenError, Recovered, lost_tail::LostTail};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, watch},
@@ -22,9 +28,10 @@ use crate::{
     cluster::{Cluster, Inner},
     config::Config,
     disk_reserve::DiskStatus,
-    disk_task,
+    disk_task, divergence,
     error::StartError,
     founding::Founding,
+    guard_task,
     heartbeat::Heartbeats,
     heartbeat_task,
     isolation::Isolation,
@@ -35,10 +42,10 @@ use crate::{
     link::Server,
     links::{Links, PeerEvent},
     log_clock::LogClock,
-    peer_events,
+    members_task, peer_events,
     peer_service::PeerService,
     proposer::Proposer,
-    raft::{Consensus, check_membership},
+    raft::{Consensus, Guard, check_membership, vote_of},
     recovery::AppliedState,
     repair::StartingNode,
     repair_task, rollback, scrub_task,
@@ -138,16 +145,18 @@ impl Cluster {
         join::check_first_chunk(&journal, &**disk)?;
         join::persist_identity(&identity, origin, recovered.fresh, &**disk)?;
         applied_state.log_recovery(&identity, &recovered, begun.elapsed());
-        if origin == Origin::Known {
-            parts.refuse_older_copy(&applied_state, &journal).await?;
-        }
-        let disk = disk.clone();
-        let cluster = parts.into_cluster(identity, applied_state, journal).await?;
+        let (disk, held) = (disk.clone(), rollback::held_in(&journal));
+        let (guard, witnesses) = match origin {
+            Origin::Known => parts.check_log(&identity, &applied_state, &journal).await?,
+            // No other member has counted on this node yet.
+            Origin::New | Origin::Restored => (Guard::open(), BTreeSet::new()),
+        };
+        let cluster = parts.into_cluster(identity, applied_state, journal, guard, witnesses).await?;
         cluster.enter(origin).await?;
         if origin == Origin::Restored {
             cluster.identity.replace(&*disk)?;
         }
-        cluster.spawn_tasks(events);
+        cluster.spawn_tasks(events, held);
         Ok(cluster)
     }
 
@@ -186,9 +195,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts the tasks of a node.
-    fn spawn_tasks(&self, events: mpsc::Receiver<PeerEvent>) {
+    /// Starts the tasks of a node, whose journal held this when it was opened.
+    fn spawn_tasks(&self, events: mpsc::Receiver<PeerEvent>, held: Held) {
         self.applied_state.merge_index_files();
+        self.spawn(|node| guard_task::run(node, held));
+        self.spawn(members_task::run);
+        self.spawn(
+            |node| async move { node.fail(divergence::describe(node.consensus.diverged().await, "the leader")) },
+        );
         self.spawn(|node| async move { node.consensus.resume(node.config.raft.heartbeat).await });
         self.spawn(join::announce_address);
         self.spawn(session_task::run);
@@ -221,6 +235,11 @@ impl Cluster {
 }
 
 impl Parts {
+    fn starting_node<'n>(&'n self, identity: &'n Identity) -> StartingNode<'n> {
+        let Self { config, disk, links, peer, .. } = self;
+        StartingNode { config, identity, disk, links, peer, damaged: &self.service.damaged_start }
+    }
+
     /// Opens the log. A new member copies it first, and a damaged one is repaired from other members.
     async fn open_log(
         &self,
@@ -228,8 +247,7 @@ impl Parts {
         identity: &Identity,
         origin: Origin,
     ) -> Result<(AppliedState, Journal, Recovered), StartError> {
-        let Self { config, disk, links, peer, .. } = self;
-        let node = StartingNode { config, identity, disk, links, peer, damaged: &self.service.damaged_start };
+        let (Self { config, disk, .. }, node) = (self, self.starting_node(identity));
         if origin == Origin::New && identity.node != FOUNDER {
             node.copy_log().await?;
         } else if origin == Origin::Known {
@@ -253,17 +271,39 @@ impl Parts {
         }
     }
 
-    /// Fails if the other members know that this node had more entries than its log has.
-    async fn refuse_older_copy(&self, applied_state: &AppliedState, journal: &Journal) -> Result<(), StartError> {
-        let mut peers: BTreeSet<String> = self.config.join.iter().cloned().collect();
+    /// Checks the log of a member that starts again: it must be of one history, and no other member may know that it
+    /// was longer. Returns the guard of the node's votes, and the members that have answered.
+    async fn check_log(
+        &self,
+        identity: &Identity,
+        applied_state: &AppliedState,
+        journal: &Journal,
+    ) -> Result<(Guard, BTreeSet<NodeId>), StartError> {
+        let mut peers = self.starting_node(identity).members();
         peers.extend(applied_state.view.state().members.values().map(|member| member.peer.clone()));
         peers.remove(&self.peer);
-        let entries = journal.last().map_or(0, |(last, _)| last.next().0);
-        if !rollback::is_rolled_back(&self.links, &peers, entries).await {
-            return Ok(());
+        // A chunk that cannot be read is repaired while the node runs.
+        if let Ok(Some(index)) = divergence::find_splice(journal)
+            && !peers.is_empty()
+        {
+            return Err(StartError::Failed(divergence::describe(index, "the cluster")));
         }
-        rollback::mark_to_rejoin(&self.config, self.disk.clone(), peers).await;
-        Err(StartError::Failed(rollback::LOST_ENTRIES.into()))
+        let (held, lost_tail) = (rollback::held_in(journal), LostTail::read(&*self.disk)?);
+        let answers = rollback::ask_all(&self.links, &peers).await;
+        if answers.iter().any(|answer| held.is_older_than(answer.reported(), lost_tail.is_some())) {
+            rollback::mark_to_rejoin(&self.config, self.disk.clone(), peers).await;
+            return Err(StartError::Failed(rollback::LOST_ENTRIES.into()));
+        }
+        // Raft completes the standing when it starts.
+        let own = Standing { vote: vote_of(journal), ..Standing::default() };
+        let (mut rule, mut witnesses) = (VoteGuard::new(identity.node, own, lost_tail.is_some()), BTreeSet::new());
+        for witness in answers.into_iter().filter_map(|answer| answer.witness) {
+            if witness.cluster == identity.cluster && witness.node != identity.node {
+                witnesses.insert(witness.node);
+                rule.on_answer(witness.node, Some(witness.standing));
+            }
+        }
+        Ok((Guard::closed(rule, lost_tail), witnesses))
     }
 
     /// Starts consensus and assembles the node. Peers are answered from then on.
@@ -272,6 +312,8 @@ impl Parts {
         identity: Identity,
         applied_state: AppliedState,
         journal: Journal,
+        guard: Guard,
+        witnesses: BTreeSet<NodeId>,
     ) -> Result<Cluster, StartError> {
         let Self { config, disk, clock: wall, admission, service, server, links, peer, stop, .. } = self;
         admission.set_member(&identity, config.level, applied_state.view.clone());
@@ -284,6 +326,7 @@ impl Parts {
             journal.clone(),
             applied_state.clone(),
             links.clone(),
+            guard,
         );
         let consensus = consensus.await.map_err(|why| StartError::Failed(journal.stopped().unwrap_or(why)))?;
         let leadership = watch::Sender::new(Leadership::default());
@@ -321,6 +364,8 @@ impl Parts {
             server,
             links,
             heartbeats: Heartbeats::default(),
+            witnesses: Mutex::new(witnesses),
+            differences: Mutex::default(),
             disk_status: watch::Sender::new(DiskStatus::default()),
             blocking_disks: watch::Sender::new(BTreeSet::new()),
             clock,

@@ -28,7 +28,7 @@ pub struct DirectoryReport {
     pub events: Option<u64>,
     /// The checkpoints that were compared with the log, by their last frames.
     pub checkpoints: Vec<LogIndex>,
-    /// A write that a crash tore, which was never acknowledged: the next start truncates it.
+    /// A write that a crash tore: the next start truncates it.
     pub torn: Option<TornWrite>,
     /// The end of its last intact entry; `None` if it has none.
     pub end: Option<FrameLocation>,

@@ -9,6 +9,7 @@ use evener_core::{
     command::{Entry, Outcome},
     event::EventContent,
     id::{ContextId, LogIndex, Position, Term},
+    log_match::Digests,
     state::State,
 };
 use evener_store::{Checkpoint, Verdict, codec};
@@ -46,6 +47,14 @@ struct Inner {
     /// The last applied entry; `None` before the first.
     last: Option<(Term, LogIndex)>,
     membership: AppliedMembership,
+    digests: Digests,
+}
+
+impl Inner {
+    fn record_applied(&mut self, term: Term, index: LogIndex) {
+        self.last = Some((term, index));
+        self.digests.record((index, self.state.chain));
+    }
 }
 
 /// The replicated state as applied on this node.
@@ -69,11 +78,9 @@ impl StateView {
     /// whether it can decode Raft's membership.
     pub(crate) fn recover(checkpoint: &Checkpoint, check_layout: impl Fn(&[u8]) -> io::Result<()>) -> io::Result<Self> {
         let state: State = codec::decode_image(&checkpoint.image).map_err(io::Error::other)?;
-        let inner = Inner {
-            state,
-            last: Some((checkpoint.term, checkpoint.index)),
-            membership: codec::decode_image(&checkpoint.membership).map_err(io::Error::other)?,
-        };
+        let membership = codec::decode_image(&checkpoint.membership).map_err(io::Error::other)?;
+        let mut inner = Inner { state, membership, ..Inner::default() };
+        inner.record_applied(checkpoint.term, checkpoint.index);
         check_layout(&inner.membership.layout)?;
         Ok(Self::new(inner))
     }
@@ -115,6 +122,11 @@ impl StateView {
         self.inner.read().last
     }
 
+    /// Returns the recent digests of the state. Hold the guard briefly: it blocks apply.
+    pub(crate) fn digests(&self) -> MappedRwLockReadGuard<'_, Digests> {
+        RwLockReadGuard::map(self.inner.read(), |inner| &inner.digests)
+    }
+
     /// Returns the Raft group's membership as applied.
     pub(crate) fn membership(&self) -> AppliedMembership {
         self.inner.read().membership.clone()
@@ -123,7 +135,7 @@ impl StateView {
     /// Applies an entry without commands, which may set the membership.
     pub(crate) fn apply_without_commands(&self, term: Term, index: LogIndex, membership: Option<Bytes>) -> Verdict {
         let mut inner = self.inner.write();
-        inner.last = Some((term, index));
+        inner.record_applied(term, index);
         if let Some(layout) = membership {
             inner.membership = AppliedMembership { at: Some((term, index)), layout: layout.to_vec() };
         }
@@ -152,7 +164,7 @@ impl StateView {
         let mut inner = self.inner.write();
         let head = inner.state.head(entry.context);
         let outcomes = inner.state.apply(index, entry);
-        inner.last = Some((term, index));
+        inner.record_applied(term, index);
         let verdict = verdict(index, entry.context, head, &inner.state, &outcomes);
         (outcomes, verdict)
     }

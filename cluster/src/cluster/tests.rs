@@ -6,11 +6,14 @@ mod clocks;
 mod conditions;
 mod damage;
 mod disk_reserve;
+mod divergence;
 mod elections;
 mod host;
 mod log_contents;
 mod member_status;
 mod membership;
+mod older_copies;
+mod power_cuts;
 mod random_damage;
 mod repair;
 

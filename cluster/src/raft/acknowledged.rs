@@ -40,12 +40,18 @@ impl AcknowledgedEntries {
             let holds = acknowledged.holds.unwrap_or_default();
             tracing::error!(
                 %node, %holds, lacks = %index,
-                "a node has lost entries that it acknowledged: it runs with an older copy of its data directory, or \
-                 twice; it is excluded until its newest directory is restored, or it has joined as a new member"
+                "a node has lost entries that it acknowledged: if a power cut destroyed them, it is sent them \
+                 again; if it runs with an older copy of its data directory, or twice, it is excluded until its newest \
+                 directory is restored, or it has joined as a new member"
             );
         }
         acknowledged.lost |= loses;
         loses
+    }
+
+    /// Forgets what a node has acknowledged.
+    pub(super) fn forget(&self, node: NodeId) {
+        self.0.lock().remove(&node);
     }
 
     /// Returns whether a node has lost entries that it acknowledged to the leader of this term.

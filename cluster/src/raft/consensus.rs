@@ -10,6 +10,7 @@ use std::{
 use bytes::Bytes;
 use evener_core::{
     command::Outcome,
+    election::Standing,
     id::{LogIndex, NodeId, Term},
 };
 use evener_store::journal::Journal;
@@ -25,8 +26,9 @@ use openraft::{
 use tokio::{sync::watch, time::timeout};
 
 use super::{
+    guard::Guard,
     layout::{Appended, Layout},
-    log::Log,
+    log::{Log, frame_of, vote_of},
     machine::Machine,
     network::{Call, ConnectionClass, Network, Peers},
     polling::Polling,
@@ -208,8 +210,9 @@ pub(crate) struct Consensus {
     seed: u64,
     network: Network,
     polling: Arc<Polling>,
-    /// The last term for which a successor of an exited leader has asked this node for its vote with a shorter log.
-    refused: Arc<watch::Sender<Term>>,
+    journal: Journal,
+    /// The committed entry that a leader has contradicted.
+    diverged: Arc<watch::Sender<Option<LogIndex>>>,
 }
 
 impl Consensus {
@@ -221,16 +224,46 @@ impl Consensus {
         journal: Journal,
         applied_state: AppliedState,
         peers: Arc<dyn Peers>,
+        guard: Guard,
     ) -> Result<Self, String> {
         let config = openraft_config(settings).map_err(|error| format!("failed to set up consensus: {error}"))?;
         let machine = Machine::new(applied_state);
-        let network = Network::new(peers);
+        let network = Network::new(peers, guard);
         let mut log = Log::new(journal.clone());
-        let polling = Arc::new(Polling::new(settings.poll_time, move |time| journal.set_poll_time(time)));
+        let polled = journal.clone();
+        let polling = Arc::new(Polling::new(settings.poll_time, move |time| polled.set_poll_time(time)));
         log.raise_vote().await.map_err(|error| format!("failed to start consensus: {error}"))?;
         let raft = seeded(seed, Raft::new(me.0, Arc::new(config), network.clone(), log, machine)).await;
         let raft = raft.map_err(|fatal| format!("failed to start consensus: {}", describe(&fatal)))?;
-        Ok(Self { raft, me, seed, network, polling, refused: Arc::default() })
+        // Until the core runs, the status has no members.
+        let running = raft.with_raft_state(|_| ()).await;
+        running.map_err(|fatal| format!("failed to start consensus: {}", describe(&fatal)))?;
+        let consensus = Self { raft, me, seed, network, polling, journal, diverged: Arc::default() };
+        let own = consensus.standing();
+        consensus.guard().update(|rule| rule.on_answer(me, Some(own)));
+        Ok(consensus)
+    }
+
+    /// Returns the guard of this node's votes.
+    pub(crate) const fn guard(&self) -> &Guard {
+        &self.network.guard
+    }
+
+    /// Returns this node's standing in an election. Unlike the status, it is current while Raft waits for the disk.
+    pub(crate) fn standing(&self) -> Standing {
+        let end = self.journal.last().map(|(index, term)| (term, index));
+        Standing {
+            end,
+            committed: self.journal.committed().max(self.guard().lost_tail().and_then(|lost| lost.committed)),
+            vote: vote_of(&self.journal),
+            quorums: self.status().quorums,
+            may_campaign: self.guard().objection(self.me, end).is_none(),
+        }
+    }
+
+    /// Returns the term of the last vote that is synced.
+    pub(crate) fn synced_term(&self) -> Term {
+        Term(self.raft.metrics().borrow_watched().vote.leader_id.term)
     }
 
     /// Returns this member's node id.
@@ -286,6 +319,20 @@ impl Consensus {
         self.network.acknowledged.has_lost_entries(node, self.status().term)
     }
 
+    /// Sends a follower the entries again that it has lost. Safe only while its guard knows of the loss.
+    pub(crate) async fn take_back(&self, node: NodeId) {
+        if let Ok(Ok(())) = self.raft.trigger().allow_next_revert(&node.0, true).await {
+            self.network.acknowledged.forget(node);
+            self.reset_backoff(node).await;
+        }
+    }
+
+    /// Waits until a leader contradicts an entry that is committed here, and returns its index.
+    pub(crate) async fn diverged(&self) -> LogIndex {
+        let index = self.diverged.subscribe().wait_for(Option::is_some).await.ok().and_then(|index| *index);
+        index.expect("the sender is a part of `self`")
+    }
+
     /// Returns a receiver of status changes.
     pub(crate) fn status_changes(&self) -> StatusChanges {
         StatusChanges(self.raft.metrics())
@@ -336,18 +383,13 @@ impl Consensus {
         let _ = self.raft.trigger().reset_backoff([node.0]).await;
     }
 
-    /// Campaigns at once, without waiting for the lease of the leader, whose process is known to have exited. Always
-    /// safe; if the leader has not exited, it costs an election.
-    pub(crate) async fn campaign(&self) {
+    /// Campaigns in the term after this one, without waiting for the lease of the leader. Does nothing unless this
+    /// node's vote is of that term and synced. Always safe; if the leader is not gone, it costs an election.
+    pub(crate) async fn campaign(&self, after: Term) {
         let vote = self.raft.metrics().borrow_watched().vote;
-        let _ = self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, self.me.0, None)).await;
-    }
-
-    /// Waits until another voter asks for this node's vote in a later term than `term` and is refused, because its log
-    /// is shorter. That voter cannot win, and this node may.
-    pub(crate) async fn has_longer_log(&self, term: Term) {
-        // The sender is a part of `self`, so that the channel is open.
-        let _ = self.refused.subscribe().wait_for(|refused| *refused > term).await;
+        if Term(vote.leader_id.term) == after {
+            let _ = self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, self.me.0, None)).await;
+        }
     }
 
     /// Resigns and campaigns after a restart. If this node led when its process ended, it may be back before the
@@ -380,19 +422,14 @@ impl Consensus {
                 let answer = answers.into_future().await.0;
                 Ok(answer.ok_or_else(stopped)??.to_bytes())
             }
-            Call::Vote => {
+            Call::Vote | Call::PreVote => {
                 let request = VoteRequest::<Types>::from_bytes(bytes).map_err(io::Error::other)?;
-                let (last, term) = (request.last_log_id, Term(request.vote.leader_id.term));
-                let succeeds_exited = request.leadership_transfer;
-                let answer = self.raft.vote(request).await.map_err(io::Error::other)?;
-                if succeeds_exited && !answer.vote_granted && last < answer.last_log_id {
-                    self.refused.send_replace(term);
-                }
-                Ok(answer.to_bytes())
-            }
-            Call::PreVote => {
-                let request = VoteRequest::<Types>::from_bytes(bytes).map_err(io::Error::other)?;
-                Ok(self.raft.pre_vote(request).await.map_err(io::Error::other)?.to_bytes())
+                self.guard().admit(&request).await?;
+                let answer = match call {
+                    Call::Vote => self.raft.vote(request).await,
+                    _ => self.raft.pre_vote(request).await,
+                };
+                Ok(answer.map_err(io::Error::other)?.to_bytes())
             }
             Call::Transfer => {
                 let request = TransferLeaderRequest::<Types>::from_bytes(bytes).map_err(io::Error::other)?;
@@ -424,6 +461,13 @@ impl Consensus {
         // openraft reads the requests in a task of its own, which must inherit the seed. Its streams panic if they
         // are polled after their end, hence the fuses.
         let (raft, seed) = (self.raft.clone(), self.seed);
+        let (journal, diverged) = (self.journal.clone(), self.diverged.clone());
+        let requests = requests.take_while(move |request| {
+            if let Some(index) = contradicted_entry(&journal, request) {
+                diverged.send_replace(Some(index));
+            }
+            std::future::ready(diverged.borrow().is_none())
+        });
         let answers = seeded(seed, async move { raft.stream_append(requests.fuse()).fuse().boxed() });
         let answers = futures::stream::once(answers).flatten();
         Box::pin(answers.map(|answer| answer.map_err(io::Error::other)).fuse())
@@ -433,6 +477,26 @@ impl Consensus {
     pub(crate) async fn shutdown(&self) {
         let _ = self.raft.shutdown().await;
     }
+}
+
+/// Returns a committed entry of a log that the current leader has with another term or content. openraft takes every
+/// entry up to the committed one for equal, and would append the leader's later entries to another history.
+fn contradicted_entry(journal: &Journal, request: &AppendEntriesRequest<Types>) -> Option<LogIndex> {
+    let committed = journal.last_final();
+    let ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+    let ids = ids.map(|id| (LogIndex(id.index), Term(id.leader_id.term)));
+    let mut ids = ids.take_while(|(index, _)| Some(*index) <= committed);
+    let other_term = ids.find(|(index, term)| journal.term_at(*index).is_some_and(|own| own != *term));
+    // A majority that has lost its votes uses a term again. Committed entries are rarely sent twice, so one is read.
+    let other_content = || {
+        let entry =
+            request.entries.iter().take_while(|entry| Some(LogIndex(entry.log_id.index)) <= committed).last()?;
+        let index = LogIndex(entry.log_id.index);
+        (journal.read(index, index.next(), 1).ok()?.pop()? != frame_of(entry.clone())).then_some(index)
+    };
+    let index = other_term.map(|(index, _)| index).or_else(other_content)?;
+    // A former leader may have entries that were never committed. Raft refuses its request.
+    (Term(request.vote.leader_id.term) >= vote_of(journal).0).then_some(index)
 }
 
 fn stopped() -> io::Error {

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::id::{ContextId, LogIndex, Term};
+use evener_core::id::{ContextId, LogIndex, NodeId, Term};
 use evener_store::{Frame, FrameKind, Journal};
 use futures::{Stream, TryStreamExt, stream};
 use openraft::{
@@ -79,8 +79,15 @@ impl Log {
     }
 }
 
+/// Returns the term of a journal's vote, as [`Log::raise_vote`] leaves it, and its candidate: 0 for none.
+pub(crate) fn vote_of(journal: &Journal) -> (Term, NodeId) {
+    let vote = journal.vote().and_then(|bytes| Vote::from_bytes(bytes).ok());
+    let voted = vote.map(|vote| (Term(vote.leader_id.term), NodeId(vote.leader_id.voted_for)));
+    voted.max(journal.last().map(|(_, term)| (term, NodeId(0)))).unwrap_or_default()
+}
+
 /// Returns the frame that stores an entry.
-fn frame_of(entry: Entry) -> Frame {
+pub(super) fn frame_of(entry: Entry) -> Frame {
     let id = entry.log_id();
     let (kind, context, count, payload) = match entry.payload {
         EntryPayload::Blank => (FrameKind::Blank, ContextId::DEFAULT, 0, bytes::Bytes::new()),

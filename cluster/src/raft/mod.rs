@@ -4,6 +4,7 @@
 mod acknowledged;
 mod confirmations;
 mod consensus;
+mod guard;
 mod held_commits;
 mod layout;
 mod log;
@@ -19,7 +20,9 @@ pub(crate) mod fuzz;
 pub use self::consensus::Role;
 pub(crate) use self::{
     consensus::{Consensus, LeaderChanges, RaftStatus, WriteError},
+    guard::Guard,
     layout::{check_membership, group_of_one},
+    log::vote_of,
     network::{Answers, Call, ConnectionClass, Peers},
     types::{Payload, RaftMember},
 };

@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use super::{
     acknowledged::AcknowledgedEntries,
     confirmations::{Confirmations, Moment},
+    guard::Guard,
     held_commits::with_commits_held,
     layout::{Appended, Layout},
     machine::SnapshotData,
@@ -106,11 +107,12 @@ pub(super) struct Network {
     pub peers: Arc<dyn Peers>,
     pub acknowledged: Arc<AcknowledgedEntries>,
     pub confirmations: Arc<Confirmations>,
+    pub guard: Guard,
 }
 
 impl Network {
-    pub(super) fn new(peers: Arc<dyn Peers>) -> Self {
-        Self { peers, acknowledged: Arc::default(), confirmations: Arc::default() }
+    pub(super) fn new(peers: Arc<dyn Peers>, guard: Guard) -> Self {
+        Self { peers, acknowledged: Arc::default(), confirmations: Arc::default(), guard }
     }
 
     fn client(&self, target: u64, class: ConnectionClass) -> Client {
@@ -179,6 +181,17 @@ impl Client {
     ) -> Result<Bytes, RPCError<Types>> {
         within(wait, self.network.peers.clone().request(self.target, class, call, question.to_bytes())).await
     }
+
+    /// Asks for a vote, unless this node's guard objects to its own campaign.
+    async fn ask_vote(
+        &self,
+        call: Call,
+        request: &VoteRequest<Types>,
+        option: &RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.network.guard.admit(request).await.map_err(|error| unreachable(&error))?;
+        read(self.call(call, ConnectionClass::Urgent, request, option.soft_ttl()).await?)
+    }
 }
 
 impl RaftNetworkV2<Types> for Client {
@@ -232,7 +245,7 @@ impl RaftNetworkV2<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        read(self.call(Call::Vote, ConnectionClass::Urgent, &rpc, option.soft_ttl()).await?)
+        self.ask_vote(Call::Vote, &rpc, &option).await
     }
 
     // Not the default one, which grants the vote without asking the peer.
@@ -241,7 +254,7 @@ impl RaftNetworkV2<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        read(self.call(Call::PreVote, ConnectionClass::Urgent, &rpc, option.soft_ttl()).await?)
+        self.ask_vote(Call::PreVote, &rpc, &option).await
     }
 
     async fn full_snapshot(

@@ -10,7 +10,8 @@ use crate::health::Check;
 pub(super) fn trouble(cluster: &Cluster) -> Option<String> {
     // Taken before the state is locked.
     let leadership = cluster.leadership().borrow().clone();
-    trouble_of(&leadership, &cluster.state())
+    let trouble = trouble_of(&leadership, &cluster.state())?;
+    Some(cluster.withheld_vote().map_or(trouble.clone(), |why| format!("{trouble}; {why}")))
 }
 
 /// Does the same as [`trouble`], for a node with this view of the leadership.

@@ -1,6 +1,7 @@
 //! Data at rest: backups of a cluster, in a directory or in a file, their restore, and verification of backups and of
-//! the data of a stopped node.
+//! the data of a stopped node; and accepting what a crash has destroyed of that.
 
+mod accept_loss;
 mod backup;
 mod compare;
 mod files;
@@ -23,6 +24,7 @@ use crate::{codes, error::ApiError};
 use manifest::{MANIFEST, Manifest};
 use tar_file::TarFile;
 
+pub use accept_loss::{AcceptedLoss, accept_loss};
 pub use backup::{BACKUP_RATE, Backup, backup};
 pub use compare::{Comparison, Difference, compare};
 pub use evener_cluster::restore::{RestorePoint, RestoredProcessor};

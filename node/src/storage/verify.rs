@@ -46,9 +46,7 @@ fn verify_node(disk: &dyn Disk) -> Result<Report, ApiError> {
     report.notes.extend(compared);
     report.notes.extend(torn.map(|torn| {
         let entry = torn.frame;
-        format!(
-            "a crash tore the last write, at entry {entry}: it was never acknowledged, and the next start removes it"
-        )
+        format!("a crash tore the last write, at entry {entry}: the next start removes it")
     }));
     Ok(report)
 }

@@ -62,6 +62,39 @@ async fn a_voter_with_a_shorter_log_does_not_delay_an_election() {
     }
 }
 
+/// The voter that would be first by its number has the shorter log.
+#[tokio::test(start_paused = true)]
+async fn with_slow_syncs_a_killed_leader_costs_one_election_and_no_session() {
+    for (seed, sync) in [(1, 20), (2, 20), (3, 150), (4, 150)] {
+        let mut cluster = TestCluster::bootstrapped(seed, 3).await;
+        let sync = Duration::from_millis(sync);
+        pass(Duration::from_secs(1)).await;
+        cluster.net.partition(&["n1"], &["n2"]);
+        cluster.append(1, 1).await.unwrap();
+        for disk in cluster.disks.values() {
+            disk.set_sync_scheduler(Arc::new(move |job| {
+                tokio::spawn(async move {
+                    pass(sync).await;
+                    job();
+                });
+            }));
+        }
+        let (sessions, term) =
+            ([2, 3].map(|nth| cluster.nodes[&nth].session()), cluster.nodes[&1].status().leadership.term);
+        cluster.net.cut("n1", "n2");
+        cluster.kill(1).await;
+        cluster.net.heal();
+        assert!(cluster.nodes[&2].journal.last() < cluster.nodes[&3].journal.last());
+        let start = Instant::now();
+        cluster.append(2, 2).await.unwrap();
+        // Four votes of two syncs each, and the entries.
+        assert!(start.elapsed() < sync * 14 + Duration::from_millis(100), "seed {seed}: {:?}", start.elapsed());
+        pass(Duration::from_secs(10)).await;
+        assert_eq!((cluster.leader(), cluster.nodes[&2].status().leadership.term), (Some(3), term.next()));
+        assert!(sessions.iter().all(|session| !session.has_changed().unwrap()), "seed {seed}");
+    }
+}
+
 /// The leader restarts before another node finds its port closed: the others still follow it, and their own elections
 /// wait until its lease has ended.
 #[tokio::test(start_paused = true)]

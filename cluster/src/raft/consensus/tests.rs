@@ -66,7 +66,9 @@ async fn p2_answers_from_before_a_read_do_not_confirm_that_its_node_still_leads(
     let disk = Arc::new(FaultyDisk::new(DiskImage::default(), scheduler));
     let opened = AppliedState::open(disk, Default::default(), Default::default(), ClusterId::default(), |_| Ok(()));
     let ((state, journal, _), followers) = (opened.unwrap(), Arc::new(Followers::default()));
-    let leader = Consensus::start(NodeId(1), &Settings::default(), 1, journal, state, followers.clone()).await.unwrap();
+    let leader = Consensus::start(NodeId(1), &Settings::default(), 1, journal, state, followers.clone(), Guard::open())
+        .await
+        .unwrap();
     let members: BTreeMap<_, _> = (1..=3).map(|node| (node, RaftMember::default())).collect();
     leader.raft.initialize(members).await.unwrap();
     sleep(Duration::from_secs(5)).await;

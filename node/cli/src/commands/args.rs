@@ -192,17 +192,21 @@ impl DestructiveArgs {
         if trial.changed == Some(0) {
             return Ok(());
         }
-        let losses = losses(action, what, &trial);
-        if !(std::io::stdin().is_terminal() && std::io::stderr().is_terminal()) {
-            return Err(ApiError::new(&codes::NOT_CONFIRMED, format!("{losses}; there is no terminal to confirm it")));
-        }
-        eprint!("{losses}. Continue? [y/N] ");
-        let mut answer = String::new();
-        let read = std::io::stdin().read_line(&mut answer);
-        match answer.trim().to_ascii_lowercase().as_str() {
-            "y" | "yes" if read.is_ok() => Ok(()),
-            _ => Err(ApiError::new(&codes::NOT_CONFIRMED, format!("{action}: not confirmed, so nothing was changed"))),
-        }
+        confirm(action, &losses(action, what, &trial))
+    }
+}
+
+/// Asks at the terminal whether to continue despite these losses.
+pub(super) fn confirm(action: &str, losses: &str) -> Result<(), ApiError> {
+    if !(std::io::stdin().is_terminal() && std::io::stderr().is_terminal()) {
+        return Err(ApiError::new(&codes::NOT_CONFIRMED, format!("{losses}; there is no terminal to confirm it")));
+    }
+    eprint!("{losses}. Continue? [y/N] ");
+    let mut answer = String::new();
+    let read = std::io::stdin().read_line(&mut answer);
+    match answer.trim().to_ascii_lowercase().as_str() {
+        "y" | "yes" if read.is_ok() => Ok(()),
+        _ => Err(ApiError::new(&codes::NOT_CONFIRMED, format!("{action}: not confirmed, so nothing was changed"))),
     }
 }
 

@@ -28,6 +28,7 @@ mod cluster;
 mod status;
 mod wait;
 
+mod accept_loss;
 mod backup;
 mod restore;
 mod verify;
@@ -99,6 +100,7 @@ enum Command {
     Backup(backup::Args),
     Restore(restore::Args),
     Verify(verify::Args),
+    AcceptLoss(accept_loss::Args),
     /// Benchmark against the machine's own limits
     #[command(subcommand)]
     Bench(bench::Command),
@@ -162,6 +164,7 @@ impl Command {
             Self::Backup(args) => args.run(),
             Self::Restore(args) => args.run(),
             Self::Verify(args) => args.run(),
+            Self::AcceptLoss(args) => args.run(),
             Self::Bench(command) => command.run(),
             Self::Config(args) => args.run(),
             Self::Explain(args) => args.run(),

@@ -1,0 +1,72 @@
+//! An operator's decision that a stopped node votes with the log that it has, although a crash has destroyed entries
+//! that it may have acknowledged.
+
+use std::sync::Arc;
+
+use evener_core::id::LogIndex;
+use evener_store::{
+    Disk, Identity, Journal, JournalSettings, OpenError, garbled_tail::GarbledTail, lost_tail::LostTail, recovery,
+};
+
+use crate::{raft::check_membership, recovery::state_of};
+
+/// What a node has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Loss {
+    /// The last entry that the node knew to be committed.
+    pub committed: Option<LogIndex>,
+}
+
+/// Returns what the node with this identity has lost, without changing anything; `None` if it has lost nothing.
+///
+/// # Errors
+///
+/// The disk fails, or the log has damage that no power cut explains.
+pub fn find(disk: &dyn Disk, identity: &Identity) -> Result<Option<Loss>, OpenError> {
+    let committed = match examine(disk, identity)? {
+        Tail::Garbled(tail) => Some(tail.committed),
+        Tail::Torn => Some(LostTail::read(disk)?.unwrap_or_default().committed),
+        Tail::Whole => LostTail::read(disk)?.map(|mark| mark.committed),
+    };
+    Ok(committed.map(|committed| Loss { committed }))
+}
+
+/// Cuts off what is destroyed, and removes the mark that restricts the node's votes. Returns the last entry of its log.
+///
+/// # Errors
+///
+/// Those of [`find`].
+pub fn accept(disk: &Arc<dyn Disk>, identity: &Identity) -> Result<Option<LogIndex>, OpenError> {
+    if let Tail::Garbled(tail) = examine(&**disk, identity)? {
+        tail.cut(&**disk)?;
+    }
+    // This cuts off a torn write, and forgets that lost entries were committed.
+    let (journal, _) = Journal::open_with(disk.clone(), settings(identity), &mut |checkpoint| {
+        state_of(identity.cluster, checkpoint, check_membership).map(drop)
+    })?;
+    LostTail::remove(&**disk)?;
+    Ok(journal.last().map(|(last, _)| last))
+}
+
+enum Tail {
+    Whole,
+    Torn,
+    Garbled(GarbledTail),
+}
+
+fn examine(disk: &dyn Disk, identity: &Identity) -> Result<Tail, OpenError> {
+    let examined = recovery::examine(disk, settings(identity), &mut |checkpoint| {
+        state_of(identity.cluster, checkpoint, check_membership).map(drop)
+    });
+    match examined {
+        Ok(recovered) => Ok(if recovered.is_some_and(|found| found.torn.is_some()) { Tail::Torn } else { Tail::Whole }),
+        Err(OpenError::Damaged(damage)) => {
+            GarbledTail::find(disk, identity.chunk_bytes, &damage)?.map(Tail::Garbled).ok_or_else(|| damage.into())
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn settings(identity: &Identity) -> JournalSettings {
+    JournalSettings { chunk_bytes: identity.chunk_bytes, ..JournalSettings::default() }
+}

@@ -1,0 +1,162 @@
+//! P1: a power cut garbles the last block of the log, which holds acknowledged entries.
+
+use evener_store::{chunk::chunk_file, disk::Op, lost_tail::LostTail};
+
+use super::*;
+use crate::accept_loss;
+
+const EVENTS: u64 = 5;
+
+/// Whether the watermark covers the garbled entries: a start then finds damage, and otherwise a torn write.
+const WATERMARKS: [bool; 2] = [false, true];
+
+fn one_chunk(config: &mut Config) {
+    config.journal.chunk_bytes = 1 << 20;
+    config.checkpoint = crate::config::Checkpoint::default();
+}
+
+/// What a power cut will do to a node's disk.
+struct Garbling {
+    nth: u64,
+    watermark: Option<Vec<u8>>,
+    end: u64,
+}
+
+impl TestCluster {
+    /// Appends events whose last block begins with an earlier entry. Returns how to garble them on these nodes.
+    async fn append_at_risk(&self, nodes: &[u64], is_covered: bool) -> Vec<Garbling> {
+        pass(Duration::from_secs(2)).await;
+        let read = |nth: &u64| self.disks[nth].image().files().into_iter().find(|(file, _)| file == "watermark");
+        let before: Vec<_> = nodes.iter().map(|nth| read(nth).filter(|_| !is_covered)).collect();
+        for id in 0..EVENTS {
+            self.append(1, id.into()).await.unwrap();
+        }
+        pass(Duration::from_secs(2)).await;
+        let end = self.nodes[&1].journal.chunks()[0].bytes;
+        assert!(end < 4096, "all entries are in one block");
+        let watermarks = before.into_iter().map(|file| file.map(|(_, bytes)| bytes));
+        nodes.iter().zip(watermarks).map(|(nth, watermark)| Garbling { nth: *nth, watermark, end }).collect()
+    }
+
+    /// Kills these nodes, and garbles the last three events.
+    async fn cut_power(&mut self, nodes: &[u64], garblings: Vec<Garbling>) {
+        for nth in nodes {
+            self.kill(*nth).await;
+        }
+        for Garbling { nth, watermark, end } in garblings {
+            let garbage = Op::Write { file: chunk_file(LogIndex(0)), offset: end - 512, bytes: vec![0xa5; 512].into() };
+            let older = watermark.map(|bytes| Op::Write { file: "watermark".into(), offset: 0, bytes: bytes.into() });
+            self.disks[&nth].perform([garbage].into_iter().chain(older).collect()).unwrap();
+        }
+    }
+
+    /// Returns a cluster without a leader: node 2 has lost acknowledged events, node 3 never had them, and node 1,
+    /// which has them, is down.
+    async fn without_the_intact_node(is_covered: bool) -> Self {
+        let mut cluster = Self::configured(1, 3, one_chunk).await;
+        cluster.kill(3).await;
+        let garblings = cluster.append_at_risk(&[2], is_covered).await;
+        cluster.cut_power(&[1, 2], garblings).await;
+        cluster.revive(3).await;
+        cluster
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p1_a_node_that_has_cut_its_tail_waits_for_the_node_that_may_have_it() {
+    let mut cluster = TestCluster::without_the_intact_node(false).await;
+    // The second start finds nothing to cut, and must remember.
+    for _ in 0..2 {
+        cluster.revive(2).await;
+        pass(Duration::from_secs(30)).await;
+        assert_eq!(cluster.leader(), None);
+        let why = cluster.nodes[&2].withheld_vote().unwrap();
+        assert!(why.contains("heard from n1") && why.contains("evener accept-loss"), "{why}");
+        cluster.kill(2).await;
+    }
+    cluster.revive(2).await;
+    cluster.revive(1).await;
+    cluster.settle().await;
+    cluster.assert_whole(2, EVENTS).await;
+    cluster.until("it is caught up", |cluster| LostTail::read(&cluster.disks[&2]).unwrap().is_none()).await;
+    cluster.kill(1).await;
+    cluster.until("one of the others leads", |cluster| cluster.leader().is_some()).await;
+    assert_eq!(cluster.append(2, 100).await.unwrap(), Position(EVENTS));
+}
+
+#[tokio::test(start_paused = true)]
+async fn p1_a_power_cut_that_garbles_a_majority_needs_no_operator_and_loses_nothing() {
+    for (is_covered, intact) in WATERMARKS.into_iter().flat_map(|is_covered| [1, 3].map(|nth| (is_covered, nth))) {
+        let mut cluster = TestCluster::configured(2, 3, one_chunk).await;
+        let garblings = cluster.append_at_risk(&[2, 4 - intact], is_covered).await;
+        cluster.cut_power(&[1, 2, 3], garblings).await;
+        let [first, second, last] = [2, 4 - intact, intact].map(|nth| cluster.config(nth));
+        let late = cluster.starting(last).1;
+        let late = async {
+            pass(Duration::from_secs(20)).await;
+            late.await.unwrap()
+        };
+        let (node, ()) = tokio::join!(late, cluster.start_together([first, second]));
+        cluster.nodes.insert(intact, node);
+        cluster.settle().await;
+        for nth in 1..=3 {
+            cluster.assert_whole(nth, EVENTS).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p1_a_leader_sends_a_garbled_tail_again_and_its_follower_stays_a_member() {
+    for is_covered in WATERMARKS {
+        let mut cluster = TestCluster::configured(3, 3, one_chunk).await;
+        let garblings = cluster.append_at_risk(&[2], is_covered).await;
+        let term = cluster.nodes[&1].status().leadership.term;
+        cluster.cut_power(&[2], garblings).await;
+        cluster.revive(2).await;
+        pass(Duration::from_secs(10)).await;
+        cluster.settle().await;
+        cluster.assert_whole(2, EVENTS).await;
+        assert_eq!((cluster.nodes[&2].me(), cluster.nodes[&2].status().leadership.term), (NodeId(2), term));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p1_an_operator_can_accept_the_loss_if_the_intact_node_is_gone() {
+    for is_covered in WATERMARKS {
+        let mut cluster = TestCluster::without_the_intact_node(is_covered).await;
+        let config = cluster.config(2);
+        if let Ok(node) = timeout(Duration::from_secs(30), cluster.starting(config).1).await {
+            pass(Duration::from_secs(30)).await;
+            node.unwrap().kill().await;
+        }
+        assert_eq!(cluster.leader(), None);
+        cluster.net.kill("n2");
+        cluster.kill(3).await;
+        for nth in [2, 3] {
+            let disk: Arc<dyn Disk> = Arc::new(cluster.disks[&nth].clone());
+            let identity = Identity::read(&*disk).unwrap().unwrap();
+            assert_eq!(accept_loss::find(&*disk, &identity).unwrap().is_some(), nth == 2);
+            accept_loss::accept(&disk, &identity).unwrap();
+            assert_eq!(accept_loss::find(&*disk, &identity).unwrap(), None);
+        }
+        cluster.revive(2).await;
+        cluster.revive(3).await;
+        cluster.until("one of them leads", |cluster| cluster.leader().is_some()).await;
+        let position = cluster.append(2, 100).await.unwrap();
+        assert!((1..EVENTS).contains(&position.0), "the intact events are kept: {position}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_the_only_node_does_not_drop_synced_entries_unless_an_operator_accepts_that() {
+    let mut cluster = TestCluster::configured(4, 1, one_chunk).await;
+    let garblings = cluster.append_at_risk(&[1], true).await;
+    cluster.cut_power(&[1], garblings).await;
+    let why = cluster.refusal(1).await;
+    assert!(why.contains("evener accept-loss"), "{why}");
+    let disk: Arc<dyn Disk> = Arc::new(cluster.disks[&1].clone());
+    accept_loss::accept(&disk, &Identity::read(&*disk).unwrap().unwrap()).unwrap();
+    cluster.revive(1).await;
+    cluster.settle().await;
+    assert!((1..EVENTS).contains(&cluster.append(1, 100).await.unwrap().0));
+}

@@ -1,0 +1,71 @@
+//! `evener accept-loss DIR`
+
+use std::path::PathBuf;
+
+use super::{
+    args::confirm,
+    output::{Format, wrapped},
+};
+use evener::{
+    error::ApiError,
+    storage::{AcceptedLoss, accept_loss},
+};
+
+/// Let a stopped node vote although a crash destroyed the end of its log
+///
+/// After a power cut, such a node waits for all other voters, because one of them may have the only copy of an
+/// acknowledged event. Use this command only if a voter is lost for good, or if no voter has the destroyed entries:
+/// stop the remaining nodes, run it on each, and start them again. The events of the last moments before the crash may
+/// be lost.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Data directory of the stopped node
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// Show whether there is a loss to accept, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation: required without a terminal, as in scripts
+    #[arg(short, long)]
+    yes: bool,
+    /// Output format
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: Format,
+}
+
+impl Args {
+    /// Asks for confirmation if there is a loss, accepts it, and prints the next step.
+    pub(super) fn run(self) -> Result<(), ApiError> {
+        let found = accept_loss(&self.directory, true)?;
+        let (node, risk) = (&found.node, risk(&found));
+        if !found.has_lost_tail {
+            return self.output.show(&found, || format!("no change: the log of {node} has lost nothing in a crash\n"));
+        }
+        if self.dry_run {
+            return self.output.show(&found, || wrapped(&format!("{risk}; nothing was changed\n")));
+        }
+        if !self.yes {
+            confirm("accept-loss", &risk)?;
+        }
+        let accepted = accept_loss(&self.directory, false)?;
+        self.output.show_done(&accepted, || wrapped(&words(&accepted)))
+    }
+}
+
+fn risk(found: &AcceptedLoss) -> String {
+    format!(
+        "a crash destroyed the end of the log of {}: if it votes, acknowledged events that no remaining voter has \
+         are lost",
+        found.node
+    )
+}
+
+fn words(accepted: &AcceptedLoss) -> String {
+    let AcceptedLoss { node, committed, last, .. } = accepted;
+    let log = last.map_or_else(|| "an empty log".to_owned(), |last| format!("its log up to entry {last}"));
+    let lost = committed.filter(|_| committed > last).map(|entry| format!(", although entry {entry} was committed"));
+    format!(
+        "{node} votes with {log}{}; do the same on the other remaining nodes, then start them\n",
+        lost.unwrap_or_default()
+    )
+}

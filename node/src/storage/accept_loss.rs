@@ -1,0 +1,47 @@
+//! Lets a stopped node vote with the log that a crash has left it.
+
+use std::{path::Path, sync::Arc};
+
+use evener_cluster::accept_loss::{accept, find};
+use evener_store::{Disk, FileDisk, Identity};
+use serde::Serialize;
+
+use super::not_read;
+use crate::{codes, error::ApiError};
+
+/// What a node has lost.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct AcceptedLoss {
+    /// The name of the node.
+    pub node: String,
+    /// Whether a crash has destroyed the end of its log. Otherwise there is nothing to accept.
+    pub has_lost_tail: bool,
+    /// The last entry that it knew to be committed, if it has lost its tail.
+    pub committed: Option<u64>,
+    /// The last entry of its log, once the loss is accepted.
+    pub last: Option<u64>,
+}
+
+/// Cuts off what a crash has destroyed at the end of a stopped node's log, and lets the node vote without waiting for
+/// the voters that may have those entries. Acknowledged events that only they have are lost. `dry_run` changes nothing.
+///
+/// # Errors
+///
+/// The directory holds no node, is in use, or has damage that no crash explains.
+pub fn accept_loss(directory: &Path, dry_run: bool) -> Result<AcceptedLoss, ApiError> {
+    let disk = FileDisk::open_read_only(directory).map_err(not_read)?;
+    let Some(identity) = Identity::read(&disk).map_err(not_read)? else {
+        let hint = "give the directory that `evener serve --data` was given";
+        return Err(ApiError::new(&codes::FILE, format!("{} holds no node", disk.name())).hint(hint));
+    };
+    let loss = find(&disk, &identity).map_err(not_read)?;
+    drop(disk);
+    let mut last = None;
+    if loss.is_some() && !dry_run {
+        let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(directory).map_err(not_read)?);
+        last = accept(&disk, &identity).map_err(not_read)?.map(|last| last.0);
+    }
+    let committed = loss.and_then(|loss| loss.committed).map(|committed| committed.0);
+    Ok(AcceptedLoss { node: identity.name, has_lost_tail: loss.is_some(), committed, last })
+}
