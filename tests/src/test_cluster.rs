@@ -70,6 +70,16 @@ pub struct Handled {
     pub node: u32,
 }
 
+impl Drop for TestCluster {
+    /// Keeps the files of a test that has failed.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.folder.disable_cleanup(true);
+            eprintln!("the logs and the data of the nodes are kept in {}", self.folder().display());
+        }
+    }
+}
+
 impl TestCluster {
     /// Creates an empty cluster. `program` is the binary under test. Its files are kept if `EVENER_KEEP` is set.
     #[must_use]
@@ -143,13 +153,7 @@ impl TestCluster {
     }
 
     async fn try_start(&mut self, name: &str) -> Result<(), String> {
-        let log = self.log(name);
-        let node = self.nodes.get_mut(name).expect("the node was added");
-        let stderr = File::options().create(true).append(true).open(&log).expect("a log can be written");
-        let mut command = Command::new(&node.program);
-        command.args(&node.args).envs(node.env.iter().map(|(key, value)| (key, value)));
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr).kill_on_drop(true);
-        let mut child = command.spawn().map_err(|error| format!("{name} cannot be run: {error}"))?;
+        let (log, mut child) = (self.log(name), self.spawn(name, Stdio::piped())?);
         let stdout = child.stdout.take().expect("stdout is piped");
         let mut lines = BufReader::new(stdout).lines();
         let line = timeout(TIMEOUT, lines.next_line()).await;
@@ -159,8 +163,32 @@ impl TestCluster {
         let ready: serde_json::Value = serde_json::from_str(&line).map_err(|error| format!("{line}: {error}"))?;
         assert_eq!((&ready["ready"], &ready["node"]), (&true.into(), &name.into()), "{line}");
         tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
-        node.child = Some(child);
+        self.nodes.get_mut(name).expect("the node was added").child = Some(child);
         Ok(())
+    }
+
+    /// Starts a node again with its command, and does not wait for it.
+    pub fn launch(&mut self, name: &str) {
+        let child = self.spawn(name, Stdio::null()).unwrap_or_else(|error| panic!("{error}"));
+        self.nodes.get_mut(name).expect("the node was added").child = Some(child);
+    }
+
+    fn spawn(&self, name: &str, stdout: Stdio) -> Result<Child, String> {
+        let stderr = File::options().create(true).append(true).open(self.log(name)).expect("a log can be written");
+        let node = &self.nodes[name];
+        let mut command = Command::new(&node.program);
+        command.args(&node.args).envs(node.env.iter().map(|(key, value)| (key, value)));
+        command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).kill_on_drop(true);
+        command.spawn().map_err(|error| format!("{name} cannot be run: {error}"))
+    }
+
+    /// Waits until a node's log has this text.
+    pub async fn wait_logged(&self, name: &str, text: &str) {
+        let (log, until) = (self.log(name), Instant::now() + TIMEOUT);
+        while !std::fs::read_to_string(&log).is_ok_and(|logged| logged.contains(text)) {
+            assert!(Instant::now() < until, "{name} did not log `{text}`; its log:\n{}", tail_of(&log));
+            pause().await;
+        }
     }
 
     /// Runs a node again with its command, which must exit by itself; returns its exit status and output.
@@ -458,6 +486,19 @@ pub async fn signal(child: &Child, which: &str) {
     let pid = child.id().expect("the child runs").to_string();
     let sent = Command::new("kill").args([which, &pid]).status().await;
     assert!(sent.is_ok_and(|status| status.success()), "{which} can be sent");
+}
+
+/// Copies a folder with all that is in it.
+pub fn copy_folder(from: &Path, to: &Path) {
+    std::fs::create_dir_all(to).expect("a folder can be made");
+    for entry in std::fs::read_dir(from).expect("the folder is there").flatten() {
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if from.is_dir() {
+            copy_folder(&from, &to);
+        } else {
+            std::fs::copy(from, to).expect("a file can be copied");
+        }
+    }
 }
 
 fn tail_of(path: &Path) -> String {

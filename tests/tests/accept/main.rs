@@ -33,6 +33,7 @@ mod program_checkpoint;
 mod python;
 mod quiet;
 mod real_input;
+mod recovery;
 mod replay;
 mod reshape;
 mod scripts;

@@ -7,24 +7,12 @@
 
 use std::{fs, path::Path};
 
-use evener_tests::test_cluster::TestCluster;
+use evener_tests::test_cluster::{TestCluster, copy_folder};
 use serde_json::{Value, json};
 
 use super::EVENER;
 
 const OLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/version-1");
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let to = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            copy(&entry.path(), &to);
-        } else {
-            fs::copy(entry.path(), to).unwrap();
-        }
-    }
-}
 
 fn lines(text: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"))).collect()
@@ -114,7 +102,7 @@ async fn p1_a_data_directory_of_the_previous_version_gives_the_same_state() {
     for with_checkpoint in [true, false] {
         let mut cluster = TestCluster::new(EVENER);
         let data = cluster.folder().join("n1");
-        copy(&Path::new(OLDER).join("n1"), &data);
+        copy_folder(&Path::new(OLDER).join("n1"), &data);
         let mut checkpoints = 0;
         for file in
             ["checkpoint", "checkpoint.previous"].map(|file| data.join(file)).iter().filter(|file| file.exists())
