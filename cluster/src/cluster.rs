@@ -93,7 +93,7 @@ pub struct Inner {
     pub(crate) links: Arc<Links>,
     pub(crate) heartbeats: Heartbeats,
     /// The members that have not found this node's directory to be an older copy, see [`crate::rollback`].
-    pub(crate) witnesses: Mutex<BTreeSet<NodeId>>,
+    pub(crate) responders: Mutex<BTreeSet<NodeId>>,
     /// The members that have applied other entries than this node, see [`crate::divergence`].
     pub(crate) differences: Mutex<BTreeMap<NodeId, LogIndex>>,
     pub(crate) isolation: Mutex<Isolation>,
@@ -330,10 +330,14 @@ impl Cluster {
             Unanswered(voters) => format!("it does not vote until more voters have answered: {}", names(voters)),
             Unheard(voters) => format!(
                 "a crash destroyed the end of its log, so it does not vote until it has heard from {}, where \
-                 acknowledged events may have their only copy; start what is down; if that is lost for good, {accept}",
+                 acknowledged events may have their only copy; start those voters; if one is lost for good, {accept}",
                 names(voters)
             ),
-            Behind(voter) => format!("it votes only for a log that is as long as that of {}", name(&voter)),
+            Behind(voter) => format!(
+                "a crash destroyed the end of its log, and {} has shown entries that no voter which answers has; start \
+                 that voter; if it is lost for good, {accept}",
+                name(&voter)
+            ),
             LacksCommitted(index, member) => format!(
                 "{} knows that entry {index} was committed, and no voter that answers has it; start the voters that \
                  are down; if none has it, {accept}",
@@ -427,10 +431,10 @@ impl Cluster {
         let since_leader_answer = others.and_then(|leader| self.heartbeats.since_answer(leader)).unwrap_or_default();
         let (wall, disk_low) = (self.wall.wall(), self.disk_status.borrow().low);
         // Until the asker has said what it knows of earlier processes, this one's reports must not add to that.
-        let has_testified = asker.is_some_and(|asker| self.witnesses.lock().contains(&asker));
-        let entries = self.journal.last_final().filter(|_| has_testified).map_or(0, |last| last.next().0);
+        let has_answered = asker.is_some_and(|asker| self.responders.lock().contains(&asker));
+        let entries = self.journal.last_final().filter(|_| has_answered).map_or(0, |last| last.next().0);
         let replica = Some(Replica {
-            term: if has_testified { self.consensus.synced_term() } else { Term(0) },
+            term: if has_answered { self.consensus.synced_term() } else { Term(0) },
             has_lost_tail: self.consensus.guard().lost_tail().is_some(),
             state_version: evener_store::checkpoint::VERSION,
             digests: self.applied_state.view.digests().newest(),

@@ -30,8 +30,12 @@ pub(crate) fn compare(node: &Cluster, member: NodeId, theirs: &Replica) {
     if theirs.state_version != checkpoint::VERSION {
         return;
     }
-    let Some(index) = node.applied_state.view.digests().difference(theirs.digests) else { return };
+    let Some((index, is_same)) = node.applied_state.view.digests().compare(theirs.digests) else { return };
     let mut differences = node.differences.lock();
+    if is_same {
+        // A member that replays its log agrees up to where it has diverged.
+        return differences.retain(|other, since| *other != member || *since > index);
+    }
     if differences.insert(member, index).is_none() {
         tracing::error!(%index, "this node and {} have applied different entries", node.name_of(member));
     }

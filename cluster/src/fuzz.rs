@@ -22,9 +22,9 @@ use crate::{
     log_copy::LogPart,
     message::{Kind, Message, Role},
     messages::{Join, Joined, NodeInfo, ReadAt, ReadDerived, ReadLog, Renew, Renewed, TransferLeadership},
+    peer_report::PeerReport,
     proposal::{self, Group, ProposalResult},
     raft,
-    testimony::Testimony,
     transport::BoxedStream,
 };
 
@@ -37,7 +37,7 @@ pub fn decoders() -> Vec<Decoder> {
         Decoder::new("peer-message", messages, message_samples),
         Decoder::new("proposal", proposals, proposal_samples),
         Decoder::new("pulse", heartbeat, heartbeat_samples),
-        Decoder::new("testimony", testimony, testimony_samples),
+        Decoder::new("peer-report", peer_report, peer_report_samples),
         Decoder::new("log-part", log_parts, log_part_samples),
     ];
     decoders.extend(raft::fuzz::decoders());
@@ -67,14 +67,14 @@ fn heartbeat_samples() -> Vec<Vec<u8>> {
 }
 
 /// Decodes the answer to a node that starts, and checks that it is encoded again unchanged.
-fn testimony(bytes: &[u8]) {
-    if let Some(testimony) = Testimony::decode(bytes) {
-        assert_eq!(Testimony::decode(&testimony.encode()), Some(testimony));
+fn peer_report(bytes: &[u8]) {
+    if let Some(report) = PeerReport::decode(bytes) {
+        assert_eq!(PeerReport::decode(&report.encode()), Some(report));
     }
 }
 
-fn testimony_samples() -> Vec<Vec<u8>> {
-    vec![Testimony::sample().encode().to_vec()]
+fn peer_report_samples() -> Vec<Vec<u8>> {
+    vec![PeerReport::sample().encode().to_vec()]
 }
 
 /// Decodes a part of a log, and checks that it is encoded again unchanged.

@@ -8,7 +8,7 @@ use evener_store::lost_tail::LostTail;
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until};
 
-use crate::{cluster::Cluster, rollback, testimony::Testimony};
+use crate::{cluster::Cluster, peer_report::PeerReport, rollback};
 
 /// Runs until the node stops: members that join later are asked, too. `held` is what the node has started with.
 pub(crate) async fn run(node: Cluster, held: Held) {
@@ -21,13 +21,16 @@ pub(crate) async fn run(node: Cluster, held: Held) {
             biased;
             Some((member, answer)) = answers.next() => {
                 asking.remove(&member);
-                let Some(answer): Option<Testimony> = answer else { continue };
-                let is_first = !node.witnesses.lock().contains(&member);
+                let Some(answer): Option<PeerReport> = answer else {
+                    guard.update(|rule| rule.on_silence(member));
+                    continue;
+                };
+                let is_first = !node.responders.lock().contains(&member);
                 if is_first && held.is_older_than(answer.reported(), has_lost_tail) {
                     return rollback::stop_to_rejoin(&node).await;
                 }
-                node.witnesses.lock().insert(member);
-                guard.update(|rule| rule.on_answer(member, answer.witness.map(|witness| witness.standing)));
+                node.responders.lock().insert(member);
+                guard.update(|rule| rule.on_answer(member, answer.responder.map(|responder| responder.standing)));
             }
             () = sleep_until(next_round) => {
                 if guard.is_closed() {
@@ -49,7 +52,7 @@ fn to_ask(node: &Cluster) -> BTreeSet<NodeId> {
     members.remove(&node.me());
     match node.consensus.guard().update(|rule| rule.other_voters()) {
         Some(voters) => &members | &voters,
-        None => &members - &*node.witnesses.lock(),
+        None => &members - &*node.responders.lock(),
     }
 }
 

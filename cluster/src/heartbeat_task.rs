@@ -44,7 +44,7 @@ async fn ask(node: &Cluster, member: NodeId) {
         divergence::compare(node, member, &replica);
         if replica.has_lost_tail && node.consensus.has_lost_entries(member) {
             tracing::warn!("a crash destroyed the end of the log of {}; sending it again", node.name_of(member));
-            node.consensus.take_back(member).await;
+            node.consensus.allow_revert(member).await;
         }
     }
 }

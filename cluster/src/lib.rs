@@ -44,9 +44,9 @@ mod membership;
 
 pub mod error;
 mod messages;
+mod peer_report;
 mod searches;
 mod sessions;
-mod testimony;
 
 mod disk_reserve;
 mod heartbeat;

@@ -1,7 +1,7 @@
 //! Keeps the addresses of the other members in a file, for the time at a start when the log is not open yet.
 
 use evener_store::members::KnownMembers;
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 
 use crate::cluster::Cluster;
 
@@ -25,6 +25,8 @@ pub(crate) async fn run(node: Cluster) {
         let is_running = tokio::select! {
             changed = group.changed() => changed,
             changed = state.changed() => changed.is_ok(),
+            // Raft's status may follow its notification.
+            () = sleep_until(node.next_tick(node.config.lease)) => true,
         };
         if !is_running {
             return;

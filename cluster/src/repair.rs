@@ -156,7 +156,7 @@ impl StartingNode<'_> {
         *self.damaged.lock() = None;
         match repaired? {
             Some(at) => tracing::info!(file, at, "the log is repaired"),
-            None => tracing::warn!(file, "cut off the end of the log; the next leader sends it again"),
+            None => tracing::warn!(file, "cut off what is damaged; it is restored once there is a leader"),
         }
         Ok(())
     }
@@ -215,8 +215,11 @@ impl StartingNode<'_> {
     /// Returns whether a garbled tail can be cut off, so that this node helps to form the quorum that restores it: some
     /// voter must have all that this node knows to be committed. The only voter has nobody to wait for.
     async fn may_cut(&self, tail: &GarbledTail, members: &BTreeSet<String>) -> bool {
-        let witnesses = rollback::ask_all(self.links, members).await.into_iter().filter_map(|answer| answer.witness);
-        let mut voters = witnesses.filter(|it| it.cluster == self.identity.cluster && it.standing.has_voter(it.node));
+        if !tail.has_frames() {
+            return true;
+        }
+        let responders = rollback::ask_all(self.links, members).await.into_iter().filter_map(|answer| answer.responder);
+        let mut voters = responders.filter(|it| it.cluster == self.identity.cluster && it.standing.has_voter(it.node));
         let has_voter = KnownMembers::read(&**self.disk).is_some_and(|known| known.has_voter);
         (has_voter && tail.committed < Some(tail.next))
             || voters.any(|voter| voter.standing.end.map(|(_, last)| last) >= tail.committed)
@@ -231,7 +234,9 @@ impl StartingNode<'_> {
         // Without a leader, the member may never learn that the newest of these entries are committed.
         for last in [committed, LogIndex(committed.0.midpoint(frame.0 + 1))] {
             let Ok(copied) = source.copy_chunk(self.disk, chunk, Some(last)).await else { continue };
-            if copied.chunk != chunk || !matches!(log_match::discard_if_different(disk, chunk, chunk_bytes), Ok(None)) {
+            if copied.chunk != chunk
+                || !matches!(log_match::discard_if_different(disk, chunk, chunk_bytes, |_| true), Ok(None))
+            {
                 return false;
             }
             let is_complete = copied.sealed && copied.next.is_some();

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use evener_core::id::LogIndex;
-use evener_store::{ChunkInfo, Damage, chunk::chunk_file, log_match};
+use evener_store::{ChunkInfo, Damage, Frame, chunk::chunk_file, log_match};
 use tokio::{sync::Notify, time::timeout};
 
 use crate::{
@@ -99,8 +99,9 @@ async fn repair(node: &Cluster, chunk: LogIndex) -> Result<(), Failure> {
 
 /// Returns whether the copy of a chunk agrees with the chunk's intact frames; removes it otherwise.
 async fn is_of_same_log(node: &Cluster, chunk: LogIndex) -> bool {
-    let (disk, chunk_bytes) = (node.disk.clone(), node.chunk_bytes());
-    let differs = blocking::run(move || log_match::discard_if_different(&*disk, chunk, chunk_bytes)).await;
+    let (disk, chunk_bytes, journal) = (node.disk.clone(), node.chunk_bytes(), node.journal.clone());
+    let is_own = move |frame: &Frame| journal.term_at(frame.index) == Some(frame.term);
+    let differs = blocking::run(move || log_match::discard_if_different(&*disk, chunk, chunk_bytes, is_own)).await;
     // A chunk that cannot be read is replaced only by one with its hash.
     !differs.is_ok_and(|difference| difference.is_some())
 }

@@ -24,8 +24,8 @@ use crate::{
     handshake::PeerIdentity,
     links::Links,
     message::Kind,
+    peer_report::{PeerReport, Responder},
     raft::{Role, vote_of},
-    testimony::{Testimony, Witness},
     unique_id::{IdPurpose, unique_id},
 };
 
@@ -48,24 +48,24 @@ pub(crate) fn answer(node: &Cluster, from: &PeerIdentity) -> Bytes {
     let incarnation = from.identity.incarnation;
     let member = node.state().members.values().find(|member| member.incarnation == incarnation).map(|it| it.node);
     let Held { entries, term } = member.map(|member| node.heartbeats.held_by(member)).unwrap_or_default();
-    let witness =
-        Witness { cluster: node.id(), node: node.me(), askers_term: term, standing: node.consensus.standing() };
-    Testimony { entries, witness: Some(witness) }.encode()
+    let responder =
+        Responder { cluster: node.id(), node: node.me(), askers_term: term, standing: node.consensus.standing() };
+    PeerReport { entries, responder: Some(responder) }.encode()
 }
 
 /// Asks the nodes at these addresses, before this one takes part. Returns the answers that arrive in time.
-pub(crate) async fn ask_all(links: &Links, peers: &BTreeSet<String>) -> Vec<Testimony> {
+pub(crate) async fn ask_all(links: &Links, peers: &BTreeSet<String>) -> Vec<PeerReport> {
     let ask = async |at: &String| {
         let answer = timeout(ANSWER_WAIT, links.inquire(at, Kind::ENTRIES, Bytes::new(), ANSWER_WAIT)).await;
-        Testimony::decode(&answer.ok()?.ok()?)
+        PeerReport::decode(&answer.ok()?.ok()?)
     };
     join_all(peers.iter().map(ask)).await.into_iter().flatten().collect()
 }
 
 /// Asks a member, once this node takes part.
-pub(crate) async fn ask(node: &Cluster, member: NodeId) -> Option<Testimony> {
+pub(crate) async fn ask(node: &Cluster, member: NodeId) -> Option<PeerReport> {
     let answer = node.links.request(member, Kind::ENTRIES, Bytes::new(), node.config.raft.election_max).await;
-    Testimony::decode(&answer.ok()?)
+    PeerReport::decode(&answer.ok()?)
 }
 
 /// Stops a node that leads alone if a member that it has never admitted contacts it: its directory was copied before

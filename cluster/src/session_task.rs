@@ -93,7 +93,7 @@ async fn renew_until_lost(node: &Cluster, mut lease: Lease) -> &'static str {
             () = sleep_until(next), if !*node.suspended.borrow() => {
                 let (sent, boot) = (Instant::now(), node.wall.boot());
                 // A leader sends a lost tail again as soon as a heartbeat tells it of the loss.
-                let is_taken_back = node.consensus.guard().lost_tail().is_some()
+                let is_sent_again = node.consensus.guard().lost_tail().is_some()
                     && !known.1.is_some_and(|leader| node.heartbeats.is_older_version(leader));
                 // The request to an unresponsive leader is abandoned once it has a successor.
                 let renewed = tokio::select! {
@@ -108,7 +108,7 @@ async fn renew_until_lost(node: &Cluster, mut lease: Lease) -> &'static str {
                         sent + length / RENEWALS
                     }
                     Renewed::SessionEnded => return "the log ended it",
-                    Renewed::LostEntries if !is_taken_back => {
+                    Renewed::LostEntries if !is_sent_again => {
                         rollback::stop_to_rejoin(node).await;
                         return "this node has lost acknowledged entries";
                     }

@@ -146,12 +146,12 @@ impl Cluster {
         join::persist_identity(&identity, origin, recovered.fresh, &**disk)?;
         applied_state.log_recovery(&identity, &recovered, begun.elapsed());
         let (disk, held) = (disk.clone(), rollback::held_in(&journal));
-        let (guard, witnesses) = match origin {
+        let (guard, responders) = match origin {
             Origin::Known => parts.check_log(&identity, &applied_state, &journal).await?,
             // No other member has counted on this node yet.
             Origin::New | Origin::Restored => (Guard::open(), BTreeSet::new()),
         };
-        let cluster = parts.into_cluster(identity, applied_state, journal, guard, witnesses).await?;
+        let cluster = parts.into_cluster(identity, applied_state, journal, guard, responders).await?;
         cluster.enter(origin).await?;
         if origin == Origin::Restored {
             cluster.identity.replace(&*disk)?;
@@ -296,14 +296,14 @@ impl Parts {
         }
         // Raft completes the standing when it starts.
         let own = Standing { vote: vote_of(journal), ..Standing::default() };
-        let (mut rule, mut witnesses) = (VoteGuard::new(identity.node, own, lost_tail.is_some()), BTreeSet::new());
-        for witness in answers.into_iter().filter_map(|answer| answer.witness) {
-            if witness.cluster == identity.cluster && witness.node != identity.node {
-                witnesses.insert(witness.node);
-                rule.on_answer(witness.node, Some(witness.standing));
+        let (mut rule, mut responders) = (VoteGuard::new(identity.node, own, lost_tail.is_some()), BTreeSet::new());
+        for responder in answers.into_iter().filter_map(|answer| answer.responder) {
+            if responder.cluster == identity.cluster && responder.node != identity.node {
+                responders.insert(responder.node);
+                rule.on_answer(responder.node, Some(responder.standing));
             }
         }
-        Ok((Guard::closed(rule, lost_tail), witnesses))
+        Ok((Guard::closed(rule, lost_tail), responders))
     }
 
     /// Starts consensus and assembles the node. Peers are answered from then on.
@@ -313,7 +313,7 @@ impl Parts {
         applied_state: AppliedState,
         journal: Journal,
         guard: Guard,
-        witnesses: BTreeSet<NodeId>,
+        responders: BTreeSet<NodeId>,
     ) -> Result<Cluster, StartError> {
         let Self { config, disk, clock: wall, admission, service, server, links, peer, stop, .. } = self;
         admission.set_member(&identity, config.level, applied_state.view.clone());
@@ -364,7 +364,7 @@ impl Parts {
             server,
             links,
             heartbeats: Heartbeats::default(),
-            witnesses: Mutex::new(witnesses),
+            responders: Mutex::new(responders),
             differences: Mutex::default(),
             disk_status: watch::Sender::new(DiskStatus::default()),
             blocking_disks: watch::Sender::new(BTreeSet::new()),

@@ -60,7 +60,7 @@ async fn survey(node: &Cluster, former: NodeId) -> Survey {
     let (quorums, mut survey) = (own.quorums.clone(), Survey::from([(node.me(), Some(own))]));
     let mut deadline = Instant::now() + raft.election_min;
     while let Ok(Some((voter, answer))) = timeout_at(deadline, answers.next()).await {
-        survey.extend(answer.map(|answer| (voter, answer.witness.map(|witness| witness.standing))));
+        survey.extend(answer.map(|answer| (voter, answer.responder.map(|responder| responder.standing))));
         if is_quorum(&quorums, |voter| survey.contains_key(&voter)) {
             deadline = deadline.min(Instant::now() + raft.heartbeat / 10);
         }

@@ -24,6 +24,8 @@ pub struct Standing {
     pub vote: (Term, NodeId),
     /// The voters according to its log: one set, or two while the membership changes.
     pub quorums: Vec<BTreeSet<NodeId>>,
+    /// Whether it has cut off the end of its log, and has not been caught up since.
+    pub has_lost_tail: bool,
     /// Whether its [guard](guard::VoteGuard) lets it campaign.
     pub may_campaign: bool,
 }
@@ -48,6 +50,7 @@ fn standing(voters: u64, term: u64, index: u64) -> Standing {
         committed: None,
         vote: (Term(term), NodeId(1)),
         quorums: alloc::vec![(1..=voters).map(NodeId).collect()],
+        has_lost_tail: false,
         may_campaign: true,
     }
 }

@@ -87,14 +87,14 @@ impl Digests {
         [self.last, self.kept.back().copied().unwrap_or(self.last)]
     }
 
-    /// Returns an index at which another replica's digests show that it has applied other entries.
+    /// Compares with the digests of another replica. Returns the last index that both have one for, and whether they
+    /// have applied the same up to there.
     #[must_use]
-    pub fn difference(&self, theirs: [Digest; 2]) -> Option<LogIndex> {
-        let differs = |(index, hash): &Digest| {
-            let mut ours = [&self.last].into_iter().chain(self.kept.iter().rev());
-            ours.find(|ours| ours.0 <= *index).is_some_and(|ours| ours.0 == *index && ours.1 != *hash)
-        };
-        theirs.into_iter().filter(differs).map(|(index, _)| index).min()
+    pub fn compare(&self, theirs: [Digest; 2]) -> Option<(LogIndex, bool)> {
+        theirs.into_iter().find_map(|(index, hash)| {
+            let (at, ours) = [&self.last].into_iter().chain(self.kept.iter().rev()).find(|ours| ours.0 <= index)?;
+            (*at == index).then_some((index, *ours == hash))
+        })
     }
 }
 
@@ -141,8 +141,8 @@ mod tests {
     #[test]
     fn p2_replicas_that_differ_are_told_apart_whether_they_are_idle_or_busy() {
         for (ours, theirs, index) in [(10, 10, 10), (130, 140, 128), (1_000, 130, 128)] {
-            assert_eq!(digests(ours, 0).difference(digests(theirs, 0).newest()), None);
-            assert_eq!(digests(ours, 0).difference(digests(theirs, 1).newest()), Some(LogIndex(index)));
+            assert_eq!(digests(ours, 0).compare(digests(theirs, 0).newest()), Some((LogIndex(index), true)));
+            assert_eq!(digests(ours, 0).compare(digests(theirs, 1).newest()), Some((LogIndex(index), false)));
         }
         assert_eq!(digests(100_000, 0).kept.len(), DIGESTS_MAX);
     }

@@ -1,5 +1,6 @@
-//! Synced frames that a power cut has garbled (P1). An append rewrites the block that holds the frames before it, so
-//! that block can be destroyed together with the write in flight, on several nodes at once.
+//! Synced frames that a power cut has garbled (P1). An append, like the footer of a chunk, rewrites the block that
+//! holds the frames before it, so that block can be destroyed together with the write in flight, on several nodes at
+//! once.
 //!
 //! A start reports this as damage, and the node copies the log from the others. If too few of them run for that, it
 //! cuts the tail off like a torn write, and takes part with the mark of a [`LostTail`].
@@ -10,13 +11,13 @@ use evener_core::id::LogIndex;
 
 use crate::{
     checkpoint::SavedCheckpoint,
-    chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file, create, decode_header, is_full},
+    chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file, chunk_first, create, decode_header, is_full},
     disk::{BLOCK_BYTES, Disk, Op},
     error::{Damage, OpenError},
     frame::{FRAME_HEADER_BYTES, Frame, FrameError, FrameLocation},
     lost_tail::LostTail,
     recovery::chunk_files,
-    repair::is_sealed,
+    repair::{is_sealed, sealed_after},
     scan::{Scan, ScanStep},
     watermark::Watermark,
 };
@@ -40,19 +41,25 @@ impl GarbledTail {
     ///
     /// The disk fails.
     pub fn find(disk: &dyn Disk, chunk_bytes: u64, damage: &Damage) -> Result<Option<Self>, OpenError> {
-        let (Some(&chunk), Ok(Some(watermark))) = (chunk_files(disk)?.last(), Watermark::read(disk)) else {
+        let (Some(&last), Ok(Some(watermark))) = (chunk_files(disk)?.last(), Watermark::read(disk)) else {
             return Ok(None);
         };
+        let chunk = damage.file.rsplit('/').next().and_then(chunk_first).unwrap_or(last);
+        if sealed_after(disk, chunk, chunk_bytes)?.is_some() {
+            return Ok(None);
+        }
         let action = || OpenError::io(format!("read the end of the log in {}", disk.name()));
         let len = disk.len(&chunk_file(chunk)).map_err(action())?.unwrap_or(0);
         let Some((location, next, reach)) = end_of_frames(disk, chunk, len, chunk_bytes).map_err(action())? else {
             return Ok(None);
         };
         let is_in_checkpoint = damage.file == SavedCheckpoint::FILES[0] && damage.frame >= Some(next);
-        let is_rewritten = watermark.end.is_none_or(|(synced, _)| {
+        let is_last_write = watermark.end.is_none_or(|(synced, _)| {
             let block = synced.offset - synced.offset % BLOCK_BYTES as u64;
             synced.chunk < chunk || (synced.chunk == chunk && synced.offset <= len && reach > block)
         });
+        let is_seal = len >= chunk_bytes && reach + BLOCK_BYTES as u64 > chunk_bytes;
+        let is_rewritten = if chunk == last { is_last_write } else { is_seal };
         if !is_rewritten || (damage.file != chunk_file(chunk) && !is_in_checkpoint) {
             return Ok(None);
         }
@@ -62,6 +69,12 @@ impl GarbledTail {
         Ok(Some(Self { next, committed, location, watermark, chunk_bytes }))
     }
 
+    /// Returns whether frames are lost. Otherwise only a footer is, which follows from the frames.
+    #[must_use]
+    pub const fn has_frames(&self) -> bool {
+        !is_full(self.location.offset, self.chunk_bytes)
+    }
+
     /// Marks the directory, and cuts the tail off. After a crash in between, a start finds the tail again.
     ///
     /// # Errors
@@ -69,6 +82,11 @@ impl GarbledTail {
     /// The disk fails.
     pub fn cut(self, disk: &dyn Disk) -> Result<(), OpenError> {
         let Self { next, committed, location, watermark, chunk_bytes } = self;
+        let (file, action) = (chunk_file(location.chunk), format!("cut off the end of the log in {}", disk.name()));
+        let truncate = Op::Truncate { file: file.clone(), len: location.offset };
+        if !self.has_frames() {
+            return disk.perform(vec![truncate, Op::SyncData { file }]).map_err(OpenError::io(action));
+        }
         let mut ops = LostTail::mark(disk, committed)?;
         for file in SavedCheckpoint::FILES {
             if SavedCheckpoint::read_from(disk, file).ok().flatten().is_some_and(|it| it.checkpoint.index >= next) {
@@ -77,14 +95,15 @@ impl GarbledTail {
         }
         let base = watermark.base.filter(|base| *base < next);
         ops.extend(Watermark { base, end: None, committed }.write_and_sync());
-        let file = chunk_file(location.chunk);
+        for later in chunk_files(disk)?.into_iter().rev().take_while(|first| *first > location.chunk) {
+            ops.extend([Op::Remove { file: chunk_file(later) }, Op::SyncDir { dir: CHUNK_DIR.into() }]);
+        }
         if next == location.chunk {
             ops.extend([Op::Remove { file }, Op::SyncDir { dir: CHUNK_DIR.into() }]);
         } else {
-            let truncate = Op::Truncate { file: file.clone(), len: location.offset };
             ops.extend([truncate, create(location.chunk, chunk_bytes), Op::SyncData { file }]);
         }
-        disk.perform(ops).map_err(OpenError::io(format!("cut off the end of the log in {}", disk.name())))
+        disk.perform(ops).map_err(OpenError::io(action))
     }
 }
 

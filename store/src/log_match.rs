@@ -13,6 +13,7 @@ use crate::{
     chunk::{chunk_file, is_full},
     disk::{Disk, Op},
     error::OpenError,
+    frame::Frame,
     lost_tail::LostTail,
     patch::{frame_at, last_committed},
     recovery::chunk_files,
@@ -58,8 +59,13 @@ pub fn committed(disk: &dyn Disk, chunk_bytes: u64) -> Result<Option<LogIndex>, 
 }
 
 /// Compares the valid frames at the start of a copy with the node's own. Up to the first difference, both have the same
-/// offsets, so damage of the own chunk does not end the comparison.
-fn compare_copy(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) -> io::Result<Comparison> {
+/// offsets, so damage of the own chunk does not end the comparison. A frame that `is_own` rejects counts as damage.
+fn compare_copy(
+    disk: &dyn Disk,
+    chunk: LogIndex,
+    chunk_bytes: u64,
+    is_own: impl Fn(&Frame) -> bool,
+) -> io::Result<Comparison> {
     let next_chunk = chunk_files(disk).map_err(io::Error::other)?.into_iter().find(|first| *first > chunk);
     let mut found = Comparison { next_chunk, ..Comparison::default() };
     let Some(len) = disk.len(&chunk_file(chunk))? else { return Ok(found) };
@@ -67,7 +73,7 @@ fn compare_copy(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) -> io::Resul
     let mut copy = Scan::of_file(disk, copy_file(chunk), chunk, disk.len(&copy_file(chunk))?.unwrap_or(0));
     while !is_full(copy.location.offset, chunk_bytes) {
         let (offset, index) = (copy.location.offset, copy.next);
-        match (frame_at(&mut own, offset, index)?, frame_at(&mut copy, offset, index)?) {
+        match (frame_at(&mut own, offset, index)?.filter(&is_own), frame_at(&mut copy, offset, index)?) {
             (own, None) => return Ok(Comparison { is_longer: own.is_some(), ..found }),
             (Some(own), Some(copied)) if own != copied => {
                 return Ok(Comparison { first_difference: Some(index), has_last: false, ..found });
@@ -79,17 +85,37 @@ fn compare_copy(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) -> io::Resul
 }
 
 /// Removes a copy of committed frames if it differs from the node's own, so that no frame is repaired from it. Returns
-/// the first difference.
+/// the first difference. `is_own` rejects frames that a lost write has left although they were truncated.
 ///
 /// # Errors
 ///
 /// The disk fails.
-pub fn discard_if_different(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) -> io::Result<Option<LogIndex>> {
-    let difference = compare_copy(disk, chunk, chunk_bytes)?.first_difference;
+pub fn discard_if_different(
+    disk: &dyn Disk,
+    chunk: LogIndex,
+    chunk_bytes: u64,
+    is_own: impl Fn(&Frame) -> bool,
+) -> io::Result<Option<LogIndex>> {
+    let difference = compare_copy(disk, chunk, chunk_bytes, is_own)?.first_difference;
     if difference.is_some() {
         disk.perform(vec![Op::Remove { file: copy_file(chunk) }])?;
     }
     Ok(difference)
+}
+
+/// Returns whether the file of a chunk is an earlier version of itself: nothing in it is invalid, but it does not end
+/// where the next chunk begins, or lacks what the watermark covers. It may have frames that were truncated since.
+fn is_stale(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) -> io::Result<bool> {
+    let Some(len) = disk.len(&chunk_file(chunk))? else { return Ok(false) };
+    let synced = Watermark::read(disk).ok().flatten().and_then(|watermark| watermark.end);
+    let mut lacks_synced = synced.filter(|(location, _)| location.chunk == chunk);
+    let mut scan = Scan::new(disk, chunk, len);
+    while scan.location.offset < len && matches!(scan.step()?, ScanStep::Frame(..)) {
+        lacks_synced.take_if(|synced| *synced == (scan.location, scan.next));
+    }
+    let next = chunk_files(disk).map_err(io::Error::other)?.into_iter().find(|first| *first > chunk);
+    let is_short = lacks_synced.is_some() || next.is_some_and(|next| next != scan.next);
+    Ok(is_short && len >= chunk_bytes && scan.last_written()?.is_none())
 }
 
 /// Verifies a complete copy, and makes it part of a log at rest unless the rule forbids that. The log is known to be
@@ -100,7 +126,8 @@ pub fn discard_if_different(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) 
 /// The copy is damaged, or the disk fails.
 pub fn place(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64, committed: Option<LogIndex>) -> io::Result<Placement> {
     repair::verify_copy(disk, chunk, chunk_bytes)?;
-    let comparison = compare_copy(disk, chunk, chunk_bytes)?;
+    let is_stale = is_stale(disk, chunk, chunk_bytes)?;
+    let comparison = compare_copy(disk, chunk, chunk_bytes, |_| !is_stale)?;
     let placement = comparison.placement(committed);
     match placement {
         Placement::Diverged(_) | Placement::TooShort => return Ok(placement),

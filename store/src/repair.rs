@@ -156,7 +156,8 @@ pub(crate) fn place_verified_copy(disk: &dyn Disk, chunk: LogIndex, chunk_bytes:
 /// The disk fails.
 pub fn remove_chunks_after(disk: &dyn Disk, last: LogIndex) -> Result<(), OpenError> {
     let later = chunk_files(disk)?.into_iter().filter(|first| *first > last);
-    let mut ops: Vec<_> = later.rev().map(|first| Op::Remove { file: chunk_file(first) }).collect();
-    ops.push(Op::SyncDir { dir: CHUNK_DIR.into() });
+    // Each removal is synced, so that a crash leaves no gap.
+    let remove = |first| [Op::Remove { file: chunk_file(first) }, Op::SyncDir { dir: CHUNK_DIR.into() }];
+    let ops = later.rev().flat_map(remove).collect();
     disk.perform(ops).map_err(OpenError::io(format!("remove chunks in {}", disk.name())))
 }

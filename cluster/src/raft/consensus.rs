@@ -257,6 +257,7 @@ impl Consensus {
             committed: self.journal.committed().max(self.guard().lost_tail().and_then(|lost| lost.committed)),
             vote: vote_of(&self.journal),
             quorums: self.status().quorums,
+            has_lost_tail: self.guard().lost_tail().is_some(),
             may_campaign: self.guard().objection(self.me, end).is_none(),
         }
     }
@@ -320,7 +321,7 @@ impl Consensus {
     }
 
     /// Sends a follower the entries again that it has lost. Safe only while its guard knows of the loss.
-    pub(crate) async fn take_back(&self, node: NodeId) {
+    pub(crate) async fn allow_revert(&self, node: NodeId) {
         if let Ok(Ok(())) = self.raft.trigger().allow_next_revert(&node.0, true).await {
             self.network.acknowledged.forget(node);
             self.reset_backoff(node).await;

@@ -5,7 +5,8 @@
 //!
 //! - Its directory may be an older copy, which only the other members can tell. It waits until a majority of the
 //!   voters has answered, and during a grace period for the rest. A restart of a cluster thus needs only a majority.
-//! - It elects no log that lacks an entry which any member knows to be committed.
+//! - It elects no log that is behind that of a voter which answers, or that ends before an entry which any member knows
+//!   to be committed.
 //! - If it has cut off the end of its log, an acknowledged entry may survive on just one other voter. It then elects
 //!   only the most up-to-date log of all voters, or a log that a later leader has written.
 
@@ -25,6 +26,8 @@ pub struct VoteGuard {
     /// The shortest log that each member has shown. It has all that the member held when this node started, unless the
     /// member has lost that too.
     ends: BTreeMap<NodeId, LogEnd>,
+    /// The members that have not answered the last question.
+    silent: BTreeSet<NodeId>,
     /// The members whose processes have exited, and with them what they knew about this node.
     exited: BTreeSet<NodeId>,
     is_grace_over: bool,
@@ -37,7 +40,7 @@ pub enum Objection {
     Unanswered(BTreeSet<NodeId>),
     /// This node has lost the end of its log, and these voters may have the only copy of it.
     Unheard(BTreeSet<NodeId>),
-    /// This node has lost the end of its log, and this voter's log is more up to date than the candidate's.
+    /// This voter's log is more up to date than the candidate's.
     Behind(NodeId),
     /// The candidate lacks this entry, which this member knows to be committed.
     LacksCommitted(LogIndex, NodeId),
@@ -50,7 +53,8 @@ impl VoteGuard {
     pub fn new(me: NodeId, own: Standing, has_lost_tail: bool) -> Self {
         let lost_term = has_lost_tail.then_some(own.vote.0);
         let answers = BTreeMap::from([(me, Some(own))]);
-        Self { me, lost_term, answers, ends: BTreeMap::new(), exited: BTreeSet::new(), is_grace_over: false }
+        let (ends, silent, exited) = Default::default();
+        Self { me, lost_term, answers, ends, silent, exited, is_grace_over: false }
     }
 
     /// Records the answer of a member that has not found this node's directory to be an older copy.
@@ -59,6 +63,12 @@ impl VoteGuard {
             self.on_log(member, standing.end);
         }
         self.answers.insert(member, standing);
+        self.silent.remove(&member);
+    }
+
+    /// Records that a member has not answered.
+    pub fn on_silence(&mut self, member: NodeId) {
+        self.silent.insert(member);
     }
 
     /// Records the end of a member's log. Members of older versions show it only when they ask for a vote.
@@ -80,13 +90,19 @@ impl VoteGuard {
     /// Returns why this node must not vote for a candidate, which may be itself; `None` if Raft's rules decide.
     #[must_use]
     pub fn objection(&self, candidate: NodeId, end: LogEnd) -> Option<Objection> {
-        self.unanswered(candidate, end).or_else(|| self.lost_tail(end)).or_else(|| self.lacks_committed(end))
+        let objection = self.unanswered(candidate, end).or_else(|| self.lost_tail(end));
+        objection.or_else(|| self.lacks_committed(end)).or_else(|| self.behind(candidate, end))
     }
 
-    /// Returns why this node would not even vote for the most up-to-date log that it knows of.
+    /// Returns why this node would not even vote for the most up-to-date log of the members that answer.
     #[must_use]
     pub fn objection_to_all(&self) -> Option<Objection> {
-        self.objection(self.me, self.newest().end)
+        self.objection(self.me, self.answering().map(|(_, standing)| standing.end).max().flatten())
+    }
+
+    fn answering(&self) -> impl Iterator<Item = (NodeId, &Standing)> {
+        let answers = self.answers.iter().filter(|(member, _)| !self.silent.contains(member));
+        answers.filter_map(|(member, answer)| Some((*member, answer.as_ref()?)))
     }
 
     fn newest(&self) -> &Standing {
@@ -95,16 +111,16 @@ impl VoteGuard {
 
     fn unanswered(&self, candidate: NodeId, end: LogEnd) -> Option<Objection> {
         let newest = self.newest();
-        let mut silent = self.other_voters();
-        silent.retain(|voter| !self.answers.contains_key(voter));
+        let mut missing = self.other_voters();
+        missing.retain(|voter| !self.answers.contains_key(voter));
         // The voters have changed while this node was down, and those that it knows may be gone for good.
         let is_outdated = !newest.has_voter(candidate) && end > newest.end;
-        let has_quorum = is_quorum(&newest.quorums, |voter| !silent.contains(&voter));
+        let has_quorum = is_quorum(&newest.quorums, |voter| !missing.contains(&voter));
         let is_enough = match self.is_grace_over {
             true => has_quorum || is_outdated,
-            false => has_quorum && silent.is_subset(&self.exited),
+            false => has_quorum && missing.is_subset(&self.exited),
         };
-        (!is_enough).then_some(Objection::Unanswered(silent))
+        (!is_enough).then_some(Objection::Unanswered(missing))
     }
 
     fn lost_tail(&self, end: LogEnd) -> Option<Objection> {
@@ -123,6 +139,16 @@ impl VoteGuard {
             |voter: &NodeId| self.answers.get(voter).and_then(Option::as_ref).is_none_or(|it| it.has_voter(*voter));
         let best = heard.into_iter().filter(campaigns).max_by_key(|voter| self.ends[voter])?;
         (self.ends[&best] > end).then_some(Objection::Behind(best))
+    }
+
+    /// A voter that answers can be elected instead, unless it waits for others itself.
+    fn behind(&self, candidate: NodeId, end: LogEnd) -> Option<Objection> {
+        let counts = |(voter, its): &(NodeId, &Standing)| {
+            let is_eligible = its.may_campaign || !its.has_lost_tail || self.lost_term.is_some();
+            ![candidate, self.me].contains(voter) && its.has_voter(*voter) && is_eligible
+        };
+        let (best, its) = self.answering().filter(counts).max_by_key(|(_, its)| its.end)?;
+        (its.end > end).then_some(Objection::Behind(best))
     }
 
     fn lacks_committed(&self, end: LogEnd) -> Option<Objection> {
@@ -202,7 +228,9 @@ mod tests {
         assert_eq!(guard.objection(NodeId(2), end(2, 11)), Some(Objection::Behind(NodeId(3))));
         assert_eq!(guard.objection(NodeId(3), end(2, 13)), None);
         guard.on_answer(NodeId(3), Some(standing(3, 2, 20)));
+        guard.on_silence(NodeId(3));
         assert_eq!(guard.objection(NodeId(2), end(2, 13)), None, "this node has not acknowledged the later entries");
+        assert_eq!(guard.objection_to_all(), Some(Objection::Behind(NodeId(3))), "no voter that answers has entry 13");
     }
 
     #[test]
@@ -212,6 +240,18 @@ mod tests {
         guard.on_answer(NodeId(3), Some(Standing { committed: Some(LogIndex(60)), ..standing(3, 2, 60) }));
         assert_eq!(guard.objection(NodeId(2), end(2, 59)), Some(Objection::LacksCommitted(LogIndex(60), NodeId(3))));
         assert_eq!(guard.objection(NodeId(3), end(2, 60)), None);
+    }
+
+    /// This node may have acknowledged the entries of term 3 before its directory was rolled back.
+    #[test]
+    fn p1_a_long_log_of_an_old_term_is_not_elected_while_a_voter_with_a_better_one_answers() {
+        let mut guard = VoteGuard::new(ME, standing(3, 2, 10), false);
+        guard.on_answer(NodeId(2), Some(standing(3, 2, 20)));
+        guard.on_answer(NodeId(3), Some(standing(3, 3, 15)));
+        assert_eq!(guard.objection(NodeId(2), end(2, 20)), Some(Objection::Behind(NodeId(3))));
+        assert_eq!(guard.objection(NodeId(3), end(3, 15)), None);
+        guard.on_silence(NodeId(3));
+        assert_eq!(guard.objection(NodeId(2), end(2, 20)), None, "a majority is enough");
     }
 
     #[test]

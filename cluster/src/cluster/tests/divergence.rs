@@ -130,6 +130,37 @@ async fn p2_a_catch_up_that_fails_at_any_operation_leaves_a_log_of_one_history()
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn p8_a_stale_chunk_with_entries_that_were_truncated_since_is_repaired_and_is_no_divergence() {
+    for is_running in [false, true] {
+        let mut cluster = TestCluster::configured(93, 3, damage::cold).await;
+        cluster.nodes[&1].append(&filling(1_000)).await.unwrap();
+        cluster.append(1, 0).await.unwrap();
+        pass(Duration::from_secs(1)).await;
+        cluster.net.partition(&["n1"], &["n2", "n3"]);
+        cluster.append(1, 1).await.unwrap_err();
+        let file = chunk_file(cluster.nodes[&1].journal.chunks().last().unwrap().first);
+        let bytes = cluster.disks[&1].read(&file, 0, CHUNK_BYTES_MIN as usize).unwrap().into();
+        for id in 2..5 {
+            cluster.append(2, id).await.unwrap();
+        }
+        cluster.net.heal();
+        cluster.settle().await;
+        pass(Duration::from_secs(2)).await;
+        let events = cluster.nodes[&1].status().head.0;
+        if !is_running {
+            cluster.kill(1).await;
+        }
+        cluster.disks[&1].perform(vec![Op::Write { file, offset: 0, bytes }]).unwrap();
+        if !is_running {
+            cluster.revive(1).await;
+        }
+        pass(Duration::from_secs(30)).await;
+        cluster.settle().await;
+        cluster.assert_whole(1, events).await;
+    }
+}
+
 /// That is what the catch-up of an older version has left.
 #[tokio::test(start_paused = true)]
 async fn p2_a_spliced_log_is_refused_at_the_start() {

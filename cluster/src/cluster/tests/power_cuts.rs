@@ -105,6 +105,38 @@ async fn p1_a_power_cut_that_garbles_a_majority_needs_no_operator_and_loses_noth
     }
 }
 
+/// All nodes seal a chunk at about the same time, when the next one has begun.
+#[tokio::test(start_paused = true)]
+async fn p1_a_power_cut_while_a_majority_seals_a_chunk_needs_no_operator() {
+    for before_footer in [0, 20] {
+        let mut cluster = TestCluster::configured(5, 3, |config| config.checkpoint = Default::default()).await;
+        pass(Duration::from_secs(2)).await;
+        let watermarks = [1, 2, 3].map(|nth| (nth, cluster.disks[&nth].image()));
+        let mut events = 0;
+        while cluster.nodes[&1].journal.chunks().len() < 2 {
+            cluster.append(1, events.into()).await.unwrap();
+            events += 1;
+        }
+        pass(Duration::from_secs(1)).await;
+        let (file, len) = (chunk_file(LogIndex(0)), cluster.nodes[&1].journal.chunks()[0].bytes);
+        let footer = u32::from_le_bytes(cluster.disks[&1].read(&file, len - 8, 4).unwrap().try_into().unwrap());
+        for (nth, earlier) in watermarks {
+            cluster.kill(nth).await;
+            let bytes = earlier.read("watermark", 0, earlier.len("watermark").unwrap() as usize).unwrap().into();
+            let (offset, garbage) = (len - u64::from(footer) - before_footer, vec![0xa5; 40].into());
+            let garble = (nth < 3).then(|| Op::Write { file: file.clone(), offset, bytes: garbage });
+            let older = Op::Write { file: "watermark".into(), offset: 0, bytes };
+            cluster.disks[&nth].perform(garble.into_iter().chain([older]).collect()).unwrap();
+        }
+        let configs = [1, 2, 3].map(|nth| cluster.config(nth));
+        cluster.start_together(configs).await;
+        cluster.settle().await;
+        for nth in 1..=3 {
+            cluster.assert_whole(nth, events).await;
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn p1_a_leader_sends_a_garbled_tail_again_and_its_follower_stays_a_member() {
     for is_covered in WATERMARKS {

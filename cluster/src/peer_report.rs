@@ -4,7 +4,7 @@
 //! ```text
 //!  0         8        12
 //!  +---------+--------+------------------------+------ - -
-//!  | entries | length | the witness, a message | later versions
+//!  | entries | length | the responder, a message | later versions
 //!  +---------+--------+------------------------+------ - -
 //!   u64 LE    u32 LE
 //! ```
@@ -21,16 +21,16 @@ use serde::{Deserialize, Serialize};
 
 /// What a member answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Testimony {
+pub(crate) struct PeerReport {
     /// The most entries that the asker has reported to hold; 0 if that is not known.
     pub entries: u64,
     /// `None` from an older version.
-    pub witness: Option<Witness>,
+    pub responder: Option<Responder>,
 }
 
 /// The member that answers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Witness {
+pub(crate) struct Responder {
     pub cluster: ClusterId,
     pub node: NodeId,
     /// The latest term that the asker has reported to have voted in.
@@ -38,17 +38,17 @@ pub(crate) struct Witness {
     pub standing: Standing,
 }
 
-impl Testimony {
+impl PeerReport {
     /// Returns what the asker has reported to hold.
     pub(crate) fn reported(&self) -> Held {
-        Held { entries: self.entries, term: self.witness.as_ref().map_or(Term(0), |witness| witness.askers_term) }
+        Held { entries: self.entries, term: self.responder.as_ref().map_or(Term(0), |responder| responder.askers_term) }
     }
 
     pub(crate) fn encode(&self) -> Bytes {
         let mut to = self.entries.to_le_bytes().to_vec();
-        if let Some(witness) = self.witness.as_ref().and_then(|witness| encode_message(witness).ok()) {
-            to.extend(u32::try_from(witness.len()).expect("a message has a limit").to_le_bytes());
-            to.extend(witness);
+        if let Some(responder) = self.responder.as_ref().and_then(|responder| encode_message(responder).ok()) {
+            to.extend(u32::try_from(responder.len()).expect("a message has a limit").to_le_bytes());
+            to.extend(responder);
         }
         to.into()
     }
@@ -57,10 +57,10 @@ impl Testimony {
     pub(crate) fn decode(mut from: &[u8]) -> Option<Self> {
         let entries = from.try_get_u64_le().ok()?;
         if from.is_empty() {
-            return Some(Self { entries, witness: None });
+            return Some(Self { entries, responder: None });
         }
         let length = from.try_get_u32_le().ok()? as usize;
-        Some(Self { entries, witness: Some(decode_message(from.get(..length)?).ok()?) })
+        Some(Self { entries, responder: Some(decode_message(from.get(..length)?).ok()?) })
     }
 
     #[cfg(any(test, feature = "testing"))]
@@ -71,10 +71,11 @@ impl Testimony {
             committed: Some(LogIndex(7)),
             vote: (Term(8), NodeId(9)),
             quorums: vec![[NodeId(10), NodeId(11)].into()],
+            has_lost_tail: false,
             may_campaign: true,
         };
         let cluster = ClusterId(uuid::Uuid::from_u128(2));
-        Self { entries: 1, witness: Some(Witness { cluster, node: NodeId(3), askers_term: Term(4), standing }) }
+        Self { entries: 1, responder: Some(Responder { cluster, node: NodeId(3), askers_term: Term(4), standing }) }
     }
 }
 
@@ -83,12 +84,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_testimony_has_the_documented_layout_and_shorter_and_longer_ones_can_be_decoded() {
+    fn a_report_has_the_documented_layout_and_shorter_and_longer_ones_can_be_decoded() {
         let (entries, cluster) = ([1, 0, 0, 0, 0, 0, 0, 0], [&[16], &2_u128.to_be_bytes()[..]].concat());
-        let golden = [&entries[..], &[31, 0, 0, 0], &cluster, &[3, 4, 1, 5, 6, 1, 7, 8, 9, 1, 2, 10, 11, 1]].concat();
-        assert_eq!(Testimony::sample().encode()[..], golden);
-        assert_eq!(Testimony::decode(&[&golden[..], &[9]].concat()), Some(Testimony::sample()));
-        assert_eq!(Testimony::decode(&entries), Some(Testimony { entries: 1, witness: None }));
-        assert_eq!(Testimony::decode(&golden[..golden.len() - 1]), None);
+        let golden =
+            [&entries[..], &[32, 0, 0, 0], &cluster, &[3, 4, 1, 5, 6, 1, 7, 8, 9, 1, 2, 10, 11, 0, 1]].concat();
+        assert_eq!(PeerReport::sample().encode()[..], golden);
+        assert_eq!(PeerReport::decode(&[&golden[..], &[9]].concat()), Some(PeerReport::sample()));
+        assert_eq!(PeerReport::decode(&entries), Some(PeerReport { entries: 1, responder: None }));
+        assert_eq!(PeerReport::decode(&golden[..golden.len() - 1]), None);
     }
 }
