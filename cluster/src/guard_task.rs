@@ -14,6 +14,7 @@ use crate::{cluster::Cluster, peer_report::PeerReport, rollback};
 pub(crate) async fn run(node: Cluster, held: Held) {
     let (guard, raft) = (node.consensus.guard(), node.config.raft);
     let has_lost_tail = guard.lost_tail().is_some();
+    debug_assert!(held.term <= rollback::held_in(&node.journal).term, "a vote never goes back");
     let (mut asking, mut answers) = (BTreeSet::new(), FuturesUnordered::new());
     let (mut next_round, mut logged) = (Instant::now(), None);
     loop {
@@ -77,7 +78,7 @@ async fn update(node: &Cluster, logged: &mut Option<String>) {
         rule.on_answer(node.me(), Some(own));
         rule.on_tick(exited, is_grace_over);
     });
-    let why = node.withheld_vote().filter(|_| is_grace_over && node.leadership.borrow().leader.is_none());
+    let why = node.withheld_vote().filter(|_| is_grace_over && node.leadership.borrow().no_decision.is_some());
     if let Some(why) = why.filter(|why| logged.as_ref() != Some(why)) {
         tracing::warn!("this node has no leader, and {why}");
         *logged = Some(why);

@@ -277,6 +277,7 @@ impl StartingNode<'_> {
         let committed = blocking::start(move || log_match::committed(&*copies, chunk_bytes)).await;
         let committed = committed.map_err(|error| Failure::Temporary(error.to_string()))??;
         let from = from.min(repair::chunk_at(disk, committed.unwrap_or_default())?);
+        debug_assert!(from <= committed.unwrap_or_default(), "what precedes a copy is committed");
         let (mut entry, mut last) = (from, None);
         let intact = repair::sealed_after(disk, from, identity.chunk_bytes)?;
         match intact {

@@ -34,6 +34,7 @@ pub(crate) async fn replace_leader(node: &Cluster, former: NodeId) {
             _ if has_successor() => return,
             Step::GiveUp => return,
             Step::Campaign if is_current => {
+                debug_assert!(own.vote.0 >= term, "a vote never goes back");
                 if last_campaign.replace(own.vote.0) != Some(own.vote.0) {
                     tracing::info!(
                         "the leader {} has exited or does not answer; asking for votes",

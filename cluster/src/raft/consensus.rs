@@ -227,6 +227,9 @@ impl Consensus {
         guard: Guard,
     ) -> Result<Self, String> {
         let config = openraft_config(settings).map_err(|error| format!("failed to set up consensus: {error}"))?;
+        let last = journal.last().map(|(index, _)| index);
+        assert!(journal.committed() <= last, "entries that are appended from now on are not known to be committed");
+        assert!(applied_state.view.last().map(|(_, index)| index) <= last, "the state is never ahead of the log");
         let machine = Machine::new(applied_state);
         let network = Network::new(peers, guard);
         let mut log = Log::new(journal.clone());
