@@ -36,7 +36,7 @@ pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// them.
 const CONTACTS_MAX: usize = 256;
 /// The maximum length of their addresses: a host name has at most 253 bytes.
-const ADDRESS_BYTES_MAX: usize = 300;
+pub(crate) const ADDRESS_BYTES_MAX: usize = 300;
 
 /// What a node answers before it is a member.
 pub(crate) struct Founding(Mutex<Answer>);

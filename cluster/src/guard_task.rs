@@ -51,7 +51,7 @@ pub(crate) async fn run(node: Cluster, held: Held) {
 fn to_ask(node: &Cluster) -> BTreeSet<NodeId> {
     let mut members: BTreeSet<_> = node.consensus.status().raft_members.into_keys().collect();
     members.remove(&node.me());
-    match node.consensus.guard().update(|rule| rule.other_voters()) {
+    match node.consensus.guard().update(|rule| rule.members_to_ask()) {
         Some(voters) => &members | &voters,
         None => &members - &*node.responders.lock(),
     }

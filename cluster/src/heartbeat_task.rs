@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use evener_core::id::NodeId;
+use evener_core::id::{NodeId, Term};
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
 
-use crate::{cluster::Cluster, divergence, heartbeat::Heartbeat, isolation::Promise, message::Kind};
+use crate::{cluster::Cluster, divergence, heartbeat::Heartbeat, isolation::Promise, message::Kind, rollback};
 
 /// Requests heartbeats from all members, one request at a time to each, until the node stops.
 pub(crate) async fn run(node: Cluster) {
@@ -42,6 +42,10 @@ async fn ask(node: &Cluster, member: NodeId) {
         node.confirm_contact();
         let Some(replica) = replica else { return };
         divergence::compare(node, member, &replica);
+        // It has not asked this node yet. If it was down when this node joined, it needs the address to do so.
+        if replica.term == Term(0) && node.leadership.borrow().no_decision.is_some() {
+            rollback::ask(node, member).await;
+        }
         if replica.has_lost_tail && node.consensus.has_lost_entries(member) {
             tracing::warn!("a crash destroyed the end of the log of {}; sending it again", node.name_of(member));
             node.consensus.allow_revert(member).await;

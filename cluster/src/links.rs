@@ -168,6 +168,11 @@ impl Links {
         self.reported.lock().insert(node, (address.to_owned(), known));
     }
 
+    /// Returns whether a member's address is known.
+    pub(crate) fn has_address(&self, of: NodeId) -> bool {
+        self.address(of).is_some()
+    }
+
     /// Returns the members whose process is known to have exited, and notifies of changes.
     pub(crate) fn exited(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.exited.subscribe()

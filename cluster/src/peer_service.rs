@@ -127,7 +127,7 @@ impl Service for PeerService {
                     log_copy::check_reader(&node, &from)?;
                     encode(&damage_survey::answer(&node, read(&payload)?).await)
                 }
-                Kind::ENTRIES => Ok(rollback::answer(&node, &from)),
+                Kind::ENTRIES => Ok(rollback::answer(&node, &from, &payload)),
                 _ if from.purpose == Purpose::Inquiry => {
                     Err(Refusal::new(Code::Failed, format!("only members may send {kind}; join first")))
                 }

@@ -21,7 +21,8 @@ use crate::{
     blocking,
     cluster::Cluster,
     config::Config,
-    handshake::PeerIdentity,
+    founding::ADDRESS_BYTES_MAX,
+    handshake::{PeerIdentity, Purpose},
     links::Links,
     message::Kind,
     peer_report::{PeerReport, Responder},
@@ -43,8 +44,14 @@ pub(crate) fn held_in(journal: &Journal) -> Held {
     Held { entries: journal.last().map_or(0, |(last, _)| last.next().0), term: vote_of(journal).0 }
 }
 
-/// Answers a member that asks what it has reported.
-pub(crate) fn answer(node: &Cluster, from: &PeerIdentity) -> Bytes {
+/// Answers a member that asks what it has reported. The question has the member's address once that takes part.
+pub(crate) fn answer(node: &Cluster, from: &PeerIdentity, question: &[u8]) -> Bytes {
+    if let (Some(member), Purpose::Peer, Ok(address)) = (from.node(), from.purpose, str::from_utf8(question))
+        && (1..=ADDRESS_BYTES_MAX).contains(&address.len())
+        && !node.links.has_address(member)
+    {
+        node.links.set_reported_address(member, address);
+    }
     let incarnation = from.identity.incarnation;
     let member = node.state().members.values().find(|member| member.incarnation == incarnation).map(|it| it.node);
     let Held { entries, term } = member.map(|member| node.heartbeats.held_by(member)).unwrap_or_default();
@@ -64,7 +71,8 @@ pub(crate) async fn ask_all(links: &Links, peers: &BTreeSet<String>) -> Vec<Peer
 
 /// Asks a member, once this node takes part.
 pub(crate) async fn ask(node: &Cluster, member: NodeId) -> Option<PeerReport> {
-    let answer = node.links.request(member, Kind::ENTRIES, Bytes::new(), node.config.raft.election_max).await;
+    let answer =
+        node.links.request(member, Kind::ENTRIES, node.peer.clone().into(), node.config.raft.election_max).await;
     PeerReport::decode(&answer.ok()?)
 }
 

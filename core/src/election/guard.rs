@@ -81,16 +81,21 @@ impl VoteGuard {
         (self.exited, self.is_grace_over) = (exited, is_grace_over);
     }
 
-    /// Returns the other voters, according to the most up-to-date log that is known.
+    /// Returns the members to ask: the other voters, and all that have answered or asked for a vote.
     #[must_use]
-    pub fn other_voters(&self) -> BTreeSet<NodeId> {
+    pub fn members_to_ask(&self) -> BTreeSet<NodeId> {
+        self.other_voters().into_iter().chain(self.ends.keys().copied()).filter(|member| *member != self.me).collect()
+    }
+
+    /// Returns the other voters, according to the most up-to-date log that is known.
+    fn other_voters(&self) -> BTreeSet<NodeId> {
         self.newest().quorums.iter().flatten().copied().filter(|voter| *voter != self.me).collect()
     }
 
     /// Returns why this node must not vote for a candidate, which may be itself; `None` if Raft's rules decide.
     #[must_use]
     pub fn objection(&self, candidate: NodeId, end: LogEnd) -> Option<Objection> {
-        let objection = self.unanswered(candidate, end).or_else(|| self.lost_tail(end));
+        let objection = self.unanswered(candidate).or_else(|| self.lost_tail(end));
         objection.or_else(|| self.lacks_committed(end)).or_else(|| self.behind(candidate, end))
     }
 
@@ -109,17 +114,16 @@ impl VoteGuard {
         self.answers.values().flatten().max_by_key(|standing| standing.end).expect("this node's own is among them")
     }
 
-    fn unanswered(&self, candidate: NodeId, end: LogEnd) -> Option<Objection> {
+    fn unanswered(&self, candidate: NodeId) -> Option<Objection> {
         let newest = self.newest();
+        // The voters have changed while this node was down, and only the candidate can say how.
+        if !newest.has_voter(candidate) && !self.answers.contains_key(&candidate) && !newest.quorums.is_empty() {
+            return Some(Objection::Unanswered([candidate].into()));
+        }
         let mut missing = self.other_voters();
         missing.retain(|voter| !self.answers.contains_key(voter));
-        // The voters have changed while this node was down, and those that it knows may be gone for good.
-        let is_outdated = !newest.has_voter(candidate) && end > newest.end;
         let has_quorum = is_quorum(&newest.quorums, |voter| !missing.contains(&voter));
-        let is_enough = match self.is_grace_over {
-            true => has_quorum || is_outdated,
-            false => has_quorum && missing.is_subset(&self.exited),
-        };
+        let is_enough = has_quorum && (self.is_grace_over || missing.is_subset(&self.exited));
         (!is_enough).then_some(Objection::Unanswered(missing))
     }
 
@@ -212,9 +216,13 @@ mod tests {
         let mut guard = VoteGuard::new(ME, standing(5, 2, 10), false);
         guard.on_tick(nodes([]), true);
         assert!(guard.objection(NodeId(2), end(2, 20)).is_some());
-        assert_eq!(guard.objection(NodeId(6), end(2, 20)), None, "it cannot ask a voter that it does not know");
         guard.on_answer(NodeId(2), Some(standing(3, 2, 20)));
         assert_eq!(guard.objection(NodeId(2), end(2, 20)), None, "two of three are a majority");
+        guard.on_log(NodeId(6), end(2, 30));
+        assert_eq!(guard.objection(NodeId(6), end(2, 30)), Some(Objection::Unanswered(nodes([6]))));
+        assert!(guard.members_to_ask().contains(&NodeId(6)));
+        guard.on_answer(NodeId(6), Some(Standing { quorums: [nodes([1, 6, 7])].into(), ..standing(3, 2, 30) }));
+        assert_eq!(guard.objection(NodeId(6), end(2, 30)), None);
     }
 
     #[test]

@@ -127,6 +127,22 @@ async fn a_restart_of_the_whole_cluster_needs_only_a_majority() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_was_down_while_a_voter_was_replaced_forms_a_majority_with_the_new_one() {
+    let mut cluster = TestCluster::configured(10, 3, young).await;
+    cluster.kill(2).await;
+    cluster.join(4).await.unwrap();
+    cluster.nodes.remove(&3).unwrap().leave().await.unwrap();
+    let voters = [1, 2, 4].map(NodeId);
+    cluster.until("the new node votes", |cluster| cluster.nodes[&4].status().voters == voters).await;
+    cluster.append(4, 0).await.unwrap();
+    cluster.same().await;
+    cluster.kill(1).await;
+    cluster.revive(2).await;
+    cluster.until("the new node leads", |cluster| cluster.leader() == Some(4)).await;
+    assert_eq!(cluster.append(4, 1).await.unwrap(), Position(1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn p8_a_young_founder_repairs_its_log_from_the_members_that_it_last_had() {
     let mut cluster = TestCluster::configured(9, 3, young).await;
     cluster.append(1, 0).await.unwrap();
