@@ -36,6 +36,7 @@ use crate::{
     config::Config,
     disk_reserve::DiskStatus,
     error::Error,
+    file_requests::FileRequests,
     heartbeat::{Heartbeat, Heartbeats, Replica},
     isolation::{Isolation, Promise},
     leadership::Leadership,
@@ -74,6 +75,7 @@ pub struct Inner {
     pub(crate) searches: Searches,
     /// The checks of conditions that take seconds, one at a time.
     pub(crate) long_checks: Searches,
+    pub(crate) file_requests: FileRequests,
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) short_appends: Arc<ShortAppends>,
     /// Written by one task, see [`crate::leadership_task`].

@@ -16,7 +16,7 @@ use evener_store::{
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use crate::{blocking, cluster::Cluster, links::Links, message::Kind};
+use crate::{blocking, cluster::Cluster, error::Error, links::Links, message::Kind};
 
 /// The time limit for an answer, for which a member reads a whole chunk.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -99,22 +99,29 @@ pub(crate) struct Answer {
 }
 
 impl Question {
+    /// Returns the question whether a chunk is damaged at its beginning.
+    #[cfg(test)]
+    pub(crate) fn about_chunk(cluster: ClusterId, chunk: evener_core::id::LogIndex) -> Self {
+        Self { cluster, file: evener_store::chunk::chunk_file(chunk), offset: 0, lost: None }
+    }
+
     fn is_about(&self, damage: &Damage) -> bool {
         (&self.file, self.offset) == (&damage.file, damage.offset)
     }
 }
 
 /// Answers as a running node, which may not have noticed its damage yet.
-pub(crate) async fn answer(node: &Cluster, question: Question) -> Answer {
+pub(crate) async fn answer(node: &Cluster, question: Question) -> Result<Answer, Error> {
     let (journal, chunk) = (node.journal.clone(), question.file.rsplit('/').next().and_then(chunk_first));
-    let error = blocking::run(move || chunk.map_or(Ok(()), |chunk| journal.verify_chunk(chunk))).await.err();
+    let check = blocking::run(move || chunk.map_or(Ok(()), |chunk| journal.verify_chunk(chunk)));
+    let error = node.file_requests.damage_checks.run(check).await?.err();
     let damage = error.as_ref().and_then(Damage::of).filter(|damage| question.is_about(damage));
     // A frame in memory is an intact copy, which a stop would lose.
     let is_damaged = damage.is_some_and(|damage| damage.frame.and_then(|at| node.journal.get_recent(at)).is_none());
     if is_damaged && let Some(why) = question.lost {
         node.fail(why);
     }
-    Answer { name: node.name().to_owned(), is_damaged, peers: node.other_peers() }
+    Ok(Answer { name: node.name().to_owned(), is_damaged, peers: node.other_peers() })
 }
 
 /// A node whose start waits for a repair.

@@ -43,10 +43,12 @@ mod leadership;
 mod membership;
 
 pub mod error;
+mod file_requests;
 mod messages;
 mod peer_report;
 mod searches;
 mod sessions;
+mod work_queue;
 
 mod disk_reserve;
 mod heartbeat;

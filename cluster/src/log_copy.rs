@@ -98,8 +98,8 @@ pub(crate) async fn read_part(node: &Cluster, request: ReadLog) -> Result<LogPar
     let holds = |chunk: &ChunkInfo| chunk.first <= request.chunk.min(last);
     let chunk = node.journal.chunks().into_iter().rfind(holds).map(|chunk| chunk.first).unwrap_or_default();
     let journal = node.journal.clone();
-    let part = blocking::start(move || journal.read_chunk(chunk, request.offset, last, PART_BYTES_MAX)).await;
-    let part = part.map_err(io::Error::other).flatten().map_err(|error| failed(error.to_string()))?;
+    let read = blocking::run(move || journal.read_chunk(chunk, request.offset, last, PART_BYTES_MAX));
+    let part = node.file_requests.copy_reads.run(read).await?.map_err(|error| failed(error.to_string()))?;
     let part = part.ok_or_else(|| failed(format!("no chunk starts with entry {chunk}")))?;
     Ok(LogPart { chunk, last, end: part.end, sealed: part.sealed, next: part.next, bytes: part.bytes.into() })
 }
@@ -107,7 +107,7 @@ pub(crate) async fn read_part(node: &Cluster, request: ReadLog) -> Result<LogPar
 /// Answers a request for the names of the index files.
 pub(crate) async fn index_files(node: &Cluster) -> Result<Vec<String>, Error> {
     let disk = node.disk.clone();
-    let listed = blocking::run(move || derived::index_files(&*disk)).await;
+    let listed = node.file_requests.copy_reads.run(blocking::run(move || derived::index_files(&*disk))).await?;
     listed.map_err(|error| Error::new(Class::Refused, format!("failed to list the index files: {error}")))
 }
 
@@ -117,7 +117,8 @@ pub(crate) async fn read_derived(node: &Cluster, ReadDerived { file, offset }: R
         node.applied_state.prepare_checkpoint_copy(offset).await;
     }
     let disk = node.disk.clone();
-    let read = blocking::run(move || derived::read_part(&*disk, &file, offset, PART_BYTES_MAX)).await;
+    let read = blocking::run(move || derived::read_part(&*disk, &file, offset, PART_BYTES_MAX));
+    let read = node.file_requests.copy_reads.run(read).await?;
     read.map(Bytes::from).map_err(|error| Error::new(Class::Refused, format!("failed to read the file: {error}")))
 }
 

@@ -125,7 +125,7 @@ impl Service for PeerService {
                 }
                 Kind::DAMAGE => {
                     log_copy::check_reader(&node, &from)?;
-                    encode(&damage_survey::answer(&node, read(&payload)?).await)
+                    encode(&damage_survey::answer(&node, read(&payload)?).await.map_err(refusal)?)
                 }
                 Kind::ENTRIES => Ok(rollback::answer(&node, &from, &payload)),
                 _ if from.purpose == Purpose::Inquiry => {

@@ -3,15 +3,14 @@
 
 use std::sync::{
     Arc,
-    atomic::{
-        AtomicBool, AtomicUsize,
-        Ordering::{Relaxed, SeqCst},
-    },
+    atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use tokio::sync::Semaphore;
-
-use crate::{config::Searches as Settings, error::Error};
+use crate::{
+    config::Searches as Settings,
+    error::Error,
+    work_queue::{WorkQueue, result_of},
+};
 
 /// Whether a search is new, or continues one that was answered in part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,22 +23,18 @@ pub enum SearchPhase {
 
 /// Runs searches on threads for blocking work, with limits.
 #[derive(Clone)]
-pub(crate) struct Searches {
-    settings: Settings,
-    running: Arc<Semaphore>,
-    waiting: Arc<AtomicUsize>,
-}
+pub(crate) struct Searches(WorkQueue);
 
 impl Searches {
     /// Returns a runner with these limits.
     pub(crate) fn new(settings: Settings) -> Self {
-        Self { running: Arc::new(Semaphore::new(settings.running_max)), settings, waiting: Arc::default() }
+        Self(WorkQueue::new(settings.running_max, "searches_waiting_max", settings.waiting_max))
     }
 
     /// Keeps every search waiting until the result is dropped.
     #[cfg(test)]
     pub(crate) fn occupy(&self) -> impl Sized {
-        self.running.try_acquire_many(self.settings.running_max as u32).expect("no search runs")
+        self.0.occupy()
     }
 
     /// Runs `search` on a thread for blocking work. Its argument is set to true if the returned future is dropped.
@@ -52,12 +47,9 @@ impl Searches {
         turn: SearchPhase,
         search: impl FnOnce(Arc<AtomicBool>) -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let permit = {
-            let _waits = WaitingCount::new(&self.waiting);
-            if turn == SearchPhase::Start && self.waiting.load(SeqCst) > self.settings.waiting_max {
-                return Err(Error::overloaded("searches_waiting_max", self.settings.waiting_max));
-            }
-            self.running.clone().acquire_owned().await.expect("the semaphore is never closed")
+        let permit = match turn {
+            SearchPhase::Start => self.0.enter().await?,
+            SearchPhase::Continue => self.0.enter_again().await,
         };
         let unwanted = CancelOnDrop::default();
         let cancelled = unwanted.0.clone();
@@ -66,29 +58,7 @@ impl Searches {
             let _permit = permit;
             search(cancelled)
         });
-        match thread.await {
-            Ok(found) => Ok(found),
-            Err(error) => match error.try_into_panic() {
-                Ok(panic) => std::panic::resume_unwind(panic),
-                Err(_) => Err(Error::stopped("the node was shut down")),
-            },
-        }
-    }
-}
-
-/// Counts one waiting search until it is dropped.
-struct WaitingCount<'c>(&'c AtomicUsize);
-
-impl<'c> WaitingCount<'c> {
-    fn new(count: &'c AtomicUsize) -> Self {
-        count.fetch_add(1, SeqCst);
-        Self(count)
-    }
-}
-
-impl Drop for WaitingCount<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, SeqCst);
+        result_of(thread).await
     }
 }
 

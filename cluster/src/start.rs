@@ -343,6 +343,7 @@ impl Parts {
             peer,
             events: EventReader::new(journal.clone(), applied_state.index.clone()),
             quick_events: EventReader::new(journal.clone(), applied_state.index.clone()).without_repairs(),
+            file_requests: Default::default(),
             searches: Searches::new(config.searches),
             long_checks: Searches::new(crate::config::Searches { running_max: 1, ..config.searches }),
             isolation: Mutex::new(Isolation::new(identity.node, config.isolation_timeout())),

@@ -7,6 +7,7 @@ use evener_core::{
     time::Timestamp,
 };
 use evener_store::{
+    Damage,
     chunk::chunk_file,
     journal::ChunkPart,
     verify::{hash_file, verify_chunk},
@@ -14,7 +15,13 @@ use evener_store::{
 use tokio::{sync::oneshot, time::timeout};
 
 use super::Cluster;
-use crate::error::{Class, Error};
+use crate::{
+    blocking,
+    error::{Class, Error},
+};
+
+/// The result of work on the disk, unless its queue has refused it.
+type Queued<T> = Result<io::Result<T>, Error>;
 
 /// One moment of the log. Everything in the cluster follows from the log, so a copy up to here is consistent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +77,56 @@ impl Cluster {
         synced.map_err(|error| Error::new(Class::Refused, format!("failed to sync the log: {error}")))
     }
 
+    /// Calls [`read_chunk`](Self::read_chunk) on another thread, within the bounds for backups.
+    ///
+    /// # Errors
+    ///
+    /// Too many reads wait, or this node stops.
+    pub async fn read_chunk_queued(
+        &self,
+        chunk: Option<LogIndex>,
+        offset: u64,
+        last: LogIndex,
+        bytes_max: usize,
+    ) -> Queued<Option<ChunkPart>> {
+        let node = self.clone();
+        let read = blocking::run(move || node.read_chunk(chunk, offset, last, bytes_max));
+        self.file_requests.backup_reads.run(read).await
+    }
+
+    /// Returns a part without bytes, and what [`verify_chunk`](Self::verify_chunk) finds in its chunk. Works on another
+    /// thread, within the bounds for verifications.
+    ///
+    /// # Errors
+    ///
+    /// Too many verifications wait, or this node stops.
+    pub async fn verify_chunk_queued(
+        &self,
+        chunk: Option<LogIndex>,
+        offset: u64,
+        last: LogIndex,
+    ) -> Queued<Option<(ChunkPart, u128, Option<String>)>> {
+        let node = self.clone();
+        let verify = blocking::run(move || {
+            let Some(part) = node.read_chunk(chunk, offset, last, 0)? else { return Ok(None) };
+            let (hash, damage) = node.verify_chunk(&part)?;
+            Ok(Some((part, hash, damage)))
+        });
+        self.file_requests.verifications.run(verify).await
+    }
+
+    /// Calls [`verify_other_files`](Self::verify_other_files) within the bounds for verifications.
+    ///
+    /// # Errors
+    ///
+    /// Too many verifications wait, or this node stops.
+    pub async fn verify_other_files_queued(&self, offset: u64) -> Queued<(Vec<String>, Option<u64>)> {
+        let node = self.clone();
+        // It writes damaged files again, which a stopped node must not do.
+        let verify = async move { node.stop.run_until_cancelled(node.verify_other_files(offset)).await };
+        self.file_requests.verifications.run(verify).await?.ok_or_else(|| Error::stopped("the node was shut down"))
+    }
+
     /// Reads a part of a chunk's file from the disk, which blocks: see [`Journal::read_chunk`]. `None` as `chunk` is
     /// the first one.
     ///
@@ -88,32 +145,57 @@ impl Cluster {
         let first = || self.journal.chunks().first().map(|chunk| chunk.first);
         match chunk.or_else(first) {
             Some(chunk) => {
-                self.journal.read_chunk(chunk, offset, last, bytes_max).inspect_err(|_| self.start_repair(chunk))
+                self.journal.read_chunk(chunk, offset, last, bytes_max).inspect_err(|_| _ = self.start_repair(chunk))
             }
             None => Ok(None),
         }
     }
 
     /// Reads the whole chunk of a part from the disk, which blocks. Returns the hash of its bytes, which is the same on
-    /// every node, and the first damage in it, whose repair it starts.
+    /// every node, and the first damage in it. It starts the repair of that damage, and says whether one is running.
     ///
     /// # Errors
     ///
     /// The disk fails.
     pub fn verify_chunk(&self, part: &ChunkPart) -> io::Result<(u128, Option<String>)> {
-        let hash =
-            hash_file(&*self.disk, &chunk_file(part.chunk), part.end).inspect_err(|_| self.start_repair(part.chunk))?;
+        let hash = hash_file(&*self.disk, &chunk_file(part.chunk), part.end)
+            .inspect_err(|_| _ = self.start_repair(part.chunk))?;
         // Frames after the part may be incomplete, because they are being written.
         let damage = verify_chunk(&*self.disk, part.chunk, self.chunk_bytes());
         let damage = damage.into_iter().find(|damage| damage.offset < part.end);
-        if damage.is_some() {
-            self.start_repair(part.chunk);
-        }
-        Ok((hash, damage.map(|damage| damage.to_string())))
+        Ok((hash, damage.map(|damage| format!("{damage}; {}", self.start_repair(part.chunk)))))
     }
 
-    /// Makes the journal verify a chunk: it records damage, which starts the repair.
-    fn start_repair(&self, chunk: LogIndex) {
-        let _ = self.journal.verify_chunk(chunk);
+    /// Makes the journal verify a chunk: it records damage, which starts the repair. Returns the state of the repair,
+    /// for operators.
+    fn start_repair(&self, chunk: LogIndex) -> &'static str {
+        let has_failed = self.unrepaired.lock().is_some();
+        let is_recorded = self.journal.verify_chunk(chunk).is_err_and(|error| Damage::of(&error).is_some());
+        repair_state(is_recorded, !self.other_peers().is_empty(), has_failed)
+    }
+}
+
+/// Describes the repair of a damaged chunk. Only damage that the journal has recorded is repaired.
+const fn repair_state(is_recorded: bool, has_peers: bool, has_failed: bool) -> &'static str {
+    match (is_recorded, has_peers, has_failed) {
+        (false, ..) => "no repair is running",
+        (true, false, _) => "no other member has a copy",
+        (true, true, true) => "the node has damage that it has failed to repair so far: see its log",
+        (true, true, false) => "the node is repairing it",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p8_a_repair_is_announced_only_if_it_has_begun_has_a_source_and_has_not_failed() {
+        assert_eq!(repair_state(true, true, false), "the node is repairing it");
+        for state in
+            [repair_state(false, true, false), repair_state(true, false, false), repair_state(true, true, true)]
+        {
+            assert!(!state.contains("is repairing"), "{state}");
+        }
     }
 }

@@ -1,8 +1,10 @@
 //! The parts of a backup: a cut of the log, and the bytes of its files up to there. A client asks for one after the
 //! other, and any node can answer each: the files are the same on all of them.
 
+use std::io;
+
 use evener_core::id::LogIndex;
-use futures::future::OptionFuture;
+use evener_store::journal::ChunkPart;
 
 use super::{BackupPart, BackupRequest, Cut, VerifiedChunk, VerifiedFiles, local::Engine};
 use crate::{codes, describe::time_text, error::ApiError};
@@ -13,7 +15,7 @@ const PART_BYTES_MAX: usize = 1 << 20;
 
 /// Returns the next part of a backup.
 pub(super) async fn part(engine: &Engine, request: BackupRequest) -> Result<BackupPart, ApiError> {
-    let cluster = engine.cluster().clone();
+    let cluster = engine.cluster();
     let (last, cut) = match request.last {
         Some(last) => (LogIndex(last), None),
         None => {
@@ -26,17 +28,11 @@ pub(super) async fn part(engine: &Engine, request: BackupRequest) -> Result<Back
     cluster.wait_on_disk(last).await.map_err(|error| engine.api_error(error))?;
     let (id, chunk_bytes) = (cluster.id().0, cluster.chunk_bytes());
     let BackupRequest { chunk, offset, verify, others, .. } = request;
-    let others = OptionFuture::from(others.map(|offset| cluster.verify_other_files(offset))).await.transpose();
-    let others =
-        others.map_err(|error| ApiError::new(&codes::UNREADABLE, format!("failed to verify a file: {error}")))?;
-    let read = move || {
-        let part = cluster.read_chunk(chunk.map(LogIndex), offset, last, PART_BYTES_MAX)?;
-        let verified = part.as_ref().filter(|_| verify).map(|part| cluster.verify_chunk(part)).transpose()?;
-        Ok::<_, std::io::Error>(part.zip(Some(verified)))
+    let others = match others {
+        Some(offset) => Some(verify_other_files(engine, offset).await?),
+        None => None,
     };
-    let read = tokio::task::spawn_blocking(read).await.map_err(std::io::Error::other).flatten();
-    let part = read.map_err(|error| ApiError::new(&codes::UNREADABLE, format!("failed to read the log: {error}")))?;
-    let Some((part, verified)) = part else {
+    let Some((part, verified)) = read_chunk(engine, chunk.map(LogIndex), offset, last, verify).await? else {
         let message = format!("no chunk of the log begins with entry {}", chunk.unwrap_or_default());
         return Err(
             ApiError::new(&codes::BAD_BODY, message).hint("ask for the chunk that `next` of the last part names")
@@ -51,8 +47,67 @@ pub(super) async fn part(engine: &Engine, request: BackupRequest) -> Result<Back
         end: part.end,
         sealed: part.sealed,
         next: part.next.map(|next| next.0),
-        others: others.map(|(repaired, next)| VerifiedFiles { repaired, next }),
-        bytes: if verify { Default::default() } else { part.bytes.into() },
-        verified: verified.map(|(hash, damage)| VerifiedChunk { hash: format!("{hash:032x}"), damage }),
+        others,
+        bytes: part.bytes.into(),
+        verified,
     })
+}
+
+/// Returns a part of a chunk: with its bytes, or with the result of verifying the chunk.
+async fn read_chunk(
+    engine: &Engine,
+    chunk: Option<LogIndex>,
+    offset: u64,
+    last: LogIndex,
+    verify: bool,
+) -> Result<Option<(ChunkPart, Option<VerifiedChunk>)>, ApiError> {
+    let (cluster, refused) = (engine.cluster(), |error| engine.api_error(error));
+    if verify {
+        let found = cluster.verify_chunk_queued(chunk, offset, last).await.map_err(refused)?.map_err(unreadable)?;
+        return Ok(
+            found.map(|(part, hash, damage)| (part, Some(VerifiedChunk { hash: format!("{hash:032x}"), damage })))
+        );
+    }
+    let read = cluster.read_chunk_queued(chunk, offset, last, PART_BYTES_MAX).await.map_err(refused)?;
+    Ok(read.map_err(unreadable)?.map(|part| (part, None)))
+}
+
+async fn verify_other_files(engine: &Engine, offset: u64) -> Result<VerifiedFiles, ApiError> {
+    let verified = engine.cluster().verify_other_files_queued(offset).await.map_err(|error| engine.api_error(error))?;
+    let (repaired, next) =
+        verified.map_err(|error| ApiError::new(&codes::UNREADABLE, format!("failed to verify a file: {error}")))?;
+    Ok(VerifiedFiles { repaired, next })
+}
+
+fn unreadable(error: io::Error) -> ApiError {
+    ApiError::new(&codes::UNREADABLE, format!("failed to read the log: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+    use tokio::task::unconstrained;
+
+    use super::*;
+    use crate::engine::tests::alone;
+
+    #[tokio::test]
+    async fn p10_surplus_requests_are_refused_with_their_limit_and_a_retry_hint() {
+        let engine = alone().await;
+        let last = part(&engine, BackupRequest::default()).await.unwrap().cut.map(|cut| cut.entry);
+        let copy = BackupRequest { last, ..BackupRequest::default() };
+        for (request, limit) in [
+            (copy, "backup_reads_waiting_max = 64"),
+            (BackupRequest { verify: true, ..copy }, "verifications_waiting_max = 32"),
+            (BackupRequest { others: Some(0), ..copy }, "verifications_waiting_max = 32"),
+        ] {
+            // On one thread, all of them arrive before the first one runs.
+            let answers = unconstrained(join_all((0..100).map(|_| part(&engine, request)))).await;
+            assert!(answers[..33].iter().all(Result::is_ok), "{request:?}");
+            let refused = answers[99].as_ref().expect_err(limit);
+            assert!(refused.is(&codes::OVERLOADED) && refused.message.contains(limit), "{refused}");
+            assert!(refused.may_repeat() && refused.retry_after_ms.is_some(), "{refused}");
+            part(&engine, request).await.expect("a retry succeeds");
+        }
+    }
 }

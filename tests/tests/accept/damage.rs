@@ -27,6 +27,14 @@ fn file_of_events(cluster: &TestCluster) -> String {
     path.display().to_string()
 }
 
+/// Runs `cluster verify`, which must find damage, and returns all that it prints, on one line.
+async fn damage_report(cluster: &TestCluster) -> String {
+    let output = cluster.run(&["cluster", "verify"]).await;
+    let report = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(4), "{report}");
+    report.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
 /// Changes one bit in the middle of a file.
 fn flip_bit(file: &Path) {
     let mut bytes = fs::read(file).unwrap();
@@ -79,9 +87,11 @@ async fn p8_the_logs_of_running_nodes_are_verified_and_compared() {
     let verified = cluster.run_ok(&["cluster", "verify"]).await;
     assert!(verified.contains("nothing is damaged") && verified.contains("n1, n2, n3"), "{verified}");
     flip_bit(&chunks(&cluster.folder().join("n2"))[1]);
-    let (status, stderr) = cluster.run_err(&["cluster", "verify"]).await;
-    assert_eq!(status, 4, "{stderr}");
-    assert!(stderr.contains("the data is damaged in 1 place"), "{stderr}");
+    let report = damage_report(&cluster).await;
+    assert!(
+        report.contains("the data is damaged in 1 place") && report.contains("the node is repairing it"),
+        "{report}"
+    );
     let repaired = async {
         while !cluster.run(&["cluster", "verify"]).await.status.success() {
             pause().await;
@@ -129,8 +139,9 @@ async fn p8_damage_in_the_last_chunk_of_a_single_running_node_is_found() {
     let mut bytes = fs::read(&chunks(&cluster.folder().join("n1"))[0]).unwrap();
     bytes[5_000] ^= 1;
     fs::write(&chunks(&cluster.folder().join("n1"))[0], bytes).unwrap();
-    let (status, stderr) = cluster.run_err(&["cluster", "verify"]).await;
-    assert!(status == 4 && stderr.contains("the data is damaged in 1 place"), "{status}: {stderr}");
+    let report = damage_report(&cluster).await;
+    assert!(report.contains("the data is damaged in 1 place"), "{report}");
+    assert!(report.contains("no other member has a copy") && !report.contains("repair"), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

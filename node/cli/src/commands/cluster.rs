@@ -32,8 +32,8 @@ pub(super) enum Command {
     /// Verify the files of all running nodes, and compare their logs
     ///
     /// Each node reads its whole log, one chunk at a time, and its other files, and verifies their checksums; every
-    /// node must have the same log. A node repairs the damage that it finds. The exit status is 4 if something was
-    /// damaged, and 7 if a node did not answer.
+    /// node must have the same log. A node repairs the damage that it finds if it can, and says so. The exit status
+    /// is 4 if something was damaged, and 7 if a node did not answer.
     Verify(Server),
     /// Admit a node that waits to join
     Join {
@@ -129,8 +129,9 @@ fn verify(server: &Server) -> Result<(), ApiError> {
     server.format().show(&found, || verified(&found))?;
     if !found.damage.is_empty() {
         let message = format!("the data is damaged in {}", some(found.damage.len() as u64, "place"));
-        let hint = "the nodes repair it now: repeat the command, and if it remains, see the log of that node; replace \
-                    its disk if there is new damage";
+        // Only a node knows whether it repairs a chunk, and says so with the damage.
+        let hint = "repeat the command to see what remains, and then see \"Data may be damaged\" in the runbook; \
+                    replace the disk of a node that has new damage again and again";
         return Err(ApiError::new(&codes::DAMAGED, message).hint(hint));
     }
     if !found.unanswered.is_empty() {
