@@ -59,6 +59,25 @@ fn a_chunk_that_is_applied_is_sealed() {
 }
 
 #[test]
+fn p8_a_copy_with_a_damaged_frame_does_not_replace_its_chunk() {
+    let disk = Arc::new(MemoryDisk::new());
+    let (journal, _) = Journal::open(disk.clone(), SMALL_CHUNKS).unwrap();
+    wait_for(|done| journal.append(frames(0..100), done).unwrap());
+    journal.applied((0..100).map(verdict).collect());
+    wait_for(|done| journal.append(Vec::new(), done).unwrap());
+    let ChunkInfo { first, bytes, .. } = journal.chunks()[0];
+    let read = || disk.read(&chunk_file(first), 0, bytes as usize).unwrap();
+    let (intact, mut damaged) = (read(), read());
+    damaged[1000] ^= 1;
+    repair::write_copy(&*disk, first, 0, damaged.into()).unwrap();
+    let error = journal.replace_chunk(first).unwrap_err().to_string();
+    assert!(error.contains("the frame is invalid"), "{error}");
+    assert_eq!(read(), intact);
+    repair::write_copy(&*disk, first, 0, intact.into()).unwrap();
+    journal.replace_chunk(first).unwrap();
+}
+
+#[test]
 fn p8_verdicts_are_found_if_a_sealed_chunk_was_copied_between_unsealed_ones() {
     for has_checkpoint in [false, true] {
         let filled = || {

@@ -6,8 +6,11 @@ use proptest::prelude::*;
 
 use super::{Log, OnError};
 use crate::{
+    checkpoint::{Checkpoint, ClaimError, Origin, Row},
     claim::Motion,
-    command::{Advance, Assign, Change, Command, HandOver, Move, Outcome, Progress, RefusalReason, TokenMove},
+    command::{
+        Advance, Assign, Change, Command, Emit, HandOver, Handled, Move, Outcome, Progress, RefusalReason, TokenMove,
+    },
     event::Event,
     id::{Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
 };
@@ -85,30 +88,81 @@ fn p4_an_old_epoch_moves_nothing() {
     assert_eq!(token(&log, 0), Position(0));
 }
 
-#[test]
-fn p4_an_owner_that_regains_its_claim_moves_nothing_under_the_old_epoch() {
+/// Returns a log in which segment 0 has gone from node 1 to node 2 and back, and the first epoch of node 1.
+fn regained_claim() -> (Log, Epoch) {
     let mut log = Log::of(2);
     log.create(OnError::SetAside);
     events(&mut log, 10);
     assign(&mut log, &[(0, 1)]);
-    let (old, session, as_of) = (epoch(&log, 0), log.session(1).unwrap(), log.index);
+    let old = epoch(&log, 0);
     for (from, to) in [(1, 2), (2, 1)] {
-        let hand_over = HandOver {
-            node: NodeId(from),
-            session: log.session(from).unwrap(),
-            processor: log.processor().id,
-            segment: SegmentId(0),
-            epoch: epoch(&log, 0),
-            next: Position(0),
-            to: Some(NodeId(to)),
-            letters: vec![],
-        };
-        assert_eq!(log.apply(Command::HandOver(hand_over)), Outcome::Advanced(vec![]));
+        let present = epoch(&log, 0);
+        assert_eq!(hand_over(&mut log, from, to, present), Outcome::Advanced(vec![]));
     }
+    (log, old)
+}
+
+fn hand_over(log: &mut Log, from: u64, to: u64, epoch: Epoch) -> Outcome {
+    let hand_over = HandOver {
+        node: NodeId(from),
+        session: log.session(from).unwrap(),
+        processor: log.processor().id,
+        segment: SegmentId(0),
+        epoch,
+        next: Position(0),
+        to: Some(NodeId(to)),
+        letters: vec![],
+    };
+    log.apply(Command::HandOver(hand_over))
+}
+
+#[test]
+fn p4_an_owner_that_regains_its_claim_hands_nothing_over_under_the_old_epoch() {
+    let (mut log, old) = regained_claim();
+    let claim = log.processor().segments[&SegmentId(0)].claim.clone();
+    assert_eq!(hand_over(&mut log, 1, 2, old), Outcome::Refused(RefusalReason::Fenced));
+    assert_eq!(log.processor().segments[&SegmentId(0)].claim, claim);
+}
+
+#[test]
+fn p4_an_owner_that_regains_its_claim_emits_nothing_under_the_old_epoch() {
+    let (mut log, old) = regained_claim();
+    let (session, processor, head) = (log.session(1).unwrap(), log.processor().id, Position(10));
+    let emit = |epoch| {
+        let (position, after, next) = (Position(0), Position(0), Position(1));
+        let handled = Handled::InOrder { segment: SegmentId(0), epoch, position, after, next };
+        let event = Event { id: uuid::Uuid::from_u128(1), kind: "emitted".into(), ..Event::default() };
+        let append = crate::append::Append { checked_to: head, events: vec![event], ..Default::default() };
+        Command::Emit(Emit { node: NodeId(1), session, processor, handled, append })
+    };
+    let head_and_token = |log: &Log| (log.state.head(crate::id::ContextId::DEFAULT), token(log, 0));
+    assert_eq!(log.apply(emit(old)), Outcome::Refused(RefusalReason::Fenced));
+    assert_eq!(head_and_token(&log), (head, Position(0)));
+    log.apply(emit(epoch(&log, 0)));
+    assert_eq!(head_and_token(&log), (Position(11), Position(1)), "the present epoch is accepted");
+}
+
+#[test]
+fn p4_an_owner_that_regains_its_claim_moves_nothing_under_the_old_epoch() {
+    let (mut log, old) = regained_claim();
+    let (session, as_of) = (log.session(1).unwrap(), log.index);
     let progress = moved(&log, 0, old, 9);
     let stale = advance(&mut log, 1, session, as_of, progress);
     assert!(matches!(stale, Outcome::Advanced(stale) if stale[0].reason == RefusalReason::Fenced));
     assert_eq!(token(&log, 0), Position(0));
+}
+
+#[test]
+fn p4_a_former_owner_does_not_claim_the_rows_of_a_later_epoch() {
+    let (log, old) = regained_claim();
+    let (segment, latest) = (log.processor().segments[&SegmentId(0)].segment, epoch(&log, 0));
+    let cluster = crate::id::ClusterId::default();
+    let claim = |epoch, written| {
+        let rows = [Row { part: segment, epoch: written, next: Position(3), cluster }];
+        Checkpoint::new(segment, epoch).claim(log.processor(), Origin { cluster, restores: &[] }, &rows, &[]).err()
+    };
+    assert_eq!(claim(old, latest), Some(ClaimError::Fenced { epoch: old, latest }));
+    assert_eq!([claim(latest, old), claim(latest, latest)], [None, None]);
 }
 
 #[test]

@@ -105,7 +105,8 @@ fn p4_no_epoch_is_assigned_twice_after_deletions_and_repeated_failures() {
     let sent = set_aside(&log, "s0", 2, 3);
     assert!(send(&mut log, 1, vec![sent], vec![]).is_empty(), "an event of it failed once more");
     let again = loan_of(&log).expect("it is lent again");
-    assert!(again.epoch > loan.epoch);
+    let (_, renewed) = place(&log, "s0");
+    assert!(loan.epoch < renewed && renewed < again.epoch, "{loan:?}, then {renewed:?}, then {again:?}");
     let highest = log.processor().segments.values().map(|share| share.claim.epoch).max().unwrap();
 
     log.change(Change::Delete("p".into()));
