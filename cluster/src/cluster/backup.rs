@@ -163,7 +163,11 @@ impl Cluster {
         // Frames after the part may be incomplete, because they are being written.
         let damage = verify_chunk(&*self.disk, part.chunk, self.chunk_bytes());
         let damage = damage.into_iter().find(|damage| damage.offset < part.end);
-        Ok((hash, damage.map(|damage| format!("{damage}; {}", self.start_repair(part.chunk)))))
+        // The usual text of damage has advice for a node that cannot start.
+        let describe = |Damage { file, offset, found, .. }| {
+            format!("damage in {file} at offset {offset}: {found}; {}", self.start_repair(part.chunk))
+        };
+        Ok((hash, damage.map(describe)))
     }
 
     /// Makes the journal verify a chunk: it records damage, which starts the repair. Returns the state of the repair,
