@@ -14,5 +14,5 @@ mod sql;
 pub(crate) use segment::{Failure, SegmentCheckpoint};
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use sql::{Checkpoint, CheckpointDatabase, HasPool};
-pub use store::{Cause, ClaimRule, Store, Tables};
+pub use store::{Cause, ClaimRule, CommitError, Store, Tables};
 pub use transaction::{AnyTransaction, OpenTransaction};

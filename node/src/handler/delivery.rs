@@ -51,6 +51,16 @@ pub struct Delivery {
     pub(crate) guard: SequenceGuard,
 }
 
+#[cfg(feature = "testing")]
+impl Delivery {
+    /// Returns a clone of the open transaction, for a model of a database whose transactions are shared handles.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shared_transaction<T: std::any::Any + Clone>(&self) -> Option<T> {
+        self.transaction.shared()
+    }
+}
+
 /// The outcome of a delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {

@@ -7,6 +7,9 @@ mod compare;
 mod files;
 mod kept;
 mod manifest;
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub mod on_disks;
 mod report;
 mod restore;
 mod tar_file;

@@ -121,7 +121,7 @@ fn check_empty(data: &Path) -> Result<(), ApiError> {
 }
 
 /// Checks that this build can restore the backup, and every byte of it.
-fn check_backup(source: &Arc<dyn Disk>, manifest: &Manifest) -> Result<(), ApiError> {
+pub(super) fn check_backup(source: &Arc<dyn Disk>, manifest: &Manifest) -> Result<(), ApiError> {
     let cut = manifest.complete(&**source)?;
     if cut.level > FeatureLevel::CURRENT.0 {
         let message = format!(
@@ -153,8 +153,19 @@ pub(super) fn restore_to(
     paused: bool,
     target: &Arc<dyn Disk>,
 ) -> Result<Restore, ApiError> {
-    let files = BackupFiles::new(source.clone(), manifest);
     let new = NewCluster { cluster: ClusterId(Uuid::new_v4()), incarnation: Incarnation(Uuid::new_v4()), paused };
+    restore_as(source, manifest, to, new, target)
+}
+
+/// Restores a verified backup as the cluster with these ids.
+pub(super) fn restore_as(
+    source: &Arc<dyn Disk>,
+    manifest: &Manifest,
+    to: RestorePoint,
+    new: NewCluster,
+    target: &Arc<dyn Disk>,
+) -> Result<Restore, ApiError> {
+    let files = BackupFiles::new(source.clone(), manifest);
     let restored = restore::restore(&files, manifest.chunk_bytes, to, target, new);
     let Restored { last, recorded, heads, processors } = restored.map_err(|error| match error {
         RestoreError::Open(error) => {

@@ -21,6 +21,12 @@ impl OpenTransaction {
         self.0.as_ref()?.lock().take()
     }
 
+    /// Returns a clone of the transaction, which stays in its place, if it has this type.
+    #[cfg(feature = "testing")]
+    pub(in crate::handler) fn shared<T: Any + Clone>(&self) -> Option<T> {
+        self.0.as_ref()?.lock().as_ref()?.downcast_ref().cloned()
+    }
+
     /// Returns the transaction to its place.
     #[cfg(any(feature = "postgres", feature = "sqlite"))]
     pub(super) fn put(&self, transaction: AnyTransaction) {
