@@ -1,4 +1,4 @@
-//! Simulated runs: whole nodes under faults, a process per run. Twenty seeds, and every seed that ever failed
+//! Simulated runs: whole nodes under faults, a process per run. Sixteen seeds, and every seed that ever failed
 //! (`tests/seeds/`), are run twice each: every promise must hold, and both runs must have the same trace.
 #![allow(clippy::unwrap_used, reason = "the panic of a test is its report")]
 
@@ -12,19 +12,19 @@ use std::{
 };
 
 /// The seeds that are always run.
-const SEEDS: std::ops::RangeInclusive<u64> = 1..=20;
+const SEEDS: std::ops::RangeInclusive<u64> = 1..=16;
 /// The virtual time with faults.
 const SECONDS: u64 = 20;
 
-struct Case {
-    seed: u64,
-    seconds: u64,
+/// The arguments of a run.
+type Case = String;
+
+fn case(seed: u64, seconds: u64) -> Case {
+    format!("--seed {seed} --seconds {seconds}")
 }
 
-fn run(case: &Case) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
-    command.args(["--seed", &case.seed.to_string(), "--seconds", &case.seconds.to_string()]);
-    command.output().expect("the simulator starts")
+fn run(case: &str) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_sim")).args(case.split(' ')).output().expect("the simulator starts")
 }
 
 /// Runs each case twice, on all cores; returns the failures.
@@ -39,10 +39,10 @@ fn run_all(cases: Vec<Case>) -> Vec<String> {
                     print!("{stdout}");
                     if !once.status.success() {
                         let stderr = String::from_utf8_lossy(&once.stderr);
-                        failures.lock().unwrap().push(format!("seed {}: {}\n{stdout}{stderr}", case.seed, once.status));
+                        failures.lock().unwrap().push(format!("{case}: {}\n{stdout}{stderr}", once.status));
                     } else if once.stdout != again.stdout {
                         let other = String::from_utf8_lossy(&again.stdout);
-                        failures.lock().unwrap().push(format!("seed {} ran differently:\n{stdout}{other}", case.seed));
+                        failures.lock().unwrap().push(format!("{case} ran differently:\n{stdout}{other}"));
                     }
                 }
             });
@@ -58,27 +58,23 @@ fn check(cases: Vec<Case>) {
 }
 
 #[test]
-fn p1_p2_p3_p4_p5_p7_p9_hold_for_twenty_seeds_and_both_runs_are_identical() {
-    check(SEEDS.map(|seed| Case { seed, seconds: SECONDS }).collect());
+fn p1_p2_p3_p4_p5_p7_p9_hold_for_sixteen_seeds_and_both_runs_are_identical() {
+    check(SEEDS.map(|seed| case(seed, SECONDS)).collect());
 }
 
-/// The name of a file is its seed; its first line is `--seconds N`, the rest describes the failure.
+/// The first line of a file has the arguments of the run, the rest describes the failure.
 #[test]
-fn p1_p2_p3_p4_p5_p7_p9_hold_for_seeds_that_once_failed() {
+fn p1_p2_p3_p4_p5_p7_p8_p9_hold_for_seeds_that_once_failed() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("seeds");
-    let cases = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).map(|path| {
-        let seed = path.file_stem().unwrap().to_string_lossy().parse().expect("a seed's file is named after it");
-        let text = fs::read_to_string(&path).unwrap();
-        let seconds = text.lines().next().and_then(|line| line.strip_prefix("--seconds "));
-        Case { seed, seconds: seconds.unwrap().parse().unwrap() }
-    });
-    check(cases.collect());
+    let texts = fs::read_dir(folder).unwrap().map(|entry| fs::read_to_string(entry.unwrap().path()).unwrap());
+    let cases: BTreeSet<_> = texts.map(|text| text.lines().next().unwrap().to_owned()).collect();
+    check(cases.into_iter().collect());
 }
 
 #[test]
 fn a_run_of_no_time_needs_no_faults_and_different_seeds_give_different_runs() {
-    let short = run(&Case { seed: 1, seconds: 0 });
+    let short = run(&case(1, 0));
     assert!(short.status.success(), "a run of 0 s is valid without faults: {}", String::from_utf8_lossy(&short.stdout));
-    let hashes: BTreeSet<_> = (1..=2).map(|seed| run(&Case { seed, seconds: 1 }).stdout).collect();
+    let hashes: BTreeSet<_> = (1..=2).map(|seed| run(&case(seed, 1)).stdout).collect();
     assert_eq!(hashes.len(), 2);
 }

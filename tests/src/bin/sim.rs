@@ -9,7 +9,7 @@ use std::{
 };
 
 use clap::Parser;
-use evener_tests::sim::{case::Case, plan::Plan, report::Verdict, run, soak::Soak};
+use evener_tests::sim::{case::Case, fault_kind::FaultKind, plan::Plan, report::Verdict, run, soak::Soak};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The exit status after a panic, as for a panic of the main thread.
@@ -28,6 +28,9 @@ struct Args {
     /// Inject faults for this many virtual seconds
     #[arg(long, default_value_t = 60)]
     seconds: u64,
+    /// Inject only this kind of fault
+    #[arg(long)]
+    scenario: Option<FaultKind>,
     /// Print the trace on stderr
     #[arg(long, conflicts_with = "duration")]
     trace: bool,
@@ -48,6 +51,15 @@ struct Args {
     output: PathBuf,
 }
 
+impl Args {
+    fn case(&self, seed: u64) -> Case {
+        match (self.scenario, self.duration) {
+            (None, Some(_)) => Case::drawn(seed, self.seconds),
+            (scenario, _) => Case { seed, seconds: self.seconds, scenario },
+        }
+    }
+}
+
 fn duration(text: &str) -> Result<Duration, jiff::Error> {
     text.parse::<jiff::SignedDuration>()?.try_into()
 }
@@ -55,7 +67,7 @@ fn duration(text: &str) -> Result<Duration, jiff::Error> {
 fn main() -> ExitCode {
     let args = Args::parse();
     let seed = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
-    let Some(duration) = args.duration else { return run_one(&args, Case::new(seed, args.seconds)) };
+    let Some(duration) = args.duration else { return run_one(&args, args.case(seed)) };
     soak(&args, seed, duration).unwrap_or_else(|error| {
         eprintln!("failed to run seeds with their output in {}: {error}", args.output.display());
         ExitCode::FAILURE
@@ -106,7 +118,7 @@ async fn soak(args: &Args, first: u64, duration: Duration) -> io::Result<ExitCod
             _ = terminate.recv() => {}
         }
     };
-    let tally = soak.run((first..=u64::MAX).map(|seed| Case::new(seed, args.seconds)), interrupted).await?;
+    let tally = soak.run((first..=u64::MAX).map(|seed| args.case(seed)), interrupted).await?;
     print!("{tally}");
     Ok(if tally.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

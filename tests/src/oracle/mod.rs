@@ -1,5 +1,6 @@
 //! Oracles: the checks that every run must pass, one file per promise. An oracle receives the observations of clients
-//! and handlers and the contents of the nodes at the end, and returns every violation of its promise.
+//! and handlers and the contents of the nodes at the end, and returns every violation of its promise. Those
+//! with a state of their own ([`log_matching`], [`committed`], [`states`]) are checked during the run.
 
 use std::fmt;
 
@@ -9,14 +10,18 @@ use evener_core::{
 };
 
 pub mod balanced;
+pub mod committed;
 pub mod durable;
+pub mod failover;
 pub mod handled;
 pub mod history;
 pub mod idempotent;
+pub mod log_matching;
 pub mod marked;
 pub mod ordered;
 pub mod owner;
 pub mod replicas;
+pub mod states;
 
 #[cfg(test)]
 pub(crate) mod samples;
@@ -41,6 +46,13 @@ pub struct Violation {
     pub promise: &'static str,
     /// The event, call or segment, and how the promise is broken.
     pub what: String,
+}
+
+impl Violation {
+    /// Creates the violation of a cluster that does not make progress, or not in time.
+    pub fn liveness(what: impl Into<String>) -> Self {
+        Self { promise: "liveness", what: what.into() }
+    }
 }
 
 impl fmt::Display for Violation {

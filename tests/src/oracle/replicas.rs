@@ -1,9 +1,6 @@
-//! All nodes have the same content: the same events at the end, the same state at the same applied index, and identical
-//! sealed chunks.
+//! All nodes have the same content at the end: the same events, and identical sealed chunks.
 
 use std::collections::BTreeMap;
-
-use evener_core::id::LogIndex;
 
 use super::{LogEvent, Violation};
 
@@ -14,8 +11,6 @@ pub struct Replica {
     pub node: String,
     /// All events that it returns to readers.
     pub log: Vec<LogEvent>,
-    /// Hashes of its state, by the applied index.
-    pub states: Vec<(LogIndex, u64)>,
     /// Hashes of its sealed chunks, by file name.
     pub chunks: BTreeMap<String, u64>,
 }
@@ -33,11 +28,7 @@ pub fn check(replicas: &[Replica]) -> Vec<Violation> {
             });
         }
     }
-    let states = replicas.iter().flat_map(|replica| replica.states.iter().map(move |(at, hash)| (at, *hash, replica)));
-    found.extend(differ(states, "P2", "the state at index"));
-    let chunks =
-        replicas.iter().flat_map(|replica| replica.chunks.iter().map(move |(file, hash)| (file, *hash, replica)));
-    found.extend(differ(chunks, "P8", "the sealed chunk"));
+    found.extend(different_chunks(replicas));
     found
 }
 
@@ -46,18 +37,16 @@ fn first_difference(one: &[LogEvent], other: &[LogEvent]) -> Option<usize> {
     common.or_else(|| (one.len() != other.len()).then(|| one.len().min(other.len())))
 }
 
-fn differ<'r, K: Ord + std::fmt::Display>(
-    hashes: impl Iterator<Item = (K, u64, &'r Replica)>,
-    promise: &'static str,
-    what: &str,
-) -> Vec<Violation> {
-    let mut first: BTreeMap<K, (u64, &str)> = BTreeMap::new();
+fn different_chunks(replicas: &[Replica]) -> Vec<Violation> {
+    let mut first = BTreeMap::new();
     let mut found = Vec::new();
-    for (key, hash, replica) in hashes {
-        let name = format!("{what} {key}");
-        let (known, node) = *first.entry(key).or_insert((hash, &replica.node));
-        if known != hash {
-            found.push(Violation { promise, what: format!("{name} differs between {node} and {}", replica.node) });
+    for Replica { node, chunks, .. } in replicas {
+        for (file, hash) in chunks {
+            let (known, other) = *first.entry(file).or_insert((hash, node));
+            if known != hash {
+                let what = format!("the sealed chunk {file} differs between {other} and {node}");
+                found.push(Violation { promise: "P8", what });
+            }
         }
     }
     found
@@ -72,7 +61,6 @@ mod tests {
         ["n1", "n2"].map(|node| Replica {
             node: node.into(),
             log: Sample::of_two_appends().log,
-            states: vec![(LogIndex(4), 7), (LogIndex(5), 8)],
             chunks: BTreeMap::from([("0".to_string(), 1)]),
         })
     }
@@ -89,10 +77,6 @@ mod tests {
     fn any_difference_is_found() {
         finds(|replica| drop(replica.log.pop()));
         finds(|replica| replica.log[1].event = event(9, "s"));
-        finds(|replica| replica.states[1].1 = 9);
         finds(|replica| *replica.chunks.get_mut("0").unwrap() = 2);
-        let mut replicas = two();
-        replicas[1].states = vec![(LogIndex(6), 1)];
-        assert_eq!(check(&replicas), [], "states at different indexes are not compared");
     }
 }

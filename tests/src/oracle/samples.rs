@@ -3,8 +3,9 @@
 use evener_core::{
     append::{Appended, Request},
     event::Event,
-    id::{Epoch, Generation, NodeId, Position, Revision, SegmentId},
+    id::{ContextId, Epoch, Generation, LogIndex, NodeId, Position, Revision, SegmentId, Term},
 };
+use evener_store::{Frame, FrameKind};
 use uuid::Uuid;
 
 use super::{Answer, Handling, History, LogEvent, Read};
@@ -24,6 +25,12 @@ pub(crate) fn event(n: u128, stream: &str) -> Event {
         tags: vec![format!("stream={stream}")],
         ..Event::default()
     }
+}
+
+/// Returns an entry of a log.
+pub(crate) fn entry(index: u64, term: u64, payload: &'static str) -> Frame {
+    let (index, term, payload) = (LogIndex(index), Term(term), payload.into());
+    Frame { index, term, kind: FrameKind::Commands, context: ContextId::DEFAULT, count: 0, payload }
 }
 
 /// Returns the acknowledgement of an append.

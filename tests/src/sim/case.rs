@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::{fault_kind::FaultKind, sim_rng::SimRng};
+
 /// The arguments that determine a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Case {
@@ -9,19 +11,30 @@ pub struct Case {
     pub seed: u64,
     /// The virtual seconds with faults.
     pub seconds: u64,
+    /// The only kind of fault; `None` if the kinds are drawn from the seed.
+    pub scenario: Option<FaultKind>,
 }
 
 impl Case {
     /// Creates a case whose plan is drawn from the seed.
     #[must_use]
     pub fn new(seed: u64, seconds: u64) -> Self {
-        Self { seed, seconds }
+        Self { seed, seconds, scenario: None }
+    }
+
+    /// Creates a case of a soak: one seed in three is the scenario of a staged fault.
+    #[must_use]
+    pub fn drawn(seed: u64, seconds: u64) -> Self {
+        let mut rng = SimRng::new(seed).derive("soak");
+        Self { seed, seconds, scenario: rng.once_in(3).then(|| rng.pick(&FaultKind::STAGED)) }
     }
 
     /// Returns the arguments of the simulator.
     #[must_use]
     pub fn args(&self) -> Vec<String> {
-        vec!["--seed".into(), self.seed.to_string(), "--seconds".into(), self.seconds.to_string()]
+        let mut args = vec!["--seed".into(), self.seed.to_string(), "--seconds".into(), self.seconds.to_string()];
+        args.extend(self.scenario.into_iter().flat_map(|kind| ["--scenario".into(), kind.name()]));
+        args
     }
 
     /// Returns the command that repeats the run.
@@ -33,6 +46,7 @@ impl Case {
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "seed {}", self.seed)
+        write!(f, "seed {}", self.seed)?;
+        self.scenario.map_or(Ok(()), |kind| write!(f, " of {}", kind.name()))
     }
 }

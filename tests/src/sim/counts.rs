@@ -19,6 +19,11 @@ impl<K: Ord> Counts<K> {
         other.0.into_iter().for_each(|(kind, count)| self.add(kind, count));
     }
 
+    /// Returns the kinds that have happened.
+    pub fn kinds(&self) -> impl Iterator<Item = &K> {
+        self.0.keys()
+    }
+
     /// Returns the sum of all counts.
     #[must_use]
     pub fn total(&self) -> u64 {

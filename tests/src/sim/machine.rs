@@ -1,13 +1,6 @@
 //! A machine: a host on the simulated network, a disk that outlives its processes, and at most one process at a time.
 
-use std::{
-    io,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
 use evener::{
     actors::{Actors, Embedded, NodeServices, Settings},
@@ -22,13 +15,18 @@ use evener_cluster::{
     transport::{BoxFuture, BoxedStream, Listener, Transport},
 };
 use evener_core::time::Timestamp;
-use evener_store::disk::{DiskImage, FaultyDisk, Scheduler};
+use evener_store::{
+    Identity,
+    disk::{DiskImage, FaultyDisk, GarbledSector, Op},
+};
 use parking_lot::Mutex;
-use tokio::{runtime::Handle, time::sleep};
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use super::{handlers::HandlerContext, sim_rng::SimRng, trace::Trace};
+use super::{disk_speed::DiskSpeed, handlers::HandlerContext, monitor::Monitor, sim_rng::SimRng, trace::Trace};
 
+/// The power cuts among which one is sought that garbles synced bytes.
+const GARBLE_TRIES: u64 = 16;
 /// The port that peers use.
 const PEER_PORT: u16 = 4751;
 
@@ -43,14 +41,16 @@ pub const CLOCK_OFFSET_MAX: Duration = Duration::from_secs(5);
 pub struct Machine {
     /// The name of its host.
     pub name: String,
+    /// The speed of its disk.
+    pub disk_speed: DiskSpeed,
     /// The names of all hosts.
     others: Vec<String>,
     net: SimNet,
     trace: Trace,
+    monitor: Monitor,
     clock: SimClock,
     /// The error of its clock while no fault changes it.
     clock_offset_ms: i64,
-    slow: Arc<AtomicU64>,
     inner: Mutex<Inner>,
 }
 
@@ -59,10 +59,21 @@ struct Inner {
     rng: SimRng,
     slot: Slot,
     starts: u64,
+    exits: u64,
+    data_loss: Option<DataLoss>,
     /// The power was cut, so that its peers still hold their connections to it.
     powered_off: bool,
     /// The node is being removed from the cluster: its process may fail to start.
     leaving: bool,
+}
+
+/// How a node has lost data. Its process may exit until it has recovered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DataLoss {
+    /// Its directory was replaced by an older copy.
+    OlderCopy,
+    /// Bytes in its files have changed.
+    Damage,
 }
 
 /// The state of its process.
@@ -107,23 +118,40 @@ impl Transport for KillableTransport {
 
 impl Machine {
     /// Creates a machine with an empty disk, one of `hosts`.
-    pub fn new(name: &str, hosts: &[String], net: &SimNet, trace: &Trace, rng: &SimRng) -> Arc<Self> {
+    pub fn new(
+        name: &str,
+        hosts: &[String],
+        net: &SimNet,
+        trace: &Trace,
+        monitor: &Monitor,
+        rng: &SimRng,
+    ) -> Arc<Self> {
         let mut rng = rng.derive(name);
-        let slow = Arc::new(AtomicU64::new(1));
-        let disk = FaultyDisk::new(DiskImage::default(), scheduler(rng.derive("disk"), slow.clone()));
+        let disk_speed = DiskSpeed::default();
+        let disk = disk_speed.empty_disk(rng.derive("disk"));
         let clock = SimClock::new(EPOCH);
         let most = i64::try_from(CLOCK_OFFSET_MAX.as_millis()).expect("a small number");
         let clock_offset_ms = i64::try_from(rng.between(0, 10_000)).expect("a small number") - most;
         clock.set_offset(clock_offset_ms);
-        let inner = Inner { disk, rng, slot: Slot::Empty, starts: 0, powered_off: false, leaving: false };
+        let inner = Inner {
+            disk,
+            rng,
+            slot: Slot::Empty,
+            starts: 0,
+            exits: 0,
+            data_loss: None,
+            powered_off: false,
+            leaving: false,
+        };
         Arc::new(Self {
             name: name.into(),
+            disk_speed,
             others: hosts.to_vec(),
             net: net.clone(),
             trace: trace.clone(),
+            monitor: monitor.clone(),
             clock,
             clock_offset_ms,
-            slow,
             inner: Mutex::new(inner),
         })
     }
@@ -143,25 +171,44 @@ impl Machine {
         }
     }
 
-    /// Returns all files of the disk.
-    #[must_use]
-    pub fn files(&self) -> Vec<(String, Vec<u8>)> {
-        self.inner.lock().disk.image().files()
+    /// Returns whether a process is starting.
+    pub fn is_starting(&self) -> bool {
+        matches!(self.inner.lock().slot, Slot::Starting(_))
     }
 
-    /// Makes every disk operation take longer by this factor.
-    pub fn slow_disk(&self, factor: u64) {
-        self.slow.store(factor, Relaxed);
+    /// Returns the disk. The handle is valid until the process ends.
+    pub fn disk(&self) -> FaultyDisk {
+        self.inner.lock().disk.clone()
     }
 
-    /// Makes a disk operation fail, after this many others.
-    pub fn break_disk(&self, after: u64) {
-        self.inner.lock().disk.fail_after(after);
+    /// Returns whether the disk holds a member.
+    pub fn has_identity(&self) -> bool {
+        Identity::read(&self.disk()).is_ok_and(|identity| identity.is_some())
     }
 
-    /// Makes all further disk operations succeed.
-    pub fn repair_disk(&self) {
-        self.inner.lock().disk.fail_after(u64::from(u32::MAX));
+    /// Returns whether the process has put a copy in the place of a chunk.
+    pub fn has_copied_chunks(&self) -> bool {
+        self.disk().recorded().iter().any(|op| matches!(op, Op::Rename { to, .. } if to.ends_with(".chunk")))
+    }
+
+    /// Records how the node has lost data, or that it has recovered.
+    pub fn set_data_loss(&self, data_loss: Option<DataLoss>) {
+        self.inner.lock().data_loss = data_loss;
+    }
+
+    /// Returns how the node has lost data, until it has recovered.
+    pub fn data_loss(&self) -> Option<DataLoss> {
+        self.inner.lock().data_loss
+    }
+
+    /// Records that a process has exited by itself.
+    pub fn count_exit(&self) {
+        self.inner.lock().exits += 1;
+    }
+
+    /// Returns how many processes have exited by themselves.
+    pub fn exits(&self) -> u64 {
+        self.inner.lock().exits
     }
 
     /// Sets the wall clock ahead of, or behind, its normal offset.
@@ -179,12 +226,15 @@ impl Machine {
         self.inner.lock().leaving
     }
 
-    /// Kills the process and replaces the disk by an empty one.
+    /// Kills the process and replaces the content of the disk.
+    pub fn restore(&self, image: DiskImage) {
+        self.end_process("is killed, and its directory is replaced", |disk| disk.restore(image));
+        self.net.kill(&self.name);
+    }
+
+    /// Kills the process and empties the disk.
     pub fn wipe(&self) {
-        self.kill();
-        let mut inner = self.inner.lock();
-        let disk = scheduler(inner.rng.derive("another disk"), self.slow.clone());
-        inner.disk = FaultyDisk::new(DiskImage::default(), disk);
+        self.restore(DiskImage::default());
     }
 
     /// Drains the process and removes its node from the cluster; returns whether that succeeded.
@@ -199,14 +249,14 @@ impl Machine {
         matches!(left, Some(Ok(())))
     }
 
-    /// Starts a process, unless there is one. Fills in the name, address and seed of `config`. Returns when the process
-    /// is a member of the cluster or was killed while it started; the error says why it did not start.
-    pub async fn start(&self, mut config: Config, handler_context: &HandlerContext) -> Result<(), String> {
+    /// Starts a process, unless there is one. Fills in the name, address and seed of `config`. Returns the process
+    /// once it is a member, or `None` if there is another one or it was killed; the error says why it did not start.
+    pub async fn start(&self, mut config: Config, handler_context: &HandlerContext) -> Result<Option<Process>, String> {
         let killed = CancellationToken::new();
         let (disk, start, powered_off, seed) = {
             let mut inner = self.inner.lock();
             if !matches!(inner.slot, Slot::Empty) {
-                return Ok(());
+                return Ok(None);
             }
             inner.slot = Slot::Starting(killed.clone());
             inner.starts += 1;
@@ -223,25 +273,31 @@ impl Machine {
         config.listen = self.peer();
         self.trace.record(format_args!("{} starts, life {start}", self.name));
         let transport = KillableTransport { host: self.net.host(&self.name), killed: killed.clone() };
-        let starting = Cluster::start(config, Arc::new(disk), Arc::new(transport), Arc::new(self.clock.clone()));
+        disk.record();
+        let starting =
+            Cluster::start(config, Arc::new(disk.clone()), Arc::new(transport), Arc::new(self.clock.clone()));
         let starting = async {
             let cluster = starting.await.map_err(|error| error.to_string())?;
             let (engine, actors) = self.actors(&cluster, seed, handler_context.embedded(cluster.me(), &killed)).await?;
             Ok::<_, String>((cluster, engine, actors))
         };
         let started = tokio::select! {
+            biased;
+            () = killed.cancelled() => return Ok(None),
             started = starting => started,
-            () = killed.cancelled() => return Ok(()),
         };
         match started {
             Ok((cluster, engine, actors)) => {
                 self.trace.record(format_args!("{} is up as node {}", self.name, cluster.me()));
-                self.inner.lock().slot = Slot::Up(Process { cluster, engine, actors, killed });
-                Ok(())
+                let watch = self.monitor.clone().watch(cluster.clone(), disk);
+                tokio::spawn(killed.clone().run_until_cancelled_owned(watch));
+                let process = Process { cluster, engine, actors, killed };
+                self.inner.lock().slot = Slot::Up(process.clone());
+                Ok(Some(process))
             }
             Err(error) => {
                 self.inner.lock().slot = Slot::Empty;
-                Err(format!("{} did not start: {error}", self.name))
+                Err(format!("failed to start: {error}"))
             }
         }
     }
@@ -264,10 +320,28 @@ impl Machine {
 
     /// Cuts the power: unsynced writes may be lost. Returns whether a process had started.
     pub fn cut_power(&self) -> bool {
+        self.power_off(FaultyDisk::crash)
+    }
+
+    /// Cuts the power, which also garbles sectors of writes in flight, if possible some with synced bytes. Returns
+    /// these sectors.
+    pub fn cut_power_garbling(&self) -> Vec<GarbledSector> {
+        let mut garbled = Vec::new();
+        self.power_off(|disk, seed| {
+            let image = disk.image();
+            let hits = |seed: &u64| image.crash_garbling(*seed).1.iter().any(|sector| sector.had_synced_bytes);
+            let (disk, sectors) = disk.crash_garbling((seed..seed + GARBLE_TRIES).find(hits).unwrap_or(seed));
+            garbled = sectors;
+            disk
+        });
+        garbled
+    }
+
+    fn power_off(&self, crash: impl FnOnce(&FaultyDisk, u64) -> FaultyDisk) -> bool {
         let seed = self.inner.lock().rng.between(0, u64::from(u32::MAX));
         self.isolate(true);
         self.inner.lock().powered_off = true;
-        self.end_process("loses its power", |disk| disk.crash(seed))
+        self.end_process("loses its power", |disk| crash(disk, seed))
     }
 
     /// Blocks, or unblocks, all messages to and from the machine.
@@ -283,6 +357,9 @@ impl Machine {
     }
 
     fn end_process(&self, how: &str, disk: impl FnOnce(&FaultyDisk) -> FaultyDisk) -> bool {
+        if let Some(process) = self.process() {
+            self.monitor.check_new(&process.cluster, &self.disk());
+        }
         let slot = {
             let mut inner = self.inner.lock();
             inner.disk = disk(&inner.disk);
@@ -307,18 +384,4 @@ impl Machine {
         }
         true
     }
-}
-
-/// Creates a scheduler that runs the jobs of a disk one after the other in virtual time.
-fn scheduler(mut rng: SimRng, slow: Arc<AtomicU64>) -> Scheduler {
-    let (sender, mut jobs) = tokio::sync::mpsc::unbounded_channel::<Box<dyn FnOnce() + Send>>();
-    tokio::spawn(async move {
-        while let Some(job) = jobs.recv().await {
-            // Most jobs are fast. The clock of tokio has a resolution of a millisecond.
-            let takes = rng.pick(&[0, 0, 1, 1, 2]) * slow.load(Relaxed);
-            sleep(Duration::from_millis(takes)).await;
-            job();
-        }
-    });
-    Arc::new(move |job| drop(sender.send(job)))
 }

@@ -5,7 +5,8 @@
 //! one, except for disk, network and clock, which are the fakes that their crates provide.
 //!
 //! A run has two phases. In the first, clients append and read while the faults of [`plan::Plan`] are injected; in the
-//! second all faults end, and the cluster must recover within a bound. Then the oracles check the run.
+//! second all faults end, and the cluster must recover within a bound. The [`monitor`] checks logs and states
+//! all the time, and the other oracles check the run at its end.
 //!
 //! Names of random streams are seeds, and texts of trace lines are inputs of the trace's hash: a change of either makes
 //! other runs of recorded seeds.
@@ -14,16 +15,25 @@ pub mod run;
 pub mod soak;
 
 pub mod case;
+pub mod fault_kind;
 pub mod plan;
 pub mod report;
 pub mod tally;
 
+pub mod disk_speed;
+pub mod machine;
+pub mod sim_cluster;
+
 pub mod client;
 pub mod fault_injector;
 pub mod handlers;
-pub mod machine;
 pub mod operators;
 pub mod turnover;
+
+pub mod final_check;
+pub mod log_cursor;
+pub mod monitor;
+pub mod settle;
 
 pub mod counts;
 pub mod sim_rng;

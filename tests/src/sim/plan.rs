@@ -1,51 +1,20 @@
 //! The plan of a run, which follows from its seed: duration, number of clients, kinds of faults and their frequency.
 //!
-//! Each kind of fault is off in half of the seeds: a combination of all can hide the effect of one.
+//! Each kind of fault is off in at least half of the seeds: a combination of all can hide the effect of one.
 //!
 //! The derived `Debug` of a plan is the first line of the trace, so that the names of its fields and variants are part
 //! of the trace's hash.
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use super::{case::Case, fault_kind::FaultKind, sim_rng::SimRng};
 
-use super::{case::Case, sim_rng::SimRng};
-
-/// A kind of fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum FaultKind {
-    /// A machine loses power: unsynced writes may be lost, sector by sector.
-    PowerCut,
-    /// A process is killed; its machine keeps running, and loses no write.
-    Kill,
-    /// All machines lose power at once.
-    Blackout,
-    /// A node neither sends nor receives messages.
-    Isolate,
-    /// A node receives but does not send messages, or the reverse.
-    OneWay,
-    /// Messages are slow.
-    SlowWire,
-    /// A disk is slow.
-    SlowDisk,
-    /// A write or sync fails: the node must stop by itself.
-    BrokenDisk,
-    /// A wall clock is minutes ahead or behind for a while.
-    ClockJump,
-}
-
-/// All kinds of faults.
-pub const FAULT_KINDS: [FaultKind; 9] = [
-    FaultKind::PowerCut,
-    FaultKind::Kill,
-    FaultKind::Blackout,
-    FaultKind::Isolate,
-    FaultKind::OneWay,
-    FaultKind::SlowWire,
-    FaultKind::SlowDisk,
-    FaultKind::BrokenDisk,
-    FaultKind::ClockJump,
-];
+/// The virtual time after the faults within which the cluster must recover.
+const LIVENESS: Duration = Duration::from_secs(60);
+/// The sizes of chunks. With the smallest, a node that was down for a moment catches up by files.
+const CHUNK_BYTES: [u64; 4] = [8 << 10, 64 << 10, 128 << 10, 1 << 20];
+/// The bytes of recent entries in memory: with the smaller limit, most reads use the disk.
+const RECENT_BYTES: [usize; 2] = [16 << 10, 8 << 20];
 
 /// A change of the members during the faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,10 +34,14 @@ pub enum Turnover {
 pub struct Plan {
     /// The seed that determines everything else.
     pub seed: u64,
+    /// The only kind of fault, if the run is a scenario.
+    pub scenario: Option<FaultKind>,
     /// The virtual time with faults.
     pub safety: Duration,
     /// The virtual time after the faults within which the cluster must recover.
     pub liveness: Duration,
+    /// The virtual time for which the recovered cluster must stay idle.
+    pub idle: Duration,
     /// The kinds of faults that occur.
     pub kinds: Vec<FaultKind>,
     /// The maximum time between two faults.
@@ -85,38 +58,76 @@ pub struct Plan {
     pub clients: u64,
     /// The size of a chunk, small enough that chunks are sealed and truncated.
     pub chunk_bytes: u64,
+    /// The bytes of recent entries that a node keeps in memory.
+    pub recent_bytes_max: usize,
 }
 
 impl Plan {
     /// Creates the plan of a case.
     #[must_use]
     pub fn new(case: Case) -> Self {
-        let (seed, safety) = (case.seed, Duration::from_secs(case.seconds));
+        match case.scenario {
+            Some(kind) => Self::of_scenario(case, kind),
+            None => Self::random(case),
+        }
+    }
+
+    fn random(case: Case) -> Self {
+        let seed = case.seed;
         let mut rng = SimRng::new(seed).derive("plan");
-        let mut kinds: Vec<_> = FAULT_KINDS.into_iter().filter(|_| rng.once_in(2)).collect();
+        let mut kinds: Vec<_> = FaultKind::SIMPLE.into_iter().filter(|_| rng.once_in(2)).collect();
         if kinds.is_empty() {
-            kinds.push(rng.pick(&FAULT_KINDS));
+            kinds.push(rng.pick(&FaultKind::SIMPLE));
         }
         let mut membership_rng = SimRng::new(seed).derive("turnover");
-        Self {
+        let mut plan = Self {
             seed,
-            safety,
+            scenario: None,
+            safety: Duration::from_secs(case.seconds),
             founders: membership_rng.pick(&[3, 3, 3, 5]),
             turnover: membership_rng.pick(&[Turnover::Nobody, Turnover::Joins, Turnover::Leaves, Turnover::Wiped]),
             meddled: membership_rng.once_in(2),
-            liveness: Duration::from_secs(60),
+            liveness: LIVENESS,
+            idle: Duration::from_secs(60),
             kinds,
             pause_max: Duration::from_secs(rng.between(2, 5)),
             fault_max: Duration::from_secs(rng.between(2, 5)),
             clients: rng.between(3, 8),
-            chunk_bytes: rng.pick(&[64 << 10, 128 << 10, 1 << 20]),
+            chunk_bytes: rng.pick(&CHUNK_BYTES),
+            recent_bytes_max: rng.pick(&RECENT_BYTES),
+        };
+        let staged = FaultKind::STAGED.into_iter().filter(|kind| !kind.is_fatal() && kind.suits(plan.chunk_bytes));
+        plan.kinds.extend(staged.filter(|_| rng.once_in(3)));
+        plan
+    }
+
+    /// Returns a plan with one kind of fault. It shares no random numbers with other plans, so that a recorded seed
+    /// keeps its shape when those change.
+    fn of_scenario(case: Case, kind: FaultKind) -> Self {
+        let mut rng = SimRng::new(case.seed).derive("scenario");
+        let chunk_bytes: Vec<_> = CHUNK_BYTES.into_iter().filter(|bytes| kind.suits(*bytes)).collect();
+        Self {
+            seed: case.seed,
+            scenario: Some(kind),
+            safety: Duration::from_secs(case.seconds),
+            founders: rng.pick(&[3, 3, 3, 5]),
+            turnover: Turnover::Nobody,
+            meddled: false,
+            liveness: LIVENESS,
+            idle: Duration::ZERO,
+            kinds: vec![kind],
+            pause_max: Duration::from_secs(2),
+            fault_max: Duration::from_secs(2),
+            clients: rng.between(3, 5),
+            chunk_bytes: rng.pick(&chunk_bytes),
+            recent_bytes_max: rng.pick(&RECENT_BYTES),
         }
     }
 
     /// Returns the case from which the plan follows.
     #[must_use]
     pub fn case(&self) -> Case {
-        Case::new(self.seed, self.safety.as_secs())
+        Case { seed: self.seed, seconds: self.safety.as_secs(), scenario: self.scenario }
     }
 }
 
@@ -125,12 +136,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_of_fault_occurs_in_about_half_of_the_seeds_and_at_least_one_in_each() {
+    fn simple_faults_occur_in_about_half_of_the_seeds_staged_ones_in_fewer_and_fatal_ones_in_none() {
         let plans: Vec<_> = (0..400).map(|seed| Plan::new(Case::new(seed, 60))).collect();
         assert!(plans.iter().all(|plan| !plan.kinds.is_empty()));
-        for kind in FAULT_KINDS {
-            let on = plans.iter().filter(|plan| plan.kinds.contains(&kind)).count();
-            assert!((150..=250).contains(&on), "{kind:?} occurs in {on} of 400");
+        for (kinds, expected) in [(FaultKind::SIMPLE, 150..=250), (FaultKind::STAGED, 15..=170)] {
+            for kind in kinds {
+                let on = plans.iter().filter(|plan| plan.kinds.contains(&kind)).count();
+                assert!(if kind.is_fatal() { on == 0 } else { expected.contains(&on) }, "{kind:?} is in {on} of 400");
+            }
         }
     }
 }

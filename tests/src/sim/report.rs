@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     counts::Counts,
-    plan::{FaultKind, Plan},
+    fault_kind::{FaultKind, Recovery},
+    plan::Plan,
 };
 use crate::oracle::Violation;
 
@@ -30,6 +31,8 @@ pub struct Report {
     pub handled: u64,
     /// The number of faults that took effect, by kind.
     pub effective_faults: Counts<FaultKind>,
+    /// The number of recoveries, by kind.
+    pub recoveries: Counts<Recovery>,
     /// The virtual time of the run.
     pub virtual_time: Duration,
     /// The number of lines in the trace, and their hash.
@@ -45,6 +48,8 @@ pub struct Summary {
     pub virtual_seconds: u64,
     /// The number of faults that took effect, by kind.
     pub faults: Counts<FaultKind>,
+    /// The number of recoveries, by kind.
+    pub recoveries: Counts<Recovery>,
 }
 
 /// The verdict on a run.
@@ -62,16 +67,20 @@ impl Report {
     /// Returns the verdict.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
+        match (self.violations.is_empty(), self.is_valid()) {
+            (false, _) => Verdict::Broken,
+            (true, false) => Verdict::Invalid,
+            (true, true) => Verdict::Held,
+        }
+    }
+
+    fn is_valid(&self) -> bool {
         let seconds = self.plan.safety.as_secs();
-        let effective_faults = self.effective_faults.total();
-        if !self.violations.is_empty() {
-            Verdict::Broken
-        } else if self.acknowledged < seconds * ACKNOWLEDGED_PER_SECOND_MIN
-            || effective_faults < seconds / SECONDS_PER_EFFECTIVE_FAULT_MAX
-        {
-            Verdict::Invalid
-        } else {
-            Verdict::Held
+        let has_load = self.acknowledged >= seconds * ACKNOWLEDGED_PER_SECOND_MIN;
+        match self.plan.scenario {
+            // A fatal fault ends the run early.
+            Some(kind) => (has_load || kind.is_fatal()) && self.effective_faults.kinds().any(|it| *it == kind),
+            None => has_load && self.effective_faults.total() >= seconds / SECONDS_PER_EFFECTIVE_FAULT_MAX,
         }
     }
 
@@ -79,7 +88,7 @@ impl Report {
     #[must_use]
     pub fn summary(&self) -> Summary {
         let (virtual_seconds, faults) = (self.virtual_time.as_secs(), self.effective_faults.clone());
-        Summary { verdict: self.verdict(), virtual_seconds, faults }
+        Summary { verdict: self.verdict(), virtual_seconds, faults, recoveries: self.recoveries.clone() }
     }
 }
 
@@ -88,7 +97,7 @@ impl std::fmt::Display for Report {
         writeln!(
             f,
             "{} {:?}: {} acknowledged, {} events, {} handled in {:.0} virtual s; effective faults: {}; \
-             {} lines of trace {:016x}",
+             recoveries: {}; {} lines of trace {:016x}",
             self.plan.case(),
             self.verdict(),
             self.acknowledged,
@@ -96,6 +105,7 @@ impl std::fmt::Display for Report {
             self.handled,
             self.virtual_time.as_secs_f64(),
             self.effective_faults,
+            self.recoveries,
             self.trace.0,
             self.trace.1,
         )?;
@@ -129,6 +139,7 @@ mod tests {
             events: 600,
             handled: 0,
             effective_faults: kills(6),
+            recoveries: Counts::default(),
             virtual_time: Duration::from_secs(80),
             trace: (1, 1),
         };
@@ -137,6 +148,10 @@ mod tests {
         assert_eq!(report.verdict(), Verdict::Invalid);
         report.acknowledged = 600;
         report.effective_faults = kills(5);
+        assert_eq!(report.verdict(), Verdict::Invalid);
+        report.plan.scenario = Some(FaultKind::Kill);
+        assert_eq!(report.verdict(), Verdict::Held);
+        report.plan.scenario = Some(FaultKind::TornWrite);
         assert_eq!(report.verdict(), Verdict::Invalid);
         report.violations.push(Violation { promise: "P1", what: "x".into() });
         assert_eq!(report.verdict(), Verdict::Broken);

@@ -110,7 +110,7 @@ mod tests {
 
     /// Seed 1 holds, seed 2 breaks a promise, seed 3 panics, and seed 4 hangs.
     const SIMULATOR: &str = r#"#!/bin/sh
-summary() { echo '{"verdict":"'$1'","virtual_seconds":1800,"faults":{"Kill":2}}'; }
+summary() { echo '{"verdict":"'$1'","virtual_seconds":1800,"faults":{"Kill":2},"recoveries":{}}'; }
 echo "output of $2" >&2
 case $2 in 1) summary Held;; 2) summary Broken; exit 1;; 3) exit 101;; 4) exec tail -f /dev/null;; esac
 "#;

@@ -5,7 +5,7 @@ use std::{fmt, time::Duration};
 use super::{
     case::Case,
     counts::Counts,
-    plan::FaultKind,
+    fault_kind::{FaultKind, Recovery},
     report::{Summary, Verdict},
 };
 
@@ -27,6 +27,7 @@ pub struct Tally {
     invalid: u64,
     virtual_seconds: u64,
     faults: Counts<FaultKind>,
+    recoveries: Counts<Recovery>,
     failures: Vec<(Case, String)>,
 }
 
@@ -39,6 +40,7 @@ impl Tally {
         self.invalid += u64::from(summary.verdict == Verdict::Invalid);
         self.virtual_seconds += summary.virtual_seconds;
         self.faults.merge(summary.faults);
+        self.recoveries.merge(summary.recoveries);
     }
 
     /// Returns whether no run has failed.
@@ -50,10 +52,11 @@ impl Tally {
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { runs, invalid, faults, failures, .. } = self;
+        let Self { runs, invalid, faults, recoveries, failures, .. } = self;
         let (minutes, hours) = (self.real_time.as_secs_f64() / 60.0, self.virtual_seconds as f64 / 3600.0);
         writeln!(f, "{runs} seeds in {minutes:.1} min of real time: {hours:.1} simulated hours")?;
         writeln!(f, "effective faults: {faults}")?;
+        writeln!(f, "recoveries: {recoveries}")?;
         writeln!(f, "{} failing seeds; {invalid} with too few faults or appends to prove anything", failures.len())?;
         failures.iter().try_for_each(|(case, failure)| writeln!(f, "{case}: {failure}\n  repeat: {}", case.command()))
     }

@@ -1,0 +1,98 @@
+//! A node starts on an older copy of its directory, and can reach only voters that lag. Together they are a majority
+//! without the newest committed entries. These voters have seen its newer state, so the node must exit before it votes;
+//! its next start joins as a new member.
+
+use std::{sync::Arc, time::Duration};
+
+use evener_cluster::Config;
+use evener_core::id::{LogIndex, NodeId};
+use evener_store::disk::DiskImage;
+use tokio::time::{sleep, timeout};
+
+use super::{FaultInjector, aftermath::Aftermath, voters::Voters};
+use crate::{
+    oracle::Violation,
+    sim::{
+        fault_kind::Recovery,
+        machine::{DataLoss, Machine},
+        monitor::last_committed_on_disk,
+        sim_cluster::until,
+    },
+};
+
+/// The time within which heartbeats tell all members how many entries a node has.
+const HEARTBEAT_WAIT: Duration = Duration::from_millis(1_500);
+/// The time within which the node must exit once it reaches other members. It is enough for an election.
+const REFUSAL_WAIT: Duration = Duration::from_secs(10);
+/// The factor by which a slow wire takes longer: a request and its answer take about a second.
+const SLOW_FACTOR: u32 = 800;
+
+/// A copy of the directory of a running node.
+#[derive(Clone)]
+pub(super) struct Snapshot {
+    pub machine: Arc<Machine>,
+    pub image: DiskImage,
+    node: NodeId,
+    last: Option<LogIndex>,
+}
+
+impl Snapshot {
+    pub(super) fn of(machine: &Arc<Machine>) -> Option<Self> {
+        let status = machine.process()?.cluster.status();
+        Some(Self { machine: machine.clone(), image: machine.disk().image(), node: status.node, last: status.last })
+    }
+
+    /// Waits until a node has committed entries that the copy lacks.
+    pub(super) async fn until_outdated_on(&self, machine: &Machine) {
+        until(|| machine.process().is_some_and(|it| last_committed_on_disk(&it.cluster) > self.last)).await;
+    }
+}
+
+impl FaultInjector {
+    pub(super) async fn older_copy(&mut self, voters: &Voters) -> Option<Aftermath> {
+        let snapshot = Snapshot::of(&self.rng.pick(&voters.all()))?;
+        Some(self.roll_back(snapshot, self.cluster.config.clone(), voters).await)
+    }
+
+    /// Rolls the founder back to a copy that has the members in its log only, not in a checkpoint.
+    pub(super) async fn older_founder(&mut self, voters: &Voters) -> Option<Aftermath> {
+        let snapshot = self.young_founder.take()?;
+        let status = snapshot.machine.process()?.cluster.status();
+        if status.node != snapshot.node || !status.voters.contains(&status.node) {
+            return None;
+        }
+        Some(self.roll_back(snapshot, Config { join: Vec::new(), ..self.cluster.config.clone() }, voters).await)
+    }
+
+    async fn roll_back(&mut self, snapshot: Snapshot, config: Config, voters: &Voters) -> Aftermath {
+        snapshot.until_outdated_on(&snapshot.machine).await;
+        sleep(HEARTBEAT_WAIT).await;
+        let (cluster, Snapshot { machine, image, .. }) = (self.cluster.clone(), snapshot);
+        let (alone, lagging) = ([machine.clone()], voters.minority_without(&machine, &mut self.rng));
+        let ahead = cluster.except(&[&lagging[..], &alone].concat());
+        cluster.partition(&lagging, &cluster.except(&lagging));
+        self.pause(100, 600).await;
+
+        cluster.disconnect(&machine);
+        machine.restore(image);
+        machine.set_data_loss(Some(DataLoss::OlderCopy));
+        cluster.partition(&alone, &ahead);
+        let exits = machine.exits();
+        cluster.start_with(&machine, config);
+        let delay = self.rng.time(Duration::from_secs(1), Duration::from_secs(6));
+        if self.rng.once_in(2) {
+            sleep(delay).await;
+        }
+        cluster.heal(&alone, &lagging);
+        if self.rng.once_in(3) {
+            self.slow_wire(SLOW_FACTOR, delay).await;
+        }
+
+        if timeout(REFUSAL_WAIT, until(|| machine.exits() > exits)).await.is_err() {
+            let what = format!("{} was not refused as an older copy", machine.name);
+            cluster.monitor.report([Violation { promise: "P8", what }]);
+        }
+        cluster.heal(&ahead, &cluster.except(&ahead));
+        Aftermath { machine, recovery: Some(Recovery::Rejoin) }
+    }
+}

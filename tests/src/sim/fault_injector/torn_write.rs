@@ -1,0 +1,51 @@
+//! A power cut garbles sectors of a write in flight, which rewrites a block with acknowledged entries. A minority lags,
+//! all nodes lose power, and the nodes that still have those entries return last: until then, the lagging voters and
+//! the torn one are a majority that must not elect a leader.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::{FaultInjector, aftermath::Aftermath, voters::Voters};
+use crate::sim::{fault_kind::Recovery, machine::DataLoss, sim_cluster::poll};
+
+/// The time added to each sync of the node, so that a write is in flight for long enough to be hit.
+const SYNC_DELAY: Duration = Duration::from_millis(3);
+/// How long the power cut waits for a write.
+const WRITE_WAIT: Duration = Duration::from_secs(1);
+
+impl FaultInjector {
+    pub(super) async fn torn_write(&mut self, voters: &Voters) -> Option<Aftermath> {
+        let (cluster, machine) = (self.cluster.clone(), self.rng.pick(&voters.all()));
+        let mut first = voters.minority_without(&machine, &mut self.rng);
+        cluster.partition(&first, &cluster.except(&first));
+        machine.disk_speed.delay_syncs(SYNC_DELAY);
+        self.pause(100, 600).await;
+        let in_flight = || machine.disk().has_chunk_write_in_flight().then_some(());
+        let _ = timeout(WRITE_WAIT, poll(Duration::from_millis(1), in_flight)).await;
+
+        let synced = machine.disk().image().crash(0);
+        let garbled = machine.cut_power_garbling();
+        if !self.rng.once_in(4) {
+            // No unsynced write of the watermark survives, so that it does not show the garbled entries as synced.
+            machine.disk().corrupt(|image| image.revert("watermark", &synced));
+        }
+        machine.disk_speed.reset();
+        machine.set_data_loss((!garbled.is_empty()).then_some(DataLoss::Damage));
+        cluster.trace.record(format_args!("{} has garbled sectors: {garbled:?}", machine.name));
+        for machine in &cluster.machines {
+            machine.cut_power();
+            // The machine boots again, without a process.
+            cluster.disconnect(machine);
+            machine.kill();
+        }
+        self.pause(100, 1_000).await;
+        first.push(machine.clone());
+        first.iter().for_each(|machine| cluster.start(machine));
+        self.pause(3_000, 6_000).await;
+        cluster.except(&first).iter().for_each(|machine| cluster.start(machine));
+
+        let recovery = garbled.iter().any(|sector| sector.had_synced_bytes).then_some(Recovery::TornTail);
+        (!garbled.is_empty()).then_some(Aftermath { machine, recovery })
+    }
+}

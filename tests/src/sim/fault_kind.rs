@@ -1,0 +1,116 @@
+//! The kinds of faults, and of the recoveries that they cause.
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+/// A kind of fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
+pub enum FaultKind {
+    /// A machine loses power: unsynced writes may be lost, sector by sector.
+    PowerCut,
+    /// A process is killed; its machine keeps running, and loses no write.
+    Kill,
+    /// All machines lose power at once.
+    Blackout,
+    /// A node neither sends nor receives messages.
+    Isolate,
+    /// A node receives but does not send messages, or the reverse.
+    OneWay,
+    /// Messages are slow.
+    SlowWire,
+    /// A disk is slow.
+    SlowDisk,
+    /// A write or sync fails: the node must stop by itself.
+    BrokenDisk,
+    /// A wall clock is minutes ahead or behind for a while.
+    ClockJump,
+    /// A leader dies with uncommitted entries across the end of a chunk, and catches up by files.
+    UncommittedTail,
+    /// A node starts on an older copy of its directory, among voters that lag.
+    OlderCopy,
+    /// The same for the founder, with a copy from before its first checkpoint and no addresses to join.
+    OlderFounder,
+    /// All nodes but one start on older copies: that one must stop and keep its entries. This ends the run.
+    OlderMajority,
+    /// A power cut garbles sectors of a write in flight while other voters lag; the intact nodes return last.
+    TornWrite,
+    /// The leader is killed while all syncs take 20 to 150 ms.
+    SlowElection,
+    /// A bit flips in a chunk, an index file or a checkpoint.
+    BitRot,
+    /// Such a file gets the content of another one.
+    MisdirectedFile,
+    /// Such a file gets its earlier content back.
+    StaleFile,
+}
+
+impl FaultKind {
+    /// The faults that can strike at any moment.
+    pub const SIMPLE: [Self; 9] = [
+        Self::PowerCut,
+        Self::Kill,
+        Self::Blackout,
+        Self::Isolate,
+        Self::OneWay,
+        Self::SlowWire,
+        Self::SlowDisk,
+        Self::BrokenDisk,
+        Self::ClockJump,
+    ];
+
+    /// The faults that take several steps and begin in a healthy cluster, so that one node at a time loses data.
+    pub const STAGED: [Self; 9] = [
+        Self::UncommittedTail,
+        Self::OlderCopy,
+        Self::OlderFounder,
+        Self::OlderMajority,
+        Self::TornWrite,
+        Self::SlowElection,
+        Self::BitRot,
+        Self::MisdirectedFile,
+        Self::StaleFile,
+    ];
+
+    /// Returns its name on the command line.
+    #[must_use]
+    pub fn name(self) -> String {
+        self.to_possible_value().expect("no variant is skipped").get_name().into()
+    }
+
+    /// Returns whether the fault is beyond the promises, so that the cluster cannot recover.
+    #[must_use]
+    pub fn is_fatal(self) -> bool {
+        self == Self::OlderMajority
+    }
+
+    /// Returns whether the fault can be injected with chunks of this size.
+    #[must_use]
+    pub fn suits(self, chunk_bytes: u64) -> bool {
+        match self {
+            // One append has to fill a chunk.
+            Self::UncommittedTail | Self::OlderMajority => chunk_bytes <= 128 << 10,
+            // The syncs of new chunks would delay those of the election.
+            Self::SlowElection => chunk_bytes >= 1 << 20,
+            _ => true,
+        }
+    }
+}
+
+/// A recovery that was observed on a node's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Recovery {
+    /// A starting member with an undamaged log copied chunks from another member.
+    CatchUpByFiles,
+    /// A new member copied chunks from another member.
+    CopyToNewMember,
+    /// A node was refused as an older copy, and joined as a new member.
+    Rejoin,
+    /// A log in which a power cut had garbled synced entries is whole again.
+    TornTail,
+    /// A damaged chunk is whole again.
+    ChunkRepair,
+    /// A damaged index file was rebuilt or replaced.
+    IndexRepair,
+    /// A damaged checkpoint was rewritten or replaced.
+    CheckpointRepair,
+}

@@ -1,0 +1,85 @@
+//! The checks at the end of a run: the observations of clients and handlers against the contents of the nodes.
+
+use std::collections::BTreeMap;
+
+use evener_cluster::Cluster;
+use evener_core::{
+    criteria::Criteria,
+    id::{ContextId, Position},
+    processor::Definition,
+    state::State,
+    version::Role,
+};
+use evener_store::events::Query;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{handlers, machine::Machine, operators, plan::Plan, sim_cluster::SimCluster};
+use crate::oracle::{self, History, LogEvent, Violation, replicas::Replica};
+
+/// Checks a cluster whose run is over, and reports to its monitor.
+pub fn check(plan: &Plan, cluster: &SimCluster) {
+    let (members, mut replicas, mut violations) = (cluster.members(), Vec::new(), Vec::new());
+    for (machine, process) in &members {
+        cluster.monitor.check_all(&process.cluster, &machine.disk());
+        match read_log(&process.cluster) {
+            Ok(log) => replicas.push(Replica { node: machine.name.clone(), log, chunks: sealed_chunks(machine) }),
+            Err(why) => violations.push(Violation { promise: "P8", what: format!("{}: {why}", machine.name) }),
+        }
+    }
+    if let Some(first) = replicas.first() {
+        let history = cluster.handler_context.history.lock();
+        violations.extend(oracle::check_appends_and_reads(&history, &first.log));
+        violations.extend(oracle::owner::check(&history));
+        violations.extend(check_handlings(plan, &members[0].1.cluster.state(), &history, &first.log));
+    }
+    violations.extend(oracle::replicas::check(&replicas));
+    violations.sort();
+    violations.dedup();
+    cluster.monitor.report(violations);
+}
+
+/// Checks P5 for all versions of the permanent processors.
+fn check_handlings(plan: &Plan, state: &State, history: &History, log: &[LogEvent]) -> Vec<Violation> {
+    let mut versions = handlers::definitions();
+    let mut violations: Vec<_> =
+        versions.iter().flat_map(|first| oracle::marked::check(history, log, &first.name)).collect();
+    versions.extend(plan.meddled.then(|| handlers::definition(handlers::VERSIONS[1])));
+    for Definition { name, sequencing, .. } in &versions {
+        let replaced = state.defined(name).filter(|version| version.role == Role::Previous);
+        let until = replaced.map_or(Position(log.len() as u64), operators::handled_until);
+        violations.extend(oracle::handled::check(history, log, name, sequencing, until));
+    }
+    violations
+}
+
+/// Returns all events that a node returns to readers.
+fn read_log(cluster: &Cluster) -> Result<Vec<LogEvent>, String> {
+    let mut events = Vec::new();
+    let mut from = Position(0);
+    loop {
+        let query = Query {
+            context: ContextId::DEFAULT,
+            from,
+            to: None,
+            limit: 4_096,
+            criteria: &Criteria::ANY,
+            stream: None,
+            backwards: false,
+        };
+        let page = cluster.events().read(&query).map_err(|error| error.to_string())?;
+        let stored = page.events.into_iter();
+        events.extend(stored.map(|s| LogEvent { position: s.position, revision: s.revision, event: s.event }));
+        if !page.more {
+            return Ok(events);
+        }
+        from = page.next;
+    }
+}
+
+/// Returns hashes of all chunks except the last, which is still being written.
+fn sealed_chunks(machine: &Machine) -> BTreeMap<String, u64> {
+    let files = machine.disk().image().files().into_iter().filter(|(file, _)| file.ends_with(".chunk"));
+    let mut chunks: BTreeMap<_, _> = files.map(|(file, bytes)| (file, xxh3_64(&bytes))).collect();
+    chunks.pop_last();
+    chunks
+}

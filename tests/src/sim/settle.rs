@@ -1,0 +1,163 @@
+//! The second phase of a run: after the faults, the cluster must recover within a bound, and then be idle.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use evener::engine::{Reply, Request};
+use evener_core::{id::ContextId, processor::Processor, version::Role};
+use tokio::{
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+
+use super::{
+    client::{RunContext, Writer},
+    plan::{Plan, Turnover},
+    sim_cluster::{SimCluster, until},
+    sim_rng::SimRng,
+};
+use crate::oracle::{self, Violation};
+
+/// The time after the last event within which progress is still written to the log.
+const QUIET_WAIT: Duration = Duration::from_secs(3);
+
+/// A cluster whose faults have ended.
+pub struct Settling<'r> {
+    /// The plan of the run.
+    pub plan: &'r Plan,
+    /// The cluster.
+    pub cluster: &'r SimCluster,
+    /// The state of the clients.
+    pub context: &'r RunContext,
+}
+
+impl Settling<'_> {
+    /// Waits for the tasks of the load and for the recovery of the cluster; returns what did not recover.
+    pub async fn check(&self, load: Vec<JoinHandle<()>>) -> Vec<Violation> {
+        let (mut found, bound) = (Vec::new(), self.plan.liveness);
+        if timeout(bound, self.settle(load)).await.is_ok() {
+            found.extend(self.check_idle().await);
+            found.extend(self.stale_views().await);
+        } else {
+            found.push(format!("the cluster did not recover within {bound:?} after the faults"));
+            found.extend(self.node_statuses());
+            found.extend(self.processor_states());
+        }
+        found.into_iter().map(Violation::liveness).collect()
+    }
+
+    /// Waits until the cluster has recovered: clients have their answers, every node accepts an append, and all have
+    /// applied the same.
+    async fn settle(&self, load: Vec<JoinHandle<()>>) {
+        for task in load {
+            task.await.expect("no client panics");
+        }
+        drop(self.cluster.exclusive.lock().await);
+        self.wait_until_equal().await;
+        let rng = SimRng::new(self.plan.seed).derive("settle");
+        for (machine, _) in self.cluster.members() {
+            Writer::new(self.context, 1_000, &rng.derive(&machine.name)).append_at(&machine).await;
+        }
+        self.wait_until_equal().await;
+        // A full chunk is sealed when an entry is applied after the chunk was synced: one more entry is needed.
+        Writer::new(self.context, 1_001, &rng).append_at(&self.cluster.members()[0].0).await;
+        self.wait_until_equal().await;
+        sleep(Duration::from_secs(1)).await;
+        self.wait_until_caught_up().await;
+        self.cluster.trace.record("all is well");
+    }
+
+    /// Waits until all expected members are up and have applied the same index.
+    async fn wait_until_equal(&self) {
+        let count = self.context.machines.len() - usize::from(self.plan.turnover == Turnover::Leaves);
+        until(|| {
+            let members = self.cluster.members();
+            let applied: BTreeSet<_> = members.iter().map(|(_, process)| process.cluster.status().applied).collect();
+            members.len() == count && applied.len() == 1
+        })
+        .await;
+    }
+
+    /// Waits until every processor has handled all events and has as many segments as it is scaled to, no event is set
+    /// aside, the segments are balanced, and no bar remains, since the end of a bar rebalances the segments.
+    async fn wait_until_caught_up(&self) {
+        let members = self.cluster.members();
+        let Some((_, process)) = members.first() else { return };
+        loop {
+            let slowest = members.iter().map(|(_, process)| process.cluster.log_time()).min().unwrap_or_default();
+            let caught_up = process.cluster.with_state(|state, _| {
+                let head = state.head(ContextId::DEFAULT);
+                let all = state.processors.values().filter(|p| p.role != Role::Previous);
+                let is_scaled = |p: &Processor| {
+                    p.scale.is_none_or(|scale| (scale.min..=scale.max).contains(&(p.segments.len() as u32)))
+                };
+                let mut done = all.map(|p| p.low() == Some(head) && p.set_aside.is_empty() && is_scaled(p));
+                let barred = state.balance_view(slowest).next_bar_end().is_some();
+                let is_pending = barred || !state.promotions.is_empty();
+                done.all(|done| done) && !is_pending && oracle::balanced::check(state).is_empty()
+            });
+            if caught_up {
+                return;
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Checks that an idle cluster writes nothing; returns what it wrote otherwise.
+    async fn check_idle(&self) -> Option<String> {
+        sleep(QUIET_WAIT).await;
+        let last = || self.cluster.members().first().and_then(|(_, process)| process.cluster.status().last);
+        let (before, idle) = (last(), self.plan.idle);
+        sleep(idle).await;
+        let after = last();
+        self.cluster.trace.record(format_args!("the log ends at {before:?}, and after {idle:?} at {after:?}"));
+        (before != after).then(|| format!("an idle cluster's log went from {before:?} to {after:?}"))
+    }
+
+    fn node_statuses(&self) -> impl Iterator<Item = String> {
+        self.context.machines.iter().map(|machine| match machine.process() {
+            Some(process) => format!("{}: {:?}", machine.name, process.cluster.status()),
+            None => format!("{} is not up", machine.name),
+        })
+    }
+
+    /// Describes the processors for which the run waits.
+    fn processor_states(&self) -> Vec<String> {
+        let members = self.cluster.members();
+        let Some((_, process)) = members.first() else { return Vec::new() };
+        process.cluster.with_state(|state, _| {
+            let head = state.head(ContextId::DEFAULT);
+            let mut states: Vec<_> = state
+                .processors
+                .values()
+                .map(|processor| {
+                    let (name, low, letters) = (&processor.definition.name, processor.low(), &processor.set_aside);
+                    format!("{name} is at {low:?} of {head}; set aside: {letters:?}; {:?}", processor.segments)
+                })
+                .collect();
+            states.extend(oracle::balanced::check(state).iter().map(|what| format!("{what:?}")));
+            states.push(format!(
+                "the next bar ends at {:?}",
+                state.balance_view(process.cluster.log_time()).next_bar_end()
+            ));
+            states
+        })
+    }
+
+    /// Asks every member for the cluster status; returns those for which it shows a stale applied index.
+    async fn stale_views(&self) -> Vec<String> {
+        let mut stale = Vec::new();
+        for (machine, process) in self.cluster.members() {
+            let Ok(Reply::Cluster(cluster)) = process.engine.call(Request::ClusterStatus).await else {
+                stale.push(format!("{} does not return the cluster status", machine.name));
+                continue;
+            };
+            let applied = Some(process.cluster.status().applied.0);
+            let others = cluster.members.into_iter().filter(|member| member.applied != applied);
+            let reports = others.map(|other| {
+                format!("{} has applied {applied:?} and sees {} at {:?}", machine.name, other.name, other.applied)
+            });
+            stale.extend(reports);
+        }
+        stale
+    }
+}

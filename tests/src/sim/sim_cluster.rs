@@ -1,0 +1,174 @@
+//! The machines of a run and their network, with the operator who restarts a node that exits for a known reason.
+
+use std::{sync::Arc, time::Duration};
+
+use evener_cluster::{
+    Config,
+    sim_wire::{Settings, SimNet},
+};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use super::{
+    counts::Counts,
+    fault_kind::Recovery,
+    handlers::{self, HandlerContext},
+    machine::{DataLoss, Machine, Process},
+    monitor::Monitor,
+    plan::{Plan, Turnover},
+    sim_rng::SimRng,
+    trace::Trace,
+};
+use crate::oracle::Violation;
+
+/// The time after which a node that has exited is started again.
+const RESTART_DELAY: Duration = Duration::from_millis(500);
+/// The error of a broken disk.
+const DISK_ERROR: &str = "the disk failed";
+
+/// The machines of a run and their network. Clones share them.
+#[derive(Clone)]
+pub struct SimCluster {
+    /// The machines; the first is the founder.
+    pub machines: Vec<Arc<Machine>>,
+    /// Their network.
+    pub net: SimNet,
+    /// The trace of the run.
+    pub trace: Trace,
+    /// The oracles that are checked during the run.
+    pub monitor: Monitor,
+    /// The configuration of every process.
+    pub config: Config,
+    /// The state that all handlers share.
+    pub handler_context: HandlerContext,
+    /// The recoveries that were observed.
+    pub recoveries: Arc<Mutex<Counts<Recovery>>>,
+    /// Held during a change of the members, and from a staged fault until the cluster has recovered from it.
+    pub exclusive: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl SimCluster {
+    /// Creates the machines of a plan, with empty disks and without processes.
+    #[must_use]
+    pub fn new(plan: &Plan, trace: &Trace) -> Self {
+        let (rng, monitor) = (SimRng::new(plan.seed), Monitor::new(trace));
+        let net = SimNet::new(Settings::seeded(rng.derive("wire").number()));
+        let count = plan.founders + usize::from(plan.turnover == Turnover::Joins);
+        let hosts: Vec<_> = (1..=count).map(|n| format!("n{n}")).collect();
+        let machines: Vec<_> =
+            hosts.iter().map(|host| Machine::new(host, &hosts, &net, trace, &monitor, &rng)).collect();
+        let mut config = Config::new("", "");
+        config.journal.chunk_bytes = plan.chunk_bytes;
+        config.journal.recent_bytes_max = plan.recent_bytes_max;
+        // Small enough that a run has checkpoints and index files.
+        config.checkpoint.entries = (plan.chunk_bytes >> 9).max(128);
+        config.checkpoint.index_events = 50;
+        config.join = machines.iter().map(|machine| machine.peer()).collect();
+        config.capabilities = handlers::capabilities();
+        let handler_context = HandlerContext::new(&Arc::default(), trace, plan.seed);
+        let (recoveries, exclusive) = Default::default();
+        Self { machines, net, trace: trace.clone(), monitor, config, handler_context, recoveries, exclusive }
+    }
+
+    /// Starts the process of a machine, unless it runs. It is up once the other nodes have admitted it.
+    pub fn start(&self, machine: &Arc<Machine>) {
+        self.start_with(machine, self.config.clone());
+    }
+
+    /// Starts the process of a machine with another configuration. Restarts have the usual one.
+    pub fn start_with(&self, machine: &Arc<Machine>, config: Config) {
+        tokio::spawn(self.clone().supervise(machine.clone(), config));
+    }
+
+    /// Runs a process, and restarts it if it exits because of a fault. Any other exit is a violation.
+    async fn supervise(self, machine: Arc<Machine>, config: Config) {
+        let Some(why) = self.run_process(&machine, config).await else { return };
+        let exit = format!("{} exits: {why}", machine.name);
+        self.trace.record(&exit);
+        machine.count_exit();
+        if machine.is_leaving() {
+            return;
+        }
+        if machine.data_loss().is_none() && !why.contains(DISK_ERROR) {
+            return self.monitor.report([Violation::liveness(exit)]);
+        }
+        machine.kill();
+        sleep(RESTART_DELAY).await;
+        self.start(&machine);
+    }
+
+    /// Returns why the process has exited; `None` if it was killed, or if the machine has another process.
+    async fn run_process(&self, machine: &Machine, config: Config) -> Option<String> {
+        let was_member = machine.has_identity();
+        let Process { cluster, killed, .. } = match Box::pin(machine.start(config, &self.handler_context)).await {
+            Ok(process) => process?,
+            Err(why) => return Some(why),
+        };
+        if machine.has_copied_chunks() && machine.data_loss() != Some(DataLoss::Damage) {
+            self.count(machine, if was_member { Recovery::CatchUpByFiles } else { Recovery::CopyToNewMember });
+        }
+        let mut stopped = cluster.stopped();
+        let why = killed.run_until_cancelled(stopped.wait_for(Option::is_some)).await?.ok()?.clone();
+        why.filter(|_| !killed.is_cancelled())
+    }
+
+    /// Counts a recovery of a machine.
+    pub fn count(&self, machine: &Machine, recovery: Recovery) {
+        self.trace.record(format_args!("{recovery:?} of {}", machine.name));
+        self.recoveries.lock().add(recovery, 1);
+    }
+
+    /// Returns the machines that are not among these.
+    #[must_use]
+    pub fn except(&self, these: &[Arc<Machine>]) -> Vec<Arc<Machine>> {
+        self.machines.iter().filter(|machine| these.iter().all(|it| it.name != machine.name)).cloned().collect()
+    }
+
+    /// Holds the messages between two groups of machines.
+    pub fn partition(&self, one: &[Arc<Machine>], other: &[Arc<Machine>]) {
+        both_ways(one, other, |from, to| self.net.block(from, to));
+    }
+
+    /// Ends the partition between two groups of machines.
+    pub fn heal(&self, one: &[Arc<Machine>], other: &[Arc<Machine>]) {
+        both_ways(one, other, |from, to| self.net.unblock(from, to));
+    }
+
+    /// Breaks the connections of a machine, so that the messages that a partition holds never arrive.
+    pub fn disconnect(&self, machine: &Machine) {
+        self.machines.iter().for_each(|other| self.net.cut(&machine.name, &other.name));
+    }
+
+    /// Returns the machines that are members according to the node that has applied most, with their processes.
+    #[must_use]
+    pub fn members(&self) -> Vec<(Arc<Machine>, Process)> {
+        let up = || self.machines.iter().filter_map(|machine| Some((machine, machine.process()?)));
+        let Some((_, most)) = up().max_by_key(|(_, process)| process.cluster.status().applied) else {
+            return Vec::new();
+        };
+        let member = |machine: &Machine| most.cluster.state().member(&machine.name).is_some();
+        up().filter(|(machine, _)| member(machine)).map(|(machine, process)| (machine.clone(), process)).collect()
+    }
+}
+
+fn both_ways(one: &[Arc<Machine>], other: &[Arc<Machine>], change: impl Fn(&str, &str)) {
+    for (a, b) in one.iter().flat_map(|a| other.iter().map(move |b| (a, b))) {
+        change(&a.name, &b.name);
+        change(&b.name, &a.name);
+    }
+}
+
+/// Polls at an interval until there is a value.
+pub async fn poll<T>(interval: Duration, mut value: impl FnMut() -> Option<T>) -> T {
+    loop {
+        if let Some(value) = value() {
+            return value;
+        }
+        sleep(interval).await;
+    }
+}
+
+/// Waits until a condition holds.
+pub async fn until(mut holds: impl FnMut() -> bool) {
+    poll(Duration::from_millis(10), || holds().then_some(())).await;
+}
