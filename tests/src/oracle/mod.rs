@@ -12,15 +12,19 @@ use evener_core::{
 pub mod balanced;
 pub mod committed;
 pub mod durable;
+pub mod effects;
+pub mod emitted;
 pub mod failover;
 pub mod handled;
 pub mod history;
 pub mod idempotent;
 pub mod log_matching;
 pub mod marked;
+pub mod merged;
 pub mod ordered;
 pub mod owner;
 pub mod replicas;
+pub mod restored;
 pub mod states;
 
 #[cfg(test)]
