@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener_cluster::{Class, Error};
+use evener_cluster::{Class, Cluster, Error};
 use evener_core::{
     append::{Appended, Condition, Expect, Expected, Refusal, Request},
     criteria::{Criteria, Criterion},
@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{machine::Machine, sim_rng::SimRng, trace::Trace};
-use crate::oracle::{Answer, History, Read};
+use crate::oracle::{Answer, History, LogEvent, Read};
 
 /// The time a client waits for an answer before it tries another node.
 const ANSWER_WAIT: Duration = Duration::from_secs(4);
@@ -41,6 +41,8 @@ pub struct RunContext {
 /// A client that appends.
 pub struct Writer {
     context: RunContext,
+    /// The context of events to which it appends.
+    target: ContextId,
     number: u64,
     rng: SimRng,
     /// The number of the stream that only this client writes to. It is increased once the content of the stream is
@@ -58,7 +60,14 @@ impl Writer {
     /// Creates client `number` of a run.
     pub fn new(context: &RunContext, number: u64, rng: &SimRng) -> Self {
         let rng = rng.derive(&format!("client {number}"));
-        Self { context: context.clone(), number, rng, own_stream: 0, own_length: 0, marker: Position(0), last: None }
+        let (context, target) = (context.clone(), ContextId::DEFAULT);
+        Self { context, target, number, rng, own_stream: 0, own_length: 0, marker: Position(0), last: None }
+    }
+
+    /// Makes it append to another context of events than the default one.
+    #[must_use]
+    pub fn in_context(self, target: ContextId) -> Self {
+        Self { target, ..self }
     }
 
     /// Appends until the run stops.
@@ -82,7 +91,7 @@ impl Writer {
             false => format!("shared-{}", self.rng.between(1, 5)),
         };
         let count = self.rng.pick(&[1, 1, 1, 2, 5]);
-        let mut request = Request { request: self.rng.uuid(), ..Request::default() };
+        let mut request = Request { request: self.rng.uuid(), context: self.target, ..Request::default() };
         request.events = (0..count).map(|_| self.event(&stream)).collect();
         if own {
             self.add_expectation(&stream, &mut request);
@@ -108,7 +117,8 @@ impl Writer {
 
     /// Appends one event through this node alone, and retries until it is stored.
     pub async fn append_at(&mut self, machine: &Machine) {
-        let request = Request { request: self.rng.uuid(), events: vec![self.event("last")], ..Request::default() };
+        let (request, events) = (self.rng.uuid(), vec![self.event("last")]);
+        let request = Request { request, context: self.target, events, ..Request::default() };
         let call = self.context.history.lock().invoked(request.clone());
         loop {
             if let Some(process) = machine.process()
@@ -220,7 +230,12 @@ fn events_of(stream: &str) -> Criteria {
 }
 
 /// Runs a client that reads linearizably from random nodes.
-pub async fn read(context: RunContext, mut rng: SimRng) {
+pub async fn read(context: RunContext, rng: SimRng) {
+    read_in(context, ContextId::DEFAULT, rng).await;
+}
+
+/// Runs such a client in any context of events.
+pub async fn read_in(context: RunContext, source: ContextId, mut rng: SimRng) {
     while !context.stop.is_cancelled() {
         let pause = rng.time(Duration::from_millis(20), Duration::from_millis(200));
         sleep(pause).await;
@@ -232,10 +247,10 @@ pub async fn read(context: RunContext, mut rng: SimRng) {
         };
         let Ok(Ok(_)) = barrier else { continue };
         let events = process.cluster.events();
-        let head = events.head(ContextId::DEFAULT);
+        let head = events.head(source);
         let from = Position(rng.between(0, head.0));
         let query = Query {
-            context: ContextId::DEFAULT,
+            context: source,
             from,
             to: None,
             limit: READ_EVENTS_MAX,
@@ -253,5 +268,25 @@ pub async fn read(context: RunContext, mut rng: SimRng) {
         let invoked_at = if page.more { u64::MIN } else { invoked_at };
         context.trace.record(format_args!("a read on {} saw {from} to {next}", process.cluster.me()));
         history.reads.push(Read { invoked_at, returned_at, from, ids, next });
+    }
+}
+
+/// Returns all events of a context that a node returns to readers.
+///
+/// # Errors
+///
+/// The node cannot read them.
+pub fn read_log(cluster: &Cluster, context: ContextId) -> Result<Vec<LogEvent>, String> {
+    let (mut events, mut from) = (Vec::new(), Position(0));
+    loop {
+        let query =
+            Query { context, from, to: None, limit: 4_096, criteria: &Criteria::ANY, stream: None, backwards: false };
+        let page = cluster.events().read(&query).map_err(|error| error.to_string())?;
+        let stored = page.events.into_iter();
+        events.extend(stored.map(|s| LogEvent { position: s.position, revision: s.revision, event: s.event }));
+        if !page.more {
+            return Ok(events);
+        }
+        from = page.next;
     }
 }

@@ -2,18 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use evener_cluster::Cluster;
 use evener_core::{
-    criteria::Criteria,
     id::{ContextId, Position},
     processor::Definition,
     state::State,
     version::Role,
 };
-use evener_store::events::Query;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{handlers, machine::Machine, operators, plan::Plan, sim_cluster::SimCluster};
+use super::{client::read_log, handlers, machine::Machine, operators, plan::Plan, sim_cluster::SimCluster};
 use crate::oracle::{self, History, LogEvent, Violation, replicas::Replica};
 
 /// Checks a cluster whose run is over, and reports to its monitor.
@@ -21,7 +18,7 @@ pub fn check(plan: &Plan, cluster: &SimCluster) {
     let (members, mut replicas, mut violations) = (cluster.members(), Vec::new(), Vec::new());
     for (machine, process) in &members {
         cluster.monitor.check_all(&process.cluster, &machine.disk());
-        match read_log(&process.cluster) {
+        match read_log(&process.cluster, ContextId::DEFAULT) {
             Ok(log) => replicas.push(Replica { node: machine.name.clone(), log, chunks: sealed_chunks(machine) }),
             Err(why) => violations.push(Violation { promise: "P8", what: format!("{}: {why}", machine.name) }),
         }
@@ -50,30 +47,6 @@ fn check_handlings(plan: &Plan, state: &State, history: &History, log: &[LogEven
         violations.extend(oracle::handled::check(history, log, name, sequencing, until));
     }
     violations
-}
-
-/// Returns all events that a node returns to readers.
-fn read_log(cluster: &Cluster) -> Result<Vec<LogEvent>, String> {
-    let mut events = Vec::new();
-    let mut from = Position(0);
-    loop {
-        let query = Query {
-            context: ContextId::DEFAULT,
-            from,
-            to: None,
-            limit: 4_096,
-            criteria: &Criteria::ANY,
-            stream: None,
-            backwards: false,
-        };
-        let page = cluster.events().read(&query).map_err(|error| error.to_string())?;
-        let stored = page.events.into_iter();
-        events.extend(stored.map(|s| LogEvent { position: s.position, revision: s.revision, event: s.event }));
-        if !page.more {
-            return Ok(events);
-        }
-        from = page.next;
-    }
 }
 
 /// Returns hashes of all chunks except the last, which is still being written.

@@ -1,8 +1,8 @@
 //! The processors of a run, and handlers that record their deliveries: some take long, some fail a few times before
-//! they succeed. The behaviour of a handler depends on the event alone, not on the node. An event counts as handled
-//! only if the handler's database accepts the write; the database keeps the highest epoch it has seen of each segment.
+//! they succeed. An event counts as handled only if the handler's database accepts the write; the database keeps
+//! the highest epoch it has seen of each segment.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use evener::{
     actors::Embedded,
@@ -11,7 +11,6 @@ use evener::{
 use evener_core::{
     backoff::Backoff,
     criteria::Criteria,
-    hash::xxh64,
     id::{ContextId, Epoch, NodeId, SegmentId},
     processor::{Definition, Handler, OnError, Start},
     sequence::Sequencing,
@@ -21,14 +20,8 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{sim_rng::SimRng, trace::Trace};
+use super::{behaviour, database::Database, exactly_once, sim_rng::SimRng, trace::Trace};
 use crate::oracle::{Handling, History};
-
-/// One in this many events fails, one to three times. That is too rare to count as a flood of failures.
-const FAILS_ONE_IN: u64 = 150;
-
-/// One in this many events takes longer than a session's lease, and longer than a hand-over waits.
-const LONG_ONE_IN: u64 = 1_500;
 
 /// The names of all processors of a run.
 pub const PROCESSOR_NAMES: [&str; 5] = [VERSIONS[0], VERSIONS[1], "stops", TEMPORARY, NEXT_VERSION];
@@ -83,15 +76,18 @@ pub struct HandlerContext {
     pub trace: Trace,
     /// The seed that, with the event, determines their behaviour.
     pub seed: u64,
-    /// The state of their database: the highest epoch of each segment.
+    /// The database of the processor with a `Checkpoint`.
+    pub database: Database,
+    /// The state of the database of the other processors: the highest epoch of each segment.
     highest: Arc<Mutex<BTreeMap<(String, SegmentId), Epoch>>>,
 }
 
 impl HandlerContext {
     /// Creates the state of a run.
     pub fn new(history: &Arc<Mutex<History>>, trace: &Trace, seed: u64) -> Self {
-        let (history, trace) = (history.clone(), trace.clone());
-        Self { history, trace, seed: SimRng::new(seed).derive("handlers").number(), highest: Arc::default() }
+        let (history, rng) = (history.clone(), SimRng::new(seed));
+        let database = Database::new(rng.derive("database"), trace);
+        Self { history, trace: trace.clone(), seed: rng.derive("handlers").number(), database, highest: Arc::default() }
     }
 
     /// Returns the processors for a process on `node`; its handlers hang once `killed` is cancelled.
@@ -99,7 +95,8 @@ impl HandlerContext {
     pub fn embedded(&self, node: NodeId, killed: &CancellationToken) -> Vec<Embedded> {
         let runner = Recorder { handler_context: self.clone(), node, killed: killed.clone() };
         let runner: Arc<dyn Runner> = Arc::new(runner);
-        PROCESSOR_NAMES.map(|name| (definition(name), runner.clone())).into()
+        let recorded = PROCESSOR_NAMES.map(|name| (definition(name), runner.clone()));
+        recorded.into_iter().chain(exactly_once::processors(self.seed, &self.database)).collect()
     }
 
     /// Returns whether the database accepts a write under the epoch of this delivery.
@@ -109,18 +106,6 @@ impl HandlerContext {
         let accepts = delivery.epoch >= *highest;
         *highest = delivery.epoch.max(*highest);
         accepts
-    }
-
-    /// Returns how long an attempt takes, and how many attempts fail.
-    fn behaviour(&self, delivery: &Delivery) -> (Duration, u64) {
-        let random = xxh64(&delivery.stored.position.0.to_le_bytes(), self.seed);
-        let slow = match random {
-            _ if (random >> 24).is_multiple_of(LONG_ONE_IN) => 9_000,
-            _ if random.is_multiple_of(50) => 100,
-            _ => 2,
-        };
-        let fails = if (random >> 16).is_multiple_of(FAILS_ONE_IN) { 1 + (random >> 40) % 3 } else { 0 };
-        (Duration::from_millis((random >> 8) % slow), fails)
     }
 }
 
@@ -136,7 +121,7 @@ impl Runner for Recorder {
     fn run(&self, delivery: Delivery) -> BoxFuture<'static, Verdict> {
         let own = self.clone();
         Box::pin(async move {
-            let (duration, fails) = own.handler_context.behaviour(&delivery);
+            let (duration, fails) = behaviour::of(&delivery, own.handler_context.seed);
             sleep(duration).await;
             if own.killed.is_cancelled() {
                 // The process was killed: its handler never returns.

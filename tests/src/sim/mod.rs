@@ -24,11 +24,17 @@ pub mod disk_speed;
 pub mod machine;
 pub mod sim_cluster;
 
+pub mod behaviour;
 pub mod client;
 pub mod fault_injector;
 pub mod handlers;
 pub mod operators;
 pub mod turnover;
+
+pub mod application;
+pub mod backups;
+pub mod database;
+pub mod exactly_once;
 
 pub mod final_check;
 pub mod log_cursor;

@@ -15,7 +15,7 @@ use evener_core::{
 };
 use tokio::time::sleep;
 
-use super::{client::RunContext, handlers, sim_rng::SimRng};
+use super::{client::RunContext, handlers, machine::Process, sim_rng::SimRng};
 use crate::oracle::{History, Progress, Reset};
 
 /// Events before a processor's lowest token that a reset replays, at most.
@@ -57,6 +57,23 @@ fn address(name: &str) -> String {
 async fn operate(context: &RunContext, rng: &mut SimRng) {
     let Some(process) = rng.pick(&context.machines).process() else { return };
     let name = rng.pick(&handlers::PROCESSOR_NAMES);
+    operate_by(context, rng, &process, name, |_| true).await;
+}
+
+/// Makes one random change to a processor that has a single version, unless a random node does not know it yet.
+pub(super) async fn operate_on_existing(context: &RunContext, rng: &mut SimRng, name: &str) {
+    let Some(process) = rng.pick(&context.machines).process() else { return };
+    operate_by(context, rng, &process, name, |change| !matches!(change, Change::Create(_) | Change::Promote(..))).await;
+}
+
+/// Draws a change of a processor from the state of a process, and makes it if it is `wanted`.
+async fn operate_by(
+    context: &RunContext,
+    rng: &mut SimRng,
+    process: &Process,
+    name: &str,
+    wanted: fn(&Change) -> bool,
+) {
     let change = {
         let (state, mut history) = (process.cluster.state(), context.history.lock());
         record_progress(&state, &mut history);
@@ -67,6 +84,9 @@ async fn operate(context: &RunContext, rng: &mut SimRng) {
         }
         change(rng, name, &state)
     };
+    if !wanted(&change) {
+        return;
+    }
     let Change::Reset(_, ResetTo::At(from), _) = change else {
         propose(context, rng, change, 1).await;
         return;
@@ -138,7 +158,12 @@ fn change(rng: &mut SimRng, name: &str, state: &State) -> Change {
 
 /// Proposes a change until there is an outcome, `attempts_max` times at most. Every attempt has the same operation id,
 /// so that the change is applied once.
-async fn propose(context: &RunContext, rng: &mut SimRng, change: Change, attempts_max: u64) -> Option<Outcome> {
+pub(super) async fn propose(
+    context: &RunContext,
+    rng: &mut SimRng,
+    change: Change,
+    attempts_max: u64,
+) -> Option<Outcome> {
     let operate = Operate { operation: rng.uuid(), principal: None, reason: None, change };
     for _ in 0..attempts_max {
         let Some(process) = rng.pick(&context.machines).process() else {

@@ -54,6 +54,8 @@ pub struct Plan {
     pub turnover: Turnover,
     /// Whether operators pause, reset, release, claim, split, merge, move, retry, create and delete.
     pub meddled: bool,
+    /// Whether an [application](super::application) with contexts, `Emit`, `Checkpoint` and backups runs too.
+    pub application: bool,
     /// The number of clients that append.
     pub clients: u64,
     /// The size of a chunk, small enough that chunks are sealed and truncated.
@@ -87,6 +89,7 @@ impl Plan {
             founders: membership_rng.pick(&[3, 3, 3, 5]),
             turnover: membership_rng.pick(&[Turnover::Nobody, Turnover::Joins, Turnover::Leaves, Turnover::Wiped]),
             meddled: membership_rng.once_in(2),
+            application: SimRng::new(seed).derive("has application").once_in(3),
             liveness: LIVENESS,
             idle: Duration::from_secs(60),
             kinds,
@@ -113,6 +116,7 @@ impl Plan {
             founders: rng.pick(&[3, 3, 3, 5]),
             turnover: Turnover::Nobody,
             meddled: false,
+            application: false,
             liveness: LIVENESS,
             idle: Duration::ZERO,
             kinds: vec![kind],

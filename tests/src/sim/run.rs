@@ -15,6 +15,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    application::Application,
     client::{self, RunContext, Writer},
     fault_injector::FaultInjector,
     final_check, handlers,
@@ -78,7 +79,12 @@ impl Run {
     /// Runs all phases; the error says which one did not end.
     async fn phases(&mut self) -> Result<(), &'static str> {
         timeout(BOOTSTRAP_TIMEOUT, self.bootstrap()).await.map_err(|_| "the cluster was not bootstrapped")?;
-        let load = self.start_load();
+        let application = self
+            .plan
+            .application
+            .then(|| Application::new(&self.context, &self.cluster.handler_context, self.plan.seed));
+        let mut load = self.start_load();
+        load.extend(application.clone().map(|application| tokio::spawn(application.run())));
         let faults = timeout(self.plan.safety + FAULT_OVERRUN_MAX, self.injector.run(&self.plan));
         faults.await.map_err(|_| "the cluster made no progress during a staged fault")?;
         if self.injector.effective_faults.kinds().any(|kind| kind.is_fatal()) {
@@ -88,6 +94,10 @@ impl Run {
         let Self { plan, cluster, context, .. } = self;
         cluster.monitor.report(Box::pin(Settling { plan, cluster, context }.check(load)).await);
         final_check::check(plan, cluster);
+        if let Some(application) = application.filter(|_| cluster.monitor.violations().is_empty()) {
+            let members: Vec<_> = cluster.members().into_iter().map(|(_, process)| process.cluster).collect();
+            cluster.monitor.report(Box::pin(application.check(&members)).await);
+        }
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use evener::engine::{Reply, Request};
-use evener_core::{id::ContextId, processor::Processor, version::Role};
+use evener_core::{processor::Processor, version::Role};
 use tokio::{
     task::JoinHandle,
     time::{sleep, timeout},
@@ -85,12 +85,12 @@ impl Settling<'_> {
         loop {
             let slowest = members.iter().map(|(_, process)| process.cluster.log_time()).min().unwrap_or_default();
             let caught_up = process.cluster.with_state(|state, _| {
-                let head = state.head(ContextId::DEFAULT);
+                let head = |p: &Processor| state.head(p.definition.context);
                 let all = state.processors.values().filter(|p| p.role != Role::Previous);
                 let is_scaled = |p: &Processor| {
                     p.scale.is_none_or(|scale| (scale.min..=scale.max).contains(&(p.segments.len() as u32)))
                 };
-                let mut done = all.map(|p| p.low() == Some(head) && p.set_aside.is_empty() && is_scaled(p));
+                let mut done = all.map(|p| p.low() == Some(head(p)) && p.set_aside.is_empty() && is_scaled(p));
                 let barred = state.balance_view(slowest).next_bar_end().is_some();
                 let is_pending = barred || !state.promotions.is_empty();
                 done.all(|done| done) && !is_pending && oracle::balanced::check(state).is_empty()
@@ -125,12 +125,12 @@ impl Settling<'_> {
         let members = self.cluster.members();
         let Some((_, process)) = members.first() else { return Vec::new() };
         process.cluster.with_state(|state, _| {
-            let head = state.head(ContextId::DEFAULT);
             let mut states: Vec<_> = state
                 .processors
                 .values()
                 .map(|processor| {
                     let (name, low, letters) = (&processor.definition.name, processor.low(), &processor.set_aside);
+                    let head = state.head(processor.definition.context);
                     format!("{name} is at {low:?} of {head}; set aside: {letters:?}; {:?}", processor.segments)
                 })
                 .collect();

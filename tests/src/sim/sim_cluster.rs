@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::{
     counts::Counts,
+    exactly_once,
     fault_kind::Recovery,
     handlers::{self, HandlerContext},
     machine::{DataLoss, Machine, Process},
@@ -65,6 +66,7 @@ impl SimCluster {
         config.checkpoint.index_events = 50;
         config.join = machines.iter().map(|machine| machine.peer()).collect();
         config.capabilities = handlers::capabilities();
+        config.capabilities.extend(exactly_once::capabilities().into_iter().filter(|_| plan.application));
         let handler_context = HandlerContext::new(&Arc::default(), trace, plan.seed);
         let (recoveries, exclusive) = Default::default();
         Self { machines, net, trace: trace.clone(), monitor, config, handler_context, recoveries, exclusive }
