@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use evener_core::id::LogIndex;
 use evener_store::{
-    Disk, Identity, Journal, JournalSettings, OpenError, garbled_tail::GarbledTail, lost_tail::LostTail, recovery,
+    Disk, Identity, Journal, JournalSettings, OpenError, garbled_tail::GarbledTail, lost_tail::LostTail,
+    patch::last_committed, recovery, repair,
 };
 
 use crate::{raft::check_membership, recovery::state_of};
@@ -15,6 +16,8 @@ use crate::{raft::check_membership, recovery::state_of};
 pub struct Loss {
     /// The last entry that the node knew to be committed.
     pub committed: Option<LogIndex>,
+    /// The last entry up to which its log is intact. All later ones are given up.
+    pub last: Option<LogIndex>,
 }
 
 /// Returns what the node with this identity has lost, without changing anything; `None` if it has lost nothing.
@@ -23,29 +26,32 @@ pub struct Loss {
 ///
 /// The disk fails, or the log has damage that no power cut explains.
 pub fn find(disk: &dyn Disk, identity: &Identity) -> Result<Option<Loss>, OpenError> {
-    let committed = match examine(disk, identity)? {
-        Tail::Garbled(tail) => Some(tail.committed),
-        Tail::Torn => Some(LostTail::read(disk)?.unwrap_or_default().committed),
-        Tail::Whole => LostTail::read(disk)?.map(|mark| mark.committed),
+    let marked = LostTail::read(disk)?;
+    let (committed, cut) = match examine(disk, identity)? {
+        Tail::Garbled(tail) => (tail.committed, tail.has_frames().then_some(tail.next)),
+        Tail::Torn => (marked.and_then(|mark| mark.committed).max(last_committed(disk)), None),
+        Tail::Whole if marked.is_none() => return Ok(None),
+        Tail::Whole => (marked.and_then(|mark| mark.committed), None),
     };
-    Ok(committed.map(|committed| Loss { committed }))
+    let end = repair::end_of_frames(disk, repair::chunk_at(disk, LogIndex(u64::MAX))?);
+    let next = cut.map_or(end, Ok).map_err(OpenError::io(format!("read the log in {}", disk.name())))?;
+    Ok(Some(Loss { committed, last: next.0.checked_sub(1).map(LogIndex) }))
 }
 
-/// Cuts off what is destroyed, and removes the mark that restricts the node's votes. Returns the last entry of its log.
+/// Cuts off what is destroyed, and removes the mark that restricts the node's votes.
 ///
 /// # Errors
 ///
 /// Those of [`find`].
-pub fn accept(disk: &Arc<dyn Disk>, identity: &Identity) -> Result<Option<LogIndex>, OpenError> {
+pub fn accept(disk: &Arc<dyn Disk>, identity: &Identity) -> Result<(), OpenError> {
     if let Tail::Garbled(tail) = examine(&**disk, identity)? {
         tail.cut(&**disk)?;
     }
     // This cuts off a torn write, and forgets that lost entries were committed.
-    let (journal, _) = Journal::open_with(disk.clone(), settings(identity), &mut |checkpoint| {
+    Journal::open_with(disk.clone(), settings(identity), &mut |checkpoint| {
         state_of(identity.cluster, checkpoint, check_membership).map(drop)
     })?;
-    LostTail::remove(&**disk)?;
-    Ok(journal.last().map(|(last, _)| last))
+    LostTail::remove(&**disk)
 }
 
 enum Tail {

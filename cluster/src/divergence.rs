@@ -2,8 +2,8 @@
 //!
 //! That happens if a majority has lost entries, or if a log was continued with chunks of another history. Such a
 //! replica may have the only copy of acknowledged events, so nothing repairs it. It is found when a chunk is copied
-//! (`crate::repair`), when a leader sends entries (`raft::consensus`), at a start ([`find_splice`]), and otherwise by
-//! the digests in heartbeats ([`compare`]).
+//! (`crate::repair`), when a leader sends entries (`raft::contradiction`), at a start ([`find_splice`]), and otherwise
+//! by the digests in heartbeats ([`compare`]).
 
 use std::io;
 

@@ -41,8 +41,8 @@ use crate::{
 const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
 
 /// The hint for a garbled tail that no member can restore.
-const GARBLED: &str = "a power cut may have destroyed the last entries: to continue without them, run \
-                       `evener accept-loss DIR`";
+const GARBLED: &str = "a power cut may have destroyed the end of the log; only if no other voter can come back with \
+                       it, see what `evener accept-loss DIR --dry-run` would give up";
 
 /// A member that does not take part in its cluster yet.
 pub(crate) struct StartingNode<'n> {

@@ -297,9 +297,10 @@ codes! {
         "The node is shutting down: it finishes running handlers, hands over its segments, and then exits. The request \
          changed nothing.";
     FAILED_NODE = "EV0407" Refused 500 "the server has stopped working",
-        "check its log; other nodes continue. Restart it once the cause is fixed",
-        "A write or sync to its disk failed, or its log has an entry that it cannot apply. A node that cannot \
-         trust its disk stops working (P8).";
+        "do what the message or its log says, and keep its data directory; other nodes continue",
+        "A write or sync to its disk failed, its log has an entry that it cannot apply, its data directory is an older \
+         copy, or its log has diverged from the cluster's. A node that cannot trust its data stops working (P8). A \
+         directory that has diverged may have the only copy of acknowledged events: see the runbook.";
 
     UNREADABLE = "EV0408" Refused 500 "events cannot be read from this server's disk",
         "use another node, and check this one's log: its stored data may be damaged",
@@ -371,10 +372,12 @@ codes! {
          from the other nodes. The node stops rather than answer with wrong data. `evener cluster verify` also reports \
          damage that other nodes can repair.";
     START = "EV0512" Refused 422 "the node could not start",
-        "check that --data is writable, has free space, and was not written by a newer version; then start it again",
+        "unless the message says what to do, check that --data is writable, has free space, and was not written by a \
+         newer version; then start it again",
         "A resource that a node needs is not available; the message names it, with the operating system's reason. \
          Usually it is the data directory (owner, permissions, a full disk, a read-only mount), else a limit on \
-         threads or open files (`ulimit -a`). It is safe to start again.";
+         threads or open files (`ulimit -a`). Or the directory is an older copy, or its log has diverged from the \
+         cluster's: the message and the runbook say what to do then.";
     REMOVED = "EV0514" Refused 422 "the node was removed from its cluster",
         "to join again, start with an empty directory and --join HOST:PORT; the cluster has all data of the old one",
         "A member leaves permanently (`evener cluster leave`), and its id is never used again. The directory of a \

@@ -49,7 +49,7 @@ impl GarbledTail {
             return Ok(None);
         }
         let action = || OpenError::io(format!("read the end of the log in {}", disk.name()));
-        let len = disk.len(&chunk_file(chunk)).map_err(action())?.unwrap_or(0);
+        let Some(len) = disk.len(&chunk_file(chunk)).map_err(action())? else { return Ok(None) };
         let Some((location, next, reach)) = end_of_frames(disk, chunk, len, chunk_bytes).map_err(action())? else {
             return Ok(None);
         };

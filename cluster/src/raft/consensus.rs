@@ -26,9 +26,10 @@ use openraft::{
 use tokio::{sync::watch, time::timeout};
 
 use super::{
+    contradiction::{contradicted_entry, is_second_leader},
     guard::Guard,
     layout::{Appended, Layout},
-    log::{Log, frame_of, vote_of},
+    log::{Log, vote_of},
     machine::Machine,
     network::{Call, ConnectionClass, Network, Peers},
     polling::Polling,
@@ -466,8 +467,12 @@ impl Consensus {
         // are polled after their end, hence the fuses.
         let (raft, seed) = (self.raft.clone(), self.seed);
         let (journal, diverged) = (self.journal.clone(), self.diverged.clone());
+        let mut leader = None;
         let requests = requests.take_while(move |request| {
-            if let Some(index) = contradicted_entry(&journal, request) {
+            let is_rival =
+                leader.replace(request.vote) != Some(request.vote) && is_second_leader(&journal, &request.vote);
+            let last = is_rival.then(|| journal.last_final().unwrap_or_default());
+            if let Some(index) = last.or_else(|| contradicted_entry(&journal, request)) {
                 diverged.send_replace(Some(index));
             }
             std::future::ready(diverged.borrow().is_none())
@@ -481,26 +486,6 @@ impl Consensus {
     pub(crate) async fn shutdown(&self) {
         let _ = self.raft.shutdown().await;
     }
-}
-
-/// Returns a committed entry of a log that the current leader has with another term or content. openraft takes every
-/// entry up to the committed one for equal, and would append the leader's later entries to another history.
-fn contradicted_entry(journal: &Journal, request: &AppendEntriesRequest<Types>) -> Option<LogIndex> {
-    let committed = journal.last_final();
-    let ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
-    let ids = ids.map(|id| (LogIndex(id.index), Term(id.leader_id.term)));
-    let mut ids = ids.take_while(|(index, _)| Some(*index) <= committed);
-    let other_term = ids.find(|(index, term)| journal.term_at(*index).is_some_and(|own| own != *term));
-    // A majority that has lost its votes uses a term again. Committed entries are rarely sent twice, so one is read.
-    let other_content = || {
-        let entry =
-            request.entries.iter().take_while(|entry| Some(LogIndex(entry.log_id.index)) <= committed).last()?;
-        let index = LogIndex(entry.log_id.index);
-        (journal.read(index, index.next(), 1).ok()?.pop()? != frame_of(entry.clone())).then_some(index)
-    };
-    let index = other_term.map(|(index, _)| index).or_else(other_content)?;
-    // A former leader may have entries that were never committed. Raft refuses its request.
-    (Term(request.vote.leader_id.term) >= vote_of(journal).0).then_some(index)
 }
 
 fn stopped() -> io::Error {

@@ -4,6 +4,7 @@
 mod acknowledged;
 mod confirmations;
 mod consensus;
+mod contradiction;
 mod guard;
 mod held_commits;
 mod layout;

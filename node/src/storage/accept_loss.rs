@@ -6,7 +6,7 @@ use evener_cluster::accept_loss::{accept, find};
 use evener_store::{Disk, FileDisk, Identity};
 use serde::Serialize;
 
-use super::not_read;
+use super::{manifest::Manifest, not_read};
 use crate::{codes, error::ApiError};
 
 /// What a node has lost.
@@ -19,7 +19,7 @@ pub struct AcceptedLoss {
     pub has_lost_tail: bool,
     /// The last entry that it knew to be committed, if it has lost its tail.
     pub committed: Option<u64>,
-    /// The last entry of its log, once the loss is accepted.
+    /// The last entry up to which its log is intact, if it has lost its tail. All later ones are given up.
     pub last: Option<u64>,
 }
 
@@ -31,17 +31,18 @@ pub struct AcceptedLoss {
 /// The directory holds no node, is in use, or has damage that no crash explains.
 pub fn accept_loss(directory: &Path, dry_run: bool) -> Result<AcceptedLoss, ApiError> {
     let disk = FileDisk::open_read_only(directory).map_err(not_read)?;
-    let Some(identity) = Identity::read(&disk).map_err(not_read)? else {
+    let is_backup = Manifest::read(&disk)?.is_some();
+    let Some(identity) = (if is_backup { None } else { Identity::read(&disk).map_err(not_read)? }) else {
         let hint = "give the directory that `evener serve --data` was given";
         return Err(ApiError::new(&codes::FILE, format!("{} holds no node", disk.name())).hint(hint));
     };
     let loss = find(&disk, &identity).map_err(not_read)?;
     drop(disk);
-    let mut last = None;
     if loss.is_some() && !dry_run {
         let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(directory).map_err(not_read)?);
-        last = accept(&disk, &identity).map_err(not_read)?.map(|last| last.0);
+        accept(&disk, &identity).map_err(not_read)?;
     }
     let committed = loss.and_then(|loss| loss.committed).map(|committed| committed.0);
+    let last = loss.and_then(|loss| loss.last).map(|last| last.0);
     Ok(AcceptedLoss { node: identity.name, has_lost_tail: loss.is_some(), committed, last })
 }

@@ -199,7 +199,7 @@ async fn p1_an_operator_accepts_the_loss_if_the_intact_node_is_gone() {
         cluster.kill(name).await;
     }
     assert!(cluster.run_err(&["accept-loss", &n2]).await.1.contains("EV0610"));
-    assert!(cluster.run_ok(&["accept-loss", &n2, "--dry-run"]).await.contains("a crash destroyed"));
+    assert!(cluster.run_ok(&["accept-loss", &n2, "--dry-run"]).await.contains("up to entry"));
     assert!(cluster.run_ok(&["accept-loss", &n2, "--yes"]).await.contains("n2 votes with its log"));
     assert!(cluster.run_ok(&["accept-loss", &n3]).await.contains("no change"));
     ["n2", "n3"].into_iter().for_each(|name| cluster.launch(name));

@@ -194,6 +194,30 @@ async fn p1_the_last_node_with_entries_that_a_majority_has_lost_stops_and_keeps_
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn p1_a_leader_whose_term_a_majority_has_used_again_stops_and_keeps_its_entries() {
+    let mut cluster = TestCluster::bootstrapped(94, 3).await;
+    let older = [1, 2].map(|nth| (nth, cluster.disks[&nth].image()));
+    cluster.nodes[&1].transfer(NodeId(3)).await.unwrap();
+    cluster.append(3, 0).await.unwrap();
+    pass(Duration::from_secs(2)).await;
+    let term = cluster.nodes[&3].status().leadership.term;
+    for nth in [3, 2, 1] {
+        cluster.kill(nth).await;
+    }
+    cluster.disks.extend(older.map(|(nth, image)| (nth, disk_of(image))));
+    cluster.revive(2).await;
+    cluster.revive(1).await;
+    cluster.until("one of them leads", |cluster| cluster.leader().is_some()).await;
+    for id in 1..4 {
+        cluster.append(1, id).await.unwrap();
+    }
+    assert_eq!(cluster.nodes[&1].status().leadership.term, term);
+    let why = cluster.refusal(3).await;
+    assert!(why.contains("diverged"), "{why}");
+    assert_eq!(verify_directory(&cluster.disks[&3]).unwrap().unwrap().events, Some(1));
+}
+
 /// Neither terms nor files show the difference.
 #[tokio::test(start_paused = true)]
 async fn p2_a_replica_whose_state_differs_from_the_majority_stops() {

@@ -131,6 +131,7 @@ async fn a_node_that_was_down_while_a_voter_was_replaced_forms_a_majority_with_t
     let mut cluster = TestCluster::configured(10, 3, young).await;
     cluster.kill(2).await;
     cluster.join(4).await.unwrap();
+    pass(Duration::from_secs(3)).await;
     cluster.nodes.remove(&3).unwrap().leave().await.unwrap();
     let voters = [1, 2, 4].map(NodeId);
     cluster.until("the new node votes", |cluster| cluster.nodes[&4].status().voters == voters).await;

@@ -54,18 +54,21 @@ impl Args {
 
 fn risk(found: &AcceptedLoss) -> String {
     format!(
-        "a crash destroyed the end of the log of {}: if it votes, acknowledged events that no remaining voter has \
-         are lost",
-        found.node
+        "the end of the log of {} is destroyed, and it would continue with {}; acknowledged events after that are lost \
+         unless a remaining voter has them; `evener verify DIR` shows the first position that damage affects",
+        found.node,
+        remaining(found)
     )
 }
 
-fn words(accepted: &AcceptedLoss) -> String {
-    let AcceptedLoss { node, committed, last, .. } = accepted;
+/// Describes what is left of the log, and what is known to be missing.
+fn remaining(AcceptedLoss { committed, last, .. }: &AcceptedLoss) -> String {
     let log = last.map_or_else(|| "an empty log".to_owned(), |last| format!("its log up to entry {last}"));
     let lost = committed.filter(|_| committed > last).map(|entry| format!(", although entry {entry} was committed"));
-    format!(
-        "{node} votes with {log}{}; do the same on the other remaining nodes, then start them\n",
-        lost.unwrap_or_default()
-    )
+    log + &lost.unwrap_or_default()
+}
+
+fn words(accepted: &AcceptedLoss) -> String {
+    let (node, log) = (&accepted.node, remaining(accepted));
+    format!("{node} votes with {log}; do the same on the other remaining nodes, if any, then start all of them\n")
 }
