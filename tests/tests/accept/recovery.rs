@@ -76,7 +76,7 @@ fn chunks(cluster: &TestCluster, name: &str) -> Vec<(LogIndex, PathBuf)> {
 /// Writes what a leader would have written just before it died, and had sent to nobody: entries that pause a processor,
 /// and end its chunk before `next`, and one more.
 fn write_stale_tail(cluster: &TestCluster, name: &str, next: LogIndex) {
-    let disk = Arc::new(FileDisk::open(&cluster.folder().join(name)).unwrap());
+    let disk = Arc::new(FileDisk::open(cluster.folder().join(name)).unwrap());
     let settings = JournalSettings { chunk_bytes: CHUNK_BYTES as u64, ..JournalSettings::default() };
     let (journal, _) = Journal::open(disk, settings).unwrap();
     let ((last, term), context) = (journal.last().unwrap(), ContextId::DEFAULT);
