@@ -2,7 +2,7 @@
 replicas: 3
 image:
   repository: evener
-  tag: "0.1.0"
+  tag: "0.2.0"
   pullPolicy: IfNotPresent
 # The persistent volume of each node.
 storage: 20Gi
