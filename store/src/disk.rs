@@ -12,6 +12,7 @@ mod blocks;
 mod direct;
 mod file;
 mod job_queue;
+mod platform;
 
 #[cfg(any(test, feature = "testing"))]
 mod faulty;

@@ -7,7 +7,7 @@ use std::{fs::File, io, os::unix::fs::FileExt, path::Path, sync::Arc};
 
 use bytes::Bytes;
 
-use super::blocks::BlockAppender;
+use super::{blocks::BlockAppender, platform::open_direct};
 
 /// The file that is being appended to.
 pub(super) struct DirectFile {
@@ -41,17 +41,6 @@ impl DirectFile {
         self.file.write_all_at(blocks, offset)?;
         Ok(true)
     }
-}
-
-#[cfg(target_os = "linux")]
-fn open_direct(path: &Path) -> io::Result<File> {
-    use rustix::fs::{Mode, OFlags, open};
-    Ok(open(path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty())?.into())
-}
-
-#[cfg(not(target_os = "linux"))]
-fn open_direct(_: &Path) -> io::Result<File> {
-    Err(io::ErrorKind::InvalidInput.into())
 }
 
 #[cfg(test)]

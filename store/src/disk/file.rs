@@ -15,13 +15,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use rustix::{
-    buffer::spare_capacity,
-    fs::{FallocateFlags, FlockOperation},
-    io::Errno,
-};
+use rustix::{buffer::spare_capacity, fs::FlockOperation, io::Errno};
 
-use super::{Disk, Done, Op, Space, direct::DirectFile, job_queue::JobQueue};
+use super::{Disk, Done, Op, Space, direct::DirectFile, job_queue::JobQueue, platform};
 use crate::error::{Damage, OpenError};
 
 /// The longest read that allocates its memory before the length of the file is known.
@@ -212,18 +208,13 @@ impl Disk for FileDisk {
         Ok(bytes)
     }
 
-    #[cfg(target_os = "linux")]
     fn is_cached(&self, file: &str, offset: u64) -> bool {
-        use rustix::io::{ReadWriteFlags, preadv2};
-        let read = |file| preadv2(file, &mut [io::IoSliceMut::new(&mut [0])], offset, ReadWriteFlags::NOWAIT);
-        self.directory.open_file(file).ok().map(read) != Some(Err(Errno::AGAIN))
+        self.directory.open_file(file).map_or(true, |file| platform::is_cached(&file, offset))
     }
 
-    #[cfg(target_os = "linux")]
     fn prefetch(&self, file: &str, offset: u64, len: u64) {
-        // The read reports errors.
-        if let (Ok(file), Ok(len)) = (self.directory.open_file(file), len.try_into()) {
-            let _ = rustix::fs::fadvise(file, offset, Some(len), rustix::fs::Advice::WillNeed);
+        if let Ok(file) = self.directory.open_file(file) {
+            platform::prefetch(&file, offset, len);
         }
     }
 
@@ -373,12 +364,7 @@ impl Directory {
         options.read(true).write(true).create(true).truncate(false).mode(FILE_MODE);
         let created = options.open(path)?;
         if created.metadata()?.len() < preallocate {
-            match rustix::fs::fallocate(&created, FallocateFlags::empty(), 0, preallocate) {
-                Ok(()) => {}
-                // Some file systems do not support it; a sparse file works too, only slower.
-                Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => created.set_len(preallocate)?,
-                Err(error) => return Err(error.into()),
-            }
+            platform::preallocate(&created, preallocate)?;
         }
         cache_file(&mut self.open.lock().unwrap_or_else(PoisonError::into_inner), file, Arc::new(created));
         Ok(())
@@ -433,7 +419,7 @@ fn cache_file(cached: &mut HashMap<String, Arc<File>>, file: &str, opened: Arc<F
 /// that have changed.
 fn unreadable(file: &str, offset: u64, error: io::Error) -> io::Error {
     let code = error.raw_os_error();
-    let is_lost = [Errno::IO, Errno::UCLEAN, Errno::BADMSG].iter().any(|errno| code == Some(errno.raw_os_error()));
+    let is_lost = platform::LOST_BYTES.iter().any(|errno| code == Some(errno.raw_os_error()));
     if is_lost { Damage::new(file, offset, format!("it cannot be read: {error}")).into() } else { error }
 }
 
@@ -498,7 +484,7 @@ mod tests {
     #[test]
     fn p8_bytes_that_the_disk_cannot_read_are_damage() {
         let read = |code: Errno| unreadable("chunks/a", 7, io::Error::from_raw_os_error(code.raw_os_error()));
-        for lost in [Errno::IO, Errno::UCLEAN, Errno::BADMSG] {
+        for &lost in [Errno::IO, Errno::BADMSG].iter().chain(platform::LOST_BYTES) {
             let damage = read(lost).downcast::<Damage>().unwrap();
             assert_eq!((damage.file.as_str(), damage.offset), ("chunks/a", 7));
         }
