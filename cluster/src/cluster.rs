@@ -309,7 +309,7 @@ impl Cluster {
             log_ahead: self.clock.log_ahead(),
             disk: *self.disk_status.borrow(),
             damaged_chunks: self.journal.damaged_chunks().len(),
-            append_refusal: self.append_refusal(),
+            append_refusal: self.append_refusal().map(|why| why.to_string()),
             stopped,
         }
     }

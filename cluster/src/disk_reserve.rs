@@ -16,13 +16,8 @@ use std::{collections::BTreeSet, time::Duration};
 use evener_core::id::NodeId;
 use evener_store::disk::Space;
 
-use crate::{
-    error::{Class, Error, ErrorReason},
-    raft::RaftStatus,
-};
+use crate::raft::RaftStatus;
 
-/// The prefix of a refusal, whose reason is sent to other nodes as text.
-pub(crate) const REFUSAL: &str = "disk reserve reached";
 /// The delay before a retry: an operator must free space first.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The number of chunks that fit into the default reserve: the one being filled, the next one, and one for files that
@@ -87,17 +82,12 @@ pub(crate) fn blocking(
 /// Returns the message that refuses an append because of the disks of the nodes with these names; `room` is this node's
 /// own disk.
 pub(crate) fn refusal(names: &[String], room: DiskStatus) -> String {
-    let mut message = format!("{REFUSAL}: too little space is free on the disks of {}", names.join(", "));
+    let mut message = format!("too little space is free on the disks of {}", names.join(", "));
     if room.low {
         let (free, reserve) = (room.free >> 20, room.reserve >> 20);
         message += &format!(" ({free} MiB free on this one, reserve {reserve} MiB)");
     }
     message + "; nothing was written; free some space there, and appends resume without further action"
-}
-
-/// Returns the error of an append that is refused because of the disk reserve.
-pub(crate) fn refused(why: String) -> Error {
-    Error::new(Class::Overloaded, why).reason(ErrorReason::DiskReserve).retry_after(RETRY_AFTER)
 }
 
 #[cfg(test)]

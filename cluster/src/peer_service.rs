@@ -131,7 +131,7 @@ impl Service for PeerService {
                 _ if from.purpose == Purpose::Inquiry => {
                     Err(Refusal::new(Code::Failed, format!("only members may send {kind}; join first")))
                 }
-                Kind::PROPOSE => node.proposer.serve(payload, node.append_refusal().as_deref()).await.map_err(refusal),
+                Kind::PROPOSE => node.proposer.serve(payload, node.append_refusal()).await.map_err(refusal),
                 Kind::READ_INDEX => encode(&node.serve_read_index().await),
                 Kind::RENEW => encode(&node.serve_renew(read(&payload)?)),
                 Kind::HEARTBEAT => {

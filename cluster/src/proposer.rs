@@ -36,7 +36,7 @@ use crate::{
     message::PAYLOAD_BYTES_MAX,
     proposal::{self, Decided, Group, PendingProposal, Proposal, ProposalResult},
     raft::{Consensus, Payload, WriteError},
-    refusal::refused,
+    refusal::{AppendRefusal, refused},
     transport::Clock,
 };
 
@@ -157,11 +157,11 @@ impl Proposer {
 
     /// Serves groups from another node as the leader: they join the queue, and are not forwarded. Appends are refused
     /// if there is a reason for it.
-    pub(crate) async fn serve(&self, groups: Bytes, append_refusal: Option<&str>) -> Result<Bytes, Error> {
+    pub(crate) async fn serve(&self, groups: Bytes, append_refusal: Option<AppendRefusal>) -> Result<Bytes, Error> {
         let malformed = || Error::new(Class::Invalid, "the proposal cannot be read");
         let groups = proposal::decode(groups).ok_or_else(malformed)?;
-        let enqueue = |group: Group| match append_refusal.filter(|_| group.events > 0) {
-            Some(why) => Err(Error::new(Class::Invalid, why)),
+        let enqueue = |group: Group| match append_refusal.as_ref().filter(|_| group.events > 0) {
+            Some(why) => Err(Error::new(Class::Invalid, why.encode())),
             None => self.enqueue(group, true),
         };
         let waiting: Vec<_> =

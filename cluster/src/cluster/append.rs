@@ -21,7 +21,7 @@ use crate::{
     disk_reserve,
     error::{Class, Error, ErrorReason},
     proposal::Group,
-    refusal::{Unrepaired, refused},
+    refusal::{AppendRefusal, Unrepaired},
     searches::SearchPhase,
 };
 
@@ -181,17 +181,18 @@ impl Cluster {
 
     /// Returns why appends are refused, or `None` if they are accepted: the disk reserve is reached, or damage is not
     /// repaired.
-    pub(crate) fn append_refusal(&self) -> Option<String> {
+    pub(crate) fn append_refusal(&self) -> Option<AppendRefusal> {
         if let Some(why) = self.unrepaired.lock().as_ref().and_then(Unrepaired::refusal) {
             return Some(why);
         }
         let blocking = self.blocking_disks.borrow().clone();
-        (!blocking.is_empty()).then(|| disk_reserve::refusal(&self.names_of(&blocking), *self.disk_status.borrow()))
+        let details = || disk_reserve::refusal(&self.names_of(&blocking), *self.disk_status.borrow());
+        (!blocking.is_empty()).then(|| AppendRefusal::DiskReserve(details()))
     }
 
     /// Returns an error while appends are refused.
     pub(super) fn check_disk(&self) -> Result<(), Error> {
-        self.append_refusal().map_or(Ok(()), |why| Err(refused(why)))
+        self.append_refusal().map_or(Ok(()), |why| Err(why.into()))
     }
 }
 
