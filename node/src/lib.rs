@@ -101,9 +101,9 @@
 //!
 //! There is no TLS and no authentication yet: every client that reaches these addresses can read and write everything,
 //! which `--insecure-listen` accepts. A node whose directory belongs to a member continues as that member and ignores
-//! `--bootstrap` and `--join`. The folder `deploy` of the repository has a unit for systemd, an image, a chart, alerts
-//! and the runbook; the binary `evener` (package `evener-cli`) is a node without handlers and the command line for all
-//! of them (`evener processor show total`).
+//! `--bootstrap` and `--join`. The folder `deploy` of the repository has a systemd unit, an image, a chart and alerts,
+//! and `docs` has the manual. The binary `evener` (package `evener-cli`) is both a node without handlers and the
+//! command line for any node (`evener processor show total`).
 //!
 //! # Further reading
 //!
@@ -124,11 +124,6 @@
 //! [`Append::unless`]: node::Append::unless
 //! [`NodeBuilder::log_to_stderr`]: node::NodeBuilder::log_to_stderr
 //! [`NodeBuilder::set`]: node::NodeBuilder::set
-
-/// The program in the README compiles.
-#[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
-pub mod readme {}
 
 // `#[derive(Event)]` refers to this crate by name, also inside the crate.
 extern crate self as evener;
@@ -173,6 +168,11 @@ pub use promotion::Promotion;
 pub use reset::{ResetAt, ResetRequest};
 pub use snapshot::Snapshot;
 pub use start::Start;
+
+/// The version of Evener and, if it is known, the commit that it was built from: `0.2.0+1a2b3c4d`.
+///
+/// A build without the repository can name the commit in the environment variable `EVENER_COMMIT`.
+pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("EVENER_VERSION_SUFFIX"));
 
 // The modules below implement the node. The public ones are used by the command line and the system tests, and may
 // change at any time.

@@ -34,10 +34,10 @@ use tokio::{
 
 use crate::{
     codes,
-    engine::{Answers, Consistency, Effect, Read, Reply, Request, Verb},
+    engine::{Answers, ClusterReport, Consistency, Effect, Read, Reply, Request, Verb},
     error::ApiError,
     http::grpc::requests,
-    wire::{Call, decode},
+    wire::{Call, decode, read_answer},
 };
 
 pub use batch_queue::{BATCH_APPENDS, BATCH_BYTES, BATCHES_IN_FLIGHT};
@@ -113,7 +113,7 @@ impl Client {
     /// Sends a request, and retries it as long as that may help.
     pub async fn ask(&self, request: &Request) -> Result<Reply, ApiError> {
         let (verb, call) = Call::of(request);
-        self.send(verb, &call).await
+        decode(verb, &self.send(verb, &call).await?)
     }
 
     /// Appends, and retries as long as that may help. An append without conditions is sent in a batch with the other
@@ -215,14 +215,14 @@ impl Client {
         })
     }
 
-    async fn send(&self, verb: Verb, call: &Call) -> Result<Reply, ApiError> {
+    async fn send(&self, verb: Verb, call: &Call) -> Result<Bytes, ApiError> {
         let mut retries = Retries::new(self.retry_time);
         loop {
             let server = self.servers.current();
             let until = retries.until();
             let error = match self.open(&server, until, verb, call).await {
                 Ok(response) => match self.answer_until(&server, until, verb, response.bytes()).await {
-                    Ok(Ok(body)) => return decode(verb, &body),
+                    Ok(Ok(body)) => return Ok(body),
                     // The request arrived; its outcome is not known.
                     Ok(Err(error)) => self.lost_connection(&server, verb, &error),
                     Err(no_answer) => self.no_answer(&server, verb, &no_answer),
@@ -310,6 +310,13 @@ impl Answers for Client {
 
     fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
         Box::pin(self.append(request))
+    }
+
+    fn cluster_report(&self) -> BoxFuture<'_, Result<ClusterReport, ApiError>> {
+        Box::pin(async move {
+            let (verb, call) = Call::of(&Request::ClusterStatus);
+            read_answer(&self.send(verb, &call).await?)
+        })
     }
 
     fn call_ref<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, Result<Reply, ApiError>> {

@@ -11,7 +11,8 @@ use futures::future::{BoxFuture, FutureExt, join_all};
 use tokio::{runtime::Handle, time::timeout};
 
 use super::{
-    Answers, BorrowedEvent, Page, PageSize, Reply, Request, Status, backup, busiest, change, lag, letters,
+    Answers, BorrowedEvent, ClusterReport, Page, PageSize, Reply, Request, Status, backup, busiest, change, lag,
+    letters,
     local::{ANSWER_WAIT, Engine, OfProcessors},
     no_read, node_status, operations, peers, read, snapshots,
 };
@@ -58,7 +59,7 @@ impl Engine {
             }
             Request::Contexts => Ok(Reply::Contexts(node_status::contexts(&self.cluster().state()))),
             Request::Status => Ok(Reply::Status(Box::new(node_status::status(self)))),
-            Request::ClusterStatus => Ok(Reply::Cluster(Box::new(node_status::cluster(self).await))),
+            Request::ClusterStatus => Ok(Reply::Cluster(Box::new(node_status::cluster(self).await.status))),
             Request::Operations(filter) => {
                 operations::check(&filter)?;
                 self.found(|| operations::list(self, &filter)).await.map(Reply::Operations)
@@ -144,6 +145,10 @@ impl Answers for Engine {
             Request::Tail(request) => Box::pin(read::tail(self, request, size)),
             _ => Box::pin(async { Err(no_read()) }),
         }
+    }
+
+    fn cluster_report(&self) -> BoxFuture<'_, Result<ClusterReport, ApiError>> {
+        Box::pin(node_status::cluster(self).map(Ok))
     }
 
     fn check_follows_log(&self) -> Result<(), ApiError> {

@@ -9,7 +9,7 @@ use evener_core::{
 };
 use futures::future::BoxFuture;
 
-use super::{Answers, BorrowedEvent, Engine, Page, PageSize, Reply, Request};
+use super::{Answers, BorrowedEvent, ClusterReport, Engine, Page, PageSize, Reply, Request};
 use crate::{
     codes,
     error::ApiError,
@@ -70,6 +70,10 @@ impl Answers for EngineCell {
         size: PageSize,
     ) -> BoxFuture<'r, Result<Page<PackedEvents>, ApiError>> {
         self.engine().map_or_else(starting, |engine| engine.packed_page(request, size))
+    }
+
+    fn cluster_report(&self) -> BoxFuture<'_, Result<ClusterReport, ApiError>> {
+        self.engine().map_or_else(starting, Answers::cluster_report)
     }
 
     fn check_follows_log(&self) -> Result<(), ApiError> {

@@ -65,9 +65,10 @@ pub use operations::{OPERATIONS_PAGE, OPERATIONS_PAGE_MAX};
 #[doc(hidden)]
 pub use read::PageSize;
 pub use reply::{
-    Attempt, BackupPart, BusySequence, Cluster, ComponentName, Context, Cut, DeadLetter, Disk, EditedPayload, Letter,
-    Member, Note, Operation, OperationState, Page, Processor, Replay, Reply, Room, SavedSnapshot, Segment, SetAside,
-    StateHash, Status, Subject, Tracked, Unowned, Used, VerifiedChunk, VerifiedFiles, WantedBy,
+    Attempt, BackupPart, BusySequence, Cluster, ClusterReport, ComponentName, Context, Cut, DeadLetter, Disk,
+    EditedPayload, Letter, Member, Note, Operation, OperationState, Page, Processor, Replay, Reply, Room,
+    SavedSnapshot, Segment, SetAside, StateHash, Status, Subject, Tracked, Unowned, Used, VerifiedChunk, VerifiedFiles,
+    WantedBy,
 };
 pub use request::{BackupRequest, Change, Consistency, OperationFilter, Read, Request};
 pub(crate) use system_events::report as report_system_events;
@@ -119,6 +120,17 @@ pub trait Answers: Send + Sync + 'static {
             match self.call_ref(request).await? {
                 Reply::Page(page) => Ok(page.pack()),
                 _ => Err(no_read()),
+            }
+        })
+    }
+
+    /// Answers [`Request::ClusterStatus`] with the versions of the members.
+    #[doc(hidden)]
+    fn cluster_report(&self) -> BoxFuture<'_, Result<ClusterReport, ApiError>> {
+        Box::pin(async move {
+            match self.call(Request::ClusterStatus).await? {
+                Reply::Cluster(status) => Ok(ClusterReport { status: *status, versions: [].into() }),
+                _ => Err(ApiError::new(&codes::BUG, "the request is not answered with the status of the cluster")),
             }
         })
     }

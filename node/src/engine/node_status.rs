@@ -12,7 +12,7 @@ use evener_core::{
     version,
 };
 
-use super::{Cluster, Context, Disk, Member, StateHash, Status, Unowned, leader, local::Engine, votes};
+use super::{Cluster, ClusterReport, Context, Disk, Member, StateHash, Status, Unowned, leader, local::Engine, votes};
 use crate::{
     describe::time_text,
     status::{SegmentsWanted, StatusBoard},
@@ -29,7 +29,7 @@ pub(super) fn status(engine: &Engine) -> Status {
         clock_ahead_ms: status.clock_ahead_ms,
         log_ahead_ms: u64::try_from(status.log_ahead.as_millis()).unwrap_or(u64::MAX),
         node: status.name,
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: crate::VERSION.to_owned(),
         uptime_s: engine.uptime().as_secs(),
         role: role_word(status.role, leader.is_some()).to_owned(),
         term: status.leadership.term.0,
@@ -72,7 +72,7 @@ fn role_word(role: Role, led: bool) -> &'static str {
 }
 
 /// Returns the status of the cluster as this node sees it.
-pub(super) async fn cluster(engine: &Engine) -> Cluster {
+pub(super) async fn cluster(engine: &Engine) -> ClusterReport {
     let reported = engine.status_of(|_, _| true).await;
     let status = engine.cluster().status();
     let voters = status.voters.len();
@@ -113,7 +113,9 @@ pub(super) async fn cluster(engine: &Engine) -> Cluster {
             segments_max: session.and_then(Session::segments_max),
         }
     });
-    Cluster {
+    let versions = reported.values().map(|other| (other.node.clone(), other.version.clone()));
+    let versions = versions.chain([(status.name.clone(), crate::VERSION.to_owned())]).collect();
+    let status = Cluster {
         cluster: status.cluster.to_string(),
         leader: leader.map(|leader| state.name_of(leader)),
         head: state.head(ContextId::DEFAULT).0,
@@ -123,7 +125,8 @@ pub(super) async fn cluster(engine: &Engine) -> Cluster {
         members: members.collect(),
         unowned: unowned(&state),
         limits: state.limits,
-    }
+    };
+    ClusterReport { status, versions }
 }
 
 /// Lists the contexts by name.

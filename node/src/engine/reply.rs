@@ -19,9 +19,11 @@ use crate::{
 };
 
 mod backup;
+mod cluster_report;
 mod sequences;
 
 pub use backup::{BackupPart, Cut, VerifiedChunk, VerifiedFiles};
+pub use cluster_report::ClusterReport;
 pub use sequences::{Attempt, BusySequence, ComponentName, DeadLetter, EditedPayload, Letter};
 
 /// A reply to a request.

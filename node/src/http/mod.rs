@@ -26,7 +26,7 @@ use axum::{
     Extension, Router,
     extract::{RawPathParams, RawQuery, Request, State, rejection::RawPathParamsRejection},
     http::{HeaderMap, Method, Uri},
-    response::Response,
+    response::{IntoResponse, Response},
     routing::{MethodFilter, MethodRouter, get, on},
 };
 use evener_core::append::{self, Appended};
@@ -165,6 +165,10 @@ async fn answered(
         Verb::AppendMany => stream::append_many(&api, &parts.headers, &call).await,
         Verb::Read | Verb::ReadBy => stream::read(&api, call.parse(verb)?).await,
         Verb::Tail => stream::tail(&api, call.parse(verb)?, &parts.headers).await,
+        Verb::ClusterStatus => {
+            call.parse(verb)?;
+            Ok(axum::Json(api.answers.cluster_report().await?).into_response())
+        }
         _ => api.answers.call(call.parse(verb)?.asked_by(principal)).await.map(|answer| reply(verb, &answer)),
     }
 }

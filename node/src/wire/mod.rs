@@ -27,6 +27,7 @@ use crate::{
     error::ApiError,
 };
 
+pub(crate) use reply::read as read_answer;
 pub use reply::{appended_line, decode, encode};
 
 /// A request in its HTTP encoding.

@@ -81,7 +81,8 @@ fn appended_answer(line: &[u8]) -> Result<Result<Appended, ApiError>, ApiError> 
     }
 }
 
-fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+/// Parses an answer in JSON.
+pub(crate) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     serde_json::from_slice(body).map_err(|error| not_evener(&error.to_string()))
 }
 

@@ -6,6 +6,7 @@ mod backup;
 mod bad_changes;
 mod bad_input;
 mod benchmarks;
+mod build_version;
 mod checkpoint;
 mod commands;
 mod conditions;

@@ -15,7 +15,7 @@ use super::{
 use evener::{
     client::Client,
     codes,
-    engine::{Answers, Cluster, Member, Reply, Request, Unowned, What},
+    engine::{Answers, ClusterReport, Member, Unowned, What},
     error::ApiError,
     settings::Address,
     storage::{Comparison, Difference, compare},
@@ -90,12 +90,8 @@ impl Command {
     }
 }
 
-fn read_status(server: &Server) -> Result<Cluster, ApiError> {
-    let Reply::Cluster(cluster) = server.ask("failed to read the status of the cluster", Request::ClusterStatus)?
-    else {
-        unreachable!("a cluster status request is answered with the cluster status");
-    };
-    Ok(*cluster)
+fn read_status(server: &Server) -> Result<ClusterReport, ApiError> {
+    block_on(server.client()?.cluster_report()).map_err(|error| error.doing("failed to read the status of the cluster"))
 }
 
 fn status(server: &Server) -> Result<(), ApiError> {
@@ -104,7 +100,7 @@ fn status(server: &Server) -> Result<(), ApiError> {
 }
 
 fn limits(server: &Server) -> Result<(), ApiError> {
-    let limits = read_status(server)?.limits;
+    let limits = read_status(server)?.status.limits;
     server.format().show(&limits, || {
         let rows = limits.rows().zip(Limits::DEFAULT.rows()).map(|((limit, value, least, most), (_, default, ..))| {
             [limit.name().to_owned(), value.to_string(), default.to_string(), format!("{least} to {most}")]
@@ -114,7 +110,7 @@ fn limits(server: &Server) -> Result<(), ApiError> {
 }
 
 fn verify(server: &Server) -> Result<(), ApiError> {
-    let cluster = read_status(server)?;
+    let cluster = read_status(server)?.status;
     let clients = cluster.members.iter().map(|member| Ok((member.name.clone(), Client::connect(&member.http)?)));
     let clients = clients.collect::<Result<Vec<_>, ApiError>>()?;
     let nodes: Vec<_> = clients.iter().map(|(name, client)| (name.clone(), client as &dyn Answers)).collect();
@@ -156,7 +152,8 @@ fn verified(found: &Comparison) -> String {
     wrapped(&(lines.join("\n") + "\n"))
 }
 
-fn text(cluster: &Cluster) -> String {
+fn text(report: &ClusterReport) -> String {
+    let cluster = &report.status;
     let rows = cluster.members.iter().map(|member| {
         [
             member.name.clone(),
@@ -170,9 +167,10 @@ fn text(cluster: &Cluster) -> String {
             // Without the scheme, which `--server` does not need.
             member.http.trim_start_matches("http://").to_owned(),
             member.peer.clone(),
+            maybe(report.versions.get(&member.name)),
         ]
     });
-    let members = table(["name", "state", "role", "segments", "applied", "clients", "peers"], rows);
+    let members = table(["name", "state", "role", "segments", "applied", "clients", "peers", "version"], rows);
     let leader = maybe(cluster.leader.as_ref());
     let (id, head, all) = (&cluster.cluster, count(cluster.head), cluster.members.len());
     let (voters, may_lose) = (cluster.voters, cluster.may_lose);

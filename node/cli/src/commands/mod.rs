@@ -55,7 +55,7 @@ pub(crate) use output::Format;
 
 /// An event store and event processor in one
 #[derive(Debug, Parser)]
-#[command(name = "evener", version, after_help = exit_codes(), max_term_width = 110)]
+#[command(name = "evener", version = evener::VERSION, after_help = exit_codes(), max_term_width = 110)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     command: Command,
