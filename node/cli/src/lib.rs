@@ -1,6 +1,8 @@
 //! The command line of Evener. It uses the public client API, and is a crate of its own so that programs that embed a
 //! node do not compile it.
 
+#[doc(hidden)]
+pub use commands::command;
 pub use commands::main;
 #[doc(hidden)]
 pub use harness::ReservedPort;

@@ -8,6 +8,7 @@ mod docs;
 mod documents;
 mod generated;
 mod layers;
+mod reference;
 mod rules;
 mod source;
 

@@ -122,6 +122,12 @@ enum Command {
     Why(not_yet::Args),
 }
 
+/// Returns the description of all commands, from which the reference is generated.
+#[must_use]
+pub fn command() -> clap::Command {
+    usage::command()
+}
+
 /// Runs the command that this process was started with.
 pub fn main() -> ExitCode {
     let matches = match usage::command().try_get_matches() {
