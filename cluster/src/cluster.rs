@@ -329,7 +329,7 @@ impl Cluster {
         let names = |nodes: BTreeSet<NodeId>| nodes.iter().map(name).collect::<Vec<_>>().join(", ");
         let accept = "stop the other nodes, run `evener accept-loss DIR` on each, and start them again";
         Some(match self.consensus.guard().objection_to_all()? {
-            Unanswered(voters) => format!("it does not vote until more voters have answered: {}", names(voters)),
+            Unanswered(voters) => format!("it does not vote until more members have answered: {}", names(voters)),
             Unheard(voters) => format!(
                 "a crash destroyed the end of its log, so it does not vote until it has heard from {}, where \
                  acknowledged events may have their only copy; start those voters; if one is lost for good, {accept}",
@@ -339,6 +339,11 @@ impl Cluster {
                 "a crash destroyed the end of its log, and {} has shown entries that no voter which answers has; start \
                  that voter; if it is lost for good, {accept}",
                 name(&voter)
+            ),
+            LacksCommitted(index, member) if !raft_status.voters.contains(&member) => format!(
+                "the learner {0} knows that entry {index} was committed, and no voter that answers has it; start the \
+                 voters that are down; if none has it, stop all nodes and run `evener restore` on the directory of {0}",
+                name(&member)
             ),
             LacksCommitted(index, member) => format!(
                 "{} knows that entry {index} was committed, and no voter that answers has it; start the voters that \

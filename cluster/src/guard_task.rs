@@ -36,6 +36,7 @@ pub(crate) async fn run(node: Cluster, held: Held) {
             () = sleep_until(next_round) => {
                 if guard.is_closed() {
                     update(&node, &mut logged).await;
+                    node.consensus.apply_guard();
                 }
                 for member in to_ask(&node).into_iter().filter(|member| asking.insert(*member)) {
                     let node = &node;

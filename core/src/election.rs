@@ -31,6 +31,12 @@ pub struct Standing {
 }
 
 impl Standing {
+    /// Returns whether this member, whose id is `me`, would win an election alone although it may not campaign.
+    #[must_use]
+    pub fn must_not_elect_itself(&self, me: NodeId) -> bool {
+        !self.may_campaign && is_quorum(&self.quorums, |voter| voter == me)
+    }
+
     /// Returns whether a node is a voter according to this member's log.
     #[must_use]
     pub fn has_voter(&self, node: NodeId) -> bool {

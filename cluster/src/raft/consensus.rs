@@ -245,12 +245,23 @@ impl Consensus {
         let consensus = Self { raft, me, seed, network, polling, journal, diverged: Arc::default() };
         let own = consensus.standing();
         consensus.guard().update(|rule| rule.on_answer(me, Some(own)));
+        let members = consensus.status().raft_members.into_keys().collect();
+        consensus.guard().update(|rule| rule.on_members(members));
+        consensus.apply_guard();
         Ok(consensus)
     }
 
     /// Returns the guard of this node's votes.
     pub(crate) const fn guard(&self) -> &Guard {
         &self.network.guard
+    }
+
+    /// Turns Raft's election timer on or off, and returns whether it is on. The only voter elects itself without a
+    /// request that the guard could refuse.
+    pub(crate) fn apply_guard(&self) -> bool {
+        let may_elect = !self.standing().must_not_elect_itself(self.me);
+        self.raft.runtime_config().elect(may_elect);
+        may_elect
     }
 
     /// Returns this node's standing in an election. Unlike the status, it is current while Raft waits for the disk.
@@ -415,7 +426,9 @@ impl Consensus {
             self.network.peers.clone().request(voter, ConnectionClass::Urgent, Call::Transfer, request.clone())
         });
         let _ = timeout(within, join_all(asked)).await;
-        let _ = self.raft.trigger().elect(true).await;
+        if self.apply_guard() {
+            let _ = self.raft.trigger().elect(true).await;
+        }
     }
 
     /// Answers a peer's request to this Raft.
@@ -506,6 +519,8 @@ fn openraft_config(settings: &Settings) -> Result<openraft::Config, openraft::Co
         // Applies together with the limit in bytes on the entries read for one message.
         max_payload_entries: 1024,
         broadcast_submitted_on_append: Some(true),
+        // Until the guard allows it.
+        enable_elect: false,
         enable_pre_vote: Some(true),
         allow_log_reversion: Some(false),
         enable_leader_restore: Some(false),

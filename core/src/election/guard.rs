@@ -5,6 +5,7 @@
 //!
 //! - Its directory may be an older copy, which only the other members can tell. It waits until a majority of the
 //!   voters has answered, and during a grace period for the rest. A restart of a cluster thus needs only a majority.
+//!   The only voter gives that period to the learners.
 //! - It elects no log that is behind that of a voter which answers, or that ends before an entry which any member knows
 //!   to be committed.
 //! - If it has cut off the end of its log, an acknowledged entry may survive on just one other voter. It then elects
@@ -30,13 +31,15 @@ pub struct VoteGuard {
     silent: BTreeSet<NodeId>,
     /// The members whose processes have exited, and with them what they knew about this node.
     exited: BTreeSet<NodeId>,
+    /// The members according to this node's log, voters and learners.
+    members: BTreeSet<NodeId>,
     is_grace_over: bool,
 }
 
 /// Why a node does not vote for a candidate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Objection {
-    /// These voters have not said whether this node's directory is an older copy.
+    /// These members have not said whether this node's directory is an older copy.
     Unanswered(BTreeSet<NodeId>),
     /// This node has lost the end of its log, and these voters may have the only copy of it.
     Unheard(BTreeSet<NodeId>),
@@ -53,8 +56,8 @@ impl VoteGuard {
     pub fn new(me: NodeId, own: Standing, has_lost_tail: bool) -> Self {
         let lost_term = has_lost_tail.then_some(own.vote.0);
         let answers = BTreeMap::from([(me, Some(own))]);
-        let (ends, silent, exited) = Default::default();
-        Self { me, lost_term, answers, ends, silent, exited, is_grace_over: false }
+        let (ends, silent, exited, members) = Default::default();
+        Self { me, lost_term, answers, ends, silent, exited, members, is_grace_over: false }
     }
 
     /// Records the answer of a member that has not found this node's directory to be an older copy.
@@ -64,6 +67,11 @@ impl VoteGuard {
         }
         self.answers.insert(member, standing);
         self.silent.remove(&member);
+    }
+
+    /// Records the members according to the log that this node has started with.
+    pub fn on_members(&mut self, members: BTreeSet<NodeId>) {
+        self.members = members;
     }
 
     /// Records that a member has not answered.
@@ -121,6 +129,9 @@ impl VoteGuard {
             return Some(Objection::Unanswered([candidate].into()));
         }
         let mut missing = self.other_voters();
+        if missing.is_empty() {
+            missing.clone_from(&self.members);
+        }
         missing.retain(|voter| !self.answers.contains_key(voter));
         let has_quorum = is_quorum(&newest.quorums, |voter| !missing.contains(&voter));
         let is_enough = has_quorum && (self.is_grace_over || missing.is_subset(&self.exited));

@@ -156,3 +156,33 @@ async fn p8_a_young_founder_repairs_its_log_from_the_members_that_it_last_had() 
     cluster.settle().await;
     cluster.assert_whole(1, 1).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn p1_a_copy_from_when_the_founder_was_the_only_voter_does_not_lead_alone() {
+    let mut cluster = TestCluster::configured(11, 2, young).await;
+    pass(Duration::from_secs(1)).await;
+    let older = cluster.disks[&1].image();
+    cluster.join(3).await.unwrap();
+    cluster.settle().await;
+    cluster.append(1, 0).await.unwrap();
+    pass(Duration::from_secs(2)).await;
+    for nth in [3, 2, 1] {
+        cluster.kill(nth).await;
+    }
+    cluster.disks.insert(1, disk_of(older));
+    cluster.revive(2).await;
+    cluster.revive(1).await;
+    cluster.until("a node leads", |cluster| cluster.leader().is_some()).await;
+    assert_eq!(cluster.leader(), Some(2));
+    assert_eq!(cluster.append(2, 1).await.unwrap(), Position(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_voter_restarts_without_its_learner() {
+    let mut cluster = TestCluster::configured(12, 2, young).await;
+    cluster.kill(1).await;
+    cluster.net.partition(&["n1"], &["n2"]);
+    cluster.revive(1).await;
+    cluster.until("it leads", |cluster| cluster.leader() == Some(1)).await;
+    assert_eq!(cluster.append(1, 0).await.unwrap(), Position(0));
+}

@@ -192,3 +192,22 @@ async fn p8_the_only_node_does_not_drop_synced_entries_unless_an_operator_accept
     cluster.settle().await;
     assert!((1..EVENTS).contains(&cluster.append(1, 100).await.unwrap().0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn p1_the_only_voter_does_not_reuse_the_positions_of_events_that_its_learner_has() {
+    for is_slow in [false, true] {
+        let mut cluster = TestCluster::configured(6, 2, one_chunk).await;
+        let garblings = cluster.append_at_risk(&[1], false).await;
+        cluster.cut_power(&[1], garblings).await;
+        if is_slow {
+            cluster.net.partition(&["n1"], &["n2"]);
+        }
+        cluster.revive(1).await;
+        pass(Duration::from_secs(1)).await;
+        cluster.net.heal();
+        pass(Duration::from_secs(30)).await;
+        assert_eq!((cluster.leader(), cluster.nodes[&2].status().stopped), (None, None));
+        let why = cluster.nodes[&1].withheld_vote().unwrap();
+        assert!(why.contains("`evener restore` on the directory of n2"), "{why}");
+    }
+}
