@@ -145,6 +145,10 @@ impl StartingNode<'_> {
         };
         let (members, tail) = (self.members(), GarbledTail::find(&**self.disk, self.identity.chunk_bytes, &damage)?);
         if members.is_empty() {
+            if let Some(footer) = tail.filter(|tail| !tail.has_frames()) {
+                tracing::warn!(file = damage.file, "the footer of a chunk is garbled; rebuilding it from the entries");
+                return Ok(footer.cut(&**self.disk)?);
+            }
             let found = if tail.is_some() { format!("{}; {GARBLED}", damage.found) } else { damage.found };
             return Err(OpenError::from(Damage { found, ..damage }).into());
         }

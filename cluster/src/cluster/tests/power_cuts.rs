@@ -108,10 +108,10 @@ async fn p1_a_power_cut_that_garbles_a_majority_needs_no_operator_and_loses_noth
 /// All nodes seal a chunk at about the same time, when the next one has begun.
 #[tokio::test(start_paused = true)]
 async fn p1_a_power_cut_while_a_majority_seals_a_chunk_needs_no_operator() {
-    for before_footer in [0, 20] {
-        let mut cluster = TestCluster::configured(5, 3, |config| config.checkpoint = Default::default()).await;
+    for (count, before_footer) in [(3, 0), (3, 20), (1, 0)] {
+        let mut cluster = TestCluster::configured(5, count, |config| config.checkpoint = Default::default()).await;
         pass(Duration::from_secs(2)).await;
-        let watermarks = [1, 2, 3].map(|nth| (nth, cluster.disks[&nth].image()));
+        let watermarks: Vec<_> = (1..=count).map(|nth| (nth, cluster.disks[&nth].image())).collect();
         let mut events = 0;
         while cluster.nodes[&1].journal.chunks().len() < 2 {
             cluster.append(1, events.into()).await.unwrap();
@@ -128,10 +128,10 @@ async fn p1_a_power_cut_while_a_majority_seals_a_chunk_needs_no_operator() {
             let older = Op::Write { file: "watermark".into(), offset: 0, bytes };
             cluster.disks[&nth].perform(garble.into_iter().chain([older]).collect()).unwrap();
         }
-        let configs = [1, 2, 3].map(|nth| cluster.config(nth));
+        let configs: Vec<_> = (1..=count).map(|nth| cluster.config(nth)).collect();
         cluster.start_together(configs).await;
         cluster.settle().await;
-        for nth in 1..=3 {
+        for nth in 1..=count {
             cluster.assert_whole(nth, events).await;
         }
     }
