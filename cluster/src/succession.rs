@@ -26,7 +26,8 @@ pub(crate) async fn replace_leader(node: &Cluster, former: NodeId) {
         now.term > term && now.leader.is_some()
     };
     while begun.elapsed() < raft.election_max * 2 {
-        let survey = survey(node, former).await;
+        let mut survey = survey(node, former).await;
+        succession.complete(&mut survey, &node.consensus.candidacies());
         let own = node.consensus.standing();
         // A vote that was cast after the survey began makes it stale.
         let is_current = survey[&node.me()].as_ref().is_some_and(|surveyed| surveyed.vote == own.vote);

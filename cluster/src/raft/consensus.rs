@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use evener_core::{
     command::Outcome,
-    election::Standing,
+    election::{Standing, succession::Candidacies},
     id::{LogIndex, NodeId, Term},
 };
 use evener_store::journal::Journal;
@@ -23,11 +23,12 @@ use openraft::{
     raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest},
     type_config::alias::{OneshotReceiverOf, WatchReceiverOf},
 };
+use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 
 use super::{
     contradiction::{contradicted_entry, is_second_leader},
-    guard::Guard,
+    guard::{Guard, candidate_of},
     layout::{Appended, Layout},
     log::{Log, vote_of},
     machine::Machine,
@@ -214,6 +215,7 @@ pub(crate) struct Consensus {
     journal: Journal,
     /// The committed entry that a leader has contradicted.
     diverged: Arc<watch::Sender<Option<LogIndex>>>,
+    candidacies: Arc<Mutex<Candidacies>>,
 }
 
 impl Consensus {
@@ -242,7 +244,8 @@ impl Consensus {
         // Until the core runs, the status has no members.
         let running = raft.with_raft_state(|_| ()).await;
         running.map_err(|fatal| format!("failed to start consensus: {}", describe(&fatal)))?;
-        let consensus = Self { raft, me, seed, network, polling, journal, diverged: Arc::default() };
+        let consensus =
+            Self { raft, me, seed, network, polling, journal, diverged: Arc::default(), candidacies: Arc::default() };
         let own = consensus.standing();
         consensus.guard().update(|rule| rule.on_answer(me, Some(own)));
         let members = consensus.status().raft_members.into_keys().collect();
@@ -275,6 +278,11 @@ impl Consensus {
             has_lost_tail: self.guard().lost_tail().is_some(),
             may_campaign: self.guard().objection(self.me, end).is_none(),
         }
+    }
+
+    /// Returns the last campaign in which each member has asked for this node's vote.
+    pub(crate) fn candidacies(&self) -> Candidacies {
+        self.candidacies.lock().clone()
     }
 
     /// Returns the term of the last vote that is synced.
@@ -442,6 +450,10 @@ impl Consensus {
             }
             Call::Vote | Call::PreVote => {
                 let request = VoteRequest::<Types>::from_bytes(bytes).map_err(io::Error::other)?;
+                if matches!(call, Call::Vote) {
+                    let (candidate, end) = candidate_of(&request);
+                    self.candidacies.lock().insert(candidate, (Term(request.vote.leader_id.term), end));
+                }
                 self.guard().admit(&request).await?;
                 let answer = match call {
                     Call::Vote => self.raft.vote(request).await,

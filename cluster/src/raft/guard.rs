@@ -76,8 +76,7 @@ impl Guard {
 
     /// Waits briefly until nothing stands against a vote for the candidate of a request.
     pub(super) async fn admit(&self, request: &VoteRequest<Types>) -> io::Result<()> {
-        let candidate = NodeId(request.vote.leader_id.voted_for);
-        let end = request.last_log_id.map(|id| (Term(id.leader_id.term), LogIndex(id.index)));
+        let (candidate, end) = candidate_of(request);
         self.update(|rule| rule.on_log(candidate, end));
         let mut changes = self.0.subscribe();
         let admits =
@@ -85,4 +84,10 @@ impl Guard {
         let is_admitted = timeout(ADMIT_WAIT, changes.wait_for(admits)).await.is_ok();
         if is_admitted { Ok(()) } else { Err(io::Error::other("this node has started, and does not vote for it yet")) }
     }
+}
+
+/// Returns the candidate of a request, and the end of its log.
+pub(super) fn candidate_of(request: &VoteRequest<Types>) -> (NodeId, LogEnd) {
+    let end = request.last_log_id.map(|id| (Term(id.leader_id.term), LogIndex(id.index)));
+    (NodeId(request.vote.leader_id.voted_for), end)
 }

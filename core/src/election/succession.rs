@@ -7,12 +7,15 @@
 use alloc::collections::BTreeMap;
 use core::{cmp::Reverse, time::Duration};
 
-use super::{Standing, is_quorum};
+use super::{LogEnd, Standing, is_quorum};
 use crate::id::{NodeId, Term};
 
 /// The answers of the voters that could be reached, this node among them. A member of an older version answers without
 /// a standing.
 pub type Survey = BTreeMap<NodeId, Option<Standing>>;
+
+/// The term and the log end of each member's last request for this node's vote.
+pub type Candidacies = BTreeMap<NodeId, (Term, LogEnd)>;
 
 /// One voter's part in replacing a leader.
 #[derive(Clone, Debug)]
@@ -49,6 +52,18 @@ impl Succession {
     #[must_use]
     pub const fn new(me: NodeId, former: (Term, NodeId), patience: Duration) -> Self {
         Self { me, former, patience, phase: Phase::Watching }
+    }
+
+    /// Infers the standings of older members from their campaigns. Otherwise a member that has voted for itself would
+    /// seem able to vote for this node in the same term.
+    pub fn complete(&self, survey: &mut Survey, candidacies: &Candidacies) {
+        let Some(Some(own)) = survey.get(&self.me).cloned() else { return };
+        for (&candidate, &(term, end)) in candidacies.iter().filter(|(_, (term, _))| *term > self.former.0) {
+            if let Some(answer @ None) = survey.get_mut(&candidate) {
+                let (vote, quorums) = ((term, candidate), own.quorums.clone());
+                *answer = Some(Standing { end, vote, quorums, may_campaign: true, ..Standing::default() });
+            }
+        }
     }
 
     /// Decides on a survey that has ended at `now`, the time since the leader was lost.
@@ -158,6 +173,18 @@ mod tests {
         assert_eq!(steps(3, &survey, LONG), [Step::Campaign; 2]);
         change(&mut survey, 3).vote = (Term(3), NodeId(3));
         assert_eq!(steps(3, &survey, LONG), [Step::Wait; 2]);
+    }
+
+    #[test]
+    fn a_term_that_an_older_member_has_spent_is_followed_by_another_at_once() {
+        for (own_term, step) in [(2, Step::Campaign), (3, Step::Wait)] {
+            let mut survey = survey([10, 11]);
+            let older = survey.insert(NodeId(2), None).flatten().unwrap();
+            change(&mut survey, 3).vote = (Term(own_term), NodeId(3));
+            let mut succession = Succession::new(NodeId(3), (Term(1), NodeId(1)), PATIENCE);
+            succession.complete(&mut survey, &[(NodeId(2), (Term(2), older.end))].into());
+            assert_eq!(succession.step(Duration::ZERO, &survey), step);
+        }
     }
 
     #[test]
