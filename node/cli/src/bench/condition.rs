@@ -143,7 +143,8 @@ async fn write(node: Node, load: Load, conditions: Conditions, writer: usize, ap
         };
         match append.await {
             Ok(appended) => marker = appended.next,
-            Err(error) if error.is(&codes::OVERLOADED) || error.message.contains("condition_probes_max") => continue,
+            // The criteria are sized to fit, so the limit that a search can exceed is `condition_probes_max`.
+            Err(error) if error.is(&codes::OVERLOADED) || error.is(&codes::LIMIT) => continue,
             Err(error) => return error,
         }
         appends.fetch_add(1, Relaxed);
