@@ -1,7 +1,7 @@
 //! All error codes, each with its class, HTTP status, hint, and page for `evener explain`.
 //!
-//! A code never gets a second meaning; EV0309 and EV0513 are retired. EV01 requests, EV02 events, EV03
-//! processors, EV04 the cluster, EV05 settings and start, EV06 the command line, EV07 access, EV09 the rest.
+//! A code is never reused; EV0309 and EV0513 are retired. EV01 requests, EV02 events, EV03 processors, EV04 the
+//! cluster, EV05 settings and start, EV06 the command line, EV07 access, EV09 the rest.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +25,7 @@ pub struct Code {
 }
 
 impl Code {
-    /// Returns the exit status of the command line for it.
+    /// Returns the exit status of the command line for this code.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self.id {
@@ -136,13 +136,13 @@ codes! {
          the place in the text. Unknown fields are refused, so that a misspelt one is not silently ignored.";
     BAD_QUERY = "EV0101" Invalid 400 "a parameter of a request is unknown or malformed",
         "correct the parameter; GET /openapi.json lists them",
-        "Parameters follow the `?` of the address, percent-encoded. Lists (`types`, `tags`) are joined by \
-         commas after their values have been encoded, so that a value may contain a comma.";
+        "Parameters follow the `?` in the URL, percent-encoded. Lists (`types`, `tags`) are joined by commas after \
+         their values have been encoded, so that a value may contain a comma.";
     BODY_TOO_LARGE = "EV0102" Invalid 413 "the body of a request is larger than the server accepts",
         "send fewer events in one request, and large payloads by reference",
-        "The length is checked before anything is read. One event may have 1,000,000 bytes (`event_bytes_max`), \
-         as may all events of an append together (`append_bytes_max`); its JSON may have up to 4 MiB, a batch of \
-         appends 16 MiB.";
+        "The length is checked before anything is read. One event may be up to 1,000,000 bytes (`event_bytes_max`), as \
+         may all events of an append together (`append_bytes_max`); the JSON of an append may be up to 4 MiB, and that \
+         of a batch of appends up to 16 MiB.";
     NO_SUCH_ROUTE = "EV0103" Invalid 404 "there is no such route",
         "see GET /openapi.json for all routes",
         "The server has no such route: the path may be misspelt, or belong to a newer version than the \
@@ -158,35 +158,35 @@ codes! {
     LIMIT = "EV0106" Invalid 413 "a request exceeds a limit",
         "make the request smaller; `evener cluster status -o json` (GET /status/cluster) shows the limits",
         "Limits are the same on all nodes and are part of the replicated state; `conditions_bytes_max` (65,536 bytes \
-         of all criteria of one request together) is the same for every cluster. The message names the limit, what it \
-         allows and what the request has. Nothing is stored.";
+         for all criteria of one request combined) is the same for every cluster. The message names the limit, its \
+         value and the amount requested. Nothing is stored.";
     UNKNOWN_CONTEXT = "EV0107" Invalid 404 "there is no such context",
         "`evener context list` shows the contexts, and `evener context create NAME` creates one",
-        "A context is an event store with positions, streams and event ids of its own. Every cluster has `default`, \
-         for requests that name none, and `system`, for what Evener itself reports.";
+        "A context is an event store with its own positions, streams and event ids. Every cluster has `default`, for \
+         requests that name none, and `system`, for what Evener itself reports.";
     BODY_TOO_SLOW = "EV0108" Invalid 408 "the body of a request arrives too slowly",
         "send the body without pauses, or split it into smaller requests",
         "An incomplete body occupies memory and a connection. The request is refused after ten seconds without a byte, \
          or if it stays below 64 KiB per second for long. Nothing was changed.";
     MEDIA_TYPE = "EV0109" Invalid 415 "the body of a request has an unsupported media type",
-        "send application/cloudevents+json, application/cloudevents-batch+json, or the attributes as headers ce-…",
+        "send application/cloudevents+json, application/cloudevents-batch+json, or the attributes as ce-… headers",
         "CloudEvents can be sent over HTTP in three modes: structured (one event as JSON), batch (an array of them), \
-         and binary (the attributes in headers `ce-…`, the data as the body, in any format). Events themselves are \
+         and binary (the attributes in `ce-…` headers, the data as the body, in any format). Events themselves are \
          accepted in JSON only, not in Avro, Protobuf or XML.";
 
     CONDITION = "EV0200" Conflict 409 "a condition of an append does not hold",
         "read again from the marker, decide again, and append with the new marker",
         "An event that matches the condition's criteria is at or after its marker: another client appended first. The \
-         answer has the position and type of the last such event. Nothing is stored.";
-    REVISION = "EV0201" Conflict 409 "a stream is at another revision than expected",
+         answer includes the position and type of the last such event. Nothing is stored.";
+    REVISION = "EV0201" Conflict 409 "a stream is not at the expected revision",
         "read the stream again, decide again, and append with its new revision",
         "The stream is not at the revision that the append expects (`expect`). Nothing is stored.";
     PARTLY_STORED = "EV0202" Conflict 409 "some of an append's events are already stored, the others are not",
-        "send the other events without them, or exactly the previous append; `evener import` does so automatically",
+        "send only the new events, or repeat the previous append exactly; `evener import` does so automatically",
         "Event ids are unique for all time (P3). An append that is sent again gets the same answer. Here only some \
          of its events exist, so it is a different append. The answer lists their ids and positions.";
     OTHER_CONTENT = "EV0203" Conflict 409 "an event with this id but different content is already stored",
-        "use a new id for the event; the message has the position of the stored one",
+        "use a new id for the event; the message gives the position of the stored one",
         "Event ids are unique for all time (P3). An event is identified by its id together with its source, both \
          compared byte by byte: the same id from two sources means two events, as do two ids that differ in case.";
     CHECK_TOO_OLD = "EV0204" Overloaded 503 "an append waited too long for its conditions to be checked",
@@ -203,31 +203,30 @@ codes! {
         "A condition fails if an event that matches is at or after its marker. With a marker beyond the head \
          it would never fail, and no read can have returned one: it is from another cluster or context, or mistyped. \
          The node catches up with the leader before it refuses. Nothing is stored.";
-    TRACKED = "EV0207" Conflict 409 "this position of a source was processed before",
+    TRACKED = "EV0207" Conflict 409 "this source position has already been processed",
         "read the recorded position (`evener tracking SOURCE`) and continue after it",
-        "An append can record the position up to which its sender has processed a source of its own. The position must \
-         grow, so that a restarted program, or two programs at a time, process no part of the source twice. Nothing is \
-         stored. An append without events has no ids, so it also gets this error if an earlier attempt of it has \
-         recorded the position.";
+        "An append can record the position up to which its sender has processed an external source. The position must \
+         increase, so that no part of the source is processed twice, whether by a restarted program or by two \
+         concurrent ones. Nothing is stored. An append without events has no ids, so it also gets this error if an \
+         earlier attempt already recorded the position.";
     BAD_SNAPSHOT = "EV0208" Invalid 400 "a snapshot is incomplete or does not match its stream",
         "save it with the `position` of the last event of the stream that it includes, as a read returned it",
-        "A snapshot is what was derived from the events of a stream, up to one of them. It needs the stream, a name \
-         that includes the version of its data (`account.v1`), the position of the last event that it includes, and \
-         data that is not null. Later reads continue after this event, so it must belong to the stream. Nothing is \
-         stored.";
+        "A snapshot is the state derived from a stream up to a given event. It needs the stream, a name that includes \
+         the version of its data (`account.v1`), the position of the last event that it includes, and data that is not \
+         null. Later reads continue after this event, so it must belong to the stream. Nothing is stored.";
 
     UNDECODABLE = "EV0209" Invalid 500 "a stored event cannot be decoded as its type",
         "make the type accept it, for example with `#[serde(default)]` on a new field, and start the program again",
-        "An aggregate is derived from all events of its types, also from old ones. The payload of one of them does not \
-         match the type in this program. Give events with another meaning a new name, such as `account.credited.v2`, \
-         and keep the previous variant.";
+        "An aggregate is derived from all events of its types, including old ones. The payload of one of them does not \
+         match the type in this program. If the meaning of an event changes, give it a new name, such as \
+         `account.credited.v2`, and keep the previous variant.";
 
     UNKNOWN_PROCESSOR = "EV0300" Invalid 404 "there is no such processor",
         "`evener processor list` (GET /processors) lists the existing ones",
         "A processor is identified by the name it was created with, on all nodes; case matters. It may have been \
          deleted, or never created on this cluster: check that the server (`--server`) belongs to the right one.";
     EXISTS = "EV0301" Conflict 409 "it already exists with a different definition",
-        "choose another name; a processor is changed with `evener processor edit`, and keeps its progress",
+        "choose another name; to change a processor, use `evener processor edit`, which keeps its progress",
         "Creating something again with the same definition is not an error. The sequencing policy, which decides which \
          segment an event belongs to, never changes silently. A processor that is deleted and created again handles \
          all events again.";
@@ -235,14 +234,14 @@ codes! {
         "`evener processor show NAME` (GET /processors/NAME) lists its segments",
         "Segments are numbered from 0: a processor with 16 segments has 0 to 15.";
     INVALID_CHANGE = "EV0303" Invalid 400 "the change is invalid",
-        "correct what the message names, or change that first if it is the state of the cluster",
+        "correct what the message names, whether in the request or in the state of the cluster",
         "The request is well formed, but its values are not valid, for example a processor without \
          segments, or with more than the limit `segments_max`.";
     UNKNOWN_SEQUENCE = "EV0304" Invalid 404 "no such sequence is set aside",
         "`evener dead-letter list NAME` (GET /processors/NAME/dead-letters) lists those that are",
-        "A sequence is set aside when one of its events failed. The sequencing policy decides its name: by \
-         default the event's key, else its subject. Events that have neither form one sequence, whose name \
-         is empty: `--sequence ''`, or `\"sequence\":\"\"`. A sequence may have been handled in the meantime.";
+        "A sequence is set aside when one of its events failed. The sequencing policy decides its name: by default the \
+         event's key, or its subject if it has no key. Events that have neither form one sequence, whose name is \
+         empty: `--sequence ''`, or `\"sequence\":\"\"`. A sequence may have been handled in the meantime.";
     FENCED = "EV0305" Conflict 409 "the segment has another owner now",
         "read the current state; the new owner continues with the segment",
         "Tokens, letters and claims change only under the claim's current epoch (P4). The segment was taken over in \
@@ -255,19 +254,20 @@ codes! {
         "Limits are part of the replicated state. The message names the one that is reached.";
     UNKNOWN_OPERATION = "EV0308" Invalid 404 "no recorded operation has this id",
         "`evener operations` lists those that are recorded; older ones are dropped (`operations_max`)",
-        "The latest operations of the cluster are recorded with their outcomes and reasons (`operations_max`, \
-         1,024): `evener operations`, GET /operations. One that is not among them is older, or was never made: check \
-         whether its effect is there. An operation that is repeated with the same id takes effect at most once \
-         while it is recorded.";
+        "The latest operations of the cluster are recorded with their outcomes and reasons (`operations_max`, 1,024): \
+         `evener operations`, GET /operations. One that is not among them is older, or was never made: check whether \
+         it took effect. An operation that is repeated with the same id takes effect at most once while it is \
+         recorded.";
     OTHER_CHANGE = "EV0310" Conflict 409 "this operation id was used for another change",
         "use a new id for every change, or none; see `evener explain EV0310`",
         "An operation is identified by its id, so that a change that is sent twice is made once. Here the id was \
          reused for a different change, and nothing was changed; the message names the first change, and `evener \
          operations show ID` (GET /operations/{id}) shows its outcome.";
     NOT_HANDLED = "EV0311" Unknown 504 "an inline processor has not handled the events of an append",
-        "the events are stored: do not append them again; mend the cause that the message names",
-        "An append waits until the inline processors of its program have handled its events, and one of them fails. It \
-         tries again by itself. An append that is repeated with the same ids stores nothing new and waits again.";
+        "the events are stored: do not append them again; fix the cause that the message names",
+        "An append waits until the inline processors of its program have handled its events, and one of those \
+         processors is failing. The processor retries automatically. An append that is repeated with the same ids \
+         stores nothing new and waits again.";
 
     NO_LEADER = "EV0400" Overloaded 503 "the cluster has no leader or no majority at the moment",
         "try again; if it persists, see which nodes are down: `evener cluster status`",
@@ -306,11 +306,12 @@ codes! {
         "use another node, and check this one's log: its stored data may be damaged",
         "A frame of the log does not match its checksum, is missing, or cannot be read from the disk. The node never \
          answers with damaged data instead (P8).";
-    DISK_RESERVE = "EV0409" Overloaded 503 "too little space is free for more events",
+    DISK_RESERVE = "EV0409" Overloaded 503 "not enough free disk space for more events",
         "free space on the disks that the message names, or enlarge them; appends then resume automatically",
         "Below `store.disk_reserve` a node accepts no appends, so that the rest is left for progress, claims and \
-         operations. Appends stop on a node that is low, and on all nodes once less than a majority of the voters has \
-         more than its reserve. Nothing of the append is stored; `evener status` shows the free space of a node.";
+         operations. Appends stop on a node that is low on space, and on all nodes once fewer than a majority of the \
+         voters are above their reserve. No part of the append is stored; `evener status` shows the free space of a \
+         node.";
     DATABASE = "EV0410" Overloaded 503 "the database of an event store cannot be used",
         "check the database and its log, then repeat the request",
         "The program stores its events in a database, which did not answer or returned the error in the message. \
@@ -321,7 +322,7 @@ codes! {
         "Settings come from flags, then EVENER_SECTION__KEY, then evener.toml, then defaults. Unknown ones are \
          errors, so that a misspelt one is not silently ignored.";
     BAD_SETTING = "EV0501" Invalid 400 "a setting has an invalid value",
-        "correct the value: `evener config --reference` has the type, default and purpose of each setting",
+        "correct the value: `evener config --reference` shows the type, default and purpose of each setting",
         "The message names the setting, its value, and the flag, variable or file it comes from; `evener config` \
          shows that for all settings. Durations have a unit (`500ms`, `5s`, `2m`), sizes may have one (`64KiB`, \
          `16MiB`), addresses are `host:port`.";
@@ -349,13 +350,13 @@ codes! {
         "set --data, --join and --cluster to the same cluster",
         "Every cluster has an id, which is assigned when it is created and stored in every data directory together \
          with the name of the node.";
-    EMPTIED = "EV0508" Refused 422 "a member with this name has another data directory",
+    EMPTIED = "EV0508" Refused 422 "a member with this name has a different data directory",
         "choose another --name; to replace that member, start this node at its address (--peer-advertise)",
         "A node whose directory was emptied or replaced has lost entries that it acknowledged, so it must not vote as \
-         before. Started with its name and address, it comes back as a new member, and votes in the place of its \
-         former self once it has the log. At another address it may be another machine that was given the name by \
-         mistake, and is refused. To move a node to another machine, add the new one under another name, and then \
-         remove the old one with `evener cluster leave NAME`: its vote moves in one step.";
+         before. Started with its name and address, it comes back as a new member, and replaces its old membership as \
+         a voter once it has copied the log. At a different address it could be another machine that was given the \
+         name by mistake, so it is refused. To move a node to another machine, add the new one under another name, and \
+         then remove the old one with `evener cluster leave NAME`: its vote moves in one step.";
     CLUSTER_ANSWERS = "EV0509" Refused 422 "another cluster exists at the --join addresses",
         "join it: omit --cluster",
         "With both --bootstrap and --join the node first asks these addresses, and joins their cluster if there is \
@@ -375,11 +376,12 @@ codes! {
         "unless the message says what to do, check that --data is writable, has free space, and was not written by a \
          newer version; then start it again",
         "A resource that a node needs is not available; the message names it, with the operating system's reason. \
-         Usually it is the data directory (owner, permissions, a full disk, a read-only mount), else a limit on \
-         threads or open files (`ulimit -a`). Or the directory is an older copy, or its log has diverged from the \
-         cluster's: the message and the runbook say what to do then.";
+         Usually it is the data directory (owner, permissions, a full disk, a read-only mount); otherwise it is a \
+         limit on threads or open files (`ulimit -a`). Or the directory is an older copy, or its log has diverged from \
+         the cluster's: the message and the runbook say what to do then.";
     REMOVED = "EV0514" Refused 422 "the node was removed from its cluster",
-        "to join again, start with an empty directory and --join HOST:PORT; the cluster has all data of the old one",
+        "to join again, start with an empty directory and --join HOST:PORT; the cluster has all the data from the old \
+         directory",
         "A member leaves permanently (`evener cluster leave`), and its id is never used again. The directory of a \
          removed member cannot be used any more; the cluster keeps all acknowledged data, and the name can be used \
          again.";
@@ -389,16 +391,17 @@ codes! {
          missing. `evener verify DIR` lists all damage. Nothing was restored. The next backup into the directory \
          copies missing files again. A tar file is read only if it is exactly as `evener backup FILE.tar` wrote it; \
          the directory that you extract from it is a backup, too.";
-    NO_BACKUP = "EV0516" Refused 422 "the directory has no backup that can be used",
-        "give the directory that `evener backup` was given, or complete it: run that command again",
-        "A backup is a directory with the manifest `backup.json`. It is missing, its first backup was interrupted, or \
-         a newer version of Evener wrote it.";
-    OTHER_BACKUP = "EV0517" Conflict 409 "the directory of the backup has other data",
-        "give a new directory, or that of an earlier backup of this cluster",
+    NO_BACKUP = "EV0516" Refused 422 "the directory contains no usable backup",
+        "use the directory that you passed to `evener backup`, or run that command again to complete the backup",
+        "A backup is a directory with the manifest `backup.json`. The manifest is missing, the first backup was \
+         interrupted, or a newer version of Evener wrote it.";
+    OTHER_BACKUP = "EV0517" Conflict 409 "the backup directory contains other data",
+        "use a new directory, or one that holds an earlier backup of this cluster",
         "A backup is written into a new or an empty directory, or into one with an earlier backup of the same cluster, \
-         which it completes. So no backup replaces another one, and no data directory of a node is overwritten.";
+         which it brings up to date. This keeps a backup from overwriting an unrelated backup or a node's data \
+         directory.";
     NOT_EMPTY = "EV0518" Conflict 409 "the directory to restore into is not empty",
-        "give a new or an empty directory; clear this one only if an interrupted restore has filled it",
+        "use a new or empty directory; clear this one only if an interrupted restore has filled it",
         "A backup is restored into an empty directory only, so that no data is overwritten or mixed. Nothing was \
          changed.";
 
@@ -406,35 +409,34 @@ codes! {
         "see `evener help COMMAND`",
         "An argument, a flag or a value is missing, unknown, or conflicts with the others. No request was sent.";
     NO_SERVER = "EV0601" Overloaded 503 "no server answers",
-        "name a running server: --server URL[,URL…] or EVENER_SERVER, in a program `Node::connect`; `evener serve` \
+        "name a running server: --server URL[,URL…] or EVENER_SERVER (`Node::connect` in a program); `evener serve` \
          restarts one with its data directory, and `evener serve --bootstrap` creates a new cluster",
-        "All given servers were tried, and the message has the reason for each: `Connection refused` means that the \
-         machine is up but no process listens on that port; a timeout suggests a firewall or a wrong address. \
-         A server that accepts connections but answers nothing, not even /livez, is stopped or overloaded. \
-         Nothing was changed.";
+        "All given servers were tried, and the message gives the reason for each: `Connection refused` means that the \
+         machine is up but no process listens on that port; a timeout suggests a firewall or a wrong address. A server \
+         that accepts connections but answers nothing, not even /livez, is stopped or overloaded. Nothing was changed.";
     NOT_EVENER = "EV0602" Invalid 502 "the answer is not from an Evener server",
         "check --server; the port is 4750 by default, and 4751 is for peers only",
-        "The answer does not have the form of an Evener server's. Each node has two ports: one for HTTP clients \
+        "The answer is not in the format that an Evener server uses. Each node has two ports: one for HTTP clients \
          (`--listen`), and one for the other nodes (`--peer-listen`).";
     BAD_LINE = "EV0603" Invalid 400 "a line of the file is not an event",
         "correct the line and run the same import again: events that are already stored are not stored twice",
         "A file to import has one CloudEvents 1.0 JSON object per line. `jq -c '.[]' FILE` makes such lines from a \
-         JSON array, `jq -c . FILE` from objects of several lines each. The lines before this one are stored.";
+         JSON array, `jq -c . FILE` from multi-line objects. The lines before this one are stored.";
     FILE = "EV0604" Invalid 400 "a file cannot be read or written",
-        "check that it exists, its name, and its permissions",
+        "check the file's name and permissions, and that it exists",
         "The message names the file and the operating system's reason. A command that writes a file \
          never replaces an existing one.";
     INTERRUPTED = "EV0605" Refused 422 "the command was interrupted",
         "run it again: events that are already stored are not stored twice",
-        "It ended before its work was done. What it had done is kept, and the message lists it.";
+        "The command stopped before it finished. Completed work is kept, and the message lists it.";
     WAITED = "EV0606" Refused 422 "the condition was not met within the given time",
         "fix what the message names, or wait longer with --timeout",
-        "`evener wait` exits with status 8 at the timeout, and its message names what was still missing. What \
-         waiting cannot resolve, such as a paused processor, is reported immediately. `evener tail --timeout` \
+        "`evener wait` exits with status 8 at the timeout, and its message names what was still missing. A problem \
+         that waiting cannot resolve, such as a paused processor, is reported immediately. `evener tail --timeout` \
          exits with this status if no event arrived for that time.";
     UNKNOWN_CODE = "EV0607" Invalid 400 "there is no such error code",
         "`evener explain` without a code lists all codes",
-        "Codes have the form EV0123, and never get a second meaning. One of a newer server may be unknown to an older \
+        "Codes have the form EV0123 and are never reused. A code from a newer server may be unknown to an older \
          client.";
     NOT_ALL_HANDLED = "EV0608" Refused 422 "some events were set aside or skipped instead of handled",
         "`evener dead-letter list NAME` shows what failed and why; fix the cause, then run `evener dead-letter retry \
@@ -444,7 +446,7 @@ codes! {
          was skipped since the processor was created. `evener operations` shows the events that operators skipped; \
          the nodes' logs show those that a handler or `on_error` skipped.";
     ANSWER_LOST = "EV0609" Unknown 500 "the request succeeded, but the answer could not be written to standard output",
-        "do not treat this as a failure: the request succeeded; the message has the answer",
+        "do not treat this as a failure: the request succeeded; the message contains the answer",
         "The server executed the request and answered; then writing to standard output failed, for example on a full \
          disk. The command exits with status 10. It is safe to repeat it with the same id (`--id`, `--operation`), or \
          to run the same import again.";
@@ -457,11 +459,11 @@ codes! {
     UNAUTHORIZED = "EV0700" Unauthorized 401 "the request is not authenticated",
         "nothing yet: this version has no authentication",
         "Reserved for authentication, which is not implemented yet; no request gets this code today. Until then make \
-         the ports reachable only for authorized clients.";
-    OTHER_ORIGIN = "EV0701" Unauthorized 403 "a page of another site may not use this server",
+         the ports reachable only by authorized clients.";
+    OTHER_ORIGIN = "EV0701" Unauthorized 403 "a page from another site may not use this server",
         "use the server's own page, or a client that is not a browser",
-        "A browser sends the site of a page (`Origin`). There is no authentication yet, so a page \
-         of another site, open on this machine, must not be able to read or write here.";
+        "A browser sends the site of a page (`Origin`). There is no authentication yet, so a page from another site, \
+         open on this machine, must not be able to read or write here.";
 
     OTHER_HOST = "EV0702" Unauthorized 403 "the request is addressed to a name that is not this node's",
         "use an address that the node listens on or advertises, or start it with the name in http.allowed_hosts \
@@ -479,9 +481,9 @@ codes! {
     WEBHOOK_NOT_ALLOWED = "EV0704" Refused 403 "this node does not send webhooks to that host",
         "start every node with the host in --webhook-hosts (processing.webhook_hosts)",
         "A processor with `webhook` makes each node that owns one of its segments send requests to a URL. There is no \
-         authentication yet, so every client could reach services that only the network of the nodes can reach, such \
-         as the metadata service of a cloud. A node sends webhooks only to the hosts that it was started with. On \
-         other nodes, segments of such a processor wait, show the reason, and move to a node that allows it.";
+         authentication yet, so every client could reach services that only the nodes' network can reach, such as a \
+         cloud metadata service. A node sends webhooks only to the hosts that it was started with. On other nodes, \
+         segments of such a processor wait, show the reason, and move to a node that allows it.";
 
     NOT_YET = "EV0900" Refused 501 "this part is not implemented yet",
         "the README lists what is not implemented yet",

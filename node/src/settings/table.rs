@@ -124,11 +124,10 @@ settings! {
         "Allow listening beyond loopback without TLS and authentication",
         "every client that reaches the address can read and write everything";
     "http.allowed_hosts" allowed_hosts: Vec<String> = "", "allowed-hosts",
-        "Additional host names under which requests may address this node, such as that of a proxy, separated by \
-         commas",
+        "Additional host names that clients may use for this node, such as a proxy's, separated by commas",
         "protects against DNS rebinding";
     "cluster.bootstrap" bootstrap: bool = "false", "bootstrap",
-        "Create a new cluster if the data directory is empty and no node of `join` has one",
+        "Create a new cluster if the data directory is empty and no node in `join` belongs to one",
         "a second cluster must never be created by mistake";
     "cluster.join" join: Vec<Address> = "", "join",
         "Join the cluster of the nodes at these peer addresses if the data directory is empty",
@@ -137,36 +136,36 @@ settings! {
         "Refuse to start unless the cluster has this id; no cluster is created then",
         "the data directory contains it";
     "cluster.lease" lease: Duration = "5s", "lease",
-        "Lease of a node's session: the cluster reassigns the node's segments if it does not renew the session for \
-         this time, or reaches no majority for a third of it. The exit of a process is detected immediately",
-        "longer than pauses of a loaded machine, short enough for a quick takeover";
+        "Lease of a node's session: the cluster reassigns the node's segments if it does not renew the session within \
+         this time, or cannot reach a majority for a third of it. A process exit is detected immediately",
+        "longer than pauses on a loaded machine, short enough for a quick takeover";
     "cluster.heartbeat" heartbeat: Duration = "250ms", "heartbeat",
         "Interval between the leader's heartbeats",
-        "a quarter of the shortest election time";
+        "a quarter of the shortest election timeout";
     "cluster.election" election: Duration = "1s", "election",
-        "Election timeout without the leader's heartbeat: this time if a majority misses it, else up to 4 times \
-         this. A closed connection is detected immediately",
+        "Time without a heartbeat from the leader before an election starts, if a majority misses the heartbeat; \
+         otherwise up to 4 times as long. A closed connection is detected immediately",
         "four missed heartbeats";
     "store.chunk_bytes" chunk_bytes: Option<Size> = "", "chunk-bytes",
-        "Size of a chunk of the log, set when a cluster is created (64MiB if unset). A node that is configured with \
-         another value later logs this and uses the cluster's",
+        "Size of a chunk of the log, set when a cluster is created (64MiB if unset). A node that is configured with a \
+         different value later logs the mismatch and uses the cluster's",
         "large enough to keep chunks few, small enough to send one";
     "store.disk_reserve" disk_reserve: Option<Size> = "", "disk-reserve",
-        "Refuse appends while less than this is free on the disk. If unset, the largest of 16MiB, three chunks and \
-         1% of the file system (at most 4GiB)",
+        "Refuse appends while free disk space is below this size. If unset, the largest of 16MiB, three chunks and 1% \
+         of the file system (at most 4GiB)",
         "progress, claims and operations must continue until an operator frees space";
     "store.scrub_rate" scrub_rate: Size = "4MiB", "scrub-rate",
-        "Read and check this much of the data per second, to find and repair damage early; 0 checks nothing",
-        "64 GiB in less than five hours, at less than a hundredth of a processor core";
+        "Read and check this much data per second, to find and repair damage early; 0 disables the check",
+        "64 GiB in less than five hours, using less than 1% of a CPU core";
     "store.copy_rate" copy_rate: Size = "48MiB", "copy-rate",
-        "Copy at most this much per second from another member, while the node starts; 0 sets no limit",
-        "a gigabyte in half a minute, while appends are hardly slower";
+        "Copy at most this much per second from another member at startup; 0 means no limit",
+        "a gigabyte in half a minute, with little effect on appends";
     "store.poll_time" poll_time: Duration = "1ms", "poll-time",
-        "While a writer appends without a pause, poll this long for its next append; 0s saves the processor time",
-        "such a writer is a fifth faster on a virtual machine; the thread yields to all others";
+        "While a writer appends continuously, poll this long for its next append; 0s saves CPU time",
+        "such a writer is 20% faster on a virtual machine; the thread yields to all others";
     "processing.handler_threads" handler_threads: Option<NonZeroU32> = "", "handler-threads",
-        "Number of threads for handlers. If unset, the number of processor cores, at least two",
-        "handlers must not delay heartbeats, so they have threads of their own";
+        "Number of threads for handlers. If unset, the number of CPU cores, at least two",
+        "handlers must not delay heartbeats, so they have their own threads";
     "processing.hand_over_wait" hand_over_wait: Duration = "5s", "hand-over-wait",
         "Wait this long for a running handler before its segment moves; if it takes longer, the move is retried later",
         "as long as a lease";
@@ -174,8 +173,9 @@ settings! {
         "Share of the segments that this node gets, relative to the other nodes, at most 1000",
         "all nodes are usually alike";
     "processing.segments_max" segments_max: Option<u32> = "", "segments-max",
-        "Maximum number of segments that this node owns, over all processors. The other nodes share the rest; if all \
-         are full, segments have no owner. Segments that are pinned to the node count, and may exceed it",
+        "Maximum number of segments that this node owns, across all processors. The other nodes share the rest; if all \
+         are full, segments have no owner. Segments that are pinned to the node count towards the limit, and may \
+         exceed it",
         "usually every node can take over the segments of those that fail";
     "processing.allow_exec" allow_exec: bool = "false", "allow-exec",
         "Run handler programs on this node, and allow its clients to create processors that run them",
@@ -188,7 +188,8 @@ settings! {
          since others on this machine can read flags",
         "only the receivers can know the secret; without one, webhooks are not signed";
     "processing.answer_wait" answer_wait: Duration = "30s", "answer-wait",
-        "Timeout of a handler program or webhook for one event; then a program is killed, and the attempt has failed",
+        "Time that a handler program or webhook has to answer for one event; after that the attempt fails, and a \
+         program is killed",
         "longer than a slow service takes, short enough to notice a hang";
     "log.format" log: LogFormat = "text", "log",
         "Format of the log lines on stderr",
