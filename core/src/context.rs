@@ -24,7 +24,7 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Name(error) => error.fmt(f),
-            Self::Number => f.write_str("is a number: a name has another character, too"),
+            Self::Number => f.write_str("is a number: a name needs at least one non-digit"),
         }
     }
 }

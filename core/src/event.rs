@@ -39,7 +39,7 @@ pub struct Event {
     pub schema: Option<String>,
     /// Further CloudEvents extension attributes, as JSON values.
     pub extensions: Vec<(String, String)>,
-    /// The key its data is encrypted with; 0 is none.
+    /// The key its data is encrypted with; 0 means no key.
     pub key_id: u32,
     /// How `data` was given: it is returned in the same way.
     pub data_kind: DataKind,
@@ -66,7 +66,8 @@ impl Event {
         id.get_version_num() == 5
     }
 
-    /// Returns the event as it was stored before ids followed from the source as well: what an older member can read.
+    /// Returns the event as it was stored before ids were also derived from the source, which is the form that an older
+    /// member can read.
     #[must_use]
     pub fn into_bare(self) -> Self {
         match self.bare_id() {

@@ -21,7 +21,7 @@ macro_rules! number {
         }
 
         impl $name {
-            /// Returns the number after this one; the greatest stays.
+            /// Returns the next number, saturating at the maximum.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0.saturating_add(1))
@@ -40,7 +40,7 @@ number!(
     Revision(u64)
 );
 number!(
-    /// An event store of its own: positions, streams, ids.
+    /// An event store with its own positions, streams and event ids.
     ContextId(u32)
 );
 number!(
@@ -86,9 +86,9 @@ number!(
 );
 
 impl ContextId {
-    /// The context of events for which no other is named.
+    /// The context that is used if none is specified.
     pub const DEFAULT: Self = Self(0);
-    /// The context of what Evener itself reports.
+    /// The context for events that Evener itself reports.
     pub const SYSTEM: Self = Self(1);
 }
 

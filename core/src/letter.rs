@@ -82,7 +82,7 @@ impl LetterEdit {
         Self { payload, ..Self::original(sequence) }
     }
 
-    /// Returns the edit that gives the first letter of a sequence the payload of its event again.
+    /// Returns the edit that restores the original payload of the first letter of a sequence.
     #[must_use]
     pub fn original(sequence: impl Into<String>) -> Self {
         let sequence = SequenceKey { component: ComponentId::default(), name: sequence.into() };

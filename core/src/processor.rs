@@ -254,8 +254,8 @@ impl fmt::Display for InvalidDefinition {
         match self {
             Self::Name(error) => write!(f, "the name of a processor {error}"),
             Self::Version => f.write_str(
-                "the name of a processor ends with a version that it cannot have: versions are numbered from 1, and \
-                 the first one has the plain name",
+                "the name of a processor ends with an invalid version: versions are numbered from 1, and the first one \
+                 has the plain name",
             ),
             Self::Components(error) => error.fmt(f),
             Self::Function => f.write_str(
@@ -263,10 +263,14 @@ impl fmt::Display for InvalidDefinition {
                  a webhook",
             ),
             Self::Batch(events) => {
-                write!(f, "a request to a webhook has 1 to {WEBHOOK_BATCH_MAX} events, not {events}")
+                write!(f, "a request to a webhook must have 1 to {WEBHOOK_BATCH_MAX} events, not {events}")
             }
             Self::Concurrency(events) => {
-                write!(f, "`concurrency` is 1 to {CONCURRENCY_MAX} events of a segment at the same time, not {events}")
+                write!(
+                    f,
+                    "`concurrency` must be 1 to {CONCURRENCY_MAX} events of a segment at the same time, not \
+                    {events}"
+                )
             }
             Self::NotConcurrent(why) => write!(f, "a processor cannot have `concurrency` if {why}"),
             Self::Nul => {
@@ -326,9 +330,9 @@ impl Definition {
                 return Err(InvalidDefinition::Concurrency(self.concurrency));
             }
             Handler::Embedded | Handler::Remote => {
-                "programs that embed a node or connect to one handle its events: each has a setting of its own"
+                "programs that embed a node or connect to one handle its events: each has its own setting"
             }
-            Handler::WebhookBatch(..) => "its webhook takes batches: a segment has one request at a time then",
+            Handler::WebhookBatch(..) => "its webhook takes batches, so a segment sends one request at a time",
             _ if self.on_error == OnError::Stop => {
                 "it stops at an event that fails: later ones must not be handled before that one"
             }

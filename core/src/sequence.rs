@@ -36,7 +36,7 @@ pub enum Sequencing {
     None,
     /// By the first of these that the event has: see [`Sequencing::first_of`].
     FirstOf(Vec<SequencedBy>),
-    /// By a function of the program that handles the events, which has this name: only that program can apply it.
+    /// By the function with this name in the program that handles the events: only that program can apply it.
     Function(String),
     /// By the policies of its components, each of which handles every event: see [`component`]. Programs give these to
     /// the components themselves.

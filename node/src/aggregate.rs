@@ -1,8 +1,8 @@
 //! Aggregates: values that are derived from events, and on which decisions about further events are based.
 //!
 //! Read in this order: the trait [`Aggregate`]; the policy for its [`Snapshots`]; the [`Decision`], which is what a
-//! function that decides returns; and the functions of several aggregates ([`Decide`]). [`Node::decide`] reads, decides
-//! and appends.
+//! decision function returns; and the functions of several aggregates ([`Decide`]). [`Node::decide`] reads, decides and
+//! appends.
 //!
 //! [`Node::decide`]: crate::Node::decide
 

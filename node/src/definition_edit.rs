@@ -73,7 +73,11 @@ const REFUSED: [(&str, &str, &str); 4] = [
         "`evener processor split` and `evener processor merge` change them, one at a time",
     ),
     ("start", "it has started", "`evener processor reset --to` moves it to another position"),
-    ("context", "its progress is that in the present one", "create another processor for the other context"),
+    (
+        "context",
+        "its progress refers to positions in the current context",
+        "create another processor for the other context",
+    ),
 ];
 
 impl EditFields {

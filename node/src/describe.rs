@@ -67,7 +67,7 @@ pub(crate) fn refusal(refusal: &Refusal) -> String {
             format!("the marker {marker} of condition {condition} is beyond the head of the log, {head}")
         }
         Refusal::Tracked { source, position, recorded } => {
-            format!("position {position} of the source '{source}' was processed before: {recorded} is recorded")
+            format!("position {position} of the source '{source}' has already been processed: {recorded} is recorded")
         }
     }
 }
@@ -83,10 +83,11 @@ pub(crate) fn limit_exceeded(exceeded: &LimitExceeded) -> String {
 #[must_use]
 pub(crate) fn halt(halt: &Halt) -> String {
     match halt {
+        // Other nodes, including released ones, match "a limit is reached" to add a hint.
         Halt::Limit(reached) => format!("a limit is reached: {}", limit_reached(reached)),
         Halt::HandOverPostponed => "its move is postponed: the handler is taking too long".into(),
         Halt::WorkerFailed(cause) => format!("its worker failed: {cause}"),
-        Halt::Preparing => "it waits for the `before_replay` hook to finish".into(),
+        Halt::Preparing => "it is waiting for the `before_replay` hook to finish".into(),
         Halt::HookFailed(cause) => format!("the `before_replay` hook failed and will be retried: {cause}"),
     }
 }
@@ -112,21 +113,21 @@ fn exists(existing: &Existing) -> String {
         Existing::Cluster(cluster) => format!("the cluster is already initialized as {cluster}"),
         Existing::Directory(member) => format!("this data directory belongs to the member {member}"),
         Existing::MemberName(name) => format!(
-            "the member named {name} has another data directory and another address; choose another name, or start \
-             this node at the address of {name} to replace it"
+            "the member named {name} has a different data directory and address; choose another name, or start this \
+             node at the address of {name} to replace it"
         ),
-        Existing::Incarnation(member) => format!("member {member} has another data directory"),
+        Existing::Incarnation(member) => format!("member {member} has a different data directory"),
         Existing::Sequencing { processor, stored, wanted } => {
             let [stored, wanted] = [stored, wanted].map(|policy| sequencing_words(policy).join(", "));
             format!(
-                "the processor {processor} has another sequencing policy: with {wanted} instead of {stored} its events \
-                 would move to other segments and lose their order; create a new version with the new policy \
+                "the processor {processor} has a different sequencing policy: with {wanted} instead of {stored} its \
+                 events would move to other segments and lose their order; create a new version with the new policy \
                  (`--version`, or `.version(…)` in Rust), and promote it"
             )
         }
-        Existing::Processor(name) => format!("a processor named {name} already exists with another definition"),
+        Existing::Processor(name) => format!("a processor named {name} already exists with a different definition"),
         Existing::Version { processor, version } => {
-            format!("version {version} of {processor} is in place: a new version has a higher number")
+            format!("version {version} of {processor} is in place: a new version needs a higher number")
         }
         Existing::Operation { operation, kind, subject: of, recorded } => {
             format!("the operation {operation} was already used to {} at {}", change(*kind, of), time_text(*recorded))
@@ -271,8 +272,8 @@ fn invalid(wrong: &Invalid) -> String {
             format!("a processor must have 1 to {max} segments (segments_max), not {segments}")
         }
         Invalid::Scale { min, wanted, max } => format!(
-            "the numbers of segments must be between 1 and {max} (segments_max), and the lowest not above the highest, \
-             but they are {min} and {wanted}"
+            "the numbers of segments must be between 1 and {max} (segments_max), and the minimum must not exceed the \
+             maximum, but they are {min} and {wanted}"
         ),
         Invalid::Backoff => "the retry policy needs at least one attempt and a wait of at least one millisecond".into(),
         Invalid::StartBeyondHead { start, head } => format!("the start position {start} is beyond the head, {head}"),
@@ -296,7 +297,7 @@ fn invalid(wrong: &Invalid) -> String {
         }
         Invalid::NoSibling { processor, segment } => format!(
             "the segment {processor}/{segment} has no sibling to merge with: it was never split, its other half was \
-             split again, or that has the events of another component"
+             split again, or that half has the events of another component"
         ),
         Invalid::Reshaping { processor, segment } => {
             format!("the segment {processor}/{segment} is being split or merged; try again when that is done")
@@ -305,11 +306,11 @@ fn invalid(wrong: &Invalid) -> String {
             format!("the context {name} exists and is not a merged one: choose another name for the merged context")
         }
         Invalid::ContextName { name, same_number } => {
-            format!("no context can be named {name} while there is {same_number}: choose another name")
+            format!("no context can be named {name} while {same_number} exists: choose another name")
         }
         Invalid::FixedContext(name) => format!("the context {name} belongs to every cluster"),
         Invalid::ContextWithEvents { name, events } => {
-            format!("the context {name} has {events} events, and events are kept for all time")
+            format!("the context {name} has {events} events, and events are kept permanently")
         }
         Invalid::MergedContext(name) => {
             format!("the context {name} is merged from other contexts and has no events of its own: name one of those")
@@ -326,7 +327,7 @@ fn invalid(wrong: &Invalid) -> String {
             format!("the processor {processor} handles the events of the context {name}; delete the processor first")
         }
         Invalid::NothingToPromote(processor) => {
-            format!("the latest version of {processor} is in place already; --version names another one")
+            format!("the latest version of {processor} is already in place; --version names another one")
         }
         Invalid::LettersLeft { processor, letters } => format!(
             "{processor} has {letters} events set aside, which another version does not take over: retry, skip or drop \
@@ -339,12 +340,12 @@ fn invalid(wrong: &Invalid) -> String {
             "{processor} has other versions, which would be left without it: promote one of them, or delete them first"
         ),
         Invalid::OfProgram(processor) => format!(
-            "the handlers and event types of {processor} are those of the program that runs them: change the program"
+            "the handlers and event types of {processor} are defined by the program that runs them: change the program"
         ),
         Invalid::NoReplay(processor) => format!("{processor} is not replaying: there is no replay to end"),
         Invalid::NotListed { processor, sequence, position } => format!(
             "so many events of the sequence '{sequence}' of {processor} are set aside that those from position \
-             {position} on are not listed yet: they are once the sequence has come to them, so repeat this then"
+             {position} on are not listed yet: try again once the sequence has reached them"
         ),
         Invalid::LastMember(name) => {
             format!("{name} is the last member and cannot leave; to shut it down, stop it: its data is kept")
@@ -367,8 +368,8 @@ fn measured(of: &Measured) -> String {
         Measured::CriteriaItems => "items of criteria",
         Measured::CriteriaTypes => "types of an item of criteria",
         Measured::CriteriaTags => "tags of an item of criteria",
-        Measured::CriteriaType => "bytes of a type of criteria",
-        Measured::CriteriaTag => "bytes of a tag of criteria",
+        Measured::CriteriaType => "bytes of a type in criteria",
+        Measured::CriteriaTag => "bytes of a tag in criteria",
         Measured::ProcessorName => "bytes of a processor's name",
         Measured::ProcessorCommand => "bytes of a processor's command",
         Measured::ProcessorTexts => "bytes of the types and tags of a processor",

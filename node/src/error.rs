@@ -23,7 +23,7 @@ pub use crate::codes::Class;
 /// An error as HTTP, the command line and the library show it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiError {
-    /// `EV0123`; `evener explain EV0123` has its page.
+    /// The error code, such as `EV0123`; `evener explain EV0123` describes it.
     pub code: Cow<'static, str>,
     /// What the caller can do.
     pub class: Class,
@@ -45,7 +45,7 @@ pub struct ApiError {
     pub operation: Option<Uuid>,
 }
 
-/// The conflict of an append or a change, for programs.
+/// Machine-readable details of a conflicting append or change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Conflict {
@@ -58,13 +58,13 @@ pub struct Conflict {
     /// Its type.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// The stream that is at another revision.
+    /// The stream that is not at the expected revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stream: Option<String>,
     /// Its revision; `None` if it has no event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// Events of the request that are stored already, with the same content.
+    /// Events of the request that are already stored, with the same content.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stored: Vec<StoredId>,
     /// Ids of the request that already exist with different content.
@@ -119,7 +119,7 @@ impl ApiError {
         Self::new(&codes::NOT_YET, format!("{what} is not implemented yet"))
     }
 
-    /// Replaces derived UUIDs by the ids that the sender gave to its events: it does not know the derived ones.
+    /// Replaces derived UUIDs with the ids that the sender gave its events, since the sender does not know the UUIDs.
     #[must_use]
     pub fn named(mut self, given: &BTreeMap<Uuid, (String, String)>) -> Self {
         let conflict = self.conflict.iter_mut();

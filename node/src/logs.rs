@@ -49,6 +49,6 @@ pub fn start(settings: &Settings) -> Result<Log, ApiError> {
 pub fn filter(settings: &Settings) -> Result<EnvFilter, ApiError> {
     EnvFilter::try_new(&settings.log_filter).map_err(|error| {
         let message = format!("log.filter is '{}': {error}", settings.log_filter);
-        ApiError::new(&codes::BAD_SETTING, message).hint("it must be like `info` or `info,evener_cluster=debug`")
+        ApiError::new(&codes::BAD_SETTING, message).hint("it must look like `info` or `info,evener_cluster=debug`")
     })
 }

@@ -104,7 +104,7 @@ impl Node {
     /// ([`Class::Unknown`](crate::error::Class::Unknown)).
     ///
     /// # Errors
-    /// If one is not an `http://` address. Nothing is sent yet.
+    /// If a URL is not an `http://` address. Nothing is sent yet.
     pub fn connect(urls: &str) -> Result<Self, ApiError> {
         let client = Client::connect(urls)?;
         let (answers, source) = (Arc::new(client.clone()), "/evener/client".to_owned());
@@ -149,7 +149,7 @@ impl Node {
             }
             Ok(())
         };
-        tracing::info!(node = running.name, "ending: handlers finish, and segments are handed over");
+        tracing::info!(node = running.name, "stopping: finishing handlers and handing over segments");
         tokio::select! {
             ended = ending => ended,
             again = second_stop_signal() => {
@@ -270,11 +270,11 @@ impl Node {
 
     /// Reads an aggregate, decides on it, and appends the events of the decision to its stream, unless other events
     /// were appended there in the meantime. In that case it reads them and decides again, at most
-    /// [`DECISION_ATTEMPTS_MAX`] times. So the function must have no effects of its own. [`Aggregate`] has an example.
+    /// [`DECISION_ATTEMPTS_MAX`] times. So the function must have no side effects. [`Aggregate`] has an example.
     ///
     /// # Errors
     /// [`DecisionError::Refused`] with the function's own error, and [`DecisionError::Failed`] if an event cannot be
-    /// decoded, others have always appended first, or the node cannot answer.
+    /// decoded, another writer appended first on every attempt, or the node cannot answer.
     pub async fn decide<A: Aggregate, D: Decision>(
         &self,
         stream: impl Into<String>,
@@ -333,7 +333,7 @@ impl Node {
     /// as well, which orders them when they are handled.
     ///
     /// # Errors
-    /// Those of [`Self::decide`]; and if an event of the decision has no tags.
+    /// The same as [`Self::decide`]. Also fails if an event of the decision has no tags.
     pub async fn decide_by_tags<F: Decide<Shape, N>, Shape, const N: usize>(
         &self,
         tags: [impl Into<String>; N],
@@ -342,8 +342,8 @@ impl Node {
         self.context(DEFAULT).decide_by_tags(tags, decide).await
     }
 
-    /// Reads all matching events from the first on, unless [limited](Reading::limit). It sees every event that any node
-    /// acknowledged before.
+    /// Reads all matching events from the beginning, unless [limited](Reading::limit). It sees every event that any
+    /// node acknowledged before.
     ///
     /// ```
     /// # use evener::prelude::*;
@@ -357,8 +357,8 @@ impl Node {
         Reading::new(self.clone(), criteria)
     }
 
-    /// Returns a handle on the snapshots of a stream: what a program has derived from its events, so that a later read
-    /// needs only those after it.
+    /// Returns a handle on the snapshots of a stream: state that a program has derived from its events, so that a later
+    /// read needs only the events after the snapshot.
     ///
     /// ```
     /// # use evener::prelude::*;
@@ -383,12 +383,12 @@ impl Node {
         StreamSnapshots::new(self.clone(), stream.into())
     }
 
-    /// Follows events from a position on; `Position(0)` is the first event.
+    /// Follows events starting at a position; `Position(0)` is the first event.
     pub fn tail(&self, from: Position) -> Tail {
         Tail::new(self.clone(), from)
     }
 
-    /// Returns a handle on a context: an event store of its own, to which nothing applies that is in another one.
+    /// Returns a handle on a context: a separate event store, independent of all other contexts.
     pub fn context(&self, name: impl Into<String>) -> ContextHandle {
         ContextHandle::new(self.clone(), name.into())
     }
@@ -403,8 +403,8 @@ impl Node {
         DeadLetters::new(self.clone(), name.into())
     }
 
-    /// Returns up to which position of a source appends of the default context were made; `None` if none has recorded
-    /// one. See [`Append::tracking`].
+    /// Returns the latest position that appends to the default context have recorded for a source, or `None` if there
+    /// is none. See [`Append::tracking`].
     ///
     /// # Errors
     /// If the cluster does not answer.
@@ -439,12 +439,12 @@ impl Node {
         }
     }
 
-    /// Backs up the cluster into a directory of this machine while it runs: events, processors with their progress, and
-    /// what is set aside, all of one moment. Another backup into the same directory copies only what is new. A path
-    /// that ends in `.tar` is a new file with the whole backup.
+    /// Backs up the cluster into a directory on this machine while it runs: events, processors with their progress, and
+    /// set-aside events, all as of the same moment. Another backup into the same directory copies only what is new. A
+    /// path that ends in `.tar` is a new file with the whole backup.
     ///
     /// # Errors
-    /// If the directory has other data, the file exists, they cannot be written, or no node answers.
+    /// If the directory contains other data, the file exists, the destination cannot be written, or no node answers.
     pub async fn backup(&self, target: impl AsRef<Path>) -> Result<Backup, ApiError> {
         storage::backup(&*self.0.answers, target.as_ref(), storage::BACKUP_RATE).await
     }

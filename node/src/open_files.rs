@@ -18,7 +18,7 @@ fn warning_if_low(files: Option<u64>) -> Option<String> {
     let files = files.filter(|files| *files < OPEN_FILES_LOW)?;
     Some(format!(
         "this process may open {files} files, but under load a node needs {OPEN_FILES_LOW} for connections and the \
-         log: give it more by LimitNOFILE= of its service, or by `ulimit -n` before its start"
+         log: raise the limit with LimitNOFILE= in its service unit, or with `ulimit -n` before starting it"
     ))
 }
 

@@ -10,11 +10,11 @@ pub struct Promotion {
     /// The version; `None` for the latest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
-    /// Whether it replaces the present version at once, without waiting for events that either still handles. Some may
+    /// Whether it replaces the current version at once, without waiting for events that either still handles. Some may
     /// then be handled by both.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
-    /// Whether the present version may keep events that it has set aside. Otherwise the promotion is refused if there
+    /// Whether the current version may keep events that it has set aside. Otherwise the promotion is refused if there
     /// are any.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub leave_letters: bool,

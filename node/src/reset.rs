@@ -1,4 +1,4 @@
-//! The request of a reset: what `POST /processors/NAME/reset` takes.
+//! A reset request: what `POST /processors/NAME/reset` takes.
 
 use evener_core::{id::Position, replay::ResetTo, rfc3339, time::Timestamp};
 use serde::{Deserialize, Serialize};
@@ -29,8 +29,8 @@ pub enum ResetAt {
     ReplayEnd,
     /// This position.
     Position(u64),
-    /// Only tokens in databases of programs that are beyond the head, because a backup was restored: they move to where
-    /// the restored log ended. All others stay.
+    /// Only those tokens in programs' databases that are beyond the head because a backup was restored: they move to
+    /// where the restored log ended. All others stay.
     TokensBeyondHead,
     /// The first event that was recorded at this time or later: RFC 3339.
     Time(String),

@@ -30,18 +30,18 @@ const SOURCE: &str = "/evener/snapshots";
 const POSITION: &str = "ofposition";
 const REVISION: &str = "ofrevision";
 
-/// What was derived from the events of a stream, up to one of them.
+/// The state derived from a stream, up to a given event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
     /// Its name, which includes the version of its data, such as `account.v1`.
     pub name: String,
     /// The position of the last event that it includes.
     pub position: Position,
-    /// The revision of this event: the stream's, when the snapshot was taken.
+    /// The revision of that event, which was the stream's revision when the snapshot was taken.
     pub revision: Revision,
     /// How `data` was given.
     pub data_kind: DataKind,
-    /// What was derived: the JSON text, or the bytes.
+    /// The derived state: the JSON text, or the bytes.
     pub data: Vec<u8>,
 }
 
@@ -58,7 +58,7 @@ pub struct SaveSnapshot {
     pub position: Position,
     /// How `data` is given.
     pub data_kind: DataKind,
-    /// What was derived from the events: the JSON text, or the bytes.
+    /// The derived state: the JSON text, or the bytes.
     pub data: Vec<u8>,
 }
 

@@ -7,7 +7,7 @@
 //! | store | events are in |
 //! |---|---|
 //! | [`Node`](crate::Node) | the log of a cluster: in memory, on the disk of one node, or replicated |
-//! | [`Node::connect`](crate::Node::connect) | the log of a cluster that this program is no member of |
+//! | [`Node::connect`](crate::Node::connect) | the log of a cluster that this program is not a member of |
 //! | `PostgresStore` (feature `postgres`) | a PostgreSQL database of yours |
 //! | [`SequenceStore`] | an old store that nothing is appended to any more, and the new one after it |
 //! | [`FilteringStore`] | another store, which gets only some of the events |

@@ -92,7 +92,7 @@ impl TestCluster {
     #[must_use]
     pub fn node(&self, nth: u32) -> &Node {
         let up = || self.nodes.keys().map(u32::to_string).collect::<Vec<_>>().join(", ");
-        self.nodes.get(&nth).unwrap_or_else(|| panic!("node {nth} is not up; these are: {}", up()))
+        self.nodes.get(&nth).unwrap_or_else(|| panic!("node {nth} is not up; running nodes: {}", up()))
     }
 
     /// Cuts the power of a node: its handlers end where they are, and its disk loses what was not synced.
@@ -150,7 +150,7 @@ impl TestCluster {
         self.net.heal();
     }
 
-    /// Lets a processor handle all events again, and waits until it has.
+    /// Replays all events through a processor, and waits for the replay to finish.
     ///
     /// # Errors
     /// If there is no such processor, or no majority of the nodes.

@@ -85,7 +85,7 @@ impl fmt::Display for UnownedReason {
                 write!(f, "the nodes that can run this processor may not have it before {} ms", until.0)
             }
             Self::NoWeight => write!(f, "all nodes that can run this processor have the weight 0"),
-            Self::AllFull => write!(f, "all nodes that can run this processor have as many segments as they take"),
+            Self::AllFull => write!(f, "all nodes that can run this processor own their maximum number of segments"),
         }
     }
 }

@@ -161,11 +161,11 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Name(error) => write!(f, "the name of a component {error}"),
-            Self::Names => f.write_str("each component of a processor needs a name of its own"),
+            Self::Names => f.write_str("each component of a processor needs a unique name"),
             Self::Nested => f.write_str("a component has one sequencing policy, and no components of its own"),
             Self::Handler => f.write_str(
-                "only functions of a program can be several components: a command or a webhook is one, so create a \
-                 processor for each policy",
+                "only a program's handler functions can form several components: a command or a webhook is a single \
+                 component, so create a processor for each policy",
             ),
             Self::Segments { components, segments } => write!(
                 f,

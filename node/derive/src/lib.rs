@@ -2,7 +2,7 @@
 //! their tags.
 //!
 //! A struct is one event, an enum a family of them: one handler takes the whole family, and its `match` stays
-//! exhaustive. Errors point at the wrong place in the source and show the correction.
+//! exhaustive. Errors point at the mistake in the source and show the correction.
 
 use proc_macro::TokenStream;
 use proc_macro2::{Span, TokenStream as Tokens};
@@ -22,11 +22,11 @@ const NAME_BYTES_MAX: usize = 512;
 ///
 /// - `name = "account.credited.v1"`: what the event is called in the log, whatever the type is called later.
 ///   Needed on a struct, and on each variant of an enum.
-/// - `key = field`: what orders the event; events with the same key are handled one after the other. Without
-///   it the event's stream does. On an enum it counts for all variants; a variant may have its own.
+/// - `key = field`: what orders the event; events with the same key are handled one after the other. Without it the
+///   event's stream does. On an enum it applies to all variants; a variant may have its own.
 /// - `tags(course, student = id)`: the labels by which decisions and reads find the event, here `course=…` with the
-///   field `course`, and `student=…` with the field `id`. On an enum they count for all variants; a variant may have
-///   its own.
+///   field `course`, and `student=…` with the field `id`. On an enum they apply to all variants; a variant may have its
+///   own.
 /// - `codec = Protobuf`: the type that writes and reads the payload, an `evener::Codec`. Without it, the payload is
 ///   JSON.
 /// - `from = CreditedV1`: an earlier form of the event, which is read as this one. `CreditedV1` is an event with its
@@ -338,11 +338,14 @@ impl EventAttributes {
         if text.is_empty() || text.chars().any(char::is_control) {
             return Err(Error::new(
                 name.span(),
-                "the name of an event has at least one character, and no control characters",
+                "the name of an event needs at least one character, and no control characters",
             ));
         }
         if text.len() > NAME_BYTES_MAX {
-            return Err(Error::new(name.span(), format!("the name of an event has at most {NAME_BYTES_MAX} bytes")));
+            return Err(Error::new(
+                name.span(),
+                format!("the name of an event may have at most {NAME_BYTES_MAX} bytes"),
+            ));
         }
         Ok(name.clone())
     }

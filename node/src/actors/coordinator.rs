@@ -179,7 +179,7 @@ impl Actor for CoordinatorActor {
             let failed = state.workers.iter().find(|(_, worker)| worker.get_id() == actor.get_id());
             if let Some((id, _)) = failed.map(|(id, worker)| (*id, worker.clone())) {
                 state.workers.remove(&id);
-                tracing::error!(processor = %state.arguments.name, %error, "a worker failed; it is restarted");
+                tracing::error!(processor = %state.arguments.name, %error, "a worker failed; restarting it");
                 state.step(&me, Input::WorkerFailed(id, error.to_string())).await;
             }
         }
@@ -438,7 +438,7 @@ impl State {
         let (processor, name) = (self.arguments.id, self.arguments.name.clone());
         self.hook = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             let (phase, generation) = (hook.phase, hook.generation);
-            tracing::info!(processor = %name, ?phase, "running a hook of a replay");
+            tracing::info!(processor = %name, ?phase, "running a replay hook");
             let segment = Segment { id: hook.segment.0, mask: hook.mask };
             let result = loop {
                 let checkpoint = services.checkpoint(name.clone(), processor, segment, hook.epoch);
@@ -453,7 +453,7 @@ impl State {
                 }
             };
             if let Err(cause) = &result {
-                tracing::warn!(processor = %name, ?phase, cause, "a hook of a replay failed; retrying");
+                tracing::warn!(processor = %name, ?phase, cause, "a replay hook failed; retrying");
             } else {
                 let done = HookDone { node: services.me(), session, processor, generation, phase };
                 // A refusal means that the log has another state by now, which the view shows.

@@ -30,7 +30,7 @@ fn change(known: &mut UsageLevel, now: UsageLevel) -> Option<&'static str> {
     }
     Some(match now {
         UsageLevel::Room => "the set-aside sequences of a processor are below their limit again",
-        UsageLevel::Near => "the set-aside sequences of a processor near their limit, at which segments stall",
+        UsageLevel::Near => "the set-aside sequences of a processor are nearing their limit, at which segments stall",
         UsageLevel::Full => {
             "the set-aside sequences of a processor have reached their limit: segments stall on \
         further failures"

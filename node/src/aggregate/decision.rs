@@ -5,7 +5,7 @@ use std::{convert::Infallible, error::Error, fmt};
 use crate::{error::ApiError, handler::Event};
 
 /// The result of a decision: events to append (an array, a `Vec`, or an `Option`), or a `Result` of these. An error
-/// refuses the command. No events mean that there is nothing to do.
+/// refuses the command. An empty result means that there is nothing to do.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a decision",
     label = "neither events nor a `Result` with events",

@@ -4,12 +4,12 @@ use std::{fmt, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-/// Events after which a snapshot is taken by default: fewer than a page of a read, so that the events since the last
+/// The default number of events between snapshots: less than one page of a read, so that the events since the last
 /// snapshot arrive with it.
 pub const SNAPSHOT_EVENTS: u64 = 100;
 
-/// When the snapshots of an aggregate are taken. One is taken while the events of a decision are appended, so that no
-/// decision waits for it. If one cannot be saved or read, or has another name, all events are read.
+/// When the snapshots of an aggregate are taken. A snapshot is taken while the events of a decision are appended, so
+/// that no decision waits for it. If one cannot be saved or read, or has a different name, all events are read.
 ///
 /// ```
 /// # use evener::prelude::*;
@@ -50,21 +50,21 @@ impl<A> Snapshots<A> {
     /// No snapshots: all events are read each time.
     pub const NONE: Self = Self { format: None, events: SNAPSHOT_EVENTS, loading: Duration::MAX, kind: None };
 
-    /// Takes a snapshot once this many events were read since the last one; [`SNAPSHOT_EVENTS`] by default.
+    /// Takes a snapshot once this many events have been read since the last one; [`SNAPSHOT_EVENTS`] by default.
     #[must_use]
     pub const fn after_events(mut self, events: u64) -> Self {
         self.events = events;
         self
     }
 
-    /// Takes a snapshot also if reading the events since the last one took longer than this.
+    /// Also takes a snapshot if reading the events since the last one took longer than this.
     #[must_use]
     pub const fn after_loading(mut self, longer_than: Duration) -> Self {
         self.loading = longer_than;
         self
     }
 
-    /// Takes a snapshot also if an event of this type was read since the last one.
+    /// Also takes a snapshot if an event of this type was read since the last one.
     #[must_use]
     pub const fn at_event(mut self, name: &'static str) -> Self {
         self.kind = Some(name);

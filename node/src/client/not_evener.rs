@@ -28,7 +28,10 @@ pub(super) async fn without_grpc(http: &reqwest::Client, server: &str, is_known:
     if !is_known && speaks_no_http(http, server).await {
         return no_http_error(server);
     }
-    error.hint("check that a node runs at this address; events are sent by gRPC, so a proxy before it must pass HTTP/2")
+    error.hint(
+        "check that a node runs at this address; events are sent by gRPC, so a proxy in front of it must pass \
+        HTTP/2",
+    )
 }
 
 /// Returns a hint with the probable address of the server.

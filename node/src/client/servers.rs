@@ -39,7 +39,7 @@ impl Servers {
             .map(|url| Ok(Server { url: server(url)?, unresponsive_since: None }))
             .collect::<Result<_, ApiError>>()?;
         if servers.is_empty() {
-            return Err(invalid("no server is named"));
+            return Err(invalid("no server is specified"));
         }
         Ok(Self(Arc::new(Mutex::new(List { servers, current: 0, answered: false }))))
     }

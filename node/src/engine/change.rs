@@ -84,7 +84,7 @@ async fn make(engine: &Engine, change: &Change) -> Result<Done, ApiError> {
         What::Pause(name) => To::Pause(name, true),
         What::Resume(name) => To::Pause(name, false),
         What::Throttle(_, Some(0)) => {
-            let why = "a rate is at least 1 event per second; to stop a processor, pause it";
+            let why = "the rate must be at least 1 event per second; to stop a processor, pause it";
             return Err(ApiError::new(&codes::INVALID_CHANGE, why));
         }
         What::Throttle(name, rate) => To::Throttle(name, rate),
@@ -160,7 +160,7 @@ fn scale_between(min: Option<u32>, max: Option<u32>) -> Result<Option<Scale>, Ap
         (None, None) => Ok(None),
         (min, Some(max)) => Ok(Some(Scale { min: min.unwrap_or(1), max })),
         (Some(_), None) => {
-            let why = "`min` needs `max`, the highest number of segments; without both, the processor is not scaled";
+            let why = "`min` needs `max`, the maximum number of segments; without both, the processor is not scaled";
             Err(ApiError::new(&codes::INVALID_CHANGE, why))
         }
     }
@@ -262,7 +262,7 @@ fn said(change: &command::Change) -> Option<String> {
         command::Change::EditLetter(_, LetterEdit { payload: Some(_), .. }) => {
             Some("handlers receive the new payload from the next attempt on".into())
         }
-        command::Change::EditLetter(..) => Some("handlers receive the payload of the event again".into()),
+        command::Change::EditLetter(..) => Some("handlers receive the original payload again".into()),
         _ => None,
     }
 }
@@ -307,8 +307,9 @@ pub(super) fn waits_for(engine: &Engine, state: &State, goal: &Goal) -> Option<S
     if let Goal::Leads(node, term) = goal {
         let (leadership, name) = (engine.cluster().leadership().borrow().clone(), state.name_of(*node));
         let over = leadership.term > *term || leadership.leader == Some(*node);
-        return (!over)
-            .then(|| format!("{name} was asked to become the leader and is not yet: its log may not be up to date"));
+        return (!over).then(|| {
+            format!("{name} was asked to become the leader but has not taken over yet: its log may not be up to date")
+        });
     }
     (!state.reached(goal)).then(|| match goal {
         Goal::Settled(id, segment) => {
@@ -337,7 +338,7 @@ fn may_run(engine: &Engine, processor: &str, handler: &Handler) -> Result<(), Ap
             let target = webhook::parse(url).map_err(|why| ApiError::new(&codes::INVALID_CHANGE, why))?;
             if !webhook::is_allowed(&engine.permissions().webhook_hosts, &target) {
                 let host = webhook::host_and_port(&target);
-                let message = format!("this node does not allow webhooks to {host}, as processor {processor} has");
+                let message = format!("this node does not allow webhooks to {host}, which processor {processor} uses");
                 return Err(ApiError::new(&codes::WEBHOOK_NOT_ALLOWED, message));
             }
         }

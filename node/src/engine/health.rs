@@ -10,7 +10,7 @@ const PROCESSORS: &str = "processors";
 
 /// Returns why a node that has started is not ready yet, if it lacks this many entries of the log.
 fn behind(entries: u64) -> Option<String> {
-    (entries > 0).then(|| format!("this node has started, and has still to apply {entries} entries of the log"))
+    (entries > 0).then(|| format!("this node has started, and has {entries} log entries left to apply"))
 }
 
 /// Returns why a node whose log is damaged is not ready.

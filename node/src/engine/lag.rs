@@ -89,7 +89,8 @@ pub(super) async fn processor(
         let rate = known.rate.map(|rate| {
             let name = state.address(known);
             format!(
-                "it handles at most {rate} events per second: `evener processor throttle {name} --unlimited` ends that"
+                "it handles at most {rate} events per second: `evener processor throttle {name} --unlimited` removes \
+                 the limit"
             )
         });
         let scale = known.scale.map(|Scale { min, max }| {
@@ -246,7 +247,7 @@ fn segment(
                  {name} --segment N`"
             ),
             OnError::SetAside | OnError::Skip => {
-                format!("it waits with the event at position {position} until its handler can be called: {cause}")
+                format!("it is waiting at the event at position {position} until its handler can be called: {cause}")
             }
         });
     }
@@ -261,7 +262,7 @@ fn segment(
             _ => "merged with its sibling",
         };
         segment.state = "moving".to_owned();
-        segment.reason = Some(format!("it is {what} once its running handlers end"));
+        segment.reason = Some(format!("it will be {what} once its running handlers end"));
     } else if share.claim.owner.is_none() {
         segment.state = "unowned".to_owned();
         segment.reason = Some(why_unowned(state, processor, share, full));
@@ -269,7 +270,7 @@ fn segment(
         segment.state = "moving".to_owned();
         segment.reason = Some(reason);
     } else if share.reshape.is_some() && segment.reason.is_none() {
-        segment.reason = Some("it is merged with its sibling once the running handler of that ends".to_owned());
+        segment.reason = Some("it will be merged with its sibling once the sibling's running handler ends".to_owned());
     }
     if processor.paused {
         segment.state = "paused".to_owned();
@@ -311,7 +312,7 @@ fn show_set_aside(
     let name = letters::called(&processor.definition.sequencing, key);
     let more = match segment.set_aside.sequences - 1 {
         0 => String::new(),
-        more => format!(" (and {more} more of this segment)"),
+        more => format!(" (and {more} more in this segment)"),
     };
     let limit = near_limit(state, processor).map(|near| format!("; {near}")).unwrap_or_default();
     segment.reason = Some(format!("the sequence {name} is set aside{more}: {}{limit}", aside.cause));
@@ -340,7 +341,7 @@ fn moving(state: &State, motion: &Motion) -> Option<String> {
     match motion {
         Motion::Stay => None,
         Motion::To(node) => Some(format!("it moves to {} once its running handlers end", state.name_of(*node))),
-        Motion::Release => Some("it is released once its running handlers end".to_owned()),
+        Motion::Release => Some("it will be released once its running handlers end".to_owned()),
     }
 }
 

@@ -28,7 +28,8 @@ pub(crate) const HISTORY_OPERATIONS_MAX: usize = 5;
 pub(super) fn check(filter: &OperationFilter) -> Result<(), ApiError> {
     let limit = filter.limit.unwrap_or(OPERATIONS_PAGE);
     if !(1..=OPERATIONS_PAGE_MAX).contains(&limit) {
-        let message = format!("a page has 1 to {OPERATIONS_PAGE_MAX} operations (operations_page_max), not {limit}");
+        let message =
+            format!("a page must have 1 to {OPERATIONS_PAGE_MAX} operations (operations_page_max), not {limit}");
         let hint = "request older ones with `before` (--before), the id of the last one";
         return Err(ApiError::new(&codes::BAD_QUERY, message).hint(hint));
     }

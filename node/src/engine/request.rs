@@ -25,7 +25,7 @@ pub enum Request {
     Tail(Read),
     /// Save a snapshot of a stream.
     SaveSnapshot(SaveSnapshot),
-    /// Show up to which position of this source appends of the context were made.
+    /// Show the latest position that appends to the context have recorded for this source.
     Tracked(ContextId, String),
     /// List all processors.
     Processors,
@@ -33,7 +33,7 @@ pub enum Request {
     Processor(String),
     /// List the events that a processor has set aside; only those of the sequence with this name, if one is given.
     DeadLetters(String, Option<String>),
-    /// Lists the sequences of a processor that have the most of the latest events.
+    /// List the sequences with the largest share of a processor's recent events.
     Busiest(String),
     /// List all contexts.
     Contexts,

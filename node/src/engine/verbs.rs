@@ -35,7 +35,7 @@ macro_rules! verbs {
                 ReadBy: Reads POST "/events/read", "export", "read events that match criteria";
                 Tail: Reads GET "/events/tail", "tail", "follow new events";
                 SaveSnapshot: Appends POST "/snapshots", "snapshot", "save a snapshot of a stream";
-                Tracked: Reads GET "/tracking/{source}", "tracking", "show how far a source is processed";
+                Tracked: Reads GET "/tracking/{source}", "tracking", "show how far a source has been processed";
             }
             processors {
                 Processors: Reads GET "/processors", "processor list", "list processors";
@@ -47,7 +47,7 @@ macro_rules! verbs {
                 Processor: Reads GET "/processors/{name}", "processor show", "show a processor and its segments";
                 EditProcessor: Changes POST "/processors/{name}/edit", "processor edit",
                     "change the handler, criteria, retries or on_error of a processor" {
-                    /// Changes parts of its definition. Its progress stays, and no event is handled again.
+                    /// Changes parts of its definition. Its progress is kept, and no event is handled again.
                     takes: [name: String] by definition_edit: DefinitionEdit,
                     kind: Edit, counts: "processor",
                     method: edit;
@@ -103,7 +103,7 @@ macro_rules! verbs {
                     method: split;
                 };
                 Busiest: Reads GET "/processors/{name}/busiest", "processor busiest",
-                    "list the sequences of a processor that have the most of the latest events";
+                    "list the sequences with the largest share of a processor's recent events";
                 Merge: Changes POST "/processors/{name}/merge", "processor merge",
                     "merge a segment with its sibling" {
                     /// Merges a segment with its sibling, the other half of the segment that was split. If none is
@@ -150,9 +150,9 @@ macro_rules! verbs {
                     method: skip_event;
                 };
                 Promote: Changes POST "/processors/{name}/promote", "processor promote",
-                    "replace a processor by another version of it" {
-                    /// Replaces the present version by another one, once that has caught up. The previous version keeps
-                    /// its progress, so that it can be promoted again.
+                    "replace a processor with another version" {
+                    /// Replaces the current version with another one, once that version has caught up. The previous
+                    /// version keeps its progress, so that it can be promoted again.
                     takes: [name: String] by promotion: Promotion,
                     kind: Promote, counts: "processor",
                     method: promote;
@@ -192,17 +192,17 @@ macro_rules! verbs {
                 };
             }
             contexts {
-                Contexts: Reads GET "/contexts", "context list", "list contexts, which are event stores of their own";
+                Contexts: Reads GET "/contexts", "context list", "list contexts, which are separate event stores";
                 CreateContext: Changes POST "/contexts", "context create", "create a context" {
-                    /// Creates a context: an event store with positions, streams and event ids of its own.
+                    /// Creates a context: an event store with its own positions, streams and event ids.
                     takes: { name: String = "string" },
                     kind: CreateContext, counts: "context";
                 };
                 MergeContexts: Changes POST "/contexts/{name}/merge", "context merge",
                     "merge contexts into one, for processors that handle the events of several" {
-                    /// Makes the context of this name the merge of others: it has their events in the order of the log.
-                    /// The positions of earlier events stay as they are if the sources change. One that it has already
-                    /// is removed only with `remove`.
+                    /// Merges other contexts into the named one, which contains their events in the order of the log.
+                    /// The positions of earlier events stay as they are if the sources change. An existing source is
+                    /// removed only with `remove`.
                     takes: [name: String] { sources: Vec<String> = "array", remove: Option<bool> = "boolean" },
                     kind: MergeContexts, counts: "context";
                 };

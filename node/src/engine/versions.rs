@@ -20,7 +20,7 @@ pub(super) fn note(state: &State, processor: &Processor) -> Option<String> {
         Role::Next if state.promotions.contains_key(&processor.id) => {
             Some(format!("it replaces {base} once it has caught up: {}", waits_for(state, processor.id)?))
         }
-        Role::Next => Some(format!("it follows {base} and does not pass it: {promote} replaces that")),
+        Role::Next => Some(format!("it follows {base} and does not pass it: {promote} makes it the current version")),
     }
 }
 

@@ -9,7 +9,7 @@ use serde::{Serialize, de::DeserializeOwned};
 pub type CodecError = Box<dyn Error + Send + Sync>;
 
 /// The format of an event's payload, if that is not JSON: `#[event(codec = …)]` names it. [`Bincode`], [`Protobuf`] and
-/// [`RawBytes`] are there; it can be that of any other crate.
+/// [`RawBytes`] are built in; implement this trait for any other format.
 ///
 /// The payload is stored as bytes with the codec's content type, and other languages receive it in base64. Events that
 /// were stored as JSON before their type had a codec are still read.
@@ -48,12 +48,12 @@ pub trait Codec<E> {
     /// Reads a payload.
     ///
     /// # Errors
-    /// If the bytes are no such event: it is set aside at once, since a retry would not help.
+    /// If the bytes are not a valid event of this type: it is set aside at once, since a retry would not help.
     fn decode(payload: &[u8]) -> Result<E, CodecError>;
 }
 
 /// The codec of types that are stored with `bincode` 2 in its standard configuration: `#[event(codec = Bincode)]`. It
-/// is compact, and other languages hardly read it. Fields can be neither added nor removed: give the changed event a
+/// is compact, but hard to read from other languages. Fields can be neither added nor removed: give the changed event a
 /// new type.
 #[derive(Clone, Copy, Debug)]
 pub struct Bincode;
@@ -87,7 +87,7 @@ impl<E: prost::Message + Default> Codec<E> for Protobuf {
     }
 }
 
-/// The codec of types that are their bytes: `#[event(codec = RawBytes)]`.
+/// The codec for types that wrap raw bytes: `#[event(codec = RawBytes)]`.
 #[derive(Clone, Copy, Debug)]
 pub struct RawBytes;
 

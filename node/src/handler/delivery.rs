@@ -89,14 +89,14 @@ pub enum Verdict {
         /// Why it failed.
         cause: String,
     },
-    /// The handler could not be run. The event is not at fault; its segment waits with it.
+    /// The handler could not be run. The event is not at fault; its segment waits at the event.
     Unable {
         /// Why the handler could not be run.
         cause: String,
         /// The delay before the next attempt, if it differs from the processor's schedule.
         after: Option<Duration>,
     },
-    /// The program has no handler for the event: that of another node has.
+    /// This program has no handler for the event, but another node's program does.
     NoHandler {
         /// What it has no handler for.
         cause: String,
@@ -121,13 +121,13 @@ impl Verdict {
 /// The names of the sequences of events, or why there are none.
 pub type SequenceNames = BoxFuture<'static, std::result::Result<Vec<String>, String>>;
 
-/// The results of events that were given in a row.
+/// The results of pipelined deliveries.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// The verdicts on the first ones, at least on one. The others are to be handled again: only the first event of a
-    /// row can be what ended a program.
+    /// The verdicts on the leading events; there is at least one. The other events must be handled again: only the
+    /// first event in a pipeline can be blamed for a program's exit.
     pub verdicts: Vec<Verdict>,
-    /// How long they were handled. The time that they and the answers are on their way may be left out.
+    /// The time spent handling the events. Time in transit may be excluded.
     pub took: Duration,
 }
 
@@ -154,14 +154,13 @@ pub trait Runner: Send + Sync + 'static {
         self.run(deliveries.swap_remove(0))
     }
 
-    /// Returns how many events it can be given in a row, before the first one is handled: a program gets the next one
-    /// sooner then.
+    /// Returns how many deliveries can be pipelined, so that a program gets its next event sooner.
     fn row_max(&self) -> usize {
         1
     }
 
-    /// Returns whether a row may have several events of a sequence: if one of them fails, it [leaves](Verdict::Left)
-    /// the others.
+    /// Returns whether a pipeline may contain several events of a sequence: if one of them fails, it
+    /// [leaves](Verdict::Left) the others.
     fn row_repeats(&self) -> bool {
         false
     }
@@ -172,8 +171,8 @@ pub trait Runner: Send + Sync + 'static {
         Box::pin(async move { Row { verdicts: vec![first.await], took: begun.elapsed() } })
     }
 
-    /// Returns how many events a row has at least, if there are so many of different sequences: the program handles
-    /// them at the same time. It is 1 if the program handles them one after the other.
+    /// Returns the minimum pipeline length, provided that enough events of different sequences are available: the
+    /// program handles that many concurrently. Returns 1 if the program handles events one at a time.
     fn row_min(&self) -> usize {
         1
     }
@@ -239,8 +238,8 @@ pub trait Runner: Send + Sync + 'static {
         Box::pin(std::future::ready(self.store().map(|store| store as Arc<dyn Tables>)))
     }
 
-    /// Returns a future that waits until it can handle events again, after it could not: it ends with each such moment.
-    /// Returns `None` if it does not know.
+    /// Returns a future that completes whenever the runner becomes able to handle events again, or `None` if the runner
+    /// cannot tell.
     fn available(&self) -> Option<BoxFuture<'static, ()>> {
         None
     }

@@ -111,7 +111,8 @@ pub fn encode<E: Event>(event: &E, id: Uuid, source: &str, stream: Option<&str>)
     })
 }
 
-/// Decodes a stored event, also one that was stored in an earlier form. It may have become several events, or none.
+/// Decodes a stored event, including one that was stored in an earlier form. It may have become several events, or
+/// none.
 ///
 /// # Errors
 /// If its type or payload is not one of `E`. A retry will not help, so the error sets the event aside.
@@ -119,9 +120,9 @@ pub fn decode<E: Event>(stored: &LogEvent) -> Result<Decoded<E>, error::Error> {
     Encoded::from(stored).decode()
 }
 
-/// Decodes an event that was read from the log. The prelude has it, so that it is a method of [`Stored`].
+/// Decodes an event that was read from the log. The prelude exports this trait, so that it is a method of [`Stored`].
 pub trait Decode {
-    /// Returns the event as a type of the program, also if it was stored in an earlier form.
+    /// Returns the event as a type of the program, even if it was stored in an earlier form.
     ///
     /// ```
     /// # use evener::prelude::*;

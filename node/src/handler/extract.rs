@@ -72,7 +72,7 @@ impl<S> FromDelivery<S> for Position {
     }
 }
 
-/// The number of the attempt at this event, from 1, counted over all nodes.
+/// The number of the attempt at this event, from 1, counted across all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Attempt(pub u32);
 

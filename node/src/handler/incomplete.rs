@@ -6,11 +6,12 @@
 pub enum Incomplete {
     /// It has no handler.
     #[error(
-        "the processor {0:?} has no handler: give it one by `.on(…)`, `.on_blocking(…)`, `.on_any(…)` or `.on_batch(…)`"
+        "the processor {0:?} has no handler: give it one with `.on(…)`, `.on_blocking(…)`, `.on_any(…)` or \
+         `.on_batch(…)`"
     )]
     NoHandler(String),
-    /// It has a handler of batches and others.
-    #[error("the processor {0:?} has a handler of batches and another one: give the others a processor of their own")]
+    /// It has a batch handler and others.
+    #[error("the processor {0:?} has both a batch handler and other handlers: move the others to a separate processor")]
     BatchAndOthers(String),
     /// `no_replay` excludes no handler.
     #[error("the processor {0:?} calls `.no_replay()` before its first handler: it applies to the handler before it")]
@@ -29,7 +30,8 @@ pub enum Incomplete {
     EmitAndCheckpoint(String),
     /// It has components and other handlers, or a sequencing policy of its own.
     #[error(
-        "the processor {0:?} has components, and a handler or a sequencing policy beside them: give it to a component"
+        "the processor {0:?} has components, and a handler or a sequencing policy outside them: move it into a \
+         component"
     )]
     ComponentsAndOthers(String),
     /// It cannot have its components.

@@ -89,7 +89,7 @@ impl Handlers {
         AbortOnDropHandle::new(self.threads.spawn(task))
     }
 
-    /// Runs a hook of a replay. Dropping the returned future cancels the hook at its next `.await`.
+    /// Runs a replay hook. Dropping the returned future cancels the hook at its next `.await`.
     pub async fn run_hook(&self, runner: Arc<dyn Runner>, phase: ReplayPhase, reset: Reset) -> Result {
         let task = AbortOnDropHandle::new(self.threads.spawn(async move { runner.run_hook(phase, reset).await }));
         task.await.unwrap_or_else(|_| Err(Error::retry("the hook was ended with the node")))

@@ -65,13 +65,13 @@ impl Reset {
         read_context(self.context.as_deref())
     }
 
-    /// Returns the position from which on events are handled again. A hook can remove what was written for them.
+    /// Returns the position from which events are handled again. A hook can remove what was written for them.
     #[must_use]
     pub const fn from(&self) -> u64 {
         self.from.0
     }
 
-    /// Returns the number of the reset, counted per processor from 1: a hook that is run again has the same.
+    /// Returns the number of the reset, counted per processor from 1: a hook that is run again gets the same number.
     #[must_use]
     pub const fn generation(&self) -> u64 {
         self.generation
@@ -92,8 +92,8 @@ pub(super) fn read_context<T: DeserializeOwned>(context: Option<&str>) -> Result
     context.map(read).transpose().map_err(wrong)
 }
 
-/// What a hook of a replay takes beside the [`Reset`], and a handler of batches beside the
-/// [`Batch`](super::Batch): nothing, a `Checkpoint`, the processor's state, or both in this order.
+/// What a replay hook takes besides the [`Reset`], and a batch handler besides the [`Batch`](super::Batch): nothing, a
+/// `Checkpoint`, the processor's state, or both in this order.
 #[diagnostic::on_unimplemented(
     message = "a hook of a replay, or a handler of batches, cannot ask for `{Self}`",
     note = "after its first parameter it takes nothing, a `Checkpoint<DB>`, a `State<S>`, or both in this order; \

@@ -73,8 +73,8 @@ fn operation(row: &VerbEntry) -> Value {
     if row.verb == Verb::Operations {
         operation["description"] = format!(
             "The cluster keeps the latest operations, up to `operations_max` (1,024). `limit` is at most \
-             {OPERATIONS_PAGE_MAX} (operations_page_max), by default {OPERATIONS_PAGE}. Older ones than a page has are \
-             asked for with `before`, the id of its last one."
+             {OPERATIONS_PAGE_MAX} (operations_page_max), by default {OPERATIONS_PAGE}. To get the next page, set \
+             `before` to the id of the last operation."
         )
         .into();
     }
@@ -187,8 +187,9 @@ fn schemas() -> Value {
     json!({
         "CloudEvent": {"type": "object", "required": ["id", "source", "type"], "properties": {
             "specversion": {"const": "1.0"}, "source": {"type": "string"},
-            "id": {"type": "string", "description": "Identifies the event together with `source`, byte for byte. \
-                Kept and returned as given, a UUID too; inside, it is the UUIDv5 of source, a zero byte and id."},
+            "id": {"type": "string", "description": "Identifies the event together with `source`, byte for byte. Kept \
+                and returned as given, even if it is a UUID; internally, it is the UUIDv5 of source, a zero byte and \
+                id."},
             "type": {"type": "string"}, "subject": {"type": "string"}, "time": {"type": "string"},
             "key": {"type": "string"}, "tags": {"type": "string"}, "datacontenttype": {"type": "string"},
             "dataschema": {"type": "string"}, "data": {}, "data_base64": {"type": "string"},

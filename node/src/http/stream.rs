@@ -43,7 +43,7 @@ pub(super) async fn append_many(api: &SharedApi, headers: &HeaderMap, call: &Cal
     let count = append::lines(&call.body).count();
     if count > append::BATCH_APPENDS_MAX {
         let max = append::BATCH_APPENDS_MAX;
-        let message = format!("a batch has at most {max} appends, but this one has {count}");
+        let message = format!("a batch may have at most {max} appends, but this one has {count}");
         return Err(ApiError::new(&codes::BODY_TOO_LARGE, message));
     }
     let answers = api.append_each(append::lines(&call.body).map(append::parse).collect()).await?;

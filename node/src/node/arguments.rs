@@ -99,8 +99,8 @@ fn unknown(argument: &str) -> ApiError {
 pub(super) fn help(program: &Path) -> String {
     let program = program.file_name().map_or_else(|| "program".into(), |name| name.to_string_lossy());
     let mut text = format!(
-        "Usage: {program} [FLAGS] [-- ARGUMENTS OF THE PROGRAM]\n\n\
-         This program runs an Evener node. Flags go before variables, before evener.toml, before defaults.\n\n"
+        "Usage: {program} [FLAGS] [-- PROGRAM ARGUMENTS]\n\n\
+         This program runs an Evener node. In order of precedence: flags, variables, evener.toml, defaults.\n\n"
     );
     let mut row = |flag: &str, about: &str| {
         writeln!(text, "  {flag}\n          {about}").expect("writing to a String cannot fail")

@@ -141,7 +141,7 @@ async fn all_components_continue_on_other_nodes_and_a_changed_policy_is_refused(
 
     changed.store(true, SeqCst);
     let refused = cluster.restart(1).await.unwrap_err().to_string();
-    assert!(refused.contains("another sequencing policy") && refused.contains("mails by whole"), "{refused}");
+    assert!(refused.contains("a different sequencing policy") && refused.contains("mails by whole"), "{refused}");
 }
 
 fn component(name: &str) -> Component {
@@ -165,7 +165,7 @@ fn a_processor_that_cannot_have_its_components_is_refused() {
     let refused = |processor: Processor| processor.into_parts().map(drop).unwrap_err().to_string();
     assert!(two().into_parts().is_ok());
     assert!(refused(two().segments(1)).contains("2 components needs at least as many segments, not 1"));
-    assert!(refused(two().component(component("a"))).contains("a name of its own"));
+    assert!(refused(two().component(component("a"))).contains("a unique name"));
     let others = Incomplete::ComponentsAndOthers("p".into()).to_string();
     assert_eq!(refused(two().on_any(async |_: Raw| {})), others);
     assert_eq!(refused(two().sequencing(Sequencing::Whole)), others);

@@ -70,7 +70,7 @@ async fn concurrency_is_refused_where_order_matters() {
     let stopping = shipping().on_error(OnError::Stop).with_state(Shared::default());
     for (processor, why) in [
         (stopping.concurrency(2), "stops at a failure"),
-        (Processor::new("p").on_batch(count).concurrency(2), "handler of batches"),
+        (Processor::new("p").on_batch(count).concurrency(2), "batch handler"),
         (shipping().with_state(Shared::default()).concurrency(0), "at least one"),
     ] {
         let error = Node::ephemeral().processor(processor).start().await.err().unwrap().to_string();

@@ -71,9 +71,10 @@ struct Progress {
 }
 
 impl Node {
-    /// Runs a processor **inline**: in this program alone, and so that an append through this handle or a clone of it
-    /// returns only after the processor has handled its events. So what the program keeps in memory, such as a table of
-    /// balances, always includes its own appends. This method returns after all present events.
+    /// Runs a processor **inline**: in this program only, and in such a way that an append through this handle or a
+    /// clone of it returns only after the processor has handled its events. So what the program keeps in memory, such
+    /// as a table of balances, always includes its own appends. This method returns once all existing events have been
+    /// handled.
     ///
     /// ```
     /// use evener::prelude::*;
@@ -100,20 +101,20 @@ impl Node {
     /// # }
     /// ```
     ///
-    /// Each program that runs it handles every event of the cluster, also those that others append, in the order of the
-    /// log and one after the other. It has no segments, and its progress is not stored: each time the program starts,
-    /// it begins where [`Processor::start`](crate::Processor::start) says, by default with the first event. It works
-    /// with any event store ([`Node::on`]).
+    /// Each program that runs it handles every event of the cluster, including those that others append, in the order
+    /// of the log and one after the other. It has no segments, and its progress is not stored: each time the program
+    /// starts, it begins where [`Processor::start`](crate::Processor::start) says, by default with the first event. It
+    /// works with any event store ([`Node::on`]).
     ///
     /// An event whose handler fails is tried again on the schedule of [`Processor::retry`](crate::Processor::retry),
-    /// without a last attempt, even if it asks to set the event aside, and later events wait for it. Meanwhile appends
+    /// indefinitely, even if the handler asks to set the event aside, and later events wait for it. Meanwhile appends
     /// return [`NOT_HANDLED`](crate::codes::NOT_HANDLED), as they do after 30 s: their events are stored, so do not
     /// append them again. Do not hold a lock that a handler needs while you append. Appends that a handler itself makes
     /// do not wait for inline processors.
     ///
     /// # Errors
-    /// If a present event fails, or a processor of this name runs inline already; if the processor has what only a node
-    /// of the cluster can run, such as a `Checkpoint`, has several contexts, or starts at a time; or if the events
+    /// If an existing event fails, or a processor of this name already runs inline; if the processor uses a feature
+    /// that needs a cluster node, such as a `Checkpoint`, has several contexts, or starts at a time; or if the events
     /// cannot be read. The processor does not run then. It may have handled some events, so start it again with a new
     /// state.
     pub async fn run_inline(&self, processor: impl Ready) -> Result<(), ApiError> {
@@ -212,8 +213,8 @@ impl InlineProcessors {
         match self.0.lock().entry(name.clone()) {
             Entry::Vacant(place) => place.insert(None),
             Entry::Occupied(_) => {
-                let message = format!("a processor named {name:?} runs inline already");
-                return Err(ApiError::new(&codes::EXISTS, message).hint("give each inline processor a name of its own"));
+                let message = format!("a processor named {name:?} already runs inline");
+                return Err(ApiError::new(&codes::EXISTS, message).hint("give each inline processor a unique name"));
             }
         };
         Ok(Starting { processors: self, name: name.clone(), is_complete: false })

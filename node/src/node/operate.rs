@@ -110,7 +110,7 @@ impl ProcessorHandle {
         self
     }
 
-    /// Makes no changes with this handle: they only report what they would do.
+    /// Turns changes made through this handle into dry runs, which only report what they would do.
     pub fn dry_run(mut self) -> Self {
         self.manner.dry_run = true;
         self
@@ -127,8 +127,8 @@ impl ProcessorHandle {
         }
     }
 
-    /// Returns the sequences that have the most of its latest events, the busiest first. Each is handled by one node at
-    /// a time, so that more segments do not help against one of them.
+    /// Returns the sequences with the largest share of the processor's recent events, the busiest first. Each is
+    /// handled by one node at a time, so more segments do not speed up a single busy sequence.
     ///
     /// # Errors
     /// If there is no such processor, a function of its program names the sequences, or the node cannot answer.
@@ -151,7 +151,7 @@ impl DeadLetters {
         self
     }
 
-    /// Makes no changes with this handle: they only report what they would do.
+    /// Turns changes made through this handle into dry runs, which only report what they would do.
     pub fn dry_run(mut self) -> Self {
         self.manner.dry_run = true;
         self
@@ -166,7 +166,7 @@ impl DeadLetters {
     }
 
     /// Returns the sequence of this name with its first thousand letters, its cause and its latest attempts: once for
-    /// each component that has set it aside. [`Node::read`] has the event at the position of a letter.
+    /// each component that has set it aside. [`Node::read`] returns the event at the position of a letter.
     ///
     /// # Errors
     /// If there is no such processor, or the node cannot answer.

@@ -35,9 +35,9 @@ impl StreamSnapshots {
         self
     }
 
-    /// Saves what was derived from the events of the stream up to the one at `position`, as JSON. The name includes the
-    /// version of the data, such as `account.v1`: if the type or its calculation changes, change the name as well, and
-    /// all events are read again.
+    /// Saves the state derived from the events of the stream up to the one at `position`, as JSON. The name includes
+    /// the version of the data, such as `account.v1`: if the type or its calculation changes, change the name as well,
+    /// and all events are read again.
     ///
     /// # Errors
     /// If the event at `position` does not belong to the stream, the data is too large for an event

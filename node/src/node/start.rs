@@ -53,7 +53,7 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// Those of [`Node::from_env`].
+    /// The same as [`Node::from_env`].
     pub fn from_args<A: Into<OsString>>(arguments: impl IntoIterator<Item = A>) -> Result<NodeBuilder, ApiError> {
         match Arguments::parse(arguments.into_iter().map(Into::into))? {
             Arguments::Flags(Flags { config, given }) => {
@@ -167,7 +167,7 @@ impl NodeBuilder {
     /// It waits for other nodes if it joins a cluster or needs them for a majority.
     ///
     /// # Errors
-    /// If settings contradict each other or a resource is not available, with a hint what to do.
+    /// If settings contradict each other or a resource is not available, with a hint on what to do.
     pub async fn start(self) -> Result<Node, ApiError> {
         let Self { settings, standalone, environment, processors, log } = self;
         settings.check()?;

@@ -32,14 +32,14 @@ impl Node {
     /// The processor is created if it does not exist. If no node can be reached, this waits for one. Events of a
     /// segment are handled by a program that is connected to its owner, so name all nodes when you
     /// [connect](Self::connect); a segment on a node without a program moves. Several programs share the events of a
-    /// node, and a program that is lost has failed at its unanswered events.
+    /// node, and if a program disconnects, its unanswered events count as failed.
     ///
     /// As in a node, the [`retry`](Processor::retry) and [`on_error`](Processor::on_error) of the program that has
     /// started last replace those of an existing processor.
     ///
-    /// What handlers write by a `Checkpoint` takes effect exactly once here, too: even if the program is killed after
-    /// it has committed and before a node learns of it, or is cut off and commits later. A hook of a replay runs in one
-    /// of the programs.
+    /// What handlers write through a `Checkpoint` takes effect exactly once here, too: even if the program is killed
+    /// after it has committed and before a node learns of it, or is cut off and commits later. A replay hook runs in
+    /// one of the programs.
     ///
     /// If the processor has a function that names sequences ([`Processor::sequence_by`]), each node sends all events of
     /// the processor to a program, to ask for their names, and handles nothing while none is connected.

@@ -16,7 +16,7 @@ pub(super) const FILE: &str = "evener.toml";
 /// Variables with the prefix of settings that are not settings, or that are short for one.
 const OTHER_VARIABLES: &[&str] = &["EVENER_SERVER", "EVENER_CONFIG", "EVENER_LOG"];
 
-/// The sources of settings, strongest first.
+/// The sources of settings, in order of precedence.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     /// Name of the setting and its text.

@@ -40,7 +40,10 @@ impl Value for Secret {
         let key = BASE64_STANDARD.decode(text.strip_prefix(PREFIX).unwrap_or(text)).ok();
         key.filter(|key| BYTES.contains(&key.len())).map(Self).ok_or_else(|| {
             let (least, most) = BYTES.into_inner();
-            format!("it must be {PREFIX} and {least} to {most} random bytes in base64, as of `openssl rand -base64 32`")
+            format!(
+                "it must be {PREFIX} and {least} to {most} random bytes in base64, such as the output of `openssl \
+                rand -base64 32`"
+            )
         })
     }
 

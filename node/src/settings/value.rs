@@ -90,7 +90,7 @@ impl Value for u32 {
     const KIND: &'static str = "N";
 
     fn parse(text: &str) -> Result<Self, String> {
-        text.parse().map_err(|_| "it must be an integer from 0".to_owned())
+        text.parse().map_err(|_| "it must be a non-negative integer".to_owned())
     }
 
     fn show(&self) -> String {

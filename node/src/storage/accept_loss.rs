@@ -33,7 +33,7 @@ pub fn accept_loss(directory: &Path, dry_run: bool) -> Result<AcceptedLoss, ApiE
     let disk = FileDisk::open_read_only(directory).map_err(not_read)?;
     let is_backup = Manifest::read(&disk)?.is_some();
     let Some(identity) = (if is_backup { None } else { Identity::read(&disk).map_err(not_read)? }) else {
-        let hint = "give the directory that `evener serve --data` was given";
+        let hint = "use the directory that you passed to `evener serve --data`";
         return Err(ApiError::new(&codes::FILE, format!("{} holds no node", disk.name())).hint(hint));
     };
     let loss = find(&disk, &identity).map_err(not_read)?;

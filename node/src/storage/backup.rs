@@ -42,7 +42,7 @@ const COMPARED_BYTES: u64 = 2 << 20;
 /// The bytes at the end of a sealed chunk that identify it: they contain the hash of the chunk.
 const FOOTER_END_BYTES: u64 = 64;
 /// The error text for an answer that does not match its request.
-const OTHER_PART: &str = "it is another part than was asked for";
+const OTHER_PART: &str = "it is not the requested part";
 
 /// How often a chunk is copied if it is damaged, and how long the server gets to repair it before the next time.
 const COPY_ATTEMPTS: u32 = 5;
@@ -114,7 +114,7 @@ pub(super) fn check_target(directory: &Path) -> Result<(), ApiError> {
         return Ok(());
     }
     let message = format!("{} holds {other}, and no backup", directory.display());
-    Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("give a new directory, or that of an earlier backup"))
+    Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("use a new directory, or one that holds an earlier backup"))
 }
 
 /// Copies the log to `disk`. If this is interrupted, and `is_continued`, the next backup continues it.
@@ -178,7 +178,8 @@ impl Copy<'_> {
         let directory = self.disk.name();
         if (known.cluster, known.chunk_bytes) != (first.cluster, first.chunk_bytes) {
             let (known, server) = (known.cluster, first.cluster);
-            let message = format!("{directory} has a backup of cluster {known}, and the server is of cluster {server}");
+            let message =
+                format!("{directory} has a backup of cluster {known}, but the server belongs to cluster {server}");
             return Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("give this cluster a directory of its own"));
         }
         let Some(before) = known.cut.as_ref().map(|before| before.entry) else { return Ok(()) };
@@ -366,13 +367,14 @@ fn is_intact(disk: &dyn Disk, entry: &FileEntry) -> bool {
 /// Returns the error of a chunk that is damaged on the server, or in its new copy.
 fn damaged_source(file: &str, found: &str) -> ApiError {
     ApiError::new(&codes::UNREADABLE, format!("{file} is damaged: {found}")).hint(
-        "the disk of the server is damaged, or that of the backup: repeat it, perhaps with another --server, and see \
-         `evener cluster verify`",
+        "the server's disk or the backup disk is damaged: try again, perhaps with another --server, and see `evener \
+         cluster verify`",
     )
 }
 
 fn not_written(disk: &dyn Disk, error: &io::Error) -> ApiError {
-    let hint = "free or enlarge the disk, or check its permissions; then repeat it: a directory keeps what is copied";
+    let hint = "free space on the disk, enlarge it, or check its permissions; then try again: a backup directory keeps \
+        what was already copied";
     ApiError::new(&codes::FILE, format!("failed to write the backup in {}: {error}", disk.name())).hint(hint)
 }
 

@@ -27,7 +27,7 @@ pub(super) fn names_in<'a>(dir: &str, files: impl Iterator<Item = &'a String>) -
 }
 
 fn read_only() -> io::Error {
-    io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "a backup is only read")
+    io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "a backup is read-only")
 }
 
 impl Disk for BackupFiles {

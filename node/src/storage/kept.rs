@@ -48,8 +48,8 @@ pub async fn backup_and_keep(
     keep: NonZeroUsize,
 ) -> Result<Backup, ApiError> {
     if directory.join(MANIFEST).exists() {
-        let message = format!("{} is a backup, and not a directory of several", directory.display());
-        return Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("give another directory, or leave out --keep"));
+        let message = format!("{} is a single backup, not a directory of backups", directory.display());
+        return Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("use another directory, or leave out --keep"));
     }
     let failed = |error: io::Error| {
         ApiError::new(&codes::FILE, format!("failed to keep backups in {}: {error}", directory.display()))

@@ -109,7 +109,10 @@ impl Manifest {
         for entry in &manifest.files {
             let chunk = entry.chunk();
             if chunk.is_none() || next.replace(chunk) >= Some(chunk) {
-                return Err(damaged(disk, &format!("it names the file {:?}, which no backup has there", entry.file)));
+                return Err(damaged(
+                    disk,
+                    &format!("it names the file {:?}, which does not belong there in a backup", entry.file),
+                ));
             }
         }
         Ok(manifest)
@@ -123,7 +126,7 @@ impl Manifest {
     pub(super) fn complete(&self, disk: &dyn Disk) -> Result<&Cut, ApiError> {
         self.cut.as_ref().ok_or_else(|| {
             let message = format!("the backup in {} is not complete: it was interrupted", disk.name());
-            ApiError::new(&codes::NO_BACKUP, message).hint("run the same `evener backup` again: it continues")
+            ApiError::new(&codes::NO_BACKUP, message).hint("run the same `evener backup` again to resume it")
         })
     }
 

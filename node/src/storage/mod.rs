@@ -55,7 +55,8 @@ fn open_backup(directory: &Path) -> Result<Option<OpenBackup>, ApiError> {
     let files = manifest.files.iter().map(|entry| entry.file.as_str());
     for name in [MANIFEST, CHUNK_DIR].into_iter().chain(files) {
         if fs::symlink_metadata(directory.join(name)).is_ok_and(|metadata| metadata.is_symlink()) {
-            let message = format!("{name} in {} is a symbolic link, and a backup has none", directory.display());
+            let message =
+                format!("{name} in {} is a symbolic link, which a backup never contains", directory.display());
             return Err(
                 ApiError::new(&codes::BACKUP_DAMAGED, message).hint("copy the files themselves, not links to them")
             );

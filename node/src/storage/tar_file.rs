@@ -65,7 +65,7 @@ impl TarFile {
         let part = part(path);
         let failed = |why: &dyn Display| {
             ApiError::new(&codes::FILE, format!("failed to create {}: {why}", part.display()))
-                .hint("check that its directory exists, and its permissions")
+                .hint("check that its directory exists and is writable")
         };
         check_new(path)?;
         let mut options = OpenOptions::new();
@@ -73,7 +73,7 @@ impl TarFile {
         let file = options.open(&part).map_err(|error| failed(&error))?;
         file.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => {
-                failed(&"another backup is writing it").hint("wait for that one, or give another name")
+                failed(&"another backup is writing it").hint("wait for that backup to finish, or choose another name")
             }
             TryLockError::Error(error) => failed(&error),
         })?;
@@ -107,7 +107,7 @@ impl TarFile {
         let failed = |error| ApiError::new(&codes::FILE, format!("failed to read {}: {error}", path.display()));
         let damaged = |why| {
             let message = format!("{} is damaged, or is not a backup: {why}", path.display());
-            let hint = "copy it again, or use another backup; if another program has packed it, extract it, and give \
+            let hint = "copy it again, or use another backup; if another program has packed it, extract it, and use \
                         the directory";
             ApiError::new(&codes::BACKUP_DAMAGED, message).hint(hint)
         };
@@ -130,7 +130,7 @@ impl TarFile {
                 return Err(io::Error::other(format!("{name} has {found} bytes, and {len} according to {MANIFEST}")));
             }
             if read(&self.file, bytes.start - BLOCK_BYTES..bytes.start)? != header(name, len, cut)?.as_bytes() {
-                return Err(io::Error::other(format!("the header of {name} is not as a backup writes it")));
+                return Err(io::Error::other(format!("the header of {name} differs from what `evener backup` writes")));
             }
             check_zeros(&self.file, bytes.end..bytes.end.next_multiple_of(BLOCK_BYTES))?;
         }
@@ -150,8 +150,8 @@ fn check_new(path: &Path) -> Result<(), ApiError> {
     if path.symlink_metadata().is_err() {
         return Ok(());
     }
-    let message = format!("{} already exists, and a backup replaces no file", path.display());
-    Err(ApiError::new(&codes::FILE, message).hint("give a new name, or delete the file first"))
+    let message = format!("{} already exists, and a backup never overwrites a file", path.display());
+    Err(ApiError::new(&codes::FILE, message).hint("choose a new name, or delete the file first"))
 }
 
 fn missing(name: &str) -> io::Error {
@@ -193,7 +193,9 @@ fn find_files(file: &File) -> io::Result<BTreeMap<String, Range<u64>>> {
     }
     let (len, whole) = (file.metadata()?.len(), end.saturating_add(END_BYTES));
     match len.cmp(&whole) {
-        Ordering::Less => Err(io::Error::other(format!("it is truncated: it has {len} bytes of at least {whole}"))),
+        Ordering::Less => {
+            Err(io::Error::other(format!("it is truncated: it has {len} bytes, but needs at least {whole}")))
+        }
         Ordering::Greater => Err(io::Error::other(format!("it has {} bytes after its end", len - whole))),
         Ordering::Equal => check_zeros(file, end..whole).map(|()| files),
     }

@@ -32,7 +32,7 @@ fn verify_node(disk: &dyn Disk) -> Result<Report, ApiError> {
             return Err(error);
         }
         let message = format!("{} holds neither a node nor a backup", disk.name());
-        let hint = "give the directory that `evener serve --data` or `evener backup` was given";
+        let hint = "use the directory that you passed to `evener serve --data` or `evener backup`";
         return Err(ApiError::new(&codes::FILE, message).hint(hint));
     };
     let DirectoryReport { identity, log, events, checkpoints, torn, .. } = found;
@@ -79,14 +79,12 @@ pub(super) fn verify_backup(disk: Arc<dyn Disk>, manifest: &Manifest) -> Result<
     let heads = heads.into_iter().map(|(context, head)| (context, head.0)).collect();
     let entry = log.applied.map_or(0, |last| last.0);
     if log.damage.is_empty() && (entry, &heads) != (cut.entry, &cut.heads) {
-        log.damage.push(damage(MANIFEST, "it records another moment than the log has"));
+        log.damage.push(damage(MANIFEST, "the moment that it records does not match the log"));
     }
-    let mut report = Report::new(
-        disk.name(),
-        "backup",
-        log,
-        |_| "use another backup; or delete the file in the directory, and back up into it again: that copies it again",
-    );
+    let mut report = Report::new(disk.name(), "backup", log, |_| {
+        "use another backup; or delete the file in the directory, and back up into that directory again to replace \
+            it"
+    });
     let Cut { recorded, .. } = cut;
     report.cluster = Some(manifest.cluster.to_string());
     report.events = report.ok.then_some(events);

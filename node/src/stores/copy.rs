@@ -26,7 +26,7 @@ pub struct Copied {
     pub events: u64,
     /// Those of them that were not stored before.
     pub new: u64,
-    /// The position in the source from which on a later copy continues.
+    /// The position in the source from which a later copy continues.
     pub next: Position,
 }
 

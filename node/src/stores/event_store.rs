@@ -13,16 +13,16 @@ use crate::{
     error::ApiError,
 };
 
-/// A store of events in one order, without gaps. Each context is an event store of its own.
+/// A store of events in one order, without gaps. Each context is a separate event store.
 ///
 /// An error whose [`class`](ApiError::class) is `Unknown` or `Overloaded` may be temporary: the same request can be
 /// repeated. [`Node::on`](crate::Node::on) returns a handle that does so.
 pub trait EventStore: Send + Sync {
-    /// Appends events: all of them, next to each other, or none.
+    /// Appends events atomically, at consecutive positions.
     ///
-    /// If all of them are stored already, the answer is the first one again, whether or not the conditions still hold.
-    /// Otherwise each condition is compared with the events from its own marker on, and the error of a conflict names
-    /// the event.
+    /// If all of them are already stored, the original answer is returned again, whether or not the conditions still
+    /// hold. Otherwise each condition is compared with the events from its own marker on, and the error of a conflict
+    /// names the event.
     fn append(&self, request: append::Request) -> BoxFuture<'_, Result<Appended, ApiError>>;
 
     /// Returns a page of events. [`Page::next`] is where the next page begins, unless [`Page::end`] is set; a read to

@@ -30,7 +30,7 @@ use crate::{
 /// ```
 ///
 /// If no event of an append is left, its conditions are still checked, and the answer is the head of the store. The
-/// position of a source that such an append has is not recorded.
+/// source position of such an append is not recorded.
 #[derive(Clone)]
 pub struct FilteringStore {
     inner: Arc<dyn EventStore>,

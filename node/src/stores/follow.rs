@@ -49,13 +49,13 @@ struct Page {
 /// Copies the events that `read` selects to another store, and then each new one as soon as it is stored, until the
 /// future is dropped.
 ///
-/// The other store records how far `source`, a name for the copied events, has come, in the appends themselves. So a
-/// copy that is started again continues there, and events are stored once even if two programs copy them. While one of
-/// the stores cannot be reached, it waits.
+/// The other store records the progress under the name `source`, in the appends themselves. So a restarted copy resumes
+/// there, and events are stored once even if two programs copy them. While one of the stores cannot be reached, it
+/// waits.
 ///
-/// With [`InContext`](super::InContext) the events get a context of their own. Merged with others, as by
-/// [`Processor::contexts`](crate::Processor::contexts), a processor handles the events of several clusters in the order
-/// in which they arrive. [`follow_all`] copies them in another order.
+/// With [`InContext`](super::InContext) the events get a context of their own. If that context is merged with others,
+/// as by [`Processor::contexts`](crate::Processor::contexts), a processor handles the events of several clusters in the
+/// order in which they arrive. [`follow_all`] copies them in another order.
 ///
 /// ```no_run
 /// use evener::{prelude::*, stores::{InContext, follow}};
@@ -69,8 +69,8 @@ struct Page {
 /// ```
 ///
 /// # Errors
-/// If an event cannot be stored, for example because one with the same id has other content; or if the name was used
-/// for another store.
+/// If an event cannot be stored, for example because one with the same id has different content; or if the name was
+/// used for another store.
 pub async fn follow(
     from: &dyn EventStore,
     read: Read,
@@ -83,7 +83,7 @@ pub async fn follow(
 
 /// A store whose events are copied by [`follow_all`].
 pub struct Source<'s> {
-    /// The name under which the other store records how far it has come; see [`recorded_name`].
+    /// The name under which the other store records the progress of the copy; see [`recorded_name`].
     pub name: String,
     /// The store.
     pub store: &'s dyn EventStore,
@@ -92,14 +92,14 @@ pub struct Source<'s> {
 }
 
 /// Copies the events of several stores to one, as [`follow`] does, in an order of your own: of the next events of all
-/// sources, the least one is copied first, and that of the first source if they are equal. The events of one source
-/// keep their order.
+/// sources, the smallest is copied first, and that of the first source if they are equal. The events of one source keep
+/// their order.
 ///
 /// The next event of each source is its watermark: no event passes it. While a source has no new event, a smaller one
 /// may still come from it. So the others wait for it, each event for at most `patience`; then the source counts as
 /// idle. An event that comes later than that is copied after greater ones.
 ///
-/// Sources can be added and removed between two calls: each continues where its name has come to.
+/// Sources can be added and removed between calls: each resumes from the position recorded under its name.
 ///
 /// ```no_run
 /// use evener::{prelude::*, stores::{InContext, Source, follow_all}};
@@ -117,10 +117,10 @@ pub struct Source<'s> {
 /// # }
 /// ```
 ///
-/// Events of one source in a row are appended together; where the sources alternate, each event is an append.
+/// Consecutive events from one source are appended together; if the sources alternate, each event is a separate append.
 ///
 /// # Errors
-/// Those of [`follow`]; and if two sources have the same name.
+/// The same as [`follow`]. Also fails if two sources have the same name.
 pub async fn follow_all(
     sources: &[Source<'_>],
     to: &dyn EventStore,
@@ -133,7 +133,7 @@ pub async fn follow_all(
     let mut names = BTreeSet::new();
     if let Some(twice) = sources.iter().find(|source| !names.insert(&source.name)) {
         let message = format!("two sources are named {:?}: each records its own position by its name", twice.name);
-        return Err(ApiError::new(&codes::INVALID_APPEND, message).hint("give each source a name of its own"));
+        return Err(ApiError::new(&codes::INVALID_APPEND, message).hint("give each source a unique name"));
     }
     loop {
         let (senders, queues): (Vec<_>, Vec<_>) = sources.iter().map(|_| mpsc::channel(PAGES_MAX)).unzip();

@@ -12,8 +12,8 @@ use crate::{
     error::ApiError,
 };
 
-/// One context of a store: every request is about this context, whatever it names itself. So events are copied into
-/// another context than their own.
+/// One context of a store: every request goes to this context, whichever context it names. Use it to copy events into a
+/// different context.
 #[derive(Clone, Debug)]
 pub struct InContext<S> {
     store: S,

@@ -51,9 +51,9 @@ const TAIL_WAIT: Duration = Duration::from_secs(5);
 ///
 /// Positions are gapless and in the order of the commits, so a reader that has seen an event has seen all earlier ones.
 /// For this, transactions that append to one context commit one after the other. Appends that wait in this program are
-/// stored together by the next one, each with an answer of its own, so the rate grows with the number of concurrent
-/// appends. Conditions that search many events do so before that, and delay no other append.
-/// [`tail`](EventStore::tail) waits for notifications (`LISTEN`) and does not poll.
+/// stored together by the next transaction, each with its own answer, so the rate grows with the number of concurrent
+/// appends. Conditions that search many events do so before that, and delay no other append. [`tail`](EventStore::tail)
+/// waits for notifications (`LISTEN`) and does not poll.
 ///
 /// ```no_run
 /// use evener::{prelude::*, stores::PostgresStore};
@@ -128,7 +128,7 @@ impl PostgresStore {
     /// An append that is refused changes nothing, and the transaction can continue.
     ///
     /// # Errors
-    /// Those of [`EventStore::append`]; or the connection is not in a transaction that sqlx has begun.
+    /// The same as [`EventStore::append`]. Also fails if the connection is not in a transaction that sqlx has begun.
     pub async fn append_within(
         &self,
         transaction: &mut PgConnection,

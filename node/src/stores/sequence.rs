@@ -37,8 +37,8 @@ const STREAMS_MAX: usize = 65_536;
 /// Reads an old store and then a new one, and appends to the new one. For programs that move to another store without
 /// copying what they have.
 ///
-/// Event ids, conditions, revisions and the positions of sources hold over both. **Nothing may be appended to the old
-/// store any more**; it must remain reachable, since every append asks it whether the events are stored there.
+/// Event ids, conditions, revisions and the positions of sources apply across both stores. **Nothing may be appended to
+/// the old store any more**; it must remain reachable, since every append asks it whether the events are stored there.
 #[derive(Clone)]
 pub struct SequenceStore(Arc<Inner>);
 

@@ -24,7 +24,7 @@ const STEP_WAIT: Duration = Duration::from_secs(3_600);
 /// A test of a processor on a node in memory. Awaiting it runs the processor and returns the [`ScenarioResult`].
 ///
 /// An event that fails is retried until it is set aside for good, so run it with `#[tokio::test(start_paused = true)]`.
-/// A paused clock lets the timeouts of a database expire at once: if handlers use one, leave the clock running, and
+/// A paused clock makes database timeouts expire at once: if handlers use a database, leave the clock running, and
 /// shorten their [retries](Processor::retry).
 ///
 /// ```

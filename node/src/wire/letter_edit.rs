@@ -45,7 +45,11 @@ pub(super) fn read(fields: Map<String, Value>) -> Result<LetterEdit, ApiError> {
             Some(Payload { kind: DataKind::Binary, data })
         }
         (None, None, true) => None,
-        _ => return Err(wrong("say what handlers receive: one of `data`, `data_base64`, and `original` as true")),
+        _ => {
+            return Err(wrong(
+                "specify what handlers receive: one of `data`, `data_base64`, or `original` set to true",
+            ));
+        }
     };
     let sequence = SequenceKey { component: ComponentId(component.unwrap_or(0)), name: sequence };
     Ok(LetterEdit { sequence, position: position.map(Position), payload })
@@ -126,7 +130,7 @@ mod tests {
     fn an_edit_says_what_handlers_receive() {
         for body in [r#"{"sequence":"s"}"#, r#"{"sequence":"s","data":1,"original":true}"#] {
             let error = parse(body).unwrap_err();
-            assert!(error.message.contains("one of `data`, `data_base64`, and `original`"), "{}", error.message);
+            assert!(error.message.contains("one of `data`, `data_base64`, or `original`"), "{}", error.message);
         }
         assert!(parse(r#"{"sequence":"s","data_base64":"?"}"#).unwrap_err().message.contains("is not base64"));
         assert!(parse(r#"{"data":1}"#).unwrap_err().message.contains("missing field `sequence`"));

@@ -42,7 +42,7 @@ pub(super) fn read(fields: Map<String, Value>) -> Result<Selection, ApiError> {
     let mut given = selections.into_iter().flatten();
     match (given.next(), given.next()) {
         (Some(selection), None) => selection,
-        _ => Err(wrong("the body needs one of `sequence`, `cause`, `failed_before`, `type`, and `all` set to true")),
+        _ => Err(wrong("the body needs one of `sequence`, `cause`, `failed_before`, `type`, or `all` set to true")),
     }
 }
 

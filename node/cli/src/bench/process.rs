@@ -191,7 +191,7 @@ pub(super) async fn measure(
             change(&client, What::Delete(name.into())).await?;
         }
         if found < handled {
-            return Err(format!("{handled} events had to be handled, but only {found} were"));
+            return Err(format!("expected {handled} events to be handled, but only {found} were"));
         }
         let rate = load.events as f64 / time;
         report(ProcessRow {

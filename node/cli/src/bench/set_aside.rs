@@ -77,7 +77,7 @@ pub(super) async fn measure(nodes: &Nodes, sequences: u64, events: u64) -> Resul
     catch_up(nodes, &client, PROCESSORS[0]).await?;
     let (_, found) = catch_up(nodes, &client, PROCESSORS[1]).await?;
     if found != sequences {
-        return Err(format!("{sequences} sequences had to be set aside, but {found} were"));
+        return Err(format!("expected {sequences} sequences to be set aside, but {found} were"));
     }
     let key =
         |nth: u64| if nth.is_multiple_of(QUEUED) { nth / QUEUED % sequences * SPREAD } else { nth % KEYS * SPREAD + 1 };

@@ -41,22 +41,22 @@ const EVEN_MAX: Duration = Duration::from_secs(30);
 pub(crate) enum Scenario {
     /// Nothing.
     Undisturbed,
-    /// A segment is moved to another node. These are its events.
+    /// A segment is moved to another node; measures the events of that segment.
     SegmentMoved,
     /// The events of all other segments during these moves.
     #[value(skip)]
     OtherSegments,
-    /// One node after the other is stopped by SIGTERM, and started again.
+    /// Each node in turn is stopped with SIGTERM and restarted.
     RollingRestart,
-    /// An owner that does not lead is killed.
+    /// An owner other than the leader is killed.
     OwnerKilled,
-    /// The leader is killed, which owns segments too.
+    /// The leader, which also owns segments, is killed.
     LeaderKilled,
-    /// An owner that does not lead is frozen by SIGSTOP: its sockets stay open, as if its link were cut.
+    /// An owner other than the leader is frozen by SIGSTOP: its sockets stay open, as if its link were cut.
     OwnerFrozen,
     /// The leader is frozen.
     LeaderFrozen,
-    /// Other threads use all processor time for five seconds. No segment should change its owner.
+    /// Other threads use all CPU time for five seconds. No segment should change its owner.
     MachineBusy,
 }
 

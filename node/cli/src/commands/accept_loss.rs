@@ -11,7 +11,7 @@ use evener::{
     storage::{AcceptedLoss, accept_loss},
 };
 
-/// Let a stopped node vote although a crash destroyed the end of its log
+/// Let a stopped node vote even though a crash destroyed the end of its log
 ///
 /// After a power cut, such a node waits for all other voters, because one of them may have the only copy of an
 /// acknowledged event. Use this command only if a voter is lost for good, or if no voter has the destroyed entries:

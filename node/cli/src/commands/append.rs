@@ -41,11 +41,11 @@ const IN_FILE: [&str; 14] = [
     "context",
 ];
 
-/// Append one event, or with --json an append in the format of POST /events
+/// Append one event, or use --json to send an append in the format of POST /events
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\nevener append account-7 --type credited --data '{\"cents\": 100}'")]
 pub(super) struct Args {
-    /// The stream of the event, its subject: events of one stream are handled one after the other
+    /// The stream of the event (its subject): events of one stream are handled one after the other
     stream: Option<String>,
     /// The stream, by its CloudEvents name
     #[arg(long, value_name = "STREAM", conflicts_with = "stream", hide = true)]
@@ -83,7 +83,7 @@ pub(super) struct Args {
     /// The marker returned by the preceding read (see `evener read --trailer`)
     #[arg(long, value_name = "POSITION", value_parser = number::<u64>)]
     marker: Option<u64>,
-    /// Context, an event store of its own: see `evener context list` [default: default]
+    /// Context (a separate event store): see `evener context list` [default: default]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
     /// A file that holds the append, as JSON (- for stdin)

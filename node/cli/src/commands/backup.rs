@@ -20,11 +20,11 @@ use evener::{
     storage::{Backup, backup, backup_and_keep, is_tar},
 };
 
-/// Back up the cluster into a directory or a file of this machine
+/// Back up the cluster into a directory or a file on this machine
 ///
-/// Copies the log while the cluster runs: events, processors with their progress, and what is set aside, all of one
-/// moment. Another backup into the same directory copies only what is new. An interrupted one is continued by the next,
-/// and leaves the previous backup intact.
+/// Copies the log while the cluster runs: events, processors with their progress, and set-aside events, all as of the
+/// same moment. Another backup into the same directory copies only what is new. An interrupted backup is resumed by the
+/// next run, and leaves the previous backup intact.
 ///
 /// With --keep each backup gets a subdirectory named after its time, and shares the files that have not changed with
 /// the others.
@@ -32,16 +32,16 @@ use evener::{
 /// A path that ends in .tar is a new file: a tar archive with the whole backup, which appears when it is complete.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// New directory, or that of an earlier backup of this cluster; or a new file whose name ends in .tar
+    /// New directory, or one that holds an earlier backup of this cluster; or a new file whose name ends in .tar
     #[arg(value_name = "DIR|FILE.tar")]
     target: PathBuf,
-    /// Maximum number of bytes copied per second; 0 sets no limit
+    /// Maximum number of bytes copied per second; 0 means no limit
     #[arg(long, value_name = "SIZE", value_parser = rate, default_value = "64MiB")]
     rate: Size,
-    /// Make a new backup in a subdirectory of DIR, and delete all but the latest N of this cluster there
+    /// Make a new backup in a subdirectory of DIR, and delete all but the latest N backups of this cluster in DIR
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
-    /// Repeat it at this interval, such as 1h, until interrupted
+    /// Repeat the backup at this interval, such as 1h, until interrupted
     #[arg(long, value_name = "TIME", value_parser = measured_time)]
     schedule: Option<Duration>,
     #[command(flatten)]
@@ -85,9 +85,10 @@ impl Args {
             return Err(ApiError::new(&codes::USAGE, message).hint("name a file, such as backup.tar"));
         }
         if is_tar(&self.target) && (self.keep.is_some() || self.schedule.is_some()) {
-            let message = format!("{} can have one backup only, without --keep and --schedule", self.target.display());
+            let message =
+                format!("{} can hold only one backup, so --keep and --schedule do not apply", self.target.display());
             return Err(ApiError::new(&codes::USAGE, message)
-                .hint("give a directory; or run the command regularly, with a new name for each file"));
+                .hint("use a directory, or run the command regularly, with a new name for each file"));
         }
         Ok(())
     }

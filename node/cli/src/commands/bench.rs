@@ -28,7 +28,7 @@ pub(super) enum Command {
     /// Benchmark how fast a processor catches up, replays and emits, against a thread that only decodes the events;
     /// also with handlers that are programs
     Process(ProcessArgs),
-    /// Benchmark how fast a processor handles all events again, against the first time
+    /// Benchmark how fast a processor replays all events, against its first run
     Replay(ProcessArgs),
     /// Benchmark how fast a processor emits an event for each event, exactly once
     Emit(ProcessArgs),
@@ -40,13 +40,13 @@ pub(super) enum Command {
     SetAside(SetAsideArgs),
     /// Benchmark what idle segments cost, against a cluster without them, and how fast a new node gets its share
     Segments(SegmentsArgs),
-    /// Benchmark appends, queries, memory and the start of a node as its log grows
+    /// Benchmark appends, queries, memory and startup time as a node's log grows
     Growth(log::Args),
-    /// Benchmark appends with conditions, and the latency of other appends meanwhile
+    /// Benchmark appends with conditions, and the latency of concurrent appends
     ///
     /// 16 writers append without conditions (none), with one on events since their last append (recent), with one that
     /// searches all events (whole-log), and with the longest such condition (worst). Another writer appends without
-    /// conditions, and its latency is shown, also alone (no-writers).
+    /// conditions, and its latency is shown, as well as its latency when it runs alone (no-writers).
     Condition(log::Args),
     /// Benchmark reading all events, against reading the files of the log
     Read(log::Args),
@@ -86,7 +86,7 @@ pub(super) struct Args {
     /// Numbers of server processes
     #[arg(long, value_name = "N,…", default_value = "1,3", value_delimiter = ',', value_parser = bounded::<9>)]
     nodes: Vec<usize>,
-    /// Run one node in the process of the writers, instead of servers
+    /// Run one node in the writers' process instead of starting servers
     #[arg(long, conflicts_with_all = ["nodes", "clients"])]
     embedded: bool,
     /// Number of clients that the writers share; they are spread over the nodes
@@ -98,8 +98,7 @@ pub(super) struct Args {
     /// Payload size in bytes
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = bounded::<1_000_000>)]
     bytes: usize,
-    /// Directory on the disk to measure, in which the data is created and removed at the end [default: the temporary
-    /// one]
+    /// Directory on the disk to measure; the data is removed at the end [default: the temporary directory]
     #[arg(long, value_name = "DIR")]
     folder: Option<PathBuf>,
     /// Output format
@@ -133,7 +132,7 @@ pub(super) struct TakeoverArgs {
     /// Number of rounds; each scenario takes 1 to 5 s
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = bounded::<1_000>)]
     rounds: usize,
-    /// What happens in each round, if not everything
+    /// Scenarios to run in each round [default: all]
     #[arg(long = "scenario", value_name = "SCENARIO,…", value_delimiter = ',')]
     scenarios: Vec<Scenario>,
     /// Output format
@@ -234,7 +233,7 @@ impl CompareArgs {
         let compared = compare(&before?, &after?);
         if compared.is_empty() {
             let message = "the two files have no measurement in common";
-            return Err(ApiError::new(&codes::USAGE, message).hint("give the results of the same benchmark, as JSON"));
+            return Err(ApiError::new(&codes::USAGE, message).hint("pass the results of the same benchmark, as JSON"));
         }
         self.output.unwrap_or(Format::Table).show(&compared, || {
             let rows = compared.iter().map(|row| {
@@ -291,7 +290,8 @@ fn segments_text(results: &SegmentsResults) -> String {
         [count(row.segments.into()), cpu, count(row.wake_ups_per_s as u64), count(row.entries), memory]
     });
     format!(
-        "{}\nThese are three idle nodes together. A segment adds {} bytes to each.\n\
+        "{}\n\
+         These are totals for three idle nodes. A segment adds {} bytes to each.\n\
          A fourth node had its share {:.1} s after its start; {} segments moved, and at least {} had to.\n\
          {}\n",
         table(["SEGMENTS", "OF A CORE", "WAKE-UPS/S", "LOG ENTRIES", "MEMORY"], rows),
@@ -323,7 +323,7 @@ fn takeover_text(TakeoverResults { rows, machine }: &TakeoverResults) -> String 
     });
     let legend = "Milliseconds from append to handler, of all events and of the slowest one of each round; the\n\
                   slowest append; claims that changed; events that were handled again. LATE is the P99 of\n\
-                  how late the machine woke the thread of the load, which is a part of each latency.";
+                  how late the machine woke the load thread, which is part of each latency.";
     format!("{}\n{legend}\n{machine}\n", table(heads, rows))
 }
 
@@ -345,7 +345,7 @@ impl ProcessArgs {
 }
 
 fn interrupted() -> ApiError {
-    ApiError::new(&codes::INTERRUPTED, "the benchmark was interrupted").hint("run it again, or shorter")
+    ApiError::new(&codes::INTERRUPTED, "the benchmark was interrupted").hint("run it again, or choose a shorter run")
 }
 
 fn process_text(decoding: f64, row: Option<&ProcessRow>) -> String {

@@ -12,14 +12,14 @@ use evener::{
     error::ApiError,
 };
 
-/// Manage contexts, which are event stores of their own
+/// Manage contexts, which are separate event stores
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// List contexts
     List(Server),
     /// Create a context
     ///
-    /// It has positions, streams and event ids of its own. Commands that read or append use it with --context NAME.
+    /// A context has its own positions, streams and event ids. Commands that read or append use it with --context NAME.
     Create {
         /// Name of the context
         #[arg(value_parser = name())]
@@ -29,10 +29,9 @@ pub(super) enum Command {
     },
     /// Merge contexts into one, for processors that handle the events of several
     ///
-    /// The merged context has their events in the order of the log. It stores nothing, and events cannot be appended to
-    /// it. To change the contexts, repeat the command with all that it should have: the events that it has stay, and
-    /// only later events of an added context are included. Events that handlers emit are stored in the context
-    /// `default`.
+    /// The merged context contains their events in the order of the log. It stores nothing, and events cannot be
+    /// appended to it. To change the contexts, repeat the command with the full list: existing events remain, and only
+    /// later events of an added context are included. Events that handlers emit are stored in the context `default`.
     ///
     /// Create a processor for it with `evener processor create NAME --context MERGED`.
     Merge {
@@ -42,7 +41,7 @@ pub(super) enum Command {
         /// Names of the contexts to merge
         #[arg(required = true, value_parser = name())]
         sources: Vec<String>,
-        /// Remove contexts that are not named: their later events will be missing from the merged context for all time
+        /// Remove contexts that are not named: their later events will be permanently missing from the merged context
         #[arg(long)]
         remove: bool,
         #[command(flatten)]

@@ -30,37 +30,37 @@ evener copy http://node-1:4750 http://other-1:4750,http://other-2:4750 --type or
 /// A store is a cluster, given by the URLs of its servers, or a PostgreSQL database, postgres://USER@HOST/NAME. For
 /// databases, build this program with --features postgres.
 ///
-/// The events are stored in the context of the same name, which must exist in a destination that is a cluster. They get
+/// The events are stored in the context of the same name, which must exist if the destination is a cluster. They get
 /// new positions and times there, and keep their ids: a copy that was interrupted can be run again.
 ///
 /// With --follow and --into, the events of another cluster arrive continuously in a context of this one. `evener
-/// context merge` puts several such contexts into one order, for processors of all of them.
+/// context merge` puts several such contexts into one order, for processors that handle all of them.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLE)]
 pub(super) struct Args {
-    /// The store that has the events
+    /// The store to copy from
     source: String,
-    /// The store that gets them
+    /// The store to copy to
     destination: String,
-    /// Copy them into this context of the destination [default: the same as --context]
+    /// Copy the events into this context of the destination [default: the same as --context]
     #[arg(long, value_name = "NAME")]
     into: Option<String>,
-    /// Continue with each new event until this is interrupted
+    /// Keep copying new events until interrupted
     ///
-    /// The destination records under this name how far the copy has come: start it again to continue there. Use another
-    /// name for each source and context. If only some events are selected, a hash of the selection is added to the
-    /// name, so that another selection begins again. `evener tracking NAME` shows the position; it takes the context of
-    /// the destination as --context.
+    /// The destination records the progress of the copy under this name, so that a restarted copy resumes there. Use a
+    /// different name for each source and context. If only some events are selected, a hash of the selection is added
+    /// to the name, so that a different selection starts from the beginning. `evener tracking NAME` shows the position;
+    /// it takes the context of the destination as --context.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["to", "limit"])]
     follow: Option<String>,
-    /// Follow another store too, under a name of its own; can be repeated
+    /// Also follow another store, under its own name (repeatable)
     ///
     /// The events of all stores are copied in the order of their recorded times. Stores can be added and removed
-    /// between two runs: each continues where its name has come to.
+    /// between runs: each resumes from the position recorded under its name.
     #[arg(long = "and", value_name = "NAME=STORE", requires = "follow", value_parser = named_store)]
     #[arg(conflicts_with_all = ["from", "to", "limit"])]
     others: Vec<(String, String)>,
-    /// How long an event waits for an earlier one of a store that has no new events; later ones are copied out of order
+    /// How long to wait for an earlier event from an idle store; events that arrive later are copied out of order
     #[arg(long, value_name = "TIME", default_value = "1s", requires = "others", value_parser = duration)]
     patience: Duration,
     #[command(flatten)]
@@ -80,8 +80,8 @@ impl Args {
                 Some(name) => {
                     let (context, recorded) = (read.context, recorded_name(name, &read));
                     eprintln!(
-                        "copying the events of {}, and each new one, until this is interrupted; the position is \
-                         recorded as {recorded}",
+                        "copying the events of {}, and each new one, until interrupted; the position is recorded as \
+                         {recorded}",
                         self.source
                     );
                     let mut stores = vec![(name, source.clone())];

@@ -64,14 +64,14 @@ pub(super) enum Command {
     Edit(edit::Edit),
     /// Retry sequences now, with a new attempt count; `list` shows the outcome
     ///
-    /// If the handler was changed, start it first: restart a Rust program; a command of `--exec` starts again after
-    /// `evener processor pause` and `resume`.
+    /// If you changed the handler, start the new one first: restart a Rust program, or run `evener processor pause` and
+    /// `resume` to restart an `--exec` command.
     Retry(Retried),
     /// Skip the failing event of sequences, and continue with the next
     Skip(GivenUp),
     /// Drop all set-aside events of sequences without handling them
     ///
-    /// Nothing that is set aside expires by itself. To expire old sequences, run this regularly with --older-than.
+    /// Set-aside events never expire automatically. To expire old sequences, run this regularly with --older-than.
     #[command(visible_alias = "expire")]
     Drop(GivenUp),
 }
@@ -110,7 +110,7 @@ pub(super) struct Which {
     /// All sequences whose latest failure has this text in its cause
     #[arg(long, value_name = "TEXT")]
     cause: Option<String>,
-    /// All sequences whose latest failure is older, such as 30d
+    /// All sequences whose latest failure is older than this, such as 30d
     #[arg(long, value_name = "TIME", value_parser = duration)]
     older_than: Option<Duration>,
     /// All sequences whose failing event has this type
@@ -166,7 +166,7 @@ impl Which {
                 let component = component_id(server, &self.name, self.component.as_deref())?;
                 (format!("sequence '{sequence}'"), Selection::Sequence(component, sequence))
             }
-            (None, Some(cause), _) => (format!("all sequences that failed by '{cause}'"), Selection::Caused(cause)),
+            (None, Some(cause), _) => (format!("all sequences that failed with '{cause}'"), Selection::Caused(cause)),
             (None, None, Some(age)) => {
                 let before = SystemTime::now().checked_sub(age).unwrap_or(UNIX_EPOCH);
                 (format!("all sequences that failed more than {} ago", span(age.as_secs())), failed_before(before))
@@ -221,8 +221,8 @@ fn outcome_line(verb: &str, name: &str, operation: &Operation) -> String {
 /// Returns the note on how to restart a changed program before a retry.
 fn take_up(name: &str) -> String {
     format!(
-        "if you have changed its handler, start that before a retry: restart a Rust program; a command of `--exec` \
-         starts again after `evener processor pause {name}` and `resume`"
+        "if you have changed its handler, start the new one before a retry: restart a Rust program; an `--exec` \
+         command restarts after `evener processor pause {name}` and `resume`"
     )
 }
 
@@ -333,7 +333,7 @@ mod tests {
         for text in [text("totals", &[aside]), shown, line("retry", 1, true), line("retry", 1, false)] {
             let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
             assert!(
-                text.contains("start that before a retry") && text.contains("`evener processor pause totals`"),
+                text.contains("start the new one before a retry") && text.contains("`evener processor pause totals`"),
                 "{text}"
             );
         }

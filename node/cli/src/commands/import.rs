@@ -71,7 +71,7 @@ pub(super) struct Args {
     /// Maximum number of events per append
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u16).range(1..=5_000))]
     batch: u16,
-    /// Context, an event store of its own: see `evener context list` [default: default]
+    /// Context (a separate event store): see `evener context list` [default: default]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
     /// Print no progress bar and no summary
@@ -291,7 +291,7 @@ impl Import {
                 let file = &self.name;
                 self.wait_reporter.bar.suspend(|| {
                     eprintln!(
-                        "line {number} of {file}: {name:?} is stored as an extension attribute; was {meant:?} meant?"
+                        "line {number} of {file}: {name:?} is stored as an extension attribute; did you mean {meant:?}?"
                     );
                 });
             }

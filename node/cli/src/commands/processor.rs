@@ -43,10 +43,10 @@ pub(super) enum Command {
         #[command(flatten)]
         server: Server,
     },
-    /// List the sequences of a processor that have the most of its latest events
+    /// List the sequences with the largest share of a processor's recent events
     ///
-    /// The events of a sequence are handled one after the other, so that more segments or nodes do not help against one
-    /// that has most of them.
+    /// The events of a sequence are handled one after the other, so more segments or nodes do not help if one sequence
+    /// has most of the events.
     Busiest {
         /// Name of the processor
         #[arg(value_parser = name())]
@@ -75,7 +75,7 @@ pub(super) enum Command {
     Resume(Named),
     /// Limit how many events a processor handles per second
     ///
-    /// The limit is for all nodes together, and for new events as well as a replay. Failed events are retried on their
+    /// The limit applies to all nodes combined, and to both new and replayed events. Failed events are retried on their
     /// own schedule.
     Throttle {
         /// Name of the processor
@@ -92,25 +92,25 @@ pub(super) enum Command {
     },
     /// Split and merge the segments of a processor automatically
     ///
-    /// Their number is doubled while the oldest waiting event is older than 10 s, and halved once the processor has
-    /// kept up for ten minutes, or longer if it had to be doubled again after that. If it is outside of the bounds,
-    /// segments are split or merged at once. No event is handled again.
+    /// The number of segments is doubled while the oldest waiting event is older than 10 s, and halved once the
+    /// processor has kept up for ten minutes, or longer if it had to be doubled again after that. If it is outside the
+    /// bounds, segments are split or merged at once. No event is handled again.
     ///
     /// The events of a segment are handled one after the other, so with more segments, more events are handled at the
-    /// same time. Events of one sequence always are in one segment: this does not help with `--sequencing whole`. The
+    /// same time. Events of one sequence are always in one segment: this does not help with `--sequencing whole`. The
     /// number does not change while the processor is paused or throttled.
     #[command(override_usage = "evener processor scale [OPTIONS] <--max <N>|--fixed> <NAME>")]
     Scale {
         /// Name of the processor
         #[arg(value_parser = name())]
         name: String,
-        /// Lowest number of segments [default: 1]
+        /// Minimum number of segments [default: 1]
         #[arg(long, value_name = "N", value_parser = number_from_1::<u32>, requires = "max")]
         min: Option<u32>,
-        /// Highest number of segments
+        /// Maximum number of segments
         #[arg(long, value_name = "N", value_parser = number_from_1::<u32>, required_unless_present = "fixed")]
         max: Option<u32>,
-        /// Stop scaling, and keep the present number of segments
+        /// Stop scaling, and keep the current number of segments
         #[arg(long, conflicts_with_all = ["min", "max"])]
         fixed: bool,
         #[command(flatten)]
@@ -177,7 +177,7 @@ pub(super) enum Command {
         #[arg(long)]
         node: Option<String>,
     },
-    /// Replace a processor by another version of it
+    /// Replace a processor with another version
     ///
     /// `evener processor create NAME --version N` creates a version. It handles all events from the start, but never
     /// gets ahead of the current version, and the events that it emits are dropped. The promotion takes effect once it
@@ -312,7 +312,7 @@ impl OfSegment {
     /// Returns the position skipped by an earlier run of this operation, else that of the event that stalls the
     /// segment.
     fn position_to_skip(&self) -> Result<u64, ApiError> {
-        let first = self.changing.previous_outcome("failed to look for the operation")?.and_then(|first| first.note);
+        let first = self.changing.previous_outcome("failed to look up the operation")?.and_then(|first| first.note);
         first.and_then(|note| note.subject.position).map_or_else(|| self.waits_with(), Ok)
     }
 
@@ -403,7 +403,7 @@ fn text(processor: &Processor) -> String {
     let heads = ["segment", "owner", "epoch", "token", "lag", "oldest", "state", "attempt", "retry"];
     let Processor { name, version, head, skipped, .. } = processor;
     let aside = processor.set_aside;
-    let eta = processor.eta_seconds.map(|left| format!("; it catches up in about {}", span(left.ceil() as u64)));
+    let eta = processor.eta_seconds.map(|left| format!("; it will catch up in about {}", span(left.ceil() as u64)));
     let mut text = format!(
         "{name} (version {version}): {}; the next event gets position {}{}\n\
          set aside: {}{}\n{}\n{}",

@@ -29,14 +29,14 @@ pub(super) struct Args {
     /// New or empty data directory
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// Restore the moment before the event at this position was stored; earlier events of the same append are left out,
-    /// too
+    /// Restore to the point just before the event at this position was stored; earlier events of the same append are
+    /// left out, too
     #[arg(long, value_name = "POSITION", value_parser = number::<u64>, conflicts_with = "to_time")]
     to_position: Option<u64>,
     /// Restore what was recorded up to this time, such as 2026-01-31T08:00:00Z
     #[arg(long, value_name = "TIME")]
     to_time: Option<String>,
-    /// Pause all processors, to look at the backup without any effect of handlers; `evener processor resume` continues
+    /// Pause all processors, to inspect the backup without running handlers; `evener processor resume` resumes them
     #[arg(long)]
     paused: bool,
     /// Output format
@@ -71,7 +71,7 @@ fn words(done: &Restore) -> String {
     if !left_out.is_empty() {
         let events: Vec<_> =
             left_out.iter().map(|(name, events)| format!("{} in '{name}'", some(*events, "event"))).collect();
-        progress += &format!("  left out: {}; what handlers did with them elsewhere stays\n", events.join(", "));
+        progress += &format!("  left out: {}; their handlers' external effects remain\n", events.join(", "));
     }
     format!(
         "{directory}: cluster {cluster}, restored from {backup_of} as of {}\n  {} up to entry {} of the log\n\

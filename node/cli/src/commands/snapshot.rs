@@ -33,13 +33,13 @@ pub(super) struct Args {
     /// The position of the last event of the stream that the snapshot includes
     #[arg(long, value_name = "POSITION", value_parser = number::<u64>)]
     position: u64,
-    /// What was derived from the events, as JSON
+    /// The derived state, as JSON
     #[arg(long, value_name = "JSON", required_unless_present = "data_file", conflicts_with = "data_file")]
     data: Option<String>,
     /// A file that holds the data, as JSON (- for stdin)
     #[arg(long, value_name = "FILE")]
     data_file: Option<PathBuf>,
-    /// Context, an event store of its own: see `evener context list` [default: default]
+    /// Context (a separate event store): see `evener context list` [default: default]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
     #[command(flatten)]

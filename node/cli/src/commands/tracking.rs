@@ -7,12 +7,12 @@ use evener::{
 };
 use evener_core::{context, id::ContextId};
 
-/// Show how far a source is processed, as appends have recorded it
+/// Show how far a source has been processed, as recorded by appends
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The name of the source
     source: String,
-    /// Context, an event store of its own: see `evener context list` [default: default]
+    /// Context (a separate event store): see `evener context list` [default: default]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
     #[command(flatten)]

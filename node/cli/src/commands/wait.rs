@@ -49,7 +49,7 @@ pub(super) enum Command {
         #[command(flatten)]
         wait_args: WaitArgs,
     },
-    /// Wait until a processor has handled or set aside every event stored by now
+    /// Wait until a processor has handled or set aside every event stored so far
     CaughtUp(caught_up::Args),
     /// Wait until every segment has an owner and the nodes' shares differ by at most one
     Balanced {
@@ -264,7 +264,7 @@ fn imbalance(processor: &Processor, nodes: Vec<&str>) -> Option<String> {
     }
     let giving = shares.iter().filter(|(node, _)| may_give.contains(*node)).map(|(_, share)| share);
     let (least, most) = (nodes.iter().map(|node| shares[node]).min()?, *giving.max()?);
-    let why = "a node that was behind gets fewer for a while, which the log of the leader says";
+    let why = "a node that was behind gets fewer for a while, as the leader's log reports";
     (most > least + 1).then(|| format!("the nodes own {shares:?} segments of {}; {why}", processor.name))
 }
 

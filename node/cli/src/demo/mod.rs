@@ -137,7 +137,7 @@ async fn run_with_nodes(
 /// Creates the processor, and waits until its segments are distributed.
 async fn prepare(options: &Options, client: &Client, folder: &Path, observer: &Observer) -> Result<(), String> {
     let handled = folder.join(HANDLED);
-    std::fs::create_dir(&handled).map_err(|error| format!("cannot make {}: {error}", handled.display()))?;
+    std::fs::create_dir(&handled).map_err(|error| format!("cannot create {}: {error}", handled.display()))?;
     create(options, client, &handled).await.map_err(|error| format!("failed to create the processor: {error}"))?;
     observer.wait_even(Duration::from_secs(20)).await
 }

@@ -73,7 +73,7 @@ impl fmt::Display for TimeShares {
         if self.steal_share >= STEAL_SHARE_HIGH {
             write!(
                 f,
-                "\nIts host used {:.0} % for others (steal time), so times are too long.",
+                "\nIts host used {:.0} % for other guests (steal time), so the times are inflated.",
                 self.steal_share * 100.0
             )?;
         }
@@ -102,7 +102,7 @@ mod tests {
         let since = |stat: &str| Ticks::parse(stat).unwrap().since(Ticks::parse("cpu 5 5 5 5 5 5 5 5 5 5").unwrap());
         let shares = since("cpu  45 5 15 25 15 5 5 25 99 99\ncpu0 1 2");
         assert_eq!(shares, TimeShares { idle_share: 0.3, steal_share: 0.2 });
-        assert!(shares.to_string().contains("20 % for others"), "{shares}");
+        assert!(shares.to_string().contains("20 % for other guests"), "{shares}");
         assert_eq!(since("cpu 55 5 5 54 5 5 5 6").to_string(), "The machine was idle for 49 % of the time.");
         assert!(Ticks::parse("cpu 1 2 3 4").is_none());
     }

@@ -52,7 +52,7 @@ pub(super) async fn after_creation(
     let promote = command::Change::Promote(name.to_owned(), Promotion::default().into());
     let promoted = decide(engine, promote, &Change { operation, what, ..change.clone() }).await;
     let why = match promoted {
-        Ok(_) => "it replaces the present version once it has caught up".to_owned(),
+        Ok(_) => "it replaces the current version once it has caught up".to_owned(),
         Err(error) if error.may_repeat() => return Err(error),
         Err(error) => format!("it was created, but not promoted: {error}"),
     };

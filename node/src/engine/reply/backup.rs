@@ -13,7 +13,7 @@ pub struct BackupPart {
     pub cluster: Uuid,
     /// The size of its chunks.
     pub chunk_bytes: u64,
-    /// The moment that the backup will have, in its first part.
+    /// The point in time that the backup captures; only in its first part.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut: Option<Cut>,
     /// The first entry of the chunk.

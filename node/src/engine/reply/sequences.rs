@@ -17,7 +17,7 @@ pub struct BusySequence {
     pub component: Option<String>,
     /// The segment that it belongs to.
     pub segment: Option<u32>,
-    /// How many of the events that were counted it has: at most the latest 16,384.
+    /// The number of its events among those counted, which are at most the latest 16,384.
     pub events: u64,
     /// Its fraction of them.
     pub share: f64,

@@ -110,7 +110,7 @@ impl Processor {
             0 => "at least one event is handled at a time",
             1 => return Ok(()),
             _ if has_store => "a `Checkpoint` records the progress of a segment in order",
-            _ if has_batches => "a handler of batches takes them one after the other",
+            _ if has_batches => "a batch handler takes one batch at a time",
             _ if self.definition.on_error == OnError::Stop => {
                 "a segment that stops at a failure handles no later event"
             }

@@ -45,7 +45,7 @@ use crate::{
 ///
 /// A store in PostgreSQL does not run components, and commands and webhooks are one component. If the handlers of one
 /// component take a `Checkpoint`, those of all must. An event counts once for each component, for example towards a
-/// limited rate.
+/// rate limit.
 #[must_use = "a component does nothing until it is added to a processor"]
 pub struct Component<S = ()>(pub(super) Processor<S>);
 

@@ -41,7 +41,7 @@ pub(super) fn check_fields<M: 'static>(message: &[u8]) -> Result<(), ApiError> {
     match count_fields(message, path_to_list::<M>()) {
         fields if fields <= FIELDS_MAX => Ok(()),
         fields => {
-            let error = format!("a message has at most {FIELDS_MAX} fields, but this one has {fields}");
+            let error = format!("a message may have at most {FIELDS_MAX} fields, but this one has {fields}");
             Err(ApiError::new(&codes::BODY_TOO_LARGE, error))
         }
     }

@@ -201,7 +201,7 @@ fn event(
     let uuid = match event.uuid.as_str() {
         "" => Uuid::nil(),
         uuid => Uuid::try_parse(uuid)
-            .map_err(|_| cloudevent::Error::wrong("uuid", format!("is {uuid:?}, which is no UUID")))?,
+            .map_err(|_| cloudevent::Error::wrong("uuid", format!("is {uuid:?}, which is not a UUID")))?,
     };
     let mut id = event.uuid.clone();
     // Senders that give no ids send the nil UUID.
@@ -212,7 +212,7 @@ fn event(
     let metadata: serde_json::Map<_, _> =
         event.metadata.iter().map(|entry| (entry.key.clone(), entry.value.clone().into())).collect();
     if metadata.len() < event.metadata.len() {
-        return Err(cloudevent::Error::wrong(METADATA, "has a key twice".to_owned()));
+        return Err(cloudevent::Error::wrong(METADATA, "has a duplicate key".to_owned()));
     }
     let metadata = (!metadata.is_empty()).then(|| (METADATA.to_owned(), serde_json::Value::from(metadata).to_string()));
     let tracking = tracking.map(|tracking| {

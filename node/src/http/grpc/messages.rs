@@ -129,7 +129,8 @@ impl Message {
         if length <= self.bytes_max {
             return Ok(length);
         }
-        let message = format!("a message of this method has at most {} bytes, and this has {length}", self.bytes_max);
+        let message =
+            format!("a message of this method may have at most {} bytes, but this one has {length}", self.bytes_max);
         Err(ApiError::new(&codes::BODY_TOO_LARGE, message))
     }
 }

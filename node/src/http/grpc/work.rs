@@ -83,7 +83,7 @@ impl Service {
         }
         let abilities = Abilities { checkpoint, hooks, concurrency, functions, in_order, checks_after, batches };
         self.0.remote.connect(&processor, credits, abilities).ok_or_else(|| {
-            let message = format!("{PROGRAMS_MAX} programs of processor {processor} are connected already");
+            let message = format!("{PROGRAMS_MAX} programs of processor {processor} are already connected");
             ApiError::new(&codes::OVERLOADED, message).retry_after(Duration::from_secs(1))
         })
     }

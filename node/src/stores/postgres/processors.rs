@@ -62,10 +62,10 @@ impl PostgresStore {
     /// Any number of programs can run it. They share its segments evenly, and take over those of a program that ends or
     /// is lost. Events of one sequence are handled in order, each at least once; a sequence that fails is set aside and
     /// tried again on the processor's schedule. The events that handlers [emit](crate::Emit) are stored exactly once,
-    /// and what they write by a `Checkpoint` takes effect exactly once.
+    /// and what they write through a `Checkpoint` takes effect exactly once.
     ///
     /// Any of these programs can [split](RunningProcessor::split) and [merge](RunningProcessor::merge) segments. The
-    /// next [version](crate::Processor::version) of a processor runs beside the present one until it is
+    /// next [version](crate::Processor::version) of a processor runs alongside the current one until it is
     /// [promoted](RunningProcessor::promote).
     ///
     /// ```no_run
@@ -105,7 +105,9 @@ impl PostgresStore {
         }
         if processor.has_components() {
             return Err(refused(
-                "a processor with components needs a node of a cluster: run each of them as one".into(),
+                "a processor with components needs a node of a cluster: run each of them as a separate \
+                 processor"
+                    .into(),
             ));
         }
         let (request, runner) = processor.into_parts().map_err(|error| refused(error.to_string()))?;

@@ -26,7 +26,7 @@ use crate::{
 /// The arguments of these benchmarks.
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Args {
-    /// Number of events to append first; three million are a gigabyte
+    /// Number of events to append first; three million take up a gigabyte
     #[arg(long, value_name = "N", default_value_t = 3_000_000, value_parser = bounded::<1_000_000_000>)]
     events: usize,
     /// Number of streams
@@ -38,10 +38,10 @@ pub(in crate::commands) struct Args {
     /// Payload size in bytes
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = bounded::<1_000>)]
     bytes: usize,
-    /// Duration of each measurement of latency, if there is any
+    /// Duration of each latency measurement, if the benchmark has any
     #[arg(long = "for", value_name = "TIME", default_value = "5s", value_parser = measured_time)]
     time: Duration,
-    /// Directory in which to create the log, which is removed at the end [default: the temporary one]
+    /// Directory in which to create the log, which is removed at the end [default: the temporary directory]
     #[arg(long, value_name = "DIR")]
     folder: Option<PathBuf>,
     /// Output format
@@ -143,7 +143,7 @@ fn read_text(rows: &[ReadRow]) -> String {
         [row.reader.to_owned(), count(row.events_per_s as u64), of_files, cpu, idle, steal]
     });
     let legend =
-        "Each event is decoded: in place if packed (`next_packed_page`), or into a value of its own (`next_page`).";
+        "Each event is decoded: in place if packed (`next_packed_page`), or into an owned value (`next_page`).";
     format!("{}\n{legend}\n", table(["READ", "EVENTS/S", "OF THE FILES", "CPU S/M", "IDLE", "STEAL"], rows))
 }
 
@@ -191,9 +191,10 @@ fn growth_text(results: &GrowthResults) -> String {
     });
     let cold = table(["EVENTS, NO FILE CACHED", "RARE TAG US", "+ FREQUENT US", "NO TYPE US", "RAW 4 KIB US"], cold);
     format!(
-        "\n{cold}\n\n{}The last tenth was appended {last_to_first:.2} times as fast as the first.\n\
-         The node and its load had {peak_memory_mb} MB of memory at most.\n\
-         Started again in {} ms, with {} MB of memory; {} MB under load; ready {} ms after it was killed.\n",
+        "\n{cold}\n\n\
+         {}The last tenth was appended {last_to_first:.2} times as fast as the first.\n\
+         The node and its load used at most {peak_memory_mb} MB of memory.\n\
+         Restarted in {} ms, with {} MB of memory; {} MB under load; ready {} ms after it was killed.\n",
         condition_text(at_end),
         restarted.start_ms,
         restarted.started_memory_mb,

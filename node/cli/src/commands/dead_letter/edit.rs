@@ -39,7 +39,7 @@ pub(in crate::commands) struct Edit {
     /// A file that holds the new payload, as JSON (- for stdin)
     #[arg(long, value_name = "FILE")]
     data_file: Option<PathBuf>,
-    /// Undo an edit: handlers receive the payload of the event again
+    /// Undo an edit: handlers receive the original payload again
     #[arg(long)]
     original: bool,
     #[command(flatten)]

@@ -112,7 +112,7 @@ pub(super) fn text(name: &str, aside: &DeadLetter, events: &[Option<String>]) ->
     let (first, waits) = (
         &aside.letters[0],
         match aside.state.as_str() {
-            "dead" => "dead: it waits for an operator".to_owned(),
+            "dead" => "dead: waiting for an operator".to_owned(),
             state => format!("{state}, retry {}", maybe(aside.retry_at.as_deref().map(due))),
         },
     );
@@ -165,9 +165,9 @@ fn behind(count: u64, letters: &[Letter], events: &[Option<String>]) -> String {
     });
     let all = some(count, "event");
     let more = match letters.len() - events.len() {
-        _ if count > letters.len() as u64 => ", the first of them here; -o json has a thousand",
+        _ if count > letters.len() as u64 => ", only the first are shown; -o json lists a thousand",
         0 => "",
-        _ => ", the first of them here; -o json has all",
+        _ => ", only the first are shown; -o json lists all",
     };
     format!("\nbehind it: {all}{more}\n{}", table(["position", "type", "id", "data"], rows))
 }
@@ -214,7 +214,7 @@ mod tests {
         let events: Vec<_> = (3..6).map(event).collect();
         let shown = text("totals", &aside(3..6), &events);
         for part in [
-            "sequence (no subject) of totals/5: dead: it waits for an operator",
+            "sequence (no subject) of totals/5: dead: waiting for an operator",
             "cause: Traceback:\n  File handler.py, line 12\nKeyError: 'total'\n",
             "position 3: order.placed.v1, tried 1 time\nid e3, source /shop\ndata: {\"b\":1, \"a\":3}\n",
             "latest attempts:\n",
@@ -251,7 +251,7 @@ mod tests {
             "{shown}"
         );
         let more = text("totals", &aside(3..90), &[event(3), event(4)]);
-        assert!(more.contains("behind it: 86 events, the first of them here; -o json has all"), "{more}");
+        assert!(more.contains("behind it: 86 events, only the first are shown; -o json lists all"), "{more}");
     }
 
     #[test]

@@ -68,8 +68,8 @@ fn text(name: &str, causes: &[Cause]) -> String {
         [count(*sequences), count(*dead), count(*events), maybe(last_failed_at.as_deref()), example.clone(), cause]
     });
     let next = format!(
-        "\nCauses that differ only in numbers count as one. After a fix, retry the sequences whose cause has a text: \
-         evener dead-letter retry {name} --cause TEXT\n"
+        "\nCauses that differ only in numbers count as one. After a fix, retry the sequences whose cause contains a \
+         given text: evener dead-letter retry {name} --cause TEXT\n"
     );
     table(["sequences", "dead", "events", "last failure", "example", "cause"], rows) + &wrapped(&next)
 }

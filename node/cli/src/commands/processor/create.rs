@@ -30,20 +30,20 @@ pub(in crate::commands) struct Create {
     /// Name of the processor, unique in the cluster
     #[arg(value_parser = name())]
     name: String,
-    /// Version of an existing processor, which follows the present one until `evener processor promote` [default: 1]
+    /// Version of an existing processor, which follows the current one until `evener processor promote` [default: 1]
     #[arg(long, value_name = "N", value_parser = number_from_1::<u32>)]
     version: Option<u32>,
     /// Promote the version once it has caught up
     #[arg(long, requires = "version")]
     promote: bool,
-    /// Handler program, run by `sh -c` on each node once per busy segment: it reads one JSON object per line and
-    /// answers each with one
+    /// Handler program, run by `sh -c` on each node once per busy segment: it reads one JSON object per line and writes
+    /// one in response
     ///
     /// Each node needs the program; a relative path such as ./totals.py refers to the working directory of that node's
     /// `evener serve`. Its stderr goes to the node's log.
     ///
     /// A running program is not replaced when its file changes: the new one is started after `evener processor pause`
-    /// and `resume`, or once the old one was idle for 10 s.
+    /// and `resume`, or once the old one has been idle for 10 s.
     ///
     /// The program reads {"delivery":1,"processor":"mail","segment":3,"mask":15,"epoch":8,"lent":false,"attempt":1,
     /// "replaying":false,"event":{…}} and answers {"delivery":1,"ok":true} or {"delivery":1,"error":"no such
@@ -60,10 +60,10 @@ pub(in crate::commands) struct Create {
     ///
     /// Each node must be started with the host in --webhook-hosts. 400, 404, 410, 413 and 422 set the event's sequence
     /// aside until an operator decides. If the host cannot be reached or answers 429 or 503, the segment waits. After
-    /// any other status the event is retried. Retry-After is respected. A response {"error":"no such address"},
-    /// optionally with "verdict": "retry", "set-aside" or "skip", says more.
+    /// any other status the event is retried. Retry-After is respected. A response body such as {"error":"no such
+    /// address"}, optionally with "verdict": "retry", "set-aside" or "skip", gives the details.
     ///
-    /// The headers webhook-id (equal for all attempts at an event, but not in batches), webhook-timestamp and
+    /// The headers webhook-id (the same for all attempts at an event, but not in batches), webhook-timestamp and
     /// webhook-signature follow the Standard Webhooks specification; requests are signed with the setting
     /// processing.webhook_secrets. The headers evener-processor, -segment, -mask, -epoch, -lent, -attempt, -replaying
     /// and -context are the fields that a handler program reads.
@@ -72,28 +72,29 @@ pub(in crate::commands) struct Create {
     /// Maximum number of events in one request to --webhook, up to 256, as a JSON array [default: 1, without an array]
     ///
     /// The media type is application/cloudevents-batch+json. The response applies to all events. After 429 or 503 the
-    /// segment waits. After any other status than 2xx, the first half is posted again at once, and so on, until the
-    /// event that fails is alone. So an event may be posted again after it was handled: recognize it by its `source`
+    /// segment waits. After any other non-2xx status, the first half is posted again at once, and so on, until the
+    /// failing event is isolated. So an event may be posted again after it was handled: recognize it by its `source`
     /// and `id`, since webhook-id differs for each batch.
     #[arg(long, value_name = "N", value_parser = number_from_1::<u32>, requires = "webhook")]
     webhook_batch: Option<u32>,
     /// Number of events of a segment that --webhook or --exec handles at the same time, up to 1,024 [default: 1]
     ///
-    /// They are of different sequences: the events of one sequence are still handled one after the other. A webhook
-    /// gets each in a request of its own, and a node has up to 1,024 requests of a processor at a time.
+    /// Concurrent events belong to different sequences: the events of one sequence are still handled one after the
+    /// other. A webhook gets each event in a separate request, and a node has up to 1,024 requests in flight per
+    /// processor.
     ///
-    /// A program gets so many lines before it answers, and must answer each of them within the node's answer_wait, in
-    /// any order; "delivery" says which one it answers. If it exits, the attempt has failed at each event that it had
-    /// read and not answered.
+    /// A program receives up to this many lines before it answers, and must answer each of them within the node's
+    /// answer_wait, in any order; "delivery" says which one it answers. If it exits, the attempt fails for each event
+    /// that it had read and not answered.
     ///
-    /// Not with --webhook-batch, nor with --on-error stop.
+    /// Cannot be combined with --webhook-batch or --on-error stop.
     #[arg(long, value_name = "N", value_parser = number_from_1::<u32>)]
     #[arg(conflicts_with_all = ["remote", "webhook_batch"])]
     concurrency: Option<u32>,
-    /// Programs that connect to the nodes handle the events, over the gRPC method `Work`
+    /// Handle the events in programs that connect to the nodes with the gRPC method `Work`
     ///
-    /// Connect one to each node: a segment waits on a node without one, and moves. The client packages in `clients` do
-    /// it, and node/proto/evener/v1/evener.proto describes the method.
+    /// Connect a program to each node: a segment waits on a node without one, and then moves. The client packages in
+    /// `clients` do this, and node/proto/evener/v1/evener.proto describes the method.
     #[arg(long)]
     remote: bool,
     /// Number of segments [default: 16]
@@ -101,7 +102,7 @@ pub(in crate::commands) struct Create {
     segments: Option<u32>,
     /// Start position: `beginning`, `head`, a position, or a time such as 2026-01-31T08:00:00Z [default: beginning]
     ///
-    /// At a time, it starts with the first event that was recorded then or later.
+    /// Given a time, the processor starts at the first event recorded at or after it.
     #[arg(long)]
     start: Option<String>,
     /// Only events of this type (repeatable: any of the types)
@@ -110,11 +111,11 @@ pub(in crate::commands) struct Create {
     /// Only events with exactly this tag, any text such as account=7 (repeatable: all of the tags)
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
-    /// Sequencing policy, which events are handled in order: key-else-stream (events of one `key`, else of one
-    /// subject), key, stream (of one subject), tag:NAME, extension:NAME, payload:POINTER (of one value in the data, as
-    /// payload:/customer/id), whole (all), none [default: key-else-stream]
+    /// Sequencing policy, which decides which events are handled in order: key-else-stream (events of one `key`, else
+    /// of one subject), key, stream (of one subject), tag:NAME, extension:NAME, payload:POINTER (of one value in the
+    /// data, as payload:/customer/id), whole (all), none [default: key-else-stream]
     ///
-    /// If it is repeated, the first one that applies to an event counts.
+    /// If the flag is repeated, the first policy that applies to an event is used.
     ///
     /// Events to which the policy does not apply, such as those without a subject, form one sequence: if one of them
     /// keeps failing, all later ones are set aside.
@@ -123,16 +124,16 @@ pub(in crate::commands) struct Create {
     /// Action for an event that keeps failing: set-aside, stop or skip [default: set-aside]
     #[arg(long, value_name = "WHAT", value_parser = on_error)]
     on_error: Option<OnError>,
-    /// Wait after the first failure [default: 1s]
+    /// Delay after the first failure [default: 1s]
     #[arg(long, value_name = "TIME")]
     retry_first: Option<String>,
-    /// Maximum wait between attempts [default: 60s]
+    /// Maximum delay between attempts [default: 60s]
     #[arg(long, value_name = "TIME")]
     retry_max: Option<String>,
     /// Maximum number of attempts [default: 10]
     #[arg(long, value_name = "N", value_parser = number_from_1::<u32>)]
     retry_attempts: Option<u32>,
-    /// Context, an event store of its own: see `evener context list` [default: default]
+    /// Context (a separate event store): see `evener context list` [default: default]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
     #[command(flatten)]

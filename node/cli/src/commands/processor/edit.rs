@@ -37,22 +37,22 @@ pub(in crate::commands) struct Edit {
     /// Action for an event that keeps failing: set-aside, stop or skip
     #[arg(long, value_name = "WHAT", value_parser = on_error)]
     on_error: Option<OnError>,
-    /// Wait after the first failure
+    /// Delay after the first failure
     #[arg(long, value_name = "TIME")]
     retry_first: Option<String>,
-    /// Maximum wait between attempts
+    /// Maximum delay between attempts
     #[arg(long, value_name = "TIME")]
     retry_max: Option<String>,
     /// Maximum number of attempts
     #[arg(long, value_name = "N", value_parser = number_from_1::<u32>)]
     retry_attempts: Option<u32>,
-    /// Always refused, with what to do instead
+    /// Always refused; the error says what to do instead
     #[arg(long, hide = true)]
     sequencing: Option<String>,
-    /// Always refused, with what to do instead
+    /// Always refused; the error says what to do instead
     #[arg(long, hide = true)]
     segments: Option<String>,
-    /// Always refused, with what to do instead
+    /// Always refused; the error says what to do instead
     #[arg(long, hide = true)]
     start: Option<String>,
     #[command(flatten)]

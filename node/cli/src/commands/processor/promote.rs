@@ -14,10 +14,10 @@ pub(in crate::commands) struct Promote {
     /// The version [default: the latest]
     #[arg(long, value_name = "N", value_parser = number_from_1::<u32>)]
     version: Option<u32>,
-    /// Replace the present version at once; events that either is handling may be handled by both
+    /// Replace the current version at once; events that either is handling may be handled by both
     #[arg(long)]
     force: bool,
-    /// Leave events that the present version has set aside with it
+    /// Leave set-aside events with the version that is being replaced
     #[arg(long)]
     leave_letters: bool,
     #[command(flatten)]

@@ -17,7 +17,7 @@ use evener::{
 /// The position up to which all events must be handled, for each context.
 type Heads = BTreeMap<ContextId, Position>;
 
-/// Wait until a processor has handled or set aside every event stored now
+/// Wait until a processor has handled or set aside every event stored so far
 ///
 /// Events that were set aside are reported on stderr; with --strict the exit status is then 9.
 #[derive(Debug, clap::Args)]

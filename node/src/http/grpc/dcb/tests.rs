@@ -144,7 +144,7 @@ async fn a_subscription_begins_after_a_position_and_goes_on() {
 async fn p10_invalid_events_are_refused_with_their_append() {
     let (mut client, valid) = (connect().await, event("t", &[], b"1"));
     for (invalid, why) in [
-        (umadb::Event { uuid: "7".into(), ..valid.clone() }, "no UUID"),
+        (umadb::Event { uuid: "7".into(), ..valid.clone() }, "not a UUID"),
         (event("t", &[""], b"1"), "empty tag"),
         (event("t", &[], &vec![7; 2 << 20]), "event_bytes_max"),
         (event("t", &[], &vec![7; 5 << 20]), "EV0102"),

@@ -73,7 +73,7 @@ impl RunningProcessor {
         }
     }
 
-    /// Lets the processor handle events again, or skip some: see [`ResetRequest`]. Returns by how many positions it
+    /// Makes the processor handle events again, or skip some: see [`ResetRequest`]. Returns by how many positions it
     /// moved. Its hooks run as on a node.
     ///
     /// # Errors
@@ -88,7 +88,7 @@ impl RunningProcessor {
         self.change(|name| Change::Reset(name, to, context)).await
     }
 
-    /// Pauses the processor in all programs, or lets it continue.
+    /// Pauses the processor in all programs, or resumes it.
     ///
     /// # Errors
     /// If the database cannot be used.
@@ -97,8 +97,8 @@ impl RunningProcessor {
     }
 
     /// Splits a segment in two. If none is given, it is the one that covers the most keys, and of these the one that is
-    /// furthest behind. Returns how many segments will be split: the program that owns it finishes the events that its
-    /// handlers run before.
+    /// furthest behind. Returns how many segments will be split: the program that owns it first lets its running
+    /// handlers finish.
     ///
     /// # Errors
     /// If the segment cannot be split, or the database cannot be used.
@@ -107,8 +107,8 @@ impl RunningProcessor {
     }
 
     /// Merges a segment with its sibling, the other half of the segment that was split. If none is given, it is the
-    /// pair that covers the fewest keys. Returns how many pairs will be merged: the programs that own them finish the
-    /// events that their handlers run before.
+    /// pair that covers the fewest keys. Returns how many pairs will be merged: the programs that own them first let
+    /// their running handlers finish.
     ///
     /// # Errors
     /// If the segment cannot be merged, or the database cannot be used.
@@ -116,11 +116,12 @@ impl RunningProcessor {
         self.change(|name| Change::Merge(name, segment)).await
     }
 
-    /// Replaces the present version by another one, once that has caught up: by default by this one, or by the latest
-    /// one if this is the present version. The previous version keeps its progress, so that it can be promoted again.
+    /// Replaces the current version with another one, once that version has caught up: by default with this one, or
+    /// with the latest one if this is the current version. The previous version keeps its progress, so that it can be
+    /// promoted again.
     ///
     /// # Errors
-    /// If there is no such version, the present one has set events aside, or the database cannot be used.
+    /// If there is no such version, the current one has set events aside, or the database cannot be used.
     pub async fn promote(&self, promotion: Promotion) -> Result<u64, ApiError> {
         self.change(|name| Change::Promote(name, promotion.into())).await
     }
@@ -137,7 +138,7 @@ impl RunningProcessor {
         letters.ok_or_else(deleted)
     }
 
-    /// Tries sequences that are set aside now, and counts their attempts from 1 again. Returns how many.
+    /// Retries set-aside sequences now, and counts their attempts from 1 again. Returns how many.
     /// [`sequence`](crate::node::sequence) and [`caused_by`](crate::node::caused_by) select some.
     ///
     /// # Errors

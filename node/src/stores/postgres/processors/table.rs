@@ -180,8 +180,8 @@ impl Change<'_> {
         let found = found.bind(&definition.name).bind(self.table.family()).bind(identity.0).bind(identity.1);
         if found.fetch_one(&mut *self.transaction).await.map_err(|error| unavailable(&error))? != identity {
             let message = format!(
-                "the processor {} exists with another context, or another sequencing policy, which decides which \
-                 segment handles an event",
+                "the processor {} exists with a different context, or a different sequencing policy, which decides \
+                 which segment handles an event",
                 definition.name
             );
             return Err(ApiError::new(&codes::EXISTS, message).hint("give the processor another name or version"));
