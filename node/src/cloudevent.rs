@@ -232,7 +232,7 @@ pub(crate) fn without_empty(event: &mut Event) {
 /// If it is not valid JSON.
 pub(crate) fn json_data(data: Vec<u8>) -> Result<Vec<u8>, Error> {
     let json = serde_json::from_slice::<&RawValue>(&data)
-        .map_err(|error| Error::wrong("data", format!("is no JSON: {error}")))?;
+        .map_err(|error| Error::wrong("data", format!("is not valid JSON: {error}")))?;
     let line = one_line(json.get());
     Ok(if line.len() == data.len() && matches!(line, Cow::Borrowed(_)) { data } else { line.into_owned().into_bytes() })
 }

@@ -218,7 +218,7 @@ fn payload(event: &mut Event, kind: DataKind, data: Vec<u8>) -> Result<(), Error
 /// Parses an extension. Strings are encoded again, so that equal strings have equal JSON.
 pub(crate) fn extension(name: &str, raw: &RawValue) -> Result<Option<(String, String)>, Error> {
     if NAMES.contains(&name) {
-        return Err(Error::wrong(name, "is no extension: it has a meaning of its own"));
+        return Err(Error::wrong(name, "is reserved and cannot be an extension"));
     }
     if name.is_empty() || !name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit()) {
         let why = "is not a valid CloudEvents attribute name: only lower-case letters and digits are allowed";

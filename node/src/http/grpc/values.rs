@@ -153,7 +153,7 @@ fn identified(mut message: evener::Event, id: String, source: String) -> Result<
 }
 
 fn not_json(error: &serde_json::Error) -> String {
-    format!("has a value that is no JSON ({error}): a text stands in double quotes")
+    format!("has a value that is not valid JSON ({error}): strings need double quotes")
 }
 
 /// Returns the snapshot to save that is requested.
@@ -386,10 +386,10 @@ mod tests {
             extensions: [(name.to_owned(), json.to_owned())].into(),
             ..plain.clone()
         };
-        check(extension("time", "1"), "`time` is no extension");
-        check(extension("a", "text"), "`a` has a value that is no JSON");
+        check(extension("time", "1"), "`time` is reserved");
+        check(extension("a", "text"), "`a` has a value that is not valid JSON");
         check(extension("A", "1"), "lower-case");
-        check(evener::Event { data: Some(Data::Json(b"{".to_vec())), ..plain.clone() }, "`data` is no JSON");
+        check(evener::Event { data: Some(Data::Json(b"{".to_vec())), ..plain.clone() }, "`data` is not valid JSON");
         check(evener::Event { tags: vec![String::new()], ..plain.clone() }, "empty tag");
     }
 }
