@@ -1,13 +1,14 @@
 # The binary and what glibc needs, run by an unprivileged user. Build from the repository's root:
-#   docker build -f deploy/Dockerfile -t evener .
+#   docker build -f deploy/Dockerfile --build-arg EVENER_COMMIT="$(git rev-parse HEAD)" -t evener .
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --bin evener
+ARG EVENER_COMMIT
+RUN cargo build --profile dist --locked --bin evener
 
 FROM debian:bookworm-slim
 RUN useradd --system --uid 4750 --home-dir /var/lib/evener --create-home evener
-COPY --from=build /src/target/release/evener /usr/local/bin/evener
+COPY --from=build /src/target/dist/evener /usr/local/bin/evener
 # For webhooks over https.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 USER evener

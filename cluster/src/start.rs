@@ -15,6 +15,7 @@ use evener_core::{
     id::{ClusterId, Incarnation, NodeId},
 };
 use evener_store::{Disk, EventReader, Identity, Journal, JournalSettings, OpenError, Recovered, lost_tail::LostTail};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, watch},
@@ -125,14 +126,19 @@ impl Cluster {
             peer,
             stop: stop.clone(),
         };
-        // Boxed to keep the callers' futures small.
-        let started = Box::pin(Self::assemble(parts, events)).await;
+        let started = Self::assemble_boxed(parts, events).await;
         if started.is_err() {
             // A retry must find the address free and no tasks of this attempt running.
             stop.cancel();
             server.shutdown().await;
         }
         started
+    }
+
+    /// Keeps the callers' futures small, and Raft from being compiled again in each crate that awaits a start.
+    #[inline(never)]
+    fn assemble_boxed(parts: Parts, events: mpsc::Receiver<PeerEvent>) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::assemble(parts, events))
     }
 
     async fn assemble(parts: Parts, events: mpsc::Receiver<PeerEvent>) -> Result<Self, StartError> {

@@ -87,7 +87,7 @@ pub(super) async fn start(
         None => Environment::of_machine(&settings, standalone, node_threads).await?,
     };
     let http = listener.as_ref().map(|listener| listener.url().to_owned()).unwrap_or_default();
-    let (version, data, peer) = (env!("CARGO_PKG_VERSION"), settings.data.display(), &settings.peer_listen);
+    let (version, data, peer) = (crate::VERSION, settings.data.display(), &settings.peer_listen);
     tracing::info!(version, node = settings.name, %data, http, %peer, "starting");
     let programs = embedded.iter().map(|(CreateRequest { definition, .. }, _)| {
         let Definition { name, criteria, .. } = definition;

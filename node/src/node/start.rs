@@ -2,6 +2,8 @@
 
 use std::{ffi::OsString, path::Path};
 
+use futures::future::BoxFuture;
+
 use super::{
     Node,
     arguments::{self, Arguments, Flags},
@@ -169,6 +171,17 @@ impl NodeBuilder {
     /// # Errors
     /// If settings contradict each other or a resource is not available, with a hint on what to do.
     pub async fn start(self) -> Result<Node, ApiError> {
+        self.start_boxed().await
+    }
+
+    /// The body of an `async fn` is compiled in each crate that awaits it. Behind this function, the whole node is
+    /// compiled once, here, and not in every program that starts one.
+    #[inline(never)]
+    fn start_boxed(self) -> BoxFuture<'static, Result<Node, ApiError>> {
+        Box::pin(self.check_and_start())
+    }
+
+    async fn check_and_start(self) -> Result<Node, ApiError> {
         let Self { settings, standalone, environment, processors, log } = self;
         settings.check()?;
         let contexts = processors.iter().flat_map(Processor::named_contexts).cloned().collect();

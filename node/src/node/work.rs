@@ -6,6 +6,7 @@ use evener_core::{
     processor::{Definition, Handler},
     version,
 };
+use futures::future::BoxFuture;
 use futures::future::try_join_all;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -71,8 +72,18 @@ impl Node {
         Ok(working.await?)
     }
 
-    /// Handles events as [`Self::work`] does, until `stop` is cancelled.
-    pub(crate) async fn work_until(&self, processor: Processor, stop: CancellationToken) -> Result<(), ApiError> {
+    /// Handles events as [`Self::work`] does, until `stop` is cancelled. Boxed, so that the gRPC client is compiled
+    /// here and not in every program.
+    #[inline(never)]
+    pub(crate) fn work_until(
+        &self,
+        processor: Processor,
+        stop: CancellationToken,
+    ) -> BoxFuture<'_, Result<(), ApiError>> {
+        Box::pin(self.define_and_work(processor, stop))
+    }
+
+    async fn define_and_work(&self, processor: Processor, stop: CancellationToken) -> Result<(), ApiError> {
         let Some(client) = &self.0.client else {
             let message =
                 "this node runs the processors that its program gave it: add this one when you build the node";
