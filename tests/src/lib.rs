@@ -4,9 +4,11 @@
 //! disk and a faulty network, from one seed. [`test_cluster`] starts nodes as real processes with sockets and files,
 //! and [`fuzz`] generates hostile input for every decoder. [`receipt`] is a real event log as input, and
 //! [`redelivered`] checks which events may be handled again after kills. [`postgres`] starts a database server.
+//! [`manual`] extracts the examples from the documents.
 #![allow(clippy::unwrap_used, reason = "a panic in the harness is its report")]
 
 pub mod fuzz;
+pub mod manual;
 pub mod oracle;
 pub mod postgres;
 pub mod receipt;

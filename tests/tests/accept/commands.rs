@@ -131,36 +131,3 @@ async fn dead_letters_show_their_events_and_can_be_selected_without_a_subject() 
     let output = cluster.run_ok(&["dead-letter", "retry", "mail", "--all"]).await;
     assert!(output.contains("2 sequences of mail are retried now") && !output.contains("done"), "{output}");
 }
-
-/// Returns the `sh` block with this index of the tutorial.
-fn tutorial(index: usize) -> String {
-    let tutorial = include_str!("../../../deploy/tutorial.md");
-    let block = tutorial.split("```sh\n").nth(index + 1).expect("it has so many blocks");
-    block.split("```").next().unwrap_or_default().to_owned()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_commands_of_the_tutorial_work_when_pasted() {
-    let mut cluster = TestCluster::new(EVENER);
-    cluster.add_node("n1", &[]).await;
-    let folder = cluster.new_folder("try");
-    // The nodes of the test cluster have another working directory than the shell.
-    let here = folder.display();
-    let typed = tutorial(1)
-        .replace("python3 totals.py", &format!("python3 {here}/totals.py"))
-        .replace("\"totals.txt\"", &format!("\"{here}/totals.txt\""));
-    let script = format!("evener() {{ '{EVENER}' \"$@\"; echo \"status $?\"; }}\n{typed}");
-    let mut shell = Command::new("sh");
-    let output = shell.args(["-c", &script]).current_dir(&folder).env("EVENER_SERVER", cluster.urls()).output().await;
-    let output = output.unwrap();
-    let output = String::from_utf8(output.stdout).unwrap() + &String::from_utf8(output.stderr).unwrap();
-    assert!(output.contains("3 events are stored: 3 new"), "{output}");
-    assert_eq!((output.matches("status 0").count(), output.matches("status 9").count()), (5, 1), "{output}");
-    assert!(
-        output.contains("sequence 'account-7' of totals/") && output.contains("cause: KeyError('data')"),
-        "{output}"
-    );
-    let mut totals: Vec<_> = output.lines().filter(|line| line.starts_with("account-")).collect();
-    totals.sort_unstable();
-    assert_eq!(totals, ["account-7 100", "account-8 250", "account-8 40"]);
-}

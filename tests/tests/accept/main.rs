@@ -24,6 +24,7 @@ mod kills;
 mod limits;
 mod load;
 mod logs;
+mod manual;
 mod members;
 mod older_data;
 mod page;

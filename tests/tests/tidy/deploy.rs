@@ -60,13 +60,6 @@ pub(crate) fn unknown_metrics(text: &str) -> BTreeSet<String> {
     words.filter(|word| word.starts_with("evener_") && !known.contains(*word)).map(String::from).collect()
 }
 
-/// Returns the anchors of the headings of a document.
-pub(crate) fn anchors(text: &str) -> BTreeSet<String> {
-    let headings = text.lines().filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());
-    let kept = |c: &char| c.is_alphanumeric() || matches!(c, ' ' | '-');
-    headings.map(|heading| heading.to_lowercase().chars().filter(kept).collect::<String>().replace(' ', "-")).collect()
-}
-
 /// Returns the documents of a YAML file.
 pub(crate) fn documents(text: &str) -> Result<Vec<Value>, String> {
     use serde::Deserialize;

@@ -1,6 +1,8 @@
 //! Checks documents: their commands exist, and their links have targets.
 
-use std::path::Path;
+use std::{collections::BTreeSet, fs, path::Path};
+
+use evener_tests::manual::prose;
 
 /// Returns the commands of all `sh` blocks of a document, with their line numbers; continued lines are joined.
 pub(crate) fn commands(text: &str) -> Vec<(usize, String)> {
@@ -24,12 +26,26 @@ pub(crate) fn commands(text: &str) -> Vec<(usize, String)> {
     found
 }
 
-/// Returns the links to files that do not exist in the repository.
+/// Returns the local links in `text` whose file or heading does not exist. They are relative to `folder`.
 pub(crate) fn dead_links(text: &str, folder: &Path) -> Vec<String> {
-    let targets = text.split("](").skip(1).filter_map(|rest| rest.split_once(')')).map(|(target, _)| target);
-    let local = targets.filter(|target| !target.contains("://") && !target.starts_with('#'));
-    let path = |target: &str| folder.join(target.split('#').next().expect("split gives at least one part"));
-    local.filter(|target| !path(target).exists()).map(String::from).collect()
+    let text = prose(text);
+    let without_code: String = text.split('`').step_by(2).collect();
+    let inline = without_code.split("](").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0));
+    let defined = text.lines().filter_map(|line| Some(line.strip_prefix('[')?.split_once("]: ")?.1));
+    let exists = |target: &str| match target.split_once('#') {
+        None => folder.join(target).exists(),
+        Some(("", anchor)) => anchors(&text).contains(anchor),
+        Some((file, anchor)) => fs::read_to_string(folder.join(file)).is_ok_and(|page| anchors(&page).contains(anchor)),
+    };
+    inline.chain(defined).filter(|target| !target.contains("://") && !exists(target)).map(String::from).collect()
+}
+
+/// Returns the anchors of the headings of a document.
+pub(crate) fn anchors(text: &str) -> BTreeSet<String> {
+    let text = prose(text);
+    let headings = text.lines().filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());
+    let kept = |c: &char| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_');
+    headings.map(|heading| heading.to_lowercase().chars().filter(kept).collect::<String>().replace(' ', "-")).collect()
 }
 
 /// Returns which package or target of a `cargo …` command does not exist; `None` if all do.

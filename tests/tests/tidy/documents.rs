@@ -1,36 +1,56 @@
 //! Tests of the files beside the code: documents and `deploy/`.
 
-use std::fs;
-
 use evener::settings::{Sources, TABLE};
+use evener_tests::manual::{self, read};
 
 use crate::{deploy, docs, metadata, top};
 
-const DOCUMENTS: &[&str] =
-    &["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "tests/README.md", "deploy/runbook.md", "deploy/tutorial.md"];
-
-fn read(file: &str) -> String {
-    fs::read_to_string(top().join(file)).unwrap_or_else(|e| panic!("{file}: {e}"))
+#[test]
+fn links_in_documents_have_existing_targets() {
+    let dead = |file: &String| {
+        let links = docs::dead_links(&read(file), top().join(file).parent().unwrap());
+        links.into_iter().map(|link| format!("{file}: {link}")).collect::<Vec<_>>()
+    };
+    assert_eq!(manual::documents().iter().flat_map(dead).collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]
-fn links_in_documents_have_existing_targets() {
-    for file in DOCUMENTS {
-        let path = top().join(file);
-        assert_eq!(docs::dead_links(&read(file), path.parent().unwrap()), [""; 0], "in {file}");
+fn a_link_to_a_missing_file_or_heading_is_dead() {
+    let good = "# A `b_c`\n[a](#a-b_c) [a](README.md#limits) [a](https://d) `[a](code)`\n```sh\n# f\n[a](code)\n```\n";
+    let text = format!("{good}[a](b.md) [`a`](#f) [a](README.md#nowhere)\n\n[a]: c.md");
+    assert_eq!(docs::dead_links(&text, &top()), ["b.md", "#f", "README.md#nowhere", "c.md"]);
+}
+
+#[test]
+fn the_readme_links_to_every_page_of_the_manual() {
+    let readme = read("README.md");
+    let pages: Vec<_> = manual::documents().into_iter().filter(|file| file.starts_with("docs/")).collect();
+    assert!(pages.iter().any(|page| page == "docs/tutorial.md"), "{pages:?}");
+    for page in pages {
+        assert!(readme.contains(&format!("]({page})")), "{page}");
     }
-    assert_eq!(docs::dead_links("[a](b.md) [c](https://d) [e](#f)", &top()), ["b.md"]);
+}
+
+/// The program runs until it is interrupted, so its doctest only compiles it. The example's own test runs it.
+#[test]
+fn the_program_in_the_readme_is_the_example_balances() {
+    let code = |text: &str| {
+        let lines = text.lines().map(|line| line.split("//").next().unwrap());
+        lines.flat_map(str::split_whitespace).collect::<String>().replace(",}", "}")
+    };
+    let program = manual::blocks("README.md").into_iter().find(|block| block.language.starts_with("rust")).unwrap();
+    assert!(code(&read("node/examples/balances.rs")).contains(&code(&program.text)));
 }
 
 #[test]
 fn commands_in_documents_exist() {
     let metadata = metadata();
-    for file in DOCUMENTS {
+    for file in &manual::documents() {
         for (line, command) in docs::commands(&read(file)) {
-            let refused = command.starts_with("cargo ").then(|| docs::cargo_refuses(&command, &metadata)).flatten();
+            let refused = command.contains("cargo ").then(|| docs::cargo_refuses(&command, &metadata)).flatten();
             assert_eq!(refused, None, "{file}:{line}: `{command}`");
+            assert_eq!(deploy::unknown_flags(&command).into_iter().collect::<Vec<_>>(), [""; 0], "{file}:{line}");
         }
-        assert_eq!(deploy::unknown_flags(&read(file)).into_iter().collect::<Vec<_>>(), [""; 0], "in {file}");
     }
     assert!(docs::cargo_refuses("cargo test -p evener-tests --test nowhere", &metadata).is_some());
     assert!(docs::cargo_refuses("cargo run -p no-such-package", &metadata).is_some());
@@ -154,28 +174,27 @@ fn metrics_named_in_deploy_exist_and_each_alert_has_its_page() {
     let dashboard: serde_json::Value = serde_json::from_str(&read("deploy/grafana/evener.json")).unwrap();
     assert!(!dashboard["panels"].as_array().unwrap().is_empty());
     let alerts = deploy::documents(&read("deploy/prometheus/alerts.yaml")).unwrap();
-    let anchors = deploy::anchors(&read("deploy/runbook.md"));
+    let anchors = docs::anchors(&read("docs/operations.md"));
     for rule in alerts[0]["groups"][0]["rules"].as_sequence().unwrap() {
         let page = rule["annotations"]["runbook"].as_str().unwrap();
-        let anchor = page.strip_prefix("deploy/runbook.md#").unwrap();
+        let anchor = page.strip_prefix("docs/operations.md#").unwrap();
         assert!(anchors.contains(anchor), "{page} does not exist");
     }
 }
 
-/// Returns the source files named in `text` that are not the end of any path in `files`; `c/` stands for the folder of
-/// cluster's sources.
+/// Returns the source files named in `text` that are not the end of any path in `files`.
 fn missing_files(text: &str, files: &[&str]) -> Vec<String> {
     let named = text.split('`').skip(1).step_by(2).filter(|name| name.ends_with(".rs"));
-    let paths = named.map(|name| name.strip_prefix("c/").map_or(name.into(), |name| format!("cluster/src/{name}")));
     let exists = |path: &String| files.iter().any(|file| file == path || file.ends_with(&format!("/{path}")));
-    paths.filter(|path| !exists(path)).collect()
+    named.map(String::from).filter(|path| !exists(path)).collect()
 }
 
 #[test]
-fn files_named_in_the_architecture_exist() {
+fn files_named_in_documents_for_contributors_exist() {
     let files = crate::files();
     let files: Vec<_> = files.keys().map(AsRef::as_ref).collect();
-    assert_eq!(missing_files(&read("ARCHITECTURE.md"), &files), [""; 0]);
-    let text = "`a/b.rs` is there, and so are `b.rs` and `c/d.rs`, but not `e.rs`; `f` is no file";
-    assert_eq!(missing_files(text, &["a/b.rs", "cluster/src/d.rs"]), ["e.rs"]);
+    let documents = ["ARCHITECTURE.md", "CONTRIBUTING.md", "tests/README.md"].map(|file| manual::prose(&read(file)));
+    assert_eq!(missing_files(&documents.concat(), &files), [""; 0]);
+    let text = "`a/b.rs` is there, and so is `b.rs`, but not `e.rs`; `f` is no file";
+    assert_eq!(missing_files(text, &["a/b.rs"]), ["e.rs"]);
 }
