@@ -28,8 +28,8 @@ pub(crate) fn unknown_flags(text: &str) -> BTreeSet<String> {
     flags.filter(|flag| !known(flag)).map(String::from).collect()
 }
 
-/// Returns the names of all metrics of a node.
-pub(crate) fn metrics() -> BTreeSet<String> {
+/// Returns the text of `/metrics`, with a sample of every metric.
+pub(crate) fn exposition() -> String {
     let metrics = evener::metrics::Metrics::default();
     // A family without members is not exported.
     let (route, processor) = ("/".to_string(), "p".to_string());
@@ -48,7 +48,12 @@ pub(crate) fn metrics() -> BTreeSet<String> {
     let of = SegmentLabels { processor, segment: 0 };
     drop(metrics.lag_events.get_or_create(&of));
     drop(metrics.lag_time.get_or_create(&of));
-    let text = metrics.text();
+    metrics.text()
+}
+
+/// Returns the names of all metrics of a node.
+pub(crate) fn metrics() -> BTreeSet<String> {
+    let text = exposition();
     let samples = text.lines().filter(|line| !line.starts_with('#'));
     samples.filter_map(|line| line.split(['{', ' ']).next()).map(String::from).collect()
 }
