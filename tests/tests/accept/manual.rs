@@ -38,13 +38,15 @@ evener wait caught-up totals"#;
 
 /// The sections of the runbook that get a cluster of their own, with the commands that prepare it. They check the
 /// procedure; `recovery.rs` tests recovery from real damage.
-const INCIDENTS: [(&[&str], &str); 6] = [
+const INCIDENTS: [(&[&str], &str); 7] = [
     (&["Add a node", "Remove a node"], ""),
     (
         &["A segment is stalled by an event"],
         "evener processor create ledger --exec 'sh totals.sh' --segments 1 --on-error stop
-         until evener processor show ledger | grep 'no data'; do sleep 0.1; done",
+         until evener processor show ledger | grep skip-event; do sleep 0.1; done",
     ),
+    // Otherwise the replay could end before it is abandoned.
+    (&["Events must be handled again"], "evener processor pause totals"),
     (&["A node is down"], "crash 3"),
     (&["No majority is left"], "crash 2 3"),
     (&["A majority of the disks is lost", "No leader after a power cut"], "crash 1 2 3"),
