@@ -1,7 +1,10 @@
 //! A PostgreSQL server in a temporary folder, for one test.
 
 use std::{
-    os::unix::{fs::chown, process::CommandExt},
+    os::unix::{
+        fs::{MetadataExt, chown},
+        process::CommandExt,
+    },
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -15,28 +18,33 @@ const UNPRIVILEGED: u32 = 65_534;
 pub struct Postgres {
     folder: TempDir,
     programs: PathBuf,
+    is_root: bool,
 }
 
 impl Postgres {
-    /// Starts a server; returns `None`, with a message, if none is installed.
+    /// Starts a server. A test that calls this has `#[ignore = "needs PostgreSQL"]`.
+    ///
+    /// # Panics
+    ///
+    /// PostgreSQL is not installed, or does not start.
     #[must_use]
-    pub fn start() -> Option<Self> {
-        let Some(programs) = find_programs() else {
-            eprintln!("skipped: PostgreSQL is not installed (Debian: apt install postgresql)");
-            return None;
-        };
+    pub fn start() -> Self {
+        let programs = find_programs().expect(
+            "PostgreSQL is not installed: run `apt install postgresql`, or add the folder of initdb and pg_ctl to PATH",
+        );
         let folder = tempfile::Builder::new().prefix("evener-postgres-").tempdir().expect("a folder can be made");
-        if is_root() {
+        let is_root = folder.path().metadata().expect("the folder exists").uid() == 0;
+        if is_root {
             chown(folder.path(), Some(UNPRIVILEGED), Some(UNPRIVILEGED)).expect("root can give a folder away");
         }
-        let server = Self { folder, programs };
+        let server = Self { folder, programs, is_root };
         let data = server.data();
         server.run("initdb", &["--auth=trust", "--username=evener", "--no-sync", "--pgdata", &data]);
         // Without a port: the socket is in the folder.
         let options = format!("-c listen_addresses='' -c unix_socket_directories='{}'", server.path().display());
         let log = server.path().join("log").display().to_string();
         server.run("pg_ctl", &["start", "--wait", "--pgdata", &data, "--log", &log, "--options", &options]);
-        Some(server)
+        server
     }
 
     /// Returns the URL of its database.
@@ -62,7 +70,7 @@ impl Postgres {
     fn run(&self, program: &str, args: &[&str]) {
         let mut command = Command::new(self.programs.join(program));
         command.args(args).current_dir(self.path()).stdin(Stdio::null()).stdout(Stdio::null());
-        if is_root() {
+        if self.is_root {
             command.uid(UNPRIVILEGED).gid(UNPRIVILEGED);
         }
         let status = command.status().expect("the program was found");
@@ -83,9 +91,4 @@ fn find_programs() -> Option<PathBuf> {
     let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let folders = std::env::split_paths(&path).chain(versions.map(|version| version.path().join("bin")));
     folders.into_iter().find(|folder| folder.join("initdb").exists() && folder.join("pg_ctl").exists())
-}
-
-fn is_root() -> bool {
-    use std::os::unix::fs::MetadataExt;
-    std::fs::metadata("/proc/self").is_ok_and(|this| this.uid() == 0)
 }

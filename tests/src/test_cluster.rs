@@ -484,7 +484,8 @@ pub fn now_us() -> u64 {
 /// Sends a signal to a process.
 pub async fn signal(child: &Child, which: &str) {
     let pid = child.id().expect("the child runs").to_string();
-    let sent = Command::new("kill").args([which, &pid]).status().await;
+    // Every shell has `kill` built in; a minimal system has no such program.
+    let sent = Command::new("sh").args(["-c", &format!("kill {which} {pid}")]).status().await;
     assert!(sent.is_ok_and(|status| status.success()), "{which} can be sent");
 }
 

@@ -107,7 +107,7 @@ async fn each_segment_has_a_program_until_it_is_closed() {
 async fn an_idle_program_is_ended_and_the_next_event_starts_a_fresh_one() {
     let dir = tempfile::tempdir().unwrap();
     let (file, fifo) = (dir.path().join("seen"), dir.path().join("held"));
-    rustix::fs::mkfifoat(rustix::fs::CWD, &fifo, rustix::fs::Mode::RWXU).unwrap();
+    assert!(std::process::Command::new("mkfifo").arg(&fifo).status().unwrap().success());
     let settings = Settings { idle_wait: Duration::from_millis(20), ..Settings::default() };
     let runner = ExecRunner::new("mail", format!("exec 3> {}; {}", fifo.display(), recorder(&file)), "n1", settings);
     for round in 1..=2 {
@@ -143,6 +143,7 @@ async fn a_program_that_answers_with_an_error_keeps_running() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for FIONREAD on the writing end of a pipe")]
 async fn p6_a_program_that_exits_before_it_reads_an_event_does_not_fail_that_event() {
     let said = unable_cause("evener-no-such-program --now").await;
     let start = "the program `evener-no-such-program --now` ended with exit status: 127 before it answered; \
@@ -168,6 +169,7 @@ async fn p6_a_program_that_exits_before_it_reads_an_event_does_not_fail_that_eve
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for FIONREAD on the writing end of a pipe")]
 async fn a_program_that_ends_between_two_events_fails_neither() {
     // It keeps running, so that its exit cannot be seen, and reads and answers nothing more.
     let once = r#"echo '{"delivery":1,"ok":true}'; exec <&- >&-; sleep 1000"#;
@@ -191,6 +193,7 @@ async fn a_program_that_exits_is_reported_with_its_status() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for FIONREAD on the writing end of a pipe")]
 async fn a_program_that_ends_is_noticed_although_its_child_holds_its_output() {
     // The answer is awaited for 30 seconds, and each of these would last for that.
     let begun = std::time::Instant::now();
@@ -299,10 +302,11 @@ async fn a_program_that_prints_an_invalid_answer_is_replaced() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for FIONREAD on the writing end of a pipe")]
 async fn a_program_that_never_answers_is_killed_with_all_it_started() {
     let dir = tempfile::tempdir().unwrap();
     let fifo = dir.path().join("held");
-    rustix::fs::mkfifoat(rustix::fs::CWD, &fifo, rustix::fs::Mode::RWXU).unwrap();
+    assert!(std::process::Command::new("mkfifo").arg(&fifo).status().unwrap().success());
     // The shell and its child hold the writing end; the reader sees the end once both have exited.
     let runner = program(format!("exec 3> {}; sleep 1000 & sleep 1000", fifo.display()));
     let (opened, is_open) = std::sync::mpsc::channel();
@@ -377,6 +381,7 @@ async fn a_node_that_allows_no_programs_starts_none_and_reports_why() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for FIONREAD on the writing end of a pipe")]
 async fn a_program_gets_events_in_a_row_and_only_the_first_can_have_ended_it() {
     let answers = r#"n=0; while read -r line; do n=$((n+1)); case $line in
         *dies*) exit 3;;
@@ -412,6 +417,7 @@ async fn a_program_that_answers_at_length_is_read_while_it_is_written_to() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for FIONREAD on the writing end of a pipe")]
 async fn a_program_that_handles_several_events_at_the_same_time_answers_in_any_order() {
     let command = r#"read -r a; read -r b; read -r c
         for n in 3 1 2; do echo "{\"delivery\":$n,\"error\":\"$n\"}"; done

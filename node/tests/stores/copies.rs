@@ -29,8 +29,9 @@ fn events(range: std::ops::Range<usize>) -> Vec<RawEvent> {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn events_are_copied_between_a_node_and_a_database_and_a_repetition_is_harmless() {
-    let Some(server) = Postgres::start() else { return };
+    let server = Postgres::start();
     let database = PostgresStore::new(&PgPool::connect(&server.url()).await.unwrap()).await.unwrap();
     let (node, back) = (ephemeral().await, ephemeral().await);
     EventStore::append(&node, request(events(0..900))).await.unwrap();

@@ -23,11 +23,11 @@ struct Setup {
 }
 
 impl Setup {
-    async fn start() -> Option<Self> {
-        let server = Postgres::start()?;
+    async fn start() -> Self {
+        let server = Postgres::start();
         let pool = PgPool::connect(&server.url()).await.unwrap();
         let store = PostgresStore::new(&pool).await.unwrap();
-        Some(Self { _server: server, pool, store })
+        Self { _server: server, pool, store }
     }
 
     /// Appends events in a transaction that stays open, so that all other appends wait.
@@ -77,8 +77,9 @@ fn tracked(id: &str, position: u64) -> Request {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn each_append_of_a_group_has_its_own_answer_and_sees_the_earlier_ones() {
-    let Some(setup) = Setup::start().await else { return };
+    let setup = Setup::start().await;
     let held = setup.hold(vec![event("held", "t")]).await;
     let appends = vec![
         request([event("a", "t")]),
@@ -119,8 +120,9 @@ async fn each_append_of_a_group_has_its_own_answer_and_sees_the_earlier_ones() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn conditions_see_the_earlier_appends_of_their_group() {
-    let Some(setup) = Setup::start().await else { return };
+    let setup = Setup::start().await;
     let held = setup.hold(vec![event("held", "t")]).await;
     let appends = setup.begin((0..6).map(|nth| taken(&nth.to_string(), "x")).collect()).await;
     held.commit().await.unwrap();
@@ -130,8 +132,9 @@ async fn conditions_see_the_earlier_appends_of_their_group() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn conditions_see_what_others_have_stored_while_the_append_waited() {
-    let Some(setup) = Setup::start().await else { return };
+    let setup = Setup::start().await;
     // Few events are compared in memory, and more are searched.
     for (name, others) in [("few", 10), ("many", 5_000)] {
         let first = RawEvent { tags: vec![format!("name={name}")], ..event(&format!("first {name}"), "taken") };
@@ -146,9 +149,10 @@ async fn conditions_see_what_others_have_stored_while_the_append_waited() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_positions_of_many_sources_only_grow() {
     const SOURCES: usize = 1_100;
-    let Some(setup) = Setup::start().await else { return };
+    let setup = Setup::start().await;
     for is_first in [true, false] {
         let tracked = |nth: usize| {
             let tracking = Some(Tracking { source: format!("queue {nth}"), position: 5 });
@@ -161,8 +165,9 @@ async fn the_positions_of_many_sources_only_grow() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn an_event_that_the_database_refuses_concerns_only_its_own_append() {
-    let Some(setup) = Setup::start().await else { return };
+    let setup = Setup::start().await;
     let check = "ALTER TABLE evener_events ADD CHECK (type <> 'forbidden')";
     sqlx::query(check).execute(&setup.pool).await.unwrap();
     let held = setup.hold(vec![event("held", "t")]).await;
@@ -176,8 +181,9 @@ async fn an_event_that_the_database_refuses_concerns_only_its_own_append() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_cancelled_append_disturbs_no_other() {
-    let Some(setup) = Setup::start().await else { return };
+    let setup = Setup::start().await;
     let held = setup.hold(vec![event("held", "t")]).await;
     let request = |nth: u32| request([event(&nth.to_string(), "t")]);
     let in_transaction = setup.begin(vec![request(0)]).await;
@@ -193,8 +199,9 @@ async fn a_cancelled_append_disturbs_no_other() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn every_caller_learns_that_the_outcome_is_unknown() {
-    let Some(setup) = Setup::start().await else { return };
+    let setup = Setup::start().await;
     // The connection is lost when the transaction commits.
     let trigger = "
         CREATE FUNCTION lose() RETURNS trigger LANGUAGE plpgsql AS

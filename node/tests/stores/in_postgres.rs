@@ -30,8 +30,9 @@ impl evener::Aggregate for Balance {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn an_append_within_a_transaction_is_stored_if_that_commits() {
-    let Some(server) = Postgres::start() else { return };
+    let server = Postgres::start();
     let pool = PgPool::connect(&server.url()).await.unwrap();
     let store = PostgresStore::new(&pool).await.unwrap();
     // A second program finds the tables.
@@ -57,8 +58,9 @@ async fn an_append_within_a_transaction_is_stored_if_that_commits() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn aggregates_decide_on_events_in_a_database() {
-    let Some(server) = Postgres::start() else { return };
+    let server = Postgres::start();
     let pool = PgPool::connect(&server.url()).await.unwrap();
     let node = Node::on(PostgresStore::new(&pool).await.unwrap());
     let changed = |cents| [Changed { account: "7".into(), cents }];
@@ -71,8 +73,9 @@ async fn aggregates_decide_on_events_in_a_database() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_tail_continues_after_the_server_was_restarted() {
-    let Some(server) = Postgres::start() else { return };
+    let server = Postgres::start();
     let pool = PgPool::connect(&server.url()).await.unwrap();
     let node = Node::on(PostgresStore::new(&pool).await.unwrap());
     let mut tail = node.tail(Position(0));

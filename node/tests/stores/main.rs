@@ -66,23 +66,26 @@ async fn a_cluster_conforms() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_database_conforms() {
-    let Some(server) = Postgres::start() else { return };
+    let server = Postgres::start();
     let store = PostgresStore::new(&PgPool::connect(&server.url()).await.unwrap()).await.unwrap();
     conformance::check(Arc::new(store)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn two_programs_that_share_a_database_take_each_name_once() {
-    let Some(server) = Postgres::start() else { return };
+    let server = Postgres::start();
     let store = async || PostgresStore::connect(&server.url()).await.unwrap();
     let (one, other) = (Arc::new(store().await), Arc::new(store().await));
     conformance::of_concurrent_appends_on_one_condition_one_is_stored([one, other]).await;
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_handle_on_a_store_conforms() {
-    let Some(server) = Postgres::start() else { return };
+    let server = Postgres::start();
     let store = PostgresStore::new(&PgPool::connect(&server.url()).await.unwrap()).await.unwrap();
     conformance::check(Arc::new(Node::on(store))).await;
 }

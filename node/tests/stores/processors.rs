@@ -76,11 +76,11 @@ struct Database {
 }
 
 impl Database {
-    async fn start() -> Option<Self> {
-        let server = Postgres::start()?;
+    async fn start() -> Self {
+        let server = Postgres::start();
         let pool = PgPool::connect(&server.url()).await.unwrap();
         let store = PostgresStore::new(&pool).await.unwrap().lease(LEASE);
-        Some(Self { server, pool, events: Node::on(store.clone()), store })
+        Self { server, pool, events: Node::on(store.clone()), store }
     }
 
     /// Appends the `nth` event of each of these keys.
@@ -118,8 +118,9 @@ async fn caught_up(processor: &RunningProcessor) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn programs_share_the_segments_evenly_and_hand_them_over_without_repeating_an_event() {
-    let Some(database) = Database::start().await else { return };
+    let database = Database::start().await;
     let seen = Seen::default();
     let run = async |program| {
         let counter = Processor::new("counter").on(see).segments(8).with_state(seen.of(program));
@@ -152,8 +153,9 @@ async fn programs_share_the_segments_evenly_and_hand_them_over_without_repeating
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn the_segments_of_a_lost_program_are_taken_over_after_its_lease() {
-    let Some(database) = Database::start().await else { return };
+    let database = Database::start().await;
     let seen = Seen::default();
     let run = async |program| {
         database.store.run(Processor::new("counter").on(see).segments(4).with_state(seen.of(program))).await.unwrap()
@@ -191,8 +193,9 @@ async fn fail_at_seven(event: Counted, Attempt(attempt): Attempt, State(state): 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_failing_sequence_is_set_aside_and_retried_while_the_others_continue() {
-    let Some(database) = Database::start().await else { return };
+    let database = Database::start().await;
     let state = Fragile::default();
     let fragile = Processor::new("fragile").on(fail_at_seven).segments(2).retry(20.millis(), 40.millis(), 4);
     let running = database.store.run(fragile.with_state(state.clone())).await.unwrap();
@@ -252,8 +255,9 @@ async fn post(event: Counted, mut database: evener::Checkpoint<sqlx::Postgres>) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn emitted_events_and_effects_in_the_database_are_exact_although_programs_are_lost() {
-    let Some(database) = Database::start().await else { return };
+    let database = Database::start().await;
     sqlx::query("CREATE TABLE posted (key BIGINT, nth BIGINT)").execute(&database.pool).await.unwrap();
     let run = async || {
         let doubling = database.store.run(Processor::new("doubling").on(double).segments(4)).await.unwrap();
@@ -282,8 +286,9 @@ async fn emitted_events_and_effects_in_the_database_are_exact_although_programs_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn p6_an_emitted_event_that_the_database_refuses_is_a_failure_of_its_own_event() {
-    let Some(database) = Database::start().await else { return };
+    let database = Database::start().await;
     // The second one is checked when a transaction commits.
     let refuse = "
         ALTER TABLE evener_events ADD CONSTRAINT no_seven CHECK (coalesce(stream, '') <> 'doubled-7');
@@ -345,8 +350,9 @@ fn run_frozen(url: String, freeze: impl FnOnce() + Send + 'static) -> std::threa
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_program_that_was_frozen_repeats_no_effect() {
-    let Some(database) = Database::start().await else { return };
+    let database = Database::start().await;
     sqlx::query("CREATE TABLE posted (key BIGINT, nth BIGINT)").execute(&database.pool).await.unwrap();
     let (thaw, frozen) = std::sync::mpsc::channel::<()>();
     let thread = run_frozen(database.server.url(), move || frozen.recv().unwrap());
@@ -384,8 +390,9 @@ async fn count_replays(event: Counted, Replaying(replaying): Replaying, State(se
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_reset_replays_events_after_its_hook_and_a_pause_stops_all_programs() {
-    let Some(database) = Database::start().await else { return };
+    let database = Database::start().await;
     let seen = Seen::default();
     let replays = Processor::new("replays").on(count_replays).before_replay(clear).segments(2);
     let running = database.store.run(replays.with_state(seen.clone())).await.unwrap();
@@ -420,8 +427,9 @@ async fn store_batch(batch: Batch<Counted>, State(batches): State<Batches>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn batches_and_starts_at_the_head_work_as_on_a_node() {
-    let Some(database) = Database::start().await else { return };
+    let database = Database::start().await;
     database.append(0..100, 0).await;
     let batches = Batches::default();
     let all = Processor::new("all").on_batch(store_batch).segments(1).with_state(batches.clone());
@@ -439,8 +447,9 @@ async fn batches_and_starts_at_the_head_work_as_on_a_node() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_processor_keeps_its_sequencing() {
-    let Some(database) = Database::start().await else { return };
+    let database = Database::start().await;
     async fn ignore(_: Raw) {}
     let by = |sequencing| Processor::new("p").on_any(ignore).sequencing(sequencing);
     drop(database.store.run(by(Sequencing::Stream)).await.unwrap());
@@ -454,11 +463,12 @@ async fn a_processor_keeps_its_sequencing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn p10_a_sequence_with_a_long_name_is_set_aside() {
     async fn refuse(event: Raw) -> Result {
         if event.event.kind == "refused" { Err(Error::set_aside("no")) } else { Ok(()) }
     }
-    let Some(database) = Database::start().await else { return };
+    let database = Database::start().await;
     let processor = Processor::new("long").on_any(refuse).sequencing(Sequencing::Extension("order".into()));
     let running = database.store.run(processor).await.unwrap();
     // Random, since a database compresses what it can.
@@ -497,8 +507,9 @@ async fn pause_at_a_retry(event: Counted, Attempt(attempt): Attempt, State(state
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_paused_processor_begins_no_further_event_that_was_set_aside() {
-    let Some(database) = Database::start().await else { return };
+    let database = Database::start().await;
     let state = Pausing::default();
     let pausing = Processor::new("pausing").on(pause_at_a_retry).retry(500.millis(), 500.millis(), 9);
     let running = database.store.run(pausing.with_state(state.clone())).await.unwrap();

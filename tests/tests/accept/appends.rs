@@ -83,8 +83,9 @@ async fn p3_ids_round_trip_and_an_export_is_imported_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn events_are_copied_to_a_database_and_to_another_cluster() {
-    let Some(server) = Postgres::start() else { return };
+    let server = Postgres::start();
     let [cluster, another] = [TestCluster::three_nodes(EVENER, &[]).await, TestCluster::three_nodes(EVENER, &[]).await];
     let events: Vec<Value> = (0..600).map(|nth| event("/s", &nth.to_string())).collect();
     assert_eq!(post(&cluster.url("n1"), &json!({"events": events})).await.0, 200);

@@ -145,8 +145,9 @@ async fn p5_each_event_takes_effect_once_in_sqlite_although_nodes_are_killed_and
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn p5_each_event_takes_effect_once_in_postgres_although_it_crashes_too() {
-    let Some(server) = Postgres::start() else { return };
+    let server = Postgres::start();
     let cluster = start(&server.url()).await;
     disturb(cluster, Database::Postgres(PgPool::connect(&server.url()).await.unwrap()), || server.crash()).await;
 }

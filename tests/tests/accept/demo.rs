@@ -29,7 +29,13 @@ async fn folder(output: &mut Lines<BufReader<ChildStderr>>) -> String {
 
 /// Returns the processes that have this folder in their command line.
 fn processes_in(folder: &str) -> Vec<String> {
-    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    // A minimal Linux has no `ps`, and other systems have no `/proc`.
+    if !cfg!(target_os = "linux") {
+        let listed = std::process::Command::new("ps").args(["-A", "-ww", "-o", "args="]).output().unwrap();
+        let listed = String::from_utf8_lossy(&listed.stdout);
+        return listed.lines().filter(|line| line.contains(folder)).map(String::from).collect();
+    }
+    let processes = std::fs::read_dir("/proc").unwrap().flatten();
     let lines = processes.filter_map(|process| std::fs::read(process.path().join("cmdline")).ok());
     let lines = lines.map(|line| String::from_utf8_lossy(&line).replace('\0', " "));
     lines.filter(|line| line.contains(folder)).collect()

@@ -16,19 +16,17 @@ const BALLAST_BYTES: usize = 24 << 20;
 struct Mounts(Vec<PathBuf>);
 
 impl Mounts {
-    /// Returns `None` if this user may not mount.
-    fn new(cluster: &TestCluster) -> Option<Self> {
+    fn new(cluster: &TestCluster) -> Self {
         let mut mounts = Self(Vec::new());
         for name in NODES {
             let path = cluster.new_folder(name);
             let mount = Command::new("mount").args(["-t", "tmpfs", "-o", "size=64m", "tmpfs"]).arg(&path).output();
-            if !mount.is_ok_and(|mount| mount.status.success()) {
-                return None;
-            }
+            let mounted = mount.as_ref().is_ok_and(|mount| mount.status.success());
+            assert!(mounted, "failed to mount a tmpfs; run this test as root on Linux: {mount:?}");
             fs::write(path.join("ballast"), vec![1; BALLAST_BYTES]).unwrap();
             mounts.0.push(path);
         }
-        Some(mounts)
+        mounts
     }
 }
 
@@ -64,12 +62,10 @@ async fn all_refuse(cluster: &TestCluster) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root on Linux, to mount a tmpfs"]
 async fn three_equal_file_systems_fill_up_and_the_cluster_continues() {
     let mut cluster = TestCluster::new(EVENER);
-    let Some(_mounts) = Mounts::new(&cluster) else {
-        eprintln!("skipped: this user may not mount a tmpfs");
-        return;
-    };
+    let _mounts = Mounts::new(&cluster);
     for name in NODES {
         cluster.add_node(name, &["--chunk-bytes", "1MiB"]).await;
     }

@@ -81,6 +81,7 @@ async fn settled(cluster: &TestCluster) {
 /// Checks that the Raft indexes of every node do not change, and prints the processor time used.
 async fn assert_idle(cluster: &TestCluster, when: &str) {
     let (before, worked) = (log_positions(cluster).await, worked(cluster));
+    assert!(worked.len() == before.len() || !cfg!(target_os = "linux"), "Linux reports the CPU time of every node");
     tokio::time::sleep(observation_time()).await;
     let after = log_positions(cluster).await;
     assert_eq!(after, before, "{when}: (node, applied, durable, term) do not change");

@@ -28,7 +28,8 @@ const HANDLING_US: &str = "22000";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p1_p3_p5_p7_kills_under_load_lose_nothing_and_store_nothing_twice() {
-    let Some(path) = receipt::path() else { return };
+    let input = tempfile::tempdir().unwrap();
+    let path = receipt::write(input.path());
     for round in 1..=rounds() {
         eprintln!("round {round} of {}", rounds());
         kill_in_the_middle(&path).await;
@@ -80,7 +81,7 @@ async fn import_while_the_leader_is_killed(cluster: &TestCluster, path: &Path) -
     let import_args = ["import", &file, "--batch", "50"];
     let mut import = std::pin::pin!(cluster.run(&import_args));
     let half_way = async {
-        reach(cluster, receipt::COUNTS.0 as u64 / 2).await;
+        reach(cluster, receipt::EVENTS as u64 / 2).await;
         cluster.leader().await
     };
     let leader = tokio::select! {
@@ -98,7 +99,7 @@ async fn import_while_the_leader_is_killed(cluster: &TestCluster, path: &Path) -
 /// Waits until half of the events are handled, and returns the node with the most segments.
 async fn owner_half_way(cluster: &TestCluster, folder: &Path) -> String {
     let until = Instant::now() + TIMEOUT;
-    while handled_events(folder).len() < receipt::COUNTS.0 / 2 {
+    while handled_events(folder).len() < receipt::EVENTS / 2 {
         assert!(Instant::now() < until, "half of the events are handled");
         pause().await;
     }

@@ -18,7 +18,7 @@ const SEGMENTS: usize = 24;
 const STREAMS: u32 = 100;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "it takes more than a minute, most of it waiting"]
+#[ignore = "long run: takes more than a minute"]
 async fn p7_a_node_that_falls_behind_the_others_gets_fewer_segments() {
     let mut cluster = TestCluster::new(EVENER);
     for (name, time) in [("n1", "0"), ("n2", "0"), ("n3", "2")] {

@@ -18,7 +18,8 @@ const TIMES: [&str; 4] = ["--heartbeat", "100ms", "--election", "300ms"];
 /// The time that an append may take after the leader was killed, on a machine that is busy with other tests.
 const SOON: Duration = Duration::from_secs(10);
 
-const O_NONBLOCK: i32 = 0o4000;
+/// The value on Linux, or that on macOS and the BSDs.
+const O_NONBLOCK: i32 = if cfg!(target_os = "linux") { 0o4000 } else { 0o4 };
 
 /// Restarts a node whose stderr is a full pipe that is not read, as behind `less` or a stuck log collector. Returns the
 /// reader's end.

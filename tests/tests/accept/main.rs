@@ -7,6 +7,7 @@ mod bad_changes;
 mod bad_input;
 mod benchmarks;
 mod checkpoint;
+mod client_packages;
 mod commands;
 mod conditions;
 mod contexts;

@@ -1,34 +1,34 @@
-//! The page in a real browser: Chromium, if it is installed.
+//! The page in a real browser: `chromium`, or the program that `EVENER_CHROMIUM` names.
 
-use std::{os::unix::fs::MetadataExt, process::Stdio, time::Duration};
+use std::{os::unix::fs::MetadataExt, time::Duration};
 
 use evener_tests::test_cluster::TestCluster;
 use tokio::process::Command;
 
 use super::EVENER;
 
-/// Returns the content of a page after its scripts have shown the first data; `None` without Chromium.
-async fn content(cluster: &TestCluster, url: &str) -> Option<String> {
+/// Returns the content of a page after its scripts have shown the first data.
+async fn content(cluster: &TestCluster, url: &str) -> String {
     let profile = cluster.new_folder("browser");
-    let mut command = Command::new("chromium");
+    let browser = std::env::var("EVENER_CHROMIUM").unwrap_or_else(|_| "chromium".to_owned());
+    let mut command = Command::new(&browser);
     command.args(["--headless", "--disable-gpu", "--no-first-run", "--disable-background-networking"]);
     command.args(["--disable-component-update", "--disable-sync", "--dump-dom"]);
     command.arg(format!("--user-data-dir={}", profile.display())).arg("--timeout=3000");
-    if std::fs::metadata("/proc/self").unwrap().uid() == 0 {
+    if profile.metadata().unwrap().uid() == 0 {
         // Chromium does not start as root otherwise.
         command.arg("--no-sandbox");
     }
-    let output = command.arg(url).stderr(Stdio::null()).kill_on_drop(true).output();
-    match tokio::time::timeout(Duration::from_secs(60), output).await.expect("the browser ends") {
-        Ok(output) => Some(String::from_utf8(output.stdout).unwrap()),
-        Err(error) => {
-            eprintln!("skipped: chromium cannot be run: {error}");
-            None
-        }
-    }
+    let output = command.arg(url).kill_on_drop(true).output();
+    let output = tokio::time::timeout(Duration::from_secs(60), output).await.expect("the browser ends");
+    let hint = "run `apt install chromium`, or set EVENER_CHROMIUM to the path of Chromium or Chrome";
+    let output = output.unwrap_or_else(|error| panic!("failed to run {browser}: {error}; {hint}"));
+    assert!(output.status.success(), "{browser} failed:\n{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium"]
 async fn the_page_shows_nodes_processors_and_what_is_set_aside() {
     let cluster = TestCluster::three_nodes(EVENER, &[]).await;
     let exec = r#"while read -r line; do echo '{"delivery":1,"error":"the service is closed"}'; done"#;
@@ -42,7 +42,7 @@ async fn the_page_shows_nodes_processors_and_what_is_set_aside() {
     cluster.run_ok(&["processor", "pause", "totals"]).await;
     cluster.run_ok(&["processor", "reset", "totals", "--to", "beginning", "--yes"]).await;
     cluster.run_ok(&["processor", "create", "totals@2", "--exec", "true", "--type", "other"]).await;
-    let Some(page) = content(&cluster, &cluster.url("n1")).await else { return };
+    let page = content(&cluster, &cluster.url("n1")).await;
     let aside = ["n1", "n2", "n3", "mails", "case-7", "the service is closed", "open the sequence case-7"];
     for part in aside.into_iter().chain(["replayed 0 of 1", ">totals@2<", ">busiest sequences<"]) {
         assert!(page.contains(part), "{part} is missing in:\n{page}");

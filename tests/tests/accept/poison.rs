@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::{EVENER, RECORD};
 
-const ALWAYS: &str = "case-9289";
+const ALWAYS: &str = receipt::LONGEST_CASE;
 
 /// Returns the number of attempts, by the default schedule; `EVENER_ATTEMPTS=10` for all of it, which takes four
 /// minutes.
@@ -27,7 +27,8 @@ fn wait(attempt: u32) -> (Duration, Duration) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p6_a_failing_case_delays_only_itself() {
-    let Some(path) = receipt::path() else { return };
+    let input = tempfile::tempdir().unwrap();
+    let path = receipt::write(input.path());
     let lines = receipt::lines(&path);
     let of = |case: &str| lines.iter().filter(|(of, _)| of == case).count();
     let (thrice_at, (thrice, _)) =

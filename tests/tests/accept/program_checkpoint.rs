@@ -90,6 +90,7 @@ impl HasPool<Pg> for App {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn p5_a_program_commits_nothing_for_a_node_that_has_lost_the_segment() {
     async fn credit(event: Credited, mut database: Checkpoint<Pg>, State(app): State<App>) -> Result {
         let insert = sqlx::query("INSERT INTO entries VALUES ($1)").bind(event.account.cast_signed());
@@ -99,7 +100,7 @@ async fn p5_a_program_commits_nothing_for_a_node_that_has_lost_the_segment() {
         }
         Ok(())
     }
-    let Some(server) = Postgres::start() else { return };
+    let server = Postgres::start();
     let pool = PgPool::connect(&server.url()).await.unwrap();
     // The transaction waits for longer than a checkpoint lets it by default.
     let prepare =

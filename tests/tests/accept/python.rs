@@ -1,11 +1,6 @@
-//! Python programs against real nodes: the client in `clients/python`, and UmaDB's client from the package index. Each
-//! test makes a virtual environment in its own folder, and is skipped if Python or its packages are not available.
+//! Python programs against real nodes: the wheel of `clients/python`, and UmaDB's client from the package index.
 
-use std::{
-    collections::BTreeSet,
-    path::{Path, PathBuf},
-    process::Stdio,
-};
+use std::{collections::BTreeSet, path::Path, process::Stdio};
 
 use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause, signal};
 use tokio::{
@@ -14,7 +9,10 @@ use tokio::{
     time::timeout,
 };
 
-use super::EVENER;
+use super::{
+    EVENER,
+    client_packages::{python, python_with},
+};
 
 /// UmaDB's client, its adapter, and the tests for such adapters. With fewer bounds, pip tries every older version.
 const UMADB_PACKAGES: [&str; 5] = [
@@ -28,31 +26,6 @@ const UMADB_PACKAGES: [&str; 5] = [
 /// The nodes in the programs of the clients' documents.
 pub(super) const NODES: &str = r#""127.0.0.1:4750", "127.0.0.1:4760", "127.0.0.1:4770""#;
 
-/// Returns the Python of a new virtual environment with these packages; none if it cannot be made.
-async fn python_with(folder: &Path, packages: &[&str]) -> Option<PathBuf> {
-    let run = async |program: &Path, arguments: &[&str]| {
-        let output = Command::new(program).args(arguments).current_dir(folder).output().await.ok()?;
-        if !output.status.success() {
-            eprintln!("skipped: {} {arguments:?}: {}", program.display(), String::from_utf8_lossy(&output.stderr));
-        }
-        output.status.success().then_some(())
-    };
-    run(Path::new("python3"), &["-m", "venv", "python"]).await?;
-    let python = folder.join("python/bin/python");
-    let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
-    run(&python, &[&install, packages].concat()).await?;
-    Some(python)
-}
-
-/// Returns a copy of the folder of a language's client: building it writes into it.
-pub(super) async fn client_copy(folder: &Path, language: &str) -> String {
-    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients").join(language);
-    let copy = folder.join("client");
-    let copied = Command::new("cp").arg("-r").arg(from).arg(&copy).status().await.unwrap();
-    assert!(copied.success());
-    copy.to_string_lossy().into_owned()
-}
-
 /// Returns the first program of a document, in the language that its code block names.
 pub(super) fn first_program<'d>(document: &'d str, language: &str) -> &'d str {
     document
@@ -63,14 +36,14 @@ pub(super) fn first_program<'d>(document: &'d str, language: &str) -> &'d str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Python"]
 async fn the_program_in_the_readme_of_the_python_client_handles_events() {
     let cluster = TestCluster::three_nodes(EVENER, &[]).await;
-    let client = client_copy(cluster.folder(), "python").await;
-    let Some(python) = python_with(cluster.folder(), &[&client]).await else { return };
+    let python = python();
     cluster.run_ok(&["processor", "create", "python-totals", "--remote", "--segments", "6"]).await;
-    let readme = std::fs::read_to_string(Path::new(&client).join("README.md")).unwrap();
+    let readme = include_str!("../../../clients/python/README.md");
     let nodes = ["n1", "n2", "n3"].map(|name| format!("{:?}", cluster.url(name))).join(", ");
-    let program = first_program(&readme, "python").replace(NODES, &nodes);
+    let program = first_program(readme, "python").replace(NODES, &nodes);
     let mut running =
         Command::new(python).arg("-c").arg(program).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
     let mut lines = BufReader::new(running.stderr.take().unwrap()).lines();
@@ -95,11 +68,11 @@ async fn the_program_in_the_readme_of_the_python_client_handles_events() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Python"]
 async fn the_python_client_reports_what_would_go_wrong_silently() {
     let mut cluster = TestCluster::new(EVENER);
     cluster.add_node("n1", &[]).await;
-    let client = client_copy(cluster.folder(), "python").await;
-    let Some(python) = python_with(cluster.folder(), &[&client]).await else { return };
+    let python = python();
     let retry = ["--retry-first", "50ms", "--type", "checked"];
     cluster.run_ok(&[&["processor", "create", "checked", "--remote"], &retry[..]].concat()).await;
     cluster.run_ok(&["processor", "create", "beside", "--remote", "--segments", "1", "--type", "met"]).await;
@@ -156,11 +129,11 @@ pub(super) async fn check_replay_hooks(cluster: &TestCluster, program: &mut Comm
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Python"]
 async fn hooks_in_python_run_before_and_after_a_replay_and_are_retried() {
     let mut cluster = TestCluster::new(EVENER);
     cluster.add_node("n1", &[]).await;
-    let client = client_copy(cluster.folder(), "python").await;
-    let Some(python) = python_with(cluster.folder(), &[&client]).await else { return };
+    let python = python();
     check_replay_hooks(&cluster, Command::new(python).arg("-c").arg(HOOKS_PROGRAM)).await;
 }
 
@@ -178,10 +151,10 @@ Client(*sys.argv[1:]).work('slow', slow)
 ";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Python"]
 async fn p5_a_program_that_is_killed_between_its_events_loses_none() {
     let cluster = TestCluster::three_nodes(EVENER, &[]).await;
-    let client = client_copy(cluster.folder(), "python").await;
-    let Some(python) = python_with(cluster.folder(), &[&client]).await else { return };
+    let python = python();
     cluster.run_ok(&["processor", "create", "slow", "--remote", "--segments", "6"]).await;
     let nodes = ["n1", "n2", "n3"].map(|name| cluster.url(name));
     let start = || {
@@ -216,9 +189,10 @@ async fn p5_a_program_that_is_killed_between_its_events_loses_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Python"]
 async fn the_client_of_umadb_and_the_tests_of_its_adapter_pass() {
     let cluster = TestCluster::three_nodes(EVENER, &[]).await;
-    let Some(python) = python_with(cluster.folder(), &UMADB_PACKAGES).await else { return };
+    let python = python_with(cluster.folder(), &UMADB_PACKAGES);
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/umadb_client.py");
     let output = Command::new(python).arg(script).env("UMADB_URI", cluster.url("n2")).output().await.unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -208,8 +208,8 @@ async fn p1_an_operator_accepts_the_loss_if_the_intact_node_is_gone() {
 }
 
 /// The voter with the lowest number has the shorter log. `cc` is the linker that Rust needs anyway.
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "needs Linux with glibc, for LD_PRELOAD")]
 async fn p7_with_slow_syncs_a_killed_leader_costs_one_election_and_no_session() {
     let mut cluster = TestCluster::new(EVENER);
     let (library, source) =

@@ -47,6 +47,7 @@ async fn an_import_sends_what_is_pending_when_its_input_pauses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for /dev/full")]
 async fn a_completed_change_is_reported_even_if_its_answer_cannot_be_written() {
     let mut cluster = TestCluster::new(EVENER);
     cluster.add_node("n1", &[]).await;

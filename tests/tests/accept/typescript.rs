@@ -1,6 +1,6 @@
-//! The client in `clients/typescript` against real nodes. Skipped if Node.js or its packages are not available.
+//! JavaScript programs against real nodes, with the npm tarball of `clients/typescript`.
 
-use std::{path::Path, process::Stdio, time::Duration};
+use std::{process::Stdio, time::Duration};
 
 use evener_tests::test_cluster::{TestCluster, signal};
 use tokio::{
@@ -11,7 +11,8 @@ use tokio::{
 
 use super::{
     EVENER,
-    python::{NODES, check_replay_hooks, client_copy, first_program},
+    client_packages::npm_project,
+    python::{NODES, check_replay_hooks, first_program},
 };
 
 /// Appends on a condition that holds once, and prints what came of it.
@@ -94,37 +95,24 @@ await client.work("hooked", handler, { beforeReplay, afterReplay });
 client.close();
 "#;
 
-/// Returns the folder of a built copy of the client; `None` if npm or the dependencies are not available.
-async fn installed_client(folder: &Path) -> Option<String> {
-    let client = client_copy(folder, "typescript").await;
-    let install = ["install", "--ignore-scripts", "--include=dev", "--no-audit", "--no-fund", "--loglevel=error"];
-    let installed = Command::new("npm").args(install).current_dir(&client).output().await;
-    if !installed.as_ref().is_ok_and(|output| output.status.success()) {
-        eprintln!("skipped: npm install: {installed:?}");
-        return None;
-    }
-    // The build is a step of its own, so that a type error fails the test instead of skipping it.
-    let built = Command::new("npm").args(["run", "prepare"]).current_dir(&client).output().await.unwrap();
-    assert!(built.status.success(), "{built:?}");
-    Some(client)
-}
-
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Node.js"]
 async fn hooks_in_javascript_run_before_and_after_a_replay_and_are_retried() {
     let mut cluster = TestCluster::new(EVENER);
     cluster.add_node("n1", &[]).await;
-    let Some(client) = installed_client(cluster.folder()).await else { return };
-    let path = Path::new(&client).join("hooks.mjs");
+    let project = npm_project();
+    let path = project.join("hooks.mjs");
     std::fs::write(&path, HOOKS).unwrap();
     check_replay_hooks(&cluster, Command::new("node").arg(path)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Node.js"]
 async fn programs_in_javascript_append_on_conditions_and_handle_events() {
     let cluster = TestCluster::three_nodes(EVENER, &[]).await;
-    let Some(client) = installed_client(cluster.folder()).await else { return };
+    let project = npm_project();
     let node = async |program: &str, file: &str| {
-        let path = Path::new(&client).join(file);
+        let path = project.join(file);
         std::fs::write(&path, program).unwrap();
         let mut command = Command::new("node");
         command.arg(path).arg(cluster.url("n2")).stdout(Stdio::piped()).kill_on_drop(true);
@@ -149,7 +137,7 @@ async fn programs_in_javascript_append_on_conditions_and_handle_events() {
     cluster
         .run_ok(&["processor", "create", "typescript-totals", "--remote", "--segments", "6", "--start", "head"])
         .await;
-    let readme = std::fs::read_to_string(Path::new(&client).join("README.md")).unwrap();
+    let readme = std::fs::read_to_string(project.join("node_modules/evener/README.md")).unwrap();
     let nodes = ["n1", "n2", "n3"].map(|name| format!("{:?}", cluster.url(name))).join(", ");
     let program = first_program(&readme, "js").replace(NODES, &nodes);
     let mut running = node(&program, "readme.mjs").await.spawn().unwrap();

@@ -32,6 +32,7 @@ async fn a_faulty_handler_program_is_reported_with_its_fault() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for FIONREAD on the writing end of a pipe")]
 async fn p6_a_handler_program_that_does_not_run_sets_no_event_aside() {
     let mut cluster = TestCluster::new(EVENER);
     let absent = cluster.new_folder("programs").join("absent.sh");

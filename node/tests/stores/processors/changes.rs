@@ -53,8 +53,9 @@ impl Database {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn segments_are_split_and_merged_by_any_program_without_repeating_an_event() {
-    let Some(database) = Database::start().await else { return };
+    let database = Database::start().await;
     let (seen, stores) = (Seen::default(), database.two_stores().await);
     let counter = |program| Processor::new("counter").on(see).segments(2).with_state(seen.of(program));
     let (one, two) = (stores[0].run(counter(1)).await.unwrap(), stores[1].run(counter(2)).await.unwrap());
@@ -91,8 +92,9 @@ fn versioned(all: &Seen, new: &Seen) -> Processor {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_version_follows_the_present_one_and_replaces_it_until_that_is_brought_back() {
-    let Some(database) = Database::start().await else { return };
+    let database = Database::start().await;
     let (new, first, second) = (Seen::default(), Seen::default(), Seen::default());
     let stores = database.two_stores().await;
     let one = stores[0].run(versioned(&first, &new)).await.unwrap();
@@ -128,8 +130,9 @@ async fn a_version_follows_the_present_one_and_replaces_it_until_that_is_brought
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn events_are_emitted_once_while_a_version_replaces_another() {
-    let Some(database) = Database::start().await else { return };
+    let database = Database::start().await;
     let stores = database.two_stores().await;
     let one = stores[0].run(Processor::new("doubling").on(double).segments(2)).await.unwrap();
     let stop = tokio_util::sync::CancellationToken::new();

@@ -27,9 +27,10 @@ async fn block_end(driver: &mut Driver, inbox: &mut mpsc::UnboundedReceiver<Mess
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn p5_no_new_event_is_taken_for_a_replay_while_a_version_is_promoted() {
     async fn ignore(_: Raw) {}
-    let Some(server) = Postgres::start() else { return };
+    let server = Postgres::start();
     let pool = PgPool::connect(&server.url()).await.unwrap();
     let store = PostgresStore::new(&pool).await.unwrap();
     let event = |nth: u128| crate::RawEvent { id: uuid::Uuid::from_u128(nth), kind: "t".into(), ..Default::default() };

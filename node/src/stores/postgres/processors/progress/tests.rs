@@ -57,8 +57,9 @@ async fn segments(pool: &PgPool) -> Vec<(i64, i64, i64)> {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn p4_a_former_owner_moves_no_token_and_emits_nothing() {
-    let Some(server) = Postgres::start() else { return };
+    let server = Postgres::start();
     let pool = PgPool::connect(&server.url()).await.unwrap();
     PostgresStore::new(&pool).await.unwrap();
     let head = async || page::head(&pool, ContextId::DEFAULT).await.unwrap();
@@ -89,8 +90,9 @@ async fn p4_a_former_owner_moves_no_token_and_emits_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn p7_a_program_that_is_frozen_while_it_claims_a_segment_keeps_others_from_theirs_for_seconds_only() {
-    let Some(server) = Postgres::start() else { return };
+    let server = Postgres::start();
     let ((claims, claiming), (thaw, frozen)) = (std::sync::mpsc::channel(), std::sync::mpsc::channel::<()>());
     let (url, frozen) = (server.url(), parking_lot::Mutex::new(frozen));
     let thread = std::thread::spawn(move || {

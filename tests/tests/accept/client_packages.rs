@@ -1,0 +1,121 @@
+//! The clients as users get them: the Python wheel and the npm tarball, built and installed outside the checkout, once
+//! per test run.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    sync::LazyLock,
+};
+
+const TOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// The leftovers of a build in the checkout, which could hide a file that the packaging omits.
+const BUILD_OUTPUT: [&str; 7] =
+    ["__pycache__", "build", "dist", "evener.egg-info", "generated", "node_modules", "package-lock.json"];
+
+/// Returns the Python of a virtual environment in which the wheel is installed.
+pub(super) fn python() -> PathBuf {
+    static FOLDER: LazyLock<RunFolder> = LazyLock::new(|| {
+        let (folder, build) = (RunFolder::new(), tempfile::tempdir().unwrap());
+        let builder = python_with(build.path(), &["build"]);
+        let source = build.path().join("source");
+        copy_sources(&Path::new(TOP).join("clients/python"), &source);
+        // It builds the source distribution and from that the wheel, so both must be complete.
+        run(Command::new(builder).args(["-m", "build"]).current_dir(&source));
+        python_with(&folder.path, &[file_ending(&source.join("dist"), ".whl").to_str().unwrap()]);
+        folder
+    });
+    FOLDER.path.join("python/bin/python")
+}
+
+/// Returns the Python of a new virtual environment with these packages.
+pub(super) fn python_with(folder: &Path, packages: &[&str]) -> PathBuf {
+    run(Command::new("python3").args(["-m", "venv", "python"]).current_dir(folder));
+    let python = folder.join("python/bin/python");
+    run(Command::new(&python).args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check"]).args(packages));
+    python
+}
+
+/// Returns the folder of an npm project in which the tarball is installed. Tests share it, so their programs need
+/// distinct file names.
+pub(super) fn npm_project() -> &'static Path {
+    static FOLDER: LazyLock<RunFolder> = LazyLock::new(|| {
+        let (folder, build) = (RunFolder::new(), tempfile::tempdir().unwrap());
+        copy_sources(&Path::new(TOP).join("clients/typescript"), build.path());
+        run(Command::new("npm").arg("pack").current_dir(&build));
+        fs::write(folder.path.join("package.json"), r#"{"private": true}"#).unwrap();
+        let tarball = file_ending(build.path(), ".tgz");
+        run(Command::new("npm").args(["install", "--no-audit", "--no-fund"]).arg(tarball).current_dir(&folder.path));
+        folder
+    });
+    &FOLDER.path
+}
+
+/// A temporary folder that is removed when this process exits. A static is never dropped, so a child process removes
+/// the folder once its stdin is closed.
+struct RunFolder {
+    path: PathBuf,
+    _remover: Child,
+}
+
+impl RunFolder {
+    fn new() -> Self {
+        let path = tempfile::Builder::new().prefix("evener-client-").tempdir().unwrap().keep();
+        let mut remover = Command::new("sh");
+        remover.args(["-c", r#"trap '' INT; read -r line; rm -rf "$0""#]).arg(&path).stdin(Stdio::piped());
+        Self { path, _remover: remover.spawn().unwrap() }
+    }
+}
+
+fn copy_sources(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    let names = fs::read_dir(from).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let is_source = |name: &str| !(name.starts_with('.') || name.ends_with(".tgz") || BUILD_OUTPUT.contains(&name));
+    for name in names.filter(|name| is_source(name)) {
+        let (from, to) = (from.join(&name), to.join(&name));
+        if from.is_dir() {
+            copy_sources(&from, &to);
+        } else {
+            fs::copy(from, to).unwrap();
+        }
+    }
+}
+
+fn file_ending(folder: &Path, suffix: &str) -> PathBuf {
+    let mut paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    paths.find(|path| path.to_string_lossy().ends_with(suffix)).expect("the build has written the package")
+}
+
+/// Runs a command that must succeed, and returns its stdout.
+fn run(command: &mut Command) -> String {
+    let hint = "the client tests need Python 3.10 or later with venv, and Node.js 20 or later with npm";
+    let output = command.output().unwrap_or_else(|error| panic!("failed to run {command:?}: {error}; {hint}"));
+    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{command:?} failed:\n{stdout}{stderr}");
+    stdout.into_owned()
+}
+
+fn assert_has_licences(folder: &Path) {
+    for name in ["LICENSE-APACHE", "LICENSE-MIT"] {
+        let same = fs::read(folder.join(name)).ok() == Some(fs::read(Path::new(TOP).join(name)).unwrap());
+        assert!(same, "{name} in {} is missing or differs from that of the repository", folder.display());
+    }
+}
+
+#[test]
+#[ignore = "needs Python"]
+fn the_wheel_has_the_version_of_the_server_and_the_licences() {
+    let package = run(Command::new(python()).args(["-c", "import evener; print(evener.__path__[0], end='')"]));
+    assert_has_licences(format!("{package}-{}.dist-info/licenses", env!("CARGO_PKG_VERSION")).as_ref());
+}
+
+#[test]
+#[ignore = "needs Node.js"]
+fn the_tarball_has_the_version_of_the_server_the_licences_and_type_declarations() {
+    let package = npm_project().join("node_modules/evener");
+    let manifest: serde_json::Value = serde_json::from_slice(&fs::read(package.join("package.json")).unwrap()).unwrap();
+    assert_eq!(manifest["version"], env!("CARGO_PKG_VERSION"));
+    assert!(package.join(manifest["exports"]["."]["types"].as_str().unwrap()).is_file());
+    assert_has_licences(&package);
+}
