@@ -14,14 +14,9 @@ use super::{
     client_packages::{python, python_with},
 };
 
-/// UmaDB's client, its adapter, and the tests for such adapters. With fewer bounds, pip tries every older version.
-const UMADB_PACKAGES: [&str; 5] = [
-    "--only-binary=:all:",
-    "umadb>=0.7.8",
-    "eventsourcing-umadb>=0.4.4",
-    "eventsourcing>=10.0.0a7",
-    "eventsourcing[crypto,msgspec]",
-];
+/// UmaDB's client, its adapter, and the tests for such adapters. They are pinned, because a release may add tests.
+const UMADB_PACKAGES: [&str; 4] =
+    ["--only-binary=:all:", "umadb==0.7.8", "eventsourcing-umadb==0.4.4", "eventsourcing[crypto,msgspec]==10.0.0a7"];
 
 /// The nodes in the programs of the clients' documents.
 pub(super) const NODES: &str = r#""127.0.0.1:4750", "127.0.0.1:4760", "127.0.0.1:4770""#;
