@@ -8,6 +8,7 @@ mod bad_input;
 mod benchmarks;
 mod build_version;
 mod checkpoint;
+mod client_packages;
 mod commands;
 mod conditions;
 mod contexts;
