@@ -1,5 +1,8 @@
 //! The replicated limits: everything that `apply` is bounded by, the same on every node, changed only by a command.
 //! Each has a name, a default, a reason, and bounds of its own, so that no command can make the state useless.
+//!
+//! The cluster's status has these fields under `limits`, and the client of release c54c571 refuses any other key there.
+//! The status must therefore report a new limit under another key, `more_limits`.
 
 use alloc::string::String;
 
@@ -12,7 +15,6 @@ macro_rules! limits {
         $(if not stored $before:literal)? in $least:literal..=$most:literal;)*) => {
         /// See the [module](self).
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-        #[serde(deny_unknown_fields)]
         pub struct Limits {
             $($(#[doc = $about])+ pub $name: u32,)*
         }

@@ -181,16 +181,41 @@ pub fn differences(before: &Definition, after: &Definition) -> Vec<String> {
     differs.map(|name| format!("{name} is {}, not {}", word(&after[name]), word(&before[name]))).collect()
 }
 
+/// The fields that a connected program reads from a definition in an answer. Unlike [`Fields`], which parses requests,
+/// it ignores the fields that a newer server adds.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ReportedFields {
+    #[serde(flatten)]
+    item: ReportedCriterion,
+    criteria: Vec<ReportedCriterion>,
+    sequencing: Option<Words>,
+    components: BTreeMap<String, Words>,
+}
+
+/// A [`Criterion`] in an answer.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ReportedCriterion {
+    types: Vec<String>,
+    tags: Vec<String>,
+}
+
+impl From<ReportedCriterion> for Criterion {
+    fn from(ReportedCriterion { types, tags }: ReportedCriterion) -> Self {
+        Self { types, tags }
+    }
+}
+
 /// Returns why a connected program with the definition `own` cannot handle the events of an existing processor, whose
 /// definition is in JSON; `None` if it can.
 pub(crate) fn differs_for_programs(known: &serde_json::Value, own: &Definition) -> Option<&'static str> {
-    let fields: Fields = serde_json::from_value(known.clone()).ok()?;
-    let policies = |Fields { sequencing, components, .. }: &Fields| {
-        serde_json::to_string(&(sequencing, components)).expect("words are plain values")
-    };
-    let is_same = policies(&fields) == policies(&Fields::from(own));
-    let Fields { types, tags, criteria, .. } = fields;
-    let item = Criterion { types, tags };
+    let ReportedFields { item, criteria, sequencing, components } = ReportedFields::deserialize(known).ok()?;
+    let policies = |words| serde_json::to_string(&words).expect("words are plain values");
+    let wanted = Fields::from(own);
+    let is_same = policies((sequencing, components)) == policies((wanted.sequencing, wanted.components));
+    let criteria = Criteria(criteria.into_iter().map(Criterion::from).collect());
+    let item = Criterion::from(item);
     let gets = if item.is_any() { criteria } else { Criteria(vec![item]) };
     match () {
         () if gets.joined(&own.criteria) != gets => Some("does not get all events that this program handles"),
@@ -207,7 +232,8 @@ pub(crate) fn differs_for_programs(known: &serde_json::Value, own: &Definition) 
 pub(crate) fn failure_policy_edit(known: &serde_json::Value, own: &Definition) -> Option<DefinitionEdit> {
     let wanted = serde_json::to_value(Fields::from(own)).expect("fields are plain values");
     let Backoff { first_ms, max_ms, attempts } = own.backoff;
-    ["on_error", "retry"].into_iter().any(|name| known[name] != wanted[name]).then(|| DefinitionEdit {
+    let paths = ["/on_error", "/retry/first", "/retry/max", "/retry/attempts"];
+    paths.into_iter().any(|path| known.pointer(path) != wanted.pointer(path)).then(|| DefinitionEdit {
         on_error: Some(own.on_error),
         first_ms: Some(first_ms),
         max_ms: Some(max_ms),

@@ -19,6 +19,7 @@ mod extract;
 
 mod batch;
 mod codec;
+mod context_ref;
 mod function;
 
 mod function_runner;
@@ -43,10 +44,15 @@ pub use checkpoint::{Checkpoint, CheckpointDatabase, HasPool};
 pub use codec::{Bincode, Codec, CodecError, Protobuf, RawBytes};
 #[doc(hidden)]
 pub use codec::{EncodedPayload, encode_with};
+pub use context_ref::ContextRef;
 pub use delivery::{CAUSE_BYTES_MAX, Delivery, Row, Runner, SequenceNames, Verdict};
 pub(crate) use delivery::{MissingComponent, cause};
 pub use emit::Emit;
 pub(crate) use emit::EmittedEvents;
+/// Deprecated: the former name of [`DurationExt`].
+// A second trait would make `30.secs()` ambiguous, and `#[deprecated]` has no effect on a re-export.
+#[doc(hidden)]
+pub use error::DurationExt as Every;
 pub use error::{DurationExt, Error, Outcome, Result};
 pub use event::{Decode, Event, Raw, decode, encode};
 #[doc(hidden)]

@@ -16,6 +16,7 @@ mod work;
 mod arguments;
 mod client_listener;
 mod definitions;
+mod deprecated;
 mod environment;
 mod running_node;
 mod start;
@@ -45,6 +46,9 @@ use crate::{
 pub use append::{Any, Append, Expecting, NoStream};
 pub use context::ContextHandle;
 pub use decide::{DECISION_ATTEMPTS_MAX, Loaded};
+#[doc(hidden)]
+#[allow(deprecated, reason = "it is exported for earlier programs")]
+pub use deprecated::Outside;
 #[doc(hidden)]
 pub use environment::Environment;
 pub use operate::{DeadLetters, ProcessorHandle, caused_by, failed_before, of_type, sequence};

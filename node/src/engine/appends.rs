@@ -1,5 +1,7 @@
 //! Appends through the engine: their ids, their metrics, and their errors as clients get them.
 
+mod former_source;
+
 use std::collections::BTreeMap;
 
 use evener_core::{
@@ -60,6 +62,15 @@ impl Engine {
     async fn append_identified(&self, request: &Request<impl EventContent + Clone>) -> Answer {
         cloudevent::check_has_events(request)?;
         let begun = Instant::now();
+        if self.may_have_former_source(request) {
+            return Box::pin(async move {
+                match self.with_stored_source(request.owned()).await {
+                    Ok(request) => self.answer(begun, &request, self.cluster().append(&request).await),
+                    Err(error) => self.answer(begun, request, Err(error)),
+                }
+            })
+            .await;
+        }
         self.answer(begun, request, self.cluster().append(request).await)
     }
 

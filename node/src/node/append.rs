@@ -4,7 +4,6 @@ use std::future::IntoFuture;
 
 use evener_core::{
     append::{Appended, Condition, Expect, Expected, Request},
-    context,
     criteria::Criteria,
     id::{ContextId, Position, Revision},
     tracking::Tracking,
@@ -16,12 +15,10 @@ use uuid::Uuid;
 use super::Node;
 use crate::{
     RawEvent, cloudevent, codes,
+    engine::Engine,
     error::ApiError,
-    handler::{Event, encode},
+    handler::{ContextRef, Event, encode},
 };
-
-/// The source of the events of named appends, the same in all programs.
-const NAMED: &str = "/evener/client";
 
 /// Events to append: all or none. Awaiting it appends them. Appends that are awaited at the same time are stored in any
 /// order.
@@ -143,7 +140,7 @@ impl Append {
         for (number, event) in self.request.events.iter_mut().enumerate() {
             // By default it is the node, and each node would store the events once.
             if event.source == self.node.0.source {
-                event.source = NAMED.into();
+                event.source = Engine::NAMED_SOURCE.into();
             }
             event.given_id = Some(format!("{name}/{number}"));
             event.id = cloudevent::derived_id(&event.source, &format!("{name}/{number}"));
@@ -152,8 +149,8 @@ impl Append {
     }
 
     /// Sets the context that the events are appended to: `default` if none is set.
-    pub fn context(self, name: &str) -> Self {
-        self.in_context(context::of(name))
+    pub fn context(self, name: impl ContextRef) -> Self {
+        self.in_context(name.id_and_name().0)
     }
 
     pub(super) fn in_context(mut self, context: ContextId) -> Self {
@@ -192,7 +189,8 @@ impl IntoFuture for Append {
                 return sent.await;
             }
             // An append with conditions may have to be checked several times.
-            let Some(running) = inner.running.as_ref().filter(|_| !is_needed && !request.is_guarded()) else {
+            let running = inner.running.as_ref().filter(|_| !is_needed && !request.is_guarded());
+            let Some(running) = running.filter(|running| !running.engine.may_have_former_source(&request)) else {
                 cloudevent::identify_append(&mut request);
                 return Box::pin(node.append_prepared(&request, begun, None)).await;
             };

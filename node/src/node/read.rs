@@ -7,7 +7,6 @@ use std::{
 };
 
 use evener_core::{
-    context,
     criteria::Criteria,
     id::{ContextId, Position},
 };
@@ -23,6 +22,7 @@ use crate::{
     engine::{Consistency, Page, PageSize, Read, Reply, Request},
     error::ApiError,
     event::{PackedEvents, Stored},
+    handler::ContextRef,
 };
 
 /// The most events that a client reads at once.
@@ -118,8 +118,8 @@ impl Reading {
     }
 
     /// Sets the context to read: `default` if none is set.
-    pub fn context(self, name: &str) -> Self {
-        self.in_context(context::of(name))
+    pub fn context(self, name: impl ContextRef) -> Self {
+        self.in_context(name.id_and_name().0)
     }
 
     pub(super) fn in_context(mut self, context: ContextId) -> Self {
@@ -279,8 +279,8 @@ impl Tail {
     }
 
     /// Sets the context to read: `default` if none is set.
-    pub fn context(mut self, name: &str) -> Self {
-        self.read.context = context::of(name);
+    pub fn context(mut self, name: impl ContextRef) -> Self {
+        self.read.context = name.id_and_name().0;
         self
     }
 

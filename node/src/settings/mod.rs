@@ -7,8 +7,11 @@ mod table;
 mod value;
 
 mod check;
+mod deprecated;
 mod load;
 
+#[allow(deprecated, reason = "it is exported for earlier programs")]
+pub use deprecated::Row;
 pub use load::{Loaded, Origin, SettingRow, Sources, nearest};
 pub use secret::Secret;
 pub use table::{Setting, Settings, TABLE};

@@ -160,16 +160,12 @@ fn stdin() -> std::io::Result<File> {
     std::io::stdin().as_fd().try_clone_to_owned().map(File::from)
 }
 
-/// Returns whether a line is the trailer of a read.
+/// Returns whether a line is the trailer of a read. A newer server may add fields to it, but a line with attributes of
+/// an event is a malformed event, which must not be skipped.
 fn is_trailer(line: &[u8]) -> bool {
-    #[derive(serde::Deserialize)]
-    #[serde(deny_unknown_fields)]
-    #[allow(dead_code, reason = "only the fields' names and types count")]
-    struct Trailer {
-        next: u64,
-        marker: u64,
-    }
-    serde_json::from_slice::<Trailer>(line).is_ok()
+    let Ok(fields) = serde_json::from_slice::<serde_json::Value>(line) else { return false };
+    let attributes = ["specversion", "id", "source", "type", "subject", "data", "data_base64"];
+    fields["next"].is_u64() && fields["marker"].is_u64() && attributes.iter().all(|name| fields.get(name).is_none())
 }
 
 /// Recognizes JSON in another layout than one object per line: what is different, and the command that converts it.
