@@ -68,6 +68,8 @@ use crate::handler::{Delivery, Error, FromDelivery, FromState, Result, State};
 /// - The tables `evener_checkpoints` and `evener_letters` are created on first use. If the program's role may not do
 ///   that, create them with [`CheckpointDatabase::create_tables`], or with the statements of
 ///   [`CheckpointDatabase::TABLES`].
+/// - The tables have version 1. If a later release of Evener has migrated them to a newer version, this one handles no
+///   events, and the processor's status says why.
 /// - If the database has the effects of events that the log no longer has, because a backup of the cluster was restored
 ///   or its data directory was deleted, the processor stalls with the reason "token beyond head". Repair the program's
 ///   tables if necessary, and continue with `evener processor reset NAME --to head --tokens-beyond-head`, or replay
@@ -209,6 +211,26 @@ impl<S: HasPool<DB> + Clone, DB: CheckpointDatabase> FromState<S> for (Checkpoin
     }
 }
 
+/// The newest version of the tables that this build can use.
+const VERSION: i64 = 1;
+
+/// Reads the version of the tables, which is 1 if this row is missing. No processor has a name with a slash.
+///
+/// A table of its own would need privileges that existing roles lack. Only claims check the version, so a migration
+/// that writes the row must also fence the programs that hold claims.
+const READ_VERSION: &str = "SELECT next FROM evener_checkpoints WHERE processor = 'evener/version'";
+
+/// Refuses tables that a later release has migrated.
+fn check_version(stored: Option<i64>) -> Result<(), String> {
+    match stored {
+        Some(version) if version > VERSION => Err(format!(
+            "the checkpoint tables have version {version}, but this program supports only version {VERSION}; rebuild \
+             it with the release of Evener that migrated them"
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// The most records in a statement. SQLite allows 32,766 values.
 const RECORDS_MAX: usize = 4_096;
 
@@ -267,6 +289,7 @@ macro_rules! database {
                 if let Some(lock) = lock {
                     sqlx::query(lock).bind(processor).execute(&mut *transaction).await?;
                 }
+                check_version(sqlx::query_scalar(READ_VERSION).fetch_optional(&mut *transaction).await?)?;
                 let rows = concat!(
                     "SELECT segment, mask, epoch, next, cluster FROM evener_checkpoints ",
                     "WHERE processor = $1 AND segment & $3 = $2 & mask",
