@@ -14,7 +14,7 @@ use super::EVENER;
 
 const OLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/version-1");
 
-fn lines(text: &str) -> Vec<Value> {
+pub(super) fn lines(text: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"))).collect()
 }
 
@@ -24,7 +24,7 @@ fn answered(file: &str) -> String {
 }
 
 /// Checks that all fields of the old answer are unchanged; new fields are allowed.
-fn check_contains(what: &str, now: &Value, before: &Value) {
+pub(super) fn check_contains(what: &str, now: &Value, before: &Value) {
     match (now, before) {
         (Value::Object(now), Value::Object(before)) => {
             for (name, value) in before {
