@@ -336,7 +336,7 @@ impl Cluster {
                 names(voters)
             ),
             Behind(voter) => format!(
-                "a crash destroyed the end of its log, and {} has shown entries that no voter which answers has; start \
+                "a crash destroyed the end of its log, and {} has shown entries that no reachable voter has; start \
                  that voter; if it is lost for good, {accept}",
                 name(&voter)
             ),

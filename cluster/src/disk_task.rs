@@ -33,7 +33,7 @@ pub(crate) async fn run(node: Cluster) {
             let _ = slow_since.filter(|since| since.elapsed() >= SLOW_FOR)?;
             let (_, unresponsive) = node.heartbeats.low_disks(ANSWER_TIMEOUT);
             let to = node.successor(|voter| voter != node.me() && !unresponsive.contains(&voter))?;
-            Some((to, "the disk of this node does not keep up with the log"))
+            Some((to, "the disk of this node cannot keep up with the log"))
         };
         if let Some((to, why)) = with_space.or_else(faster)
             && transferred.is_none_or(|last| last.elapsed() >= RETRY_AFTER)

@@ -12,7 +12,7 @@ const RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
 /// The longest delay before such a retry, however long the majority has been missing.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 /// The hint for errors about a missing majority.
-const HINT: &str = "start or reconnect those that are missing: `evener cluster status` shows them";
+const HINT: &str = "start or reconnect the missing nodes: `evener cluster status` shows them";
 
 /// What the caller should do about an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

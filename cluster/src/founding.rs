@@ -179,8 +179,8 @@ pub(crate) async fn query_node(links: &Links, at: &str, asker: Option<&str>) -> 
 fn check_wanted(config: &Config, (at, info, cluster): (&str, &NodeInfo, ClusterId)) -> Result<(), StartError> {
     let Some(wanted) = config.cluster.filter(|wanted| *wanted != cluster) else { return Ok(()) };
     let why = format!(
-        "refused to create cluster {wanted}: node {} of cluster {cluster} answers at {at}; to join that one omit \
-         --cluster, else give the address of a member of the other with --join",
+        "refused to create cluster {wanted}: node {} of cluster {cluster} answers at {at}; to join that cluster, omit \
+         --cluster; otherwise give the address of a member of the other with --join",
         info.name
     );
     Err(StartError::Refused { reason: StartRefusal::ClusterAnswers, message: why })
@@ -211,8 +211,8 @@ pub(crate) fn only_cluster<'a>(
     let Some((at, _, other)) = members.find(|(.., cluster)| *cluster != first.2) else { return Ok(Some(first)) };
     let (first_at, _, cluster) = first;
     let why = format!(
-        "the addresses to join are those of two clusters: {first_at} is of {cluster}, and {at} of {other}; give only \
-         addresses of one"
+        "the addresses to join belong to two clusters: {first_at} is in {cluster}, and {at} in {other}; give addresses \
+         from one cluster only"
     );
     Err(StartError::Refused { reason: StartRefusal::OtherCluster, message: why })
 }

@@ -208,7 +208,7 @@ fn check_no_cluster_wanted(config: &Config, disk: &dyn Disk) -> Result<(), Start
 fn check_name(name: &str) -> Result<(), StartError> {
     let why = if name.len() > NODE_NAME_BYTES_MAX {
         format!(
-            "a node's name has at most {NODE_NAME_BYTES_MAX} bytes, and this one has {}; choose another",
+            "a node's name may have at most {NODE_NAME_BYTES_MAX} bytes, but this one has {}; choose another",
             name.len()
         )
     } else if let Err(error) = evener_core::name::check(name) {
@@ -246,7 +246,7 @@ fn check_identity(config: &Config, identity: Identity) -> Result<Identity, Start
     let Identity { cluster, name, .. } = &identity;
     if let Some(wanted) = config.cluster.filter(|wanted| wanted != cluster) {
         let why = format!(
-            "the data directory is of cluster {cluster}, but cluster {wanted} is configured; give that cluster's \
+            "the data directory belongs to cluster {cluster}, but cluster {wanted} is configured; give that cluster's \
              directory, or an empty one"
         );
         return Err(StartError::Refused { reason: StartRefusal::OtherCluster, message: why });
@@ -257,7 +257,7 @@ fn check_identity(config: &Config, identity: Identity) -> Result<Identity, Start
     }
     if *name != config.name {
         let why = format!(
-            "the data directory is of the node named {name}, and it was started as {}; start it under its name, \
+            "the data directory belongs to the node named {name}, but it was started as {}; start it under its name, \
              or give an empty directory",
             config.name
         );
@@ -286,7 +286,7 @@ async fn check_join_addresses(
     }
     let Some((at, theirs)) = clusters.first() else { return Ok(()) };
     let why = format!(
-        "{directory} belongs to node {name} of cluster {cluster}, and {at} is of cluster {theirs}; to continue as \
+        "{directory} belongs to node {name} of cluster {cluster}, but {at} belongs to cluster {theirs}; to continue as \
          {name} leave out --join {at}; to join cluster {theirs} give an empty directory"
     );
     Err(StartError::Refused { reason: StartRefusal::OtherCluster, message: why })

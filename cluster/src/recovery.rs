@@ -313,7 +313,9 @@ pub(crate) fn state_of(
     } else if found == ClusterId::default() {
         Err(UnusableCheckpoint::Unreadable(io::Error::other("its state is older than the cluster")))
     } else {
-        Err(UnusableCheckpoint::Foreign(format!("it is of cluster {found}, and this node is of cluster {cluster}")))
+        Err(UnusableCheckpoint::Foreign(format!(
+            "it belongs to cluster {found}, but this node belongs to cluster {cluster}"
+        )))
     }
 }
 

@@ -73,7 +73,7 @@ async fn repair(node: &Cluster, chunk: LogIndex) -> Result<(), Failure> {
         let (source, journal) = (Source::new(&node.links, at, 0), node.journal.clone());
         match source.copy_chunk(&node.disk, chunk, Some(last)).await {
             Ok(_) if !is_of_same_log(node, chunk).await => {
-                failure = format!(" (the copy from {at} has other entries than this node)");
+                failure = format!(" (the copy from {at} has different entries than this node)");
                 continue;
             }
             // If the copy cannot replace the chunk, its frames are used.

@@ -103,7 +103,7 @@ pub fn verify_directory(disk: &dyn Disk) -> Result<Option<DirectoryReport>, Open
 }
 
 fn other_state(file: &str, checkpoint: &Checkpoint) -> Damage {
-    let found = "it records another state than the log gives".to_owned();
+    let found = "the state that it records does not match the log".to_owned();
     Damage { file: file.to_owned(), offset: 0, frame: Some(checkpoint.index), found }
 }
 

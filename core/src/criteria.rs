@@ -71,7 +71,7 @@ impl Criteria {
         self.0.is_empty() || self.0.iter().any(Criterion::is_any)
     }
 
-    /// Returns the number of texts: at most this many comparisons are made per event.
+    /// Returns the number of strings: at most this many comparisons are made per event.
     #[must_use]
     pub fn texts(&self) -> usize {
         self.0.iter().map(|item| item.types.len() + item.tags.len()).sum()
@@ -86,7 +86,7 @@ impl Criteria {
         self.0.iter().map(|item| ITEM + of(&item.types) + of(&item.tags)).sum()
     }
 
-    /// Checks that several criteria together keep the limit.
+    /// Checks that several criteria together stay within the limit.
     ///
     /// # Errors
     ///
@@ -96,7 +96,7 @@ impl Criteria {
         LimitExceeded::check(LimitName::ConditionsBytes, CONDITIONS_BYTES_MAX, bytes, || of)
     }
 
-    /// Checks that they keep the limits of a processor, to whose items every event is compared.
+    /// Checks that the criteria stay within the limits of a processor, to whose items every event is compared.
     ///
     /// # Errors
     ///
@@ -107,8 +107,8 @@ impl Criteria {
         self.items_within(limits)
     }
 
-    /// Checks that each item keeps the limits. The number of items of an append or a read is limited only by their
-    /// bytes: see [`Criteria::together_within`].
+    /// Checks that each item stays within the limits. The number of items of an append or a read is limited only by
+    /// their bytes: see [`Criteria::together_within`].
     ///
     /// # Errors
     ///

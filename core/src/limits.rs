@@ -74,46 +74,46 @@ macro_rules! limits {
 }
 
 limits! {
-    /// Bytes of one event, attributes and payload: 1 MiB less its frame, so that it fits an entry alone.
+    /// Bytes per event, including attributes and payload: 1 MiB less framing, so that an event fits in one log entry.
     1 EventBytes event_bytes_max = 1_000_000 in 1_024..=1_000_000;
-    /// Events of one append.
+    /// Events per append.
     2 AppendEvents append_events_max = 10_000 in 1..=100_000;
-    /// Bytes of one append: an append and an entry are at most 1 MiB.
+    /// Bytes per append: an append and a log entry are at most 1 MiB.
     3 AppendBytes append_bytes_max = 1_000_000 in 1_024..=1_000_000;
-    /// Bytes of one tag.
+    /// Bytes per tag.
     4 TagBytes tag_bytes_max = 256 in 16..=4_096;
-    /// Tags of one event, and of one item of criteria.
+    /// Tags per event, and per criteria item.
     5 EventTags event_tags_max = 64 in 1..=1_024;
-    /// Bytes of the value of one extension attribute: a sequence may be named by it.
+    /// Bytes per extension attribute value, which may serve as a sequence name.
     6 ExtensionBytes extension_bytes_max = 4_096 in 16..=65_536;
-    /// Extension attributes of one event.
+    /// Extension attributes per event.
     7 EventExtensions event_extensions_max = 64 in 1..=1_024;
-    /// Bytes of a name or an attribute: of a stream, key, type, source, id, processor, member, address.
+    /// Bytes per name or attribute: a stream, key, type, source, id, processor, member or address.
     8 NameBytes name_bytes_max = 512 in 64..=4_096;
-    /// Conditions of one append, streams that it expects somewhere, and items of the criteria of one processor.
+    /// Conditions per append, expected stream revisions per append, and criteria items per processor.
     9 Conditions conditions_max = 64 in 1..=1_024;
-    /// Types of one item of criteria.
+    /// Event types per criteria item.
     10 CriteriaTypes criteria_types_max = 256 in 1..=4_096;
-    /// Events kept in memory by `apply` for the conditions of appends in flight, of all contexts together. A check that
-    /// is older than this is answered *retry*.
+    /// Recent events kept in memory, across all contexts, to re-check the conditions of appends in flight. An append
+    /// whose check is older than this window must be retried.
     11 TailEvents tail_events = 16_384 in 1_024..=1_048_576;
-    /// Bytes of these: events with many tags are forgotten sooner. Every image of the state has them in it.
+    /// Bytes in the `tail_events` window: events with many tags are evicted sooner. Every state image includes them.
     12 TailBytes tail_bytes = 16_777_216 in 1_048_576..=1_073_741_824;
     /// Members of the cluster.
     13 Members members_max = 64 in 1..=1_024;
     /// Processors in the cluster.
     14 Processors processors_max = 1_024 in 1..=16_384;
-    /// Segments of one processor.
+    /// Segments per processor.
     15 Segments segments_max = 16_384 in 1..=65_536;
     /// Bytes of all types and tags in the criteria of one processor.
     16 DefinitionBytes definition_bytes_max = 65_536 in 1_024..=262_144;
-    /// Bytes of the command of a processor's program: a longer script belongs in a file.
+    /// Bytes in the command of a handler program: a longer script belongs in a file.
     17 ExecBytes exec_bytes_max = 16_384 in 64..=65_536;
-    /// Sequences set aside per processor; then its segments stall (P6 names this exception).
+    /// Sequences set aside per processor; beyond this, its segments stall (the exception in P6).
     18 Sequences sequences_max = 1_024 in 1..=131_072;
-    /// Letters of one sequence that are listed. Of the others only the place in the log is kept.
+    /// Letters listed per sequence. For further letters, only their place in the log is kept.
     19 Letters letters_max = 1_048_576 if not stored 1_024 in 1..=16_777_216;
-    /// Bytes of a cause that are kept.
+    /// Bytes kept of a failure's cause.
     20 CauseBytes cause_bytes_max = 1_024 in 64..=65_536;
     /// Bytes of an operator's reason, which is stored with the operation.
     21 ReasonBytes reason_bytes_max = 1_024 in 64..=65_536;
@@ -125,18 +125,17 @@ limits! {
     24 UnableBarMs unable_bar_ms = 60_000 in 100..=3_600_000;
     /// Attempts by the segment's owner before a failing sequence is lent, or its segment moved.
     25 OwnAttempts own_attempts = 3 in 1..=1_000;
-    /// Items of one token; a merge that would make more is refused.
+    /// Items per token; a merge that would exceed this is refused.
     26 TokenItems token_items_max = 64 in 2..=4_096;
-    /// Bytes of the context of a reset, as JSON: every delivery of a replayed event has it.
+    /// Bytes in the JSON context of a reset: every delivery of a replayed event includes it.
     27 ResetContextBytes reset_context_bytes_max = 4_096 in 64..=65_536;
-    /// Bytes of the edited payloads of one processor, all together: every image of the state has them in it.
+    /// Total bytes of edited payloads per processor: every state image includes them.
     28 EditedBytes edited_bytes_max = 1_000_000 in 1_024..=16_777_216;
-    /// Contexts: they share the memory of `tail_events`, and each entry of the log has events of one of them.
+    /// Contexts in the cluster. They share the `tail_events` window, and each log entry holds events of one context.
     29 Contexts contexts_max = 64 in 2..=1_024;
-    /// Sources whose positions are recorded with appends, in one context.
+    /// Sources whose positions are recorded with appends, per context.
     30 TrackedSources tracked_sources_max = 1_024 in 1..=65_536;
-    /// Letters of one processor that are listed. Each takes about four bytes in memory, and in every image of the
-    /// state.
+    /// Letters listed per processor. Each takes about four bytes in memory and in every state image.
     31 AllLetters all_letters_max = 1_048_576 if not stored 4_294_967_295 in 1..=4_294_967_295;
 }
 

@@ -143,7 +143,7 @@ impl Fields {
             (false, false) => return Err(wrong("`criteria` replaces `types` and `tags`: use one or the other")),
         };
         if self.version == Some(0) || self.version.is_some() && version::split(&self.name).0 != self.name {
-            return Err(wrong("`version` is a number from 1 on, and the name must not end with another one"));
+            return Err(wrong("`version` must be at least 1, and the name must not end with a different version"));
         }
         let definition = Definition {
             name: version::full_name(&self.name, self.version.unwrap_or(1)),
@@ -222,7 +222,7 @@ pub(crate) fn differs_for_programs(known: &serde_json::Value, own: &Definition) 
         () if own.criteria.joined(&gets) != own.criteria => {
             Some("gets events that this program has no handler for: `.on_any(…)` takes all")
         }
-        () if !is_same => Some("has another sequencing policy, or other components"),
+        () if !is_same => Some("has a different sequencing policy, or different components"),
         () => None,
     }
 }
@@ -373,7 +373,7 @@ mod tests {
         assert_eq!(Fields::from(&definition).request().unwrap(), definition.into());
         assert_eq!(read(r#"{"name":"p","version":1,"exec":"cat"}"#).unwrap().name, "p");
         for wrong in [r#"{"name":"p","version":0,"exec":"cat"}"#, r#"{"name":"p@2","version":3,"exec":"cat"}"#] {
-            assert!(read(wrong).unwrap_err().message.contains("`version` is a number from 1 on"), "{wrong}");
+            assert!(read(wrong).unwrap_err().message.contains("`version` must be at least 1"), "{wrong}");
         }
     }
 

@@ -3,7 +3,7 @@
 //! Read in this order: the [`Event`] trait; the [`Delivery`] of an event to a handler, and its [`Verdict`]; the further
 //! parameters of a handler ([`FromDelivery`], such as [`Emit`] and `Checkpoint`) and its return value ([`Outcome`]);
 //! the traits of handler functions ([`Handler`], [`BlockingHandler`]); the [`Processor`], a named set of handlers; and
-//! the [`Reset`], which the hooks of a replay receive.
+//! the [`Reset`], which replay hooks receive.
 
 mod diagnostics;
 mod event;

@@ -39,13 +39,13 @@
 //! - **All or nothing, in one order**: the events of one `append` are stored one after the other, or none of them is.
 //!   Its conditions ([`Append::expecting`], [`Append::unless`]) are evaluated at its place
 //!   in the log.
-//! - **In order, at least once**: events of one sequence, which are those of one `key`, else of one stream, are handled
-//!   one after the other in the order of the log, each at least once per processor. An event is handled again if its
-//!   handler failed, or its node failed before the progress was stored, so handlers must be idempotent.
-//! - **Exactly once into the log**: events that a handler appends by [`Emit`] are stored once for each event that it
+//! - **In order, at least once**: events of one sequence, which share a `key` (or a stream, if they have no key), are
+//!   handled one after the other in the order of the log, each at least once per processor. An event is handled again
+//!   if its handler failed, or its node failed before the progress was stored, so handlers must be idempotent.
+//! - **Exactly once into the log**: events that a handler appends with [`Emit`] are stored once for each event that it
 //!   handles, whatever happens.
-//! - **Exactly once into your database**: what a handler writes by its `Checkpoint` takes effect once for each event,
-//!   in PostgreSQL or SQLite. This requires the feature `postgres` or `sqlite`.
+//! - **Exactly once into your database**: what a handler writes through its `Checkpoint` takes effect once for each
+//!   event, in PostgreSQL or SQLite. This requires the feature `postgres` or `sqlite`.
 //! - **Fenced**: a node that was frozen or partitioned changes nothing once another has taken over its segment.
 //!   A `Checkpoint` fences it off in your database, too. In any other database, store the epoch of each [`Claim`] and
 //!   refuse a lower one; [`Claim`] shows how.
@@ -157,6 +157,8 @@ pub use evener_core::{
 };
 pub use evener_derive::Event;
 pub use event::LogEvent;
+#[doc(hidden)]
+pub use handler::Every;
 pub use handler::{
     Attempt, Batch, Bincode, Claim, Codec, CodecError, Component, DurationExt, Emit, Error, Event, FromDelivery, Meta,
     Outcome, Processor, Protobuf, Raw, RawBytes, ReplayContext, Replaying, Reset, Result, State,

@@ -40,7 +40,7 @@ pub struct CreateRequest {
     pub definition: Definition,
     /// The time from which the start follows, in place of the definition's start.
     pub start_time: Option<Timestamp>,
-    /// Whether it replaces the present version once it has caught up.
+    /// Whether it replaces the current version once it has caught up.
     pub promote: bool,
 }
 

@@ -66,9 +66,9 @@ pub fn explain(addr: &str, error: &io::Error) -> io::Error {
         io::ErrorKind::AddrInUse => {
             "another process has this port: stop it (`ss -ltnp` names it), or choose another address"
         }
-        io::ErrorKind::PermissionDenied => "ports below 1024 need a privilege: choose a higher one",
+        io::ErrorKind::PermissionDenied => "ports below 1024 require privileges: choose a higher one",
         io::ErrorKind::AddrNotAvailable => "this machine has no such address: use one of its own, or 0.0.0.0",
-        _ => "give it as `host:port`, with a host that is this machine's",
+        _ => "give it as `host:port`, with a name or address of this machine as the host",
     };
     io::Error::new(error.kind(), format!("failed to listen on {addr}: {error}: {way_out}"))
 }

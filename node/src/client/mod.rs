@@ -143,7 +143,7 @@ impl Client {
     async fn append_alone(&self, message: Bytes, until: Option<Instant>) -> (Arc<str>, Result<Appended, ApiError>) {
         let latest = until.unwrap_or_else(|| Instant::now() + ATTEMPT_TIMEOUT);
         let Ok(_slot) = timeout_at(latest, self.alone.acquire()).await else {
-            let why = format!("{LONE_APPENDS_MAX} other appends with conditions of this client are not answered yet");
+            let why = format!("{LONE_APPENDS_MAX} other appends with conditions from this client are still pending");
             return (Arc::default(), Err(ApiError::new(&codes::OVERLOADED, why)));
         };
         let server: Arc<str> = self.servers.current().into();

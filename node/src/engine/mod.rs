@@ -82,8 +82,8 @@ pub trait Answers: Send + Sync + 'static {
     /// Answers one request.
     fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>>;
 
-    /// Answers an append that the caller keeps. Requests and replies of all kinds are large, and moving them would take
-    /// a part of the time of a short append.
+    /// Answers an append that the caller keeps. Requests and replies of all kinds are large, and moving them would slow
+    /// down a short append.
     #[doc(hidden)]
     fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
         Box::pin(async move {

@@ -45,7 +45,7 @@ pub enum Reply {
     Processor(Box<Processor>),
     /// The sequences that a processor has set aside.
     DeadLetters(Vec<DeadLetter>),
-    /// The sequences with the most of the latest events.
+    /// The sequences with the largest share of recent events.
     Busiest(Vec<BusySequence>),
     /// All contexts, sorted by name.
     Contexts(Vec<Context>),
@@ -61,12 +61,12 @@ pub enum Reply {
     Backup(BackupPart),
 }
 
-/// How far a source is processed, as appends have recorded it.
+/// How far a source has been processed, as recorded by appends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tracked {
     /// The name of the source.
     pub source: String,
-    /// The last recorded position; none if there is none.
+    /// The last recorded position, if any.
     pub position: Option<u64>,
 }
 
@@ -125,7 +125,7 @@ impl Page {
     }
 }
 
-/// A context: an event store of its own.
+/// A context: a separate event store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Context {
     /// Its name.
@@ -161,7 +161,7 @@ pub struct Processor {
     pub set_aside: SetAside,
     /// The definition it was created with.
     pub definition: Value,
-    /// What other versions of it mean for it, and what can be done; `None` if its name means it.
+    /// How this version relates to the others, and what an operator can do; `None` if the plain name refers to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
     /// The total number of events that a handler, `on_error` or an operator skipped.
@@ -173,13 +173,13 @@ pub struct Processor {
     /// or about a million events are counted. It is always estimated if a function names the sequences.
     #[serde(default)]
     pub lag_is_estimated: bool,
-    /// The estimated time until it has caught up, in seconds, if it is behind and gets nearer to the head.
+    /// The estimated time until it has caught up, in seconds, if it is behind and is gaining on the head.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub eta_seconds: Option<f64>,
     /// How much of its limits on set-aside events is used.
     #[serde(default)]
     pub room: Room,
-    /// The nodes whose programs request another number of segments than it was created with.
+    /// The nodes whose programs request a different number of segments than it was created with.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub segments_wanted: Vec<WantedBy>,
     /// The latest operations on it, newest first; only in the reply for a single processor.
@@ -227,7 +227,7 @@ pub struct Replay {
     pub context: Option<Value>,
 }
 
-/// A node whose program requests another number of segments than a processor was created with.
+/// A node whose program requests a different number of segments than a processor was created with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WantedBy {
     /// The node's name.
@@ -243,7 +243,7 @@ pub struct WantedBy {
 pub struct Room {
     /// Set-aside sequences, limited by `sequences_max`. At the limit, all segments stall if another sequence fails.
     pub sequences: Used,
-    /// Letters of the sequence that has the most. Of a sequence, up to `letters_max` are listed.
+    /// Letters in the longest sequence. Up to `letters_max` are listed per sequence.
     pub letters: Used,
     /// Letters of all sequences, of which up to `all_letters_max` are listed.
     #[serde(default)]
@@ -362,7 +362,7 @@ pub struct Status {
     /// Segments of this node that are stalled for reasons that are not in the replicated state.
     #[serde(default)]
     pub standstills: Vec<Standstill>,
-    /// Processors for which this node's program requests another number of segments than they were created with.
+    /// Processors for which this node's program requests a different number of segments than they were created with.
     #[serde(default)]
     pub segments_wanted: Vec<SegmentsWanted>,
 }
@@ -444,7 +444,7 @@ pub struct Member {
     pub capabilities: Vec<String>,
     /// The number of segments that it owns.
     pub segments: u64,
-    /// The most segments that it takes, if its settings limit them.
+    /// The maximum number of segments that it accepts, if its settings have a limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub segments_max: Option<u32>,
 }

@@ -91,15 +91,16 @@ pub struct Processor<S = ()> {
 
 impl<S: Clone + Send + Sync + 'static> Processor<S> {
     /// Creates a processor without handlers. The name is its identity in the cluster: its progress is stored under it.
-    /// By default it has 16 segments, begins with the first event of the log, handles the events of one key, else of
-    /// one stream, one after the other, retries a failed event after 1 s, doubling up to 60 s, with ten attempts in
-    /// all, and sets its sequence aside meanwhile.
+    /// By default it has 16 segments, begins with the first event of the log, handles the events of one key (or of one
+    /// stream, if they have no key) one after the other, retries a failed event after 1 s, doubling up to 60 s, with
+    /// ten attempts in all, and sets its sequence aside meanwhile.
     ///
     /// These settings take effect when the processor is created by the first node that runs it.
     ///
     /// Handlers may be added and removed later, node by node: until all nodes run the new program, the processor gets
     /// the events that any of the programs handles, and each event goes to a node that has a handler for it. A new
-    /// handler gets the events from then on; for those before, give the processor another [`version`](Self::version).
+    /// handler gets the events from then on; to handle earlier events, give the processor a new
+    /// [`version`](Self::version).
     pub fn new(name: impl Into<String>) -> Self {
         let definition = Definition {
             name: name.into(),
@@ -139,7 +140,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         }
     }
 
-    /// Adds an `async fn` that takes an event and further [`FromDelivery`] parameters. If the processor exists already,
+    /// Adds an `async fn` that takes an event and further [`FromDelivery`] parameters. If the processor already exists,
     /// a handler of another event type gets only later events: see [`new`](Self::new).
     pub fn on<Shape, H>(self, handler: H) -> Self
     where
@@ -153,7 +154,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     }
 
     /// Adds a plain function that may block; it runs on its own thread. It cannot be interrupted: if its claim is lost
-    /// it runs to its end and its verdict is ignored.
+    /// it runs to completion and its verdict is ignored.
     pub fn on_blocking<Shape, H>(self, handler: H) -> Self
     where
         H: BlockingHandler<Shape, On: Event, Args: FromDelivery<S> + 'static, Returns: Outcome>,
@@ -193,16 +194,16 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         })
     }
 
-    /// Sets an `async fn` that takes many events at a time, to write them in one transaction: a [`Batch`] of one
-    /// event type or family, and optionally a `Checkpoint` and the processor's `State<S>`. A batch has up to
-    /// [`BATCH_EVENTS_MAX`](crate::handler::BATCH_EVENTS_MAX) events of one segment in the order of the log. It has the
-    /// events that are stored already: no event waits for a batch to fill.
+    /// Sets an `async fn` that takes many events at a time, to write them in one transaction: a [`Batch`] of one event
+    /// type or family, and optionally a `Checkpoint` and the processor's `State<S>`. A batch has up to
+    /// [`BATCH_EVENTS_MAX`](crate::handler::BATCH_EVENTS_MAX) events of one segment in the order of the log. It
+    /// contains only events that are already stored: no event waits for a batch to fill.
     ///
-    /// A batch is handled as a whole or not at all. If it fails, its first half is tried, and so on, until the event
-    /// that fails is alone: that one is retried or set aside like any other. So events of a failed batch are handled
+    /// A batch is handled as a whole or not at all. If it fails, its first half is tried, and so on, until the failing
+    /// event is isolated: that event is retried or set aside like any other. So events of a failed batch are handled
     /// again, and a handler that fails must leave nothing of its batch behind.
     ///
-    /// A processor with a handler of batches has no other handler.
+    /// A processor with a batch handler has no other handler.
     ///
     /// ```
     /// use evener::prelude::*;
@@ -276,8 +277,8 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     }
 
     /// Excludes the handler that was added last from replays: after `evener processor reset`, it is not called for
-    /// events that the processor had passed before. It is called again with the first new event. For handlers that send
-    /// mail or charge a card.
+    /// events that the processor had passed before. It is called again with the first new event. Use this for handlers
+    /// that send mail or charge a card.
     pub fn no_replay(mut self) -> Self {
         match (self.handlers.last_mut(), &mut self.batch) {
             (Some(handler), _) => handler.no_replay = true,
@@ -289,7 +290,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
 
     /// Also appends the events that handlers [emit](super::Emit) in a replay; by default they are dropped. Events that
     /// were emitted before the reset are not appended again, even if the handlers would write them differently now:
-    /// their ids follow from the handled event. For handlers that emit more than they did before.
+    /// their ids are derived from the handled event. Use this for handlers that emit more than they did before.
     pub fn emit_in_replay(mut self) -> Self {
         self.emits_in_replay = true;
         self
@@ -297,8 +298,8 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
 
     /// Sets the hook that runs before a replay begins, for example to clear a table: an `async fn(Reset)` or `async
     /// fn(Reset, State<S>)`. No event is handled until it has returned `Ok`; if it fails, it is run again. One node
-    /// runs it; if that node ends meanwhile, another one runs it again. So it runs at least once, and may be cancelled
-    /// at any `.await`.
+    /// runs it; if that node stops in the meantime, another one runs it again. So it runs at least once, and may be
+    /// cancelled at any `.await`.
     ///
     /// ```
     /// use evener::prelude::*;
@@ -416,9 +417,9 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         self
     }
 
-    /// Sets the function that decides what happens to an event whose handler has failed, from the error, the number of
-    /// the attempt, from 1, and the event. It returns the same error, or another one, such as [`Error::set_aside`]. It
-    /// is not called if the handler has decided that itself, or if the event cannot be decoded.
+    /// Sets the function that decides what happens to an event whose handler has failed, given the error, the attempt
+    /// number (starting at 1) and the event. It returns the same error, or another one, such as [`Error::set_aside`].
+    /// It is not called if the handler has decided that itself, or if the event cannot be decoded.
     ///
     /// ```
     /// use evener::prelude::*;
@@ -447,9 +448,9 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     }
 
     /// Sets a function that names the sequence of each event: events with the same name are handled one after the
-    /// other, and all for which it returns `None` or panics are one sequence. It must always give an event the same
-    /// name, because the name decides which segment handles it. So it has a name of its own, which the cluster
-    /// remembers: give it another one if its results change, and the processor a new [`version`](Self::version).
+    /// other, and all events for which it returns `None` or panics form one sequence. It must always give an event the
+    /// same name, because the name decides which segment handles it. The function therefore has its own name, which the
+    /// cluster stores: if its results change, rename it and give the processor a new [`version`](Self::version).
     ///
     /// ```
     /// use evener::prelude::*;
@@ -470,17 +471,17 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         self
     }
 
-    /// Adds a [`Component`]: handlers that handle each event in an order of their own. A processor with components has
-    /// no other handlers.
+    /// Adds a [`Component`]: handlers that handle each event in their own order. A processor with components has no
+    /// other handlers.
     pub fn component(mut self, component: Component<S>) -> Self {
         self.components.push(component.0);
         self
     }
 
-    /// Sets the version, from 1 on. The next version of a processor handles all events again and does not pass the
-    /// present one. So these events are [replays](super::Replaying) for it, which
-    /// [`no_replay`](Self::no_replay) handlers do not get, and what it emits for them is dropped. Once it is promoted,
-    /// it continues exactly where the present version ended. Until then its name is `totals@2`.
+    /// Sets the version, starting at 1. The next version of a processor handles all events again and never overtakes
+    /// the current one. So these events are [replays](super::Replaying) for it, which [`no_replay`](Self::no_replay)
+    /// handlers do not get, and what it emits for them is dropped. Once it is promoted, it continues exactly where the
+    /// current version ended. Until then its name is `totals@2`.
     ///
     /// ```
     /// use evener::prelude::*;
@@ -496,8 +497,8 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         self
     }
 
-    /// Promotes its version once it has caught up. By default an operator does, with `evener processor promote`, who
-    /// can also bring the previous version back: that is not undone when a node starts.
+    /// Promotes this version once it has caught up. By default an operator promotes it with `evener processor promote`.
+    /// An operator can also switch back to the previous version, and starting a node does not undo that.
     pub fn promote_when_caught_up(mut self) -> Self {
         self.promotes = true;
         self

@@ -222,7 +222,7 @@ async fn own_site(api: &Api, request: Request, next: axum::middleware::Next) -> 
     match foreign(request.uri(), request.headers()) {
         None => next.run(request).await,
         Some(origin) => {
-            let message = format!("a page of {origin} may not use this server");
+            let message = format!("a page from {origin} may not use this server");
             refused(request.headers(), &ApiError::new(&codes::OTHER_ORIGIN, message))
         }
     }

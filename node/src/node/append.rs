@@ -116,9 +116,10 @@ impl Append {
         self
     }
 
-    /// Records that a source of your own, such as another event store, is processed up to this position. Fails with
-    /// `EV0207`, without storing anything, unless the recorded position is less: so two programs, or a restarted one,
-    /// process no part of the source twice. [`Node::tracked`] returns the position to continue after.
+    /// Records that a source of your own, such as another event store, has been processed up to this position. Fails
+    /// with `EV0207`, without storing anything, unless the recorded position is lower. This keeps two programs, or a
+    /// restarted one, from processing any part of the source twice. [`Node::tracked`] returns the position to continue
+    /// after.
     pub fn tracking(mut self, source: impl Into<String>, position: u64) -> Self {
         self.request.tracking = Some(Tracking { source: source.into(), position });
         self

@@ -15,7 +15,7 @@ use crate::{
     handler::Event,
 };
 
-/// A handle on a context: an event store with positions, streams and event ids of its own.
+/// A handle on a context: an event store with its own positions, streams and event ids.
 ///
 /// ```
 /// # use evener::prelude::*;
@@ -47,27 +47,28 @@ impl ContextHandle {
     /// Creates the context, unless it exists.
     ///
     /// # Errors
-    /// If there are too many contexts, or the cluster cannot be asked.
+    /// If there are too many contexts, or the cluster cannot be reached.
     pub async fn create(&self) -> Result<Operation, ApiError> {
         self.node.change(What::CreateContext(self.name.clone()), &Manner::default()).await
     }
 
-    /// Makes this context the merge of others: it has their events in the order of the log, for processors that handle
-    /// the events of several. If it is one already, others can be added: name all of them. The positions of earlier
+    /// Merges other contexts into this one: it contains their events in the order of the log, for processors that
+    /// handle the events of several. To add to an existing merged context, pass the full list. The positions of earlier
     /// events stay as they are.
     ///
     /// # Errors
     /// If a context does not exist or is a merged one, this one has events of its own or would lose a context, or the
-    /// cluster cannot be asked.
+    /// cluster cannot be reached.
     pub async fn merge<T: Into<String>>(&self, contexts: impl IntoIterator<Item = T>) -> Result<Operation, ApiError> {
         self.merge_or_remove(contexts, false).await
     }
 
     /// Does the same as [`merge`](Self::merge), and removes the contexts that are not named: their later events will be
-    /// missing from this one for all time.
+    /// permanently missing from this one.
     ///
     /// # Errors
-    /// If a context does not exist or is a merged one, this one has events of its own, or the cluster cannot be asked.
+    /// If a context does not exist or is a merged one, this one has events of its own, or the cluster cannot be
+    /// reached.
     pub async fn merge_only<T: Into<String>>(
         &self,
         contexts: impl IntoIterator<Item = T>,
@@ -87,7 +88,7 @@ impl ContextHandle {
     /// Deletes the context.
     ///
     /// # Errors
-    /// If it has events or a processor, or the cluster cannot be asked.
+    /// If it has events or a processor, or the cluster cannot be reached.
     pub async fn delete(&self) -> Result<Operation, ApiError> {
         self.node.change(What::DeleteContext(self.name.clone()), &Manner::default()).await
     }
@@ -105,7 +106,7 @@ impl ContextHandle {
     /// Reads an aggregate as [`Node::load`] does.
     ///
     /// # Errors
-    /// Those of [`Node::load`].
+    /// The same as [`Node::load`].
     pub async fn load<A: Aggregate>(&self, stream: impl Into<String>) -> Result<Loaded<A>, ApiError> {
         OfStream::new(context::of(&self.name), stream.into()).load(&self.node).await
     }
@@ -113,7 +114,7 @@ impl ContextHandle {
     /// Decides on an aggregate and appends as [`Node::decide`] does.
     ///
     /// # Errors
-    /// Those of [`Node::decide`].
+    /// The same as [`Node::decide`].
     pub async fn decide<A: Aggregate, D: Decision>(
         &self,
         stream: impl Into<String>,
@@ -126,7 +127,7 @@ impl ContextHandle {
     /// Decides on several aggregates and appends as [`Node::decide_by_tags`] does.
     ///
     /// # Errors
-    /// Those of [`Node::decide_by_tags`].
+    /// The same as [`Node::decide_by_tags`].
     pub async fn decide_by_tags<F: Decide<Shape, N>, Shape, const N: usize>(
         &self,
         tags: [impl Into<String>; N],

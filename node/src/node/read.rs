@@ -137,7 +137,7 @@ impl Reading {
     }
 
     /// Returns the next events as [`next_page`](Self::next_page) does, at most 2,048, in the encoding of the log. It is
-    /// several times as fast, since no text and no payload is copied out of the page.
+    /// several times as fast, since no string and no payload is copied out of the page.
     ///
     /// ```no_run
     /// use evener::{Criteria, Node, event::EventContent};
@@ -284,8 +284,8 @@ impl Tail {
         self
     }
 
-    /// Returns the position up to which it has come: no other event before it matches. It also moves while
-    /// [`next`](Self::next) waits, so that a program can store it from time to time, and continue there.
+    /// Returns the position that the tail has reached: no further event before it matches. The position also advances
+    /// while [`next`](Self::next) waits, so that a program can store it from time to time, and resume there.
     #[must_use]
     pub fn position(&self) -> Position {
         self.ready.front().map_or(self.read.from, |stored| stored.position)

@@ -286,7 +286,7 @@ impl Directory {
 
     fn perform_once(&self, op: Op) -> io::Result<()> {
         if !self.writable {
-            return Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "the directory was opened to be read only"));
+            return Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "the directory was opened read-only"));
         }
         match op {
             Op::Create { file, preallocate } => self.create(&file, preallocate),

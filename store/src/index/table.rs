@@ -450,7 +450,7 @@ impl<R: Record> List<'_, R> {
         }
         self.block = Block::default();
         let page = self.table.offset_before(nth + 1);
-        Err(Damage::new(&file.file, page, "a block of a table is not as its place says").into())
+        Err(Damage::new(&file.file, page, "a block of a table does not match its recorded location").into())
     }
 }
 

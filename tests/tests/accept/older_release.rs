@@ -118,7 +118,7 @@ async fn sqlite(cluster: &TestCluster) -> (SqlitePool, String) {
 
 /// Starts a server with a dump. The URL has a role that may use the rows of the dumped tables, and nothing else.
 async fn postgres(dump: &str) -> (Postgres, PgPool, String) {
-    let server = Postgres::start().expect("PostgreSQL is installed");
+    let server = Postgres::start();
     let pool = PgPool::connect(&server.url()).await.unwrap();
     let role = "CREATE ROLE shop LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC;
         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO shop";

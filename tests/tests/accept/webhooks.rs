@@ -64,7 +64,7 @@ async fn p5_p6_a_webhook_gets_events_of_one_segment_at_the_same_time_in_order_wi
     tokio::spawn(async move { axum::serve(listener, router).await });
     let create = ["processor", "create", "hooks", "--segments", "1", "--webhook", &url, "--concurrency"];
     let (_, stderr) = cluster.run_err(&[&create[..], &["1025"]].concat()).await;
-    assert!(stderr.contains("`concurrency` is 1 to 1024 events"), "{stderr}");
+    assert!(stderr.contains("`concurrency` must be 1 to 1024 events"), "{stderr}");
     cluster.run_ok(&[&create[..], &["4"]].concat()).await;
     cluster.wait_passed("hooks").await;
     let twice = |stream| (0_u64..6).flat_map(move |nth| [stream + nth * 4; 2]).collect::<Vec<u64>>();

@@ -126,7 +126,7 @@ async fn an_unusable_address_or_directory_is_reported_with_a_hint() {
     let fresh = cluster.folder().join("fresh").display().to_string();
     let start = ["serve", "--data", &fresh, "--name", "x", "--bootstrap", "--insecure-listen"];
     let (free, nowhere) = ("127.0.0.1:0", "no-such-host.invalid:4750");
-    let unknown = [nowhere, "with a host that is this machine's", "EV0505"];
+    let unknown = [nowhere, "with a name or address of this machine", "EV0505"];
     refused(&cluster, &[&start[..], &["--listen", nowhere, "--peer-listen", free]].concat(), &unknown).await;
     refused(&cluster, &[&start[..], &["--listen", free, "--peer-listen", nowhere]].concat(), &unknown).await;
     let same = ["--listen", "127.0.0.1:4750", "--peer-listen", "127.0.0.1:4750"];

@@ -257,7 +257,7 @@ pub(super) struct ReadArgs {
     /// End before this position (exclusive)
     #[arg(long, value_name = "POSITION", value_parser = number::<u64>)]
     pub to: Option<u64>,
-    /// Start with the first event recorded at this time, such as 2026-01-31T08:00:00Z, or later
+    /// Start at the first event recorded at or after this time, such as 2026-01-31T08:00:00Z
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub since: Option<Timestamp>,
     /// End before the first event recorded at this time or later
@@ -275,7 +275,7 @@ pub(super) struct ReadArgs {
     /// Only events of this stream
     #[arg(long)]
     pub stream: Option<String>,
-    /// Context, an event store of its own: see `evener context list` [default: default]
+    /// Context (a separate event store): see `evener context list` [default: default]
     #[arg(long, value_name = "NAME")]
     pub context: Option<String>,
     /// Read the server's own data, which may be outdated, without asking the other nodes

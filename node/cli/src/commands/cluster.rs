@@ -35,7 +35,7 @@ pub(super) enum Command {
     /// node must have the same log. A node repairs the damage that it finds if it can, and says so. The exit status
     /// is 4 if something was damaged, and 7 if a node did not answer.
     Verify(Server),
-    /// Admit a node that waits to join
+    /// Admit a node that is waiting to join
     Join {
         /// Peer address of the node, HOST:PORT
         peer: Address,
@@ -61,8 +61,8 @@ pub(super) enum Command {
     Limits(Server),
     /// Change a limit on all nodes
     ///
-    /// What is stored already is kept if a limit is lowered. Change one limit at a time: of two changes at the same
-    /// moment, one may undo the other.
+    /// Lowering a limit does not remove stored data. Change one limit at a time: if two changes are concurrent, one may
+    /// undo the other.
     SetLimit {
         /// Name of the limit, such as `sequences_max`
         limit: String,
@@ -127,12 +127,14 @@ fn verify(server: &Server) -> Result<(), ApiError> {
         let message = format!("the data is damaged in {}", some(found.damage.len() as u64, "place"));
         // Only a node knows whether it repairs a chunk, and says so with the damage.
         let hint = "repeat the command to see what remains, and then see \"Data may be damaged\" in the runbook; \
-                    replace the disk of a node that has new damage again and again";
+                    replace the disk of a node on which damage keeps recurring";
         return Err(ApiError::new(&codes::DAMAGED, message).hint(hint));
     }
     if !found.unanswered.is_empty() {
         let message = format!("{} did not answer", some(found.unanswered.len() as u64, "node"));
-        return Err(ApiError::new(&codes::NO_SERVER, message).hint("start what is down, and repeat the command"));
+        return Err(
+            ApiError::new(&codes::NO_SERVER, message).hint("start the nodes that are down, and repeat the command")
+        );
     }
     Ok(())
 }

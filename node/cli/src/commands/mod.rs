@@ -83,7 +83,7 @@ enum Command {
     /// Manage processors
     #[command(subcommand)]
     Processor(processor::Command),
-    /// Manage contexts, which are event stores of their own
+    /// Manage contexts, which are separate event stores
     #[command(subcommand)]
     Context(context::Command),
     /// Manage the events that processors have set aside

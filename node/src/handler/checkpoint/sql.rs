@@ -24,11 +24,11 @@ use crate::handler::{Delivery, Error, FromDelivery, FromState, Result, State};
 
 /// A transaction in the program's own database in which each event takes effect exactly once.
 ///
-/// It dereferences to a connection of the crate `sqlx`. What a handler writes there is committed when all handlers of
+/// It dereferences to a connection from the `sqlx` crate. What a handler writes there is committed when all handlers of
 /// the event have returned `Ok`, together with the progress of the event's segment. If one fails, if its node is
 /// killed, or if another node has taken over the segment, nothing is committed, and the next attempt starts over. An
-/// event of which the database has the effects is not passed to a handler again, although the node may have been killed
-/// before the cluster learned of it.
+/// event whose effects are already in the database is not passed to a handler again, even if the node was killed before
+/// the cluster learned of it.
 ///
 /// ```
 /// use evener::prelude::*;
@@ -82,7 +82,7 @@ pub struct Checkpoint<DB: Database> {
     place: OpenTransaction,
 }
 
-/// A state of a processor that has the pool of a database: the pool itself, or a type of the program.
+/// A processor state that contains a database pool: the pool itself, or a type of your own.
 ///
 /// ```
 /// use evener::HasPool;
