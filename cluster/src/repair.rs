@@ -41,8 +41,9 @@ use crate::{
 const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
 
 /// The hint for a garbled tail that no member can restore.
-const GARBLED: &str = "a power cut may have destroyed the end of the log; only if no other voter can come back with \
-                       it, see what `evener accept-loss DIR --dry-run` would give up";
+const GARBLED: &str = "a power cut may have destroyed the end of the log; if only a learner has it, stop all nodes and \
+                       run `evener restore` on the learner's directory; only if no member can come back with it, see \
+                       what `evener accept-loss DIR --dry-run` would give up";
 
 /// A member that does not take part in its cluster yet.
 pub(crate) struct StartingNode<'n> {
@@ -160,7 +161,7 @@ impl StartingNode<'_> {
         *self.damaged.lock() = None;
         match repaired? {
             Some(at) => tracing::info!(file, at, "the log is repaired"),
-            None => tracing::warn!(file, "cut off what is damaged; it is restored once there is a leader"),
+            None => tracing::warn!(file, "cut off the damaged end; its entries are lost unless another voter has them"),
         }
         Ok(())
     }

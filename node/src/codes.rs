@@ -366,8 +366,8 @@ codes! {
         "A data directory that belongs to a cluster needs neither. An empty one needs one of them, so that a wrong \
          --data does not silently create a second cluster.";
     DAMAGED = "EV0511" Refused 422 "the stored data is damaged",
-        "keep the directory for analysis, and start the node with an empty one and --join: it comes back as a new \
-         member",
+        "keep the directory; if other nodes have the data, start this one with an empty directory and --join, as a new \
+         member; otherwise follow the message or restore a backup",
         "Data that was acknowledged as stored no longer matches its checksum (P8), and no other node can repair it: \
          there is none, or the file is the node's vote or identity, which only this node has. A damaged log is copied \
          from the other nodes. The node stops rather than answer with wrong data. `evener cluster verify` also reports \

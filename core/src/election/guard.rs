@@ -107,10 +107,11 @@ impl VoteGuard {
         objection.or_else(|| self.lacks_committed(end)).or_else(|| self.behind(candidate, end))
     }
 
-    /// Returns why this node would not even vote for the most up-to-date log of the members that answer.
+    /// Returns why this node would not even vote for the most up-to-date log of the voters that answer.
     #[must_use]
     pub fn objection_to_all(&self) -> Option<Objection> {
-        self.objection(self.me, self.answering().map(|(_, standing)| standing.end).max().flatten())
+        let voters = self.answering().filter(|(member, its)| *member == self.me || its.has_voter(*member));
+        self.objection(self.me, voters.map(|(_, standing)| standing.end).max().flatten())
     }
 
     fn answering(&self) -> impl Iterator<Item = (NodeId, &Standing)> {

@@ -10,7 +10,12 @@ use crate::health::Check;
 pub(super) fn trouble(cluster: &Cluster) -> Option<String> {
     // Taken before the state is locked.
     let leadership = cluster.leadership().borrow().clone();
-    let trouble = trouble_of(&leadership, &cluster.state())?;
+    explain(cluster, &leadership)
+}
+
+/// Does the same as [`trouble_of`], and adds why this node withholds its vote. The state must not be locked.
+pub(super) fn explain(cluster: &Cluster, leadership: &Leadership) -> Option<String> {
+    let trouble = trouble_of(leadership, &cluster.state())?;
     Some(cluster.withheld_vote().map_or(trouble.clone(), |why| format!("{trouble}; {why}")))
 }
 

@@ -22,8 +22,8 @@ use crate::{
 pub(super) fn status(engine: &Engine) -> Status {
     let (status, (index, chain)) =
         (engine.cluster().status(), engine.cluster().with_state(|state, index| (index, state.chain)));
+    let trouble = leader::explain(engine.cluster(), &status.leadership);
     let (state, leader) = (engine.cluster().state(), status.leadership.deciding_leader());
-    let trouble = leader::trouble_of(&status.leadership, &state);
     Status {
         trouble,
         clock_ahead_ms: status.clock_ahead_ms,
@@ -77,6 +77,7 @@ pub(super) async fn cluster(engine: &Engine) -> ClusterReport {
     let status = engine.cluster().status();
     let voters = status.voters.len();
     let leader = status.leadership.deciding_leader();
+    let trouble = leader::explain(engine.cluster(), &status.leadership);
     let state = engine.cluster().state();
     // Without a leader the sessions of failed nodes do not end: then only the nodes that answer are alive.
     let answers = |node| node == status.node || reported.contains_key(&node);
@@ -119,7 +120,7 @@ pub(super) async fn cluster(engine: &Engine) -> ClusterReport {
         cluster: status.cluster.to_string(),
         leader: leader.map(|leader| state.name_of(leader)),
         head: state.head(ContextId::DEFAULT).0,
-        trouble: leader::trouble_of(&status.leadership, &state),
+        trouble,
         voters: voters as u64,
         may_lose: leader.map_or(0, |_| votes::may_lose(voters as u64, live as u64)),
         members: members.collect(),

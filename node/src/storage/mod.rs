@@ -69,7 +69,7 @@ fn open_backup(directory: &Path) -> Result<Option<OpenBackup>, ApiError> {
 fn not_read(error: OpenError) -> ApiError {
     match &error {
         OpenError::Locked { .. } => ApiError::new(&codes::DATA_LOCKED, error.to_string())
-            .hint("stop the node first; a running node reads its whole log regularly, and repairs it from the others"),
+            .hint("stop the node first; on running nodes, use `evener cluster verify` or `evener backup`"),
         OpenError::Damaged(_) => ApiError::new(&codes::DAMAGED, error.to_string()),
         OpenError::ChunkBytes { .. } | OpenError::Setting(_) | OpenError::Io { .. } => {
             ApiError::new(&codes::FILE, error.to_string())

@@ -1,5 +1,5 @@
-//! Everything that the real disk uses of Linux alone, and a fallback for other Unix systems. The fallback is as durable,
-//! but slower. `cargo test -p evener-store --features portable` tests it on Linux.
+//! Everything that the real disk uses of Linux alone, and a fallback for other Unix systems. The fallback is as
+//! durable, but slower. `cargo test -p evener-store --features portable` tests it on Linux.
 
 pub(super) use system::{LOST_BYTES, is_cached, open_direct, preallocate, prefetch};
 
