@@ -16,6 +16,7 @@ use evener_store::{
 };
 use serde::Serialize;
 use tokio::time::{Instant, sleep, sleep_until};
+use xxhash_rust::xxh3::Xxh3;
 
 use super::{
     manifest::{FileEntry, MANIFEST, Manifest, hex},
@@ -236,18 +237,45 @@ impl Copy<'_> {
             if self.disk.read(&file, bytes.start, len).map_err(|error| not_written(self.disk, &error))?
                 != part.bytes[..len]
             {
-                return self.damage(first, last).await?.map_or(Ok(false), |found| Err(damaged_source(&file, &found)));
+                return self.verified_chunk_has(first, bytes.end, last).await;
             }
             bytes.start += len as u64;
         }
         Ok(true)
     }
 
-    /// Makes the server verify a chunk of its log up to entry `last`; returns the damage, whose repair has begun.
-    async fn damage(&self, first: LogIndex, last: u64) -> Result<Option<String>, ApiError> {
-        let request =
-            BackupRequest { last: Some(last), chunk: Some(first.0), verify: true, ..BackupRequest::default() };
-        Ok(self.ask(request).await?.verified.and_then(|verified| verified.damage))
+    /// Returns whether the server's chunk begins with the first `len` bytes of the chunk here, judging only by bytes
+    /// that have the hash of a verified chunk. A verification alone says nothing about an earlier answer: another node
+    /// may have sent that, or a repair may have ended in between.
+    async fn verified_chunk_has(&self, first: LogIndex, len: u64, last: u64) -> Result<bool, ApiError> {
+        let file = chunk_file(first);
+        let BackupPart { verified, end, sealed, chunk_bytes, .. } = self.verify(first, last).await?;
+        let verified = verified.ok_or_else(|| odd(OTHER_PART))?;
+        if let Some(found) = verified.damage {
+            return Err(damaged_source(&file, &found));
+        }
+        let (mut whole, mut common, mut offset) = (Xxh3::new(), Xxh3::new(), 0);
+        while offset < end {
+            let bytes = self.part(first, offset, last).await?.bytes;
+            if bytes.is_empty() {
+                return Err(odd(OTHER_PART));
+            }
+            let before = |limit: u64| &bytes[..limit.saturating_sub(offset).min(bytes.len() as u64) as usize];
+            whole.update(before(end));
+            common.update(before(end.min(len)));
+            offset += bytes.len() as u64;
+        }
+        if hex(whole.digest128()) != verified.hash {
+            return Err(damaged_source(&file, "a node sent bytes that differ from a verified copy"));
+        }
+        let here = hash_file(self.disk, &file, end.min(len)).map_err(|error| not_written(self.disk, &error))?;
+        Ok(here == common.digest128() && (end >= len || (!sealed && end >= chunk_bytes)))
+    }
+
+    /// Makes the server verify a chunk of its log up to entry `last`, and begin to repair any damage.
+    async fn verify(&self, first: LogIndex, last: u64) -> Result<BackupPart, ApiError> {
+        self.ask(BackupRequest { last: Some(last), chunk: Some(first.0), verify: true, ..BackupRequest::default() })
+            .await
     }
 
     /// Returns the next bytes of a chunk of the server's log up to entry `last`.
@@ -298,7 +326,8 @@ impl Copy<'_> {
                 Err(error) if error.is(&codes::UNREADABLE) => error,
                 copied => return copied,
             };
-            let needs_no_repair = self.damage(first, cut.entry).await.is_ok_and(|damage| damage.is_none());
+            let checked = self.verify(first, cut.entry).await;
+            let needs_no_repair = checked.is_ok_and(|part| part.verified.is_none_or(|it| it.damage.is_none()));
             attempts -= 1;
             if attempts == 0 {
                 return Err(error);

@@ -39,8 +39,8 @@ use crate::oracle::{self, LogEvent, Violation, restored::BackedUp};
 
 /// The bytes that a backup copies per second: few enough that faults happen while it runs.
 const RATE: u64 = 512 << 10;
-/// The nodes that are tried for one request.
-const ATTEMPTS_MAX: u32 = 4;
+/// The random nodes that are tried for one request. They may all have left, so each node is tried after them.
+const RANDOM_ATTEMPTS: usize = 4;
 /// The time for which a node's answer is awaited.
 const ANSWER_WAIT: Duration = Duration::from_secs(4);
 /// The time within which a restored cluster has started and caught up.
@@ -172,9 +172,13 @@ impl Answers for Backups {
     fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
         Box::pin(async move {
             let mut last = ApiError::new(&codes::NO_SERVER, "no node answered");
-            for _ in 0..ATTEMPTS_MAX {
-                let process = self.rng.lock().pick(&self.run.machines).process();
-                if let Some(process) = process {
+            let machines = &self.run.machines;
+            for attempt in 0..RANDOM_ATTEMPTS + machines.len() {
+                let machine = match attempt.checked_sub(RANDOM_ATTEMPTS) {
+                    Some(nth) => machines[nth].clone(),
+                    None => self.rng.lock().pick(machines),
+                };
+                if let Some(process) = machine.process() {
                     let answer = timeout(ANSWER_WAIT, process.engine.call(request.clone()));
                     match process.killed.run_until_cancelled(answer).await {
                         Some(Ok(Err(error))) if error.may_repeat() => last = error,

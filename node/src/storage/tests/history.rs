@@ -107,3 +107,36 @@ async fn p8_an_interrupted_repair_of_a_file_of_a_backup_takes_no_bytes_from_it()
     }
     assert!(verified(&target.image()).unwrap().ok);
 }
+
+/// Stands for several nodes behind one address: the first parts come from a damaged one, verifications from another.
+struct PartlyDamaged {
+    node: Node,
+    damaged_parts: AtomicUsize,
+}
+
+impl Answers for PartlyDamaged {
+    fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
+        Box::pin(async move {
+            let mut reply = self.node.ask(request).await?;
+            if let Reply::Backup(part) = &mut reply
+                && !part.bytes.is_empty()
+                && self.damaged_parts.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok()
+            {
+                part.bytes = part.bytes.iter().map(|byte| byte ^ 1).collect();
+            }
+            Ok(reply)
+        })
+    }
+}
+
+#[tokio::test]
+async fn p8_damage_on_one_of_several_servers_is_not_taken_for_another_history() {
+    let (node, target) = (node().await, disk(&DiskImage::default()));
+    append(&node, 0..10).await;
+    back_up(&node, usize::MAX, &target).await.unwrap();
+    let servers = |parts: usize| PartlyDamaged { node: node.clone(), damaged_parts: parts.into() };
+    let error = backup_to(&servers(2), &target, 0, true).await.unwrap_err();
+    assert!(error.is(&codes::UNREADABLE), "{error}");
+    backup_to(&servers(1), &target, 0, true).await.unwrap();
+    assert_eq!(verified(&target.image()).unwrap().events, Some(10));
+}
