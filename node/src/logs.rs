@@ -47,7 +47,9 @@ pub fn start(settings: &Settings) -> Result<Log, ApiError> {
 
 /// Returns the filter of log lines.
 pub fn filter(settings: &Settings) -> Result<EnvFilter, ApiError> {
-    EnvFilter::try_new(&settings.log_filter).map_err(|error| {
+    // A request that races with a shutdown is no error, and the node itself logs why Raft has stopped.
+    let after_stop = "openraft::raft::raft_inner=off".parse().expect("the directive is valid");
+    EnvFilter::try_new(&settings.log_filter).map(|filter| filter.add_directive(after_stop)).map_err(|error| {
         let message = format!("log.filter is '{}': {error}", settings.log_filter);
         ApiError::new(&codes::BAD_SETTING, message).hint("it must look like `info` or `info,evener_cluster=debug`")
     })
