@@ -17,7 +17,8 @@ use super::{EVENER, RECORD};
 fn add_fields(value: &mut Value) {
     match value {
         Value::Object(fields) => {
-            fields.values_mut().for_each(add_fields);
+            // The keys of `versions` are the names of members, not fields.
+            fields.iter_mut().filter(|(key, _)| *key != "versions").for_each(|(_, value)| add_fields(value));
             fields.insert("added_later".into(), json!({"any": [1]}));
         }
         Value::Array(values) => values.iter_mut().for_each(add_fields),

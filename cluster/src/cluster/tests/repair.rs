@@ -169,7 +169,8 @@ async fn p8_damage_that_no_other_node_can_repair_stops_the_start() {
     }
     cluster.kill(1).await;
     let file = cluster.repairable(1)[1].clone();
-    let op = damage(&cluster.disks[&1], &file, Fault::Flip(999)).unwrap();
+    // Entries are lost. A footer alone would be rebuilt.
+    let op = damage(&cluster.disks[&1], &file, Fault::Truncate).unwrap();
     cluster.disks[&1].perform(vec![op]).unwrap();
     let config = cluster.config(1);
     let error = cluster.start(config).await.unwrap_err().to_string();
