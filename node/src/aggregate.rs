@@ -64,12 +64,12 @@ use crate::{
 ///     }
 /// }
 ///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result {
 /// // Its rules are tested without a node: given these events, when 80 cents are debited, then this is appended.
 /// let given = [Account::Opened { limit: 0 }, Account::Credited { cents: 100 }];
 /// assert_eq!(Balance::after(given).debit(80), Ok(vec![Account::Debited { cents: 80 }]));
 ///
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result {
 /// // And with a node in memory, in a `#[tokio::test(start_paused = true)]`:
 /// let node = Node::ephemeral().start().await?;
 /// node.append("account-7", [Account::Opened { limit: 0 }, Account::Credited { cents: 100 }]).await?;
