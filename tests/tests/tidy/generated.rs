@@ -47,7 +47,7 @@ fn the_typescript_client_has_the_interface_of_the_servers() {
 fn the_code_of_the_grpc_interface_is_generated_from_its_protos() {
     for (name, text) in generate(&top().join("node/proto")) {
         let path = top().join(PLACE).join(&name);
-        if std::env::var_os("EVENER_GENERATE").is_some() {
+        if std::env::var_os("EVENER_GENERATE").is_some() && fs::read_to_string(&path).ok().as_ref() != Some(&text) {
             fs::write(&path, &text).unwrap();
         }
         let same = fs::read_to_string(&path).is_ok_and(|found| found == text);
