@@ -2,7 +2,7 @@
 
 use std::{env, fs, path::PathBuf};
 
-use evener_tests::test_cluster::{TIMEOUT, TestCluster, signal};
+use evener_tests::test_cluster::{PYTHON_WITH_SIGINT, TIMEOUT, TestCluster, signal};
 use tokio::{process::Command, time::timeout};
 
 use super::{EVENER, RECORD, previous};
@@ -91,7 +91,7 @@ async fn the_previous_cli_operates_a_new_server() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_previous_python_client_works_with_a_new_server() {
     let python = || Command::new(source("venv/bin/python"));
-    check_readme("python", "python", python().arg("-c")).await;
+    check_readme("python", "python", python().args(PYTHON_WITH_SIGINT)).await;
     let cluster = new_server().await;
     cluster.run_ok(&["processor", "create", "checked", "--remote", "--retry-first", "50ms", "--type", "checked"]).await;
     cluster.run_ok(&["processor", "create", "beside", "--remote", "--segments", "1", "--type", "met"]).await;

@@ -507,3 +507,8 @@ fn tail_of(path: &Path) -> String {
     let lines: Vec<_> = text.lines().rev().take(20).collect();
     lines.into_iter().rev().collect::<Vec<_>>().join("\n")
 }
+
+/// The arguments with which Python runs the program in the next argument, as `-c` does, and handles SIGINT. Tests in
+/// the background of a shell inherit an ignored SIGINT, and Python then installs no handler.
+pub const PYTHON_WITH_SIGINT: [&str; 2] =
+    ["-c", "import signal, sys; signal.signal(signal.SIGINT, signal.default_int_handler); exec(sys.argv.pop(1))"];

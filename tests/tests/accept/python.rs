@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, path::Path, process::Stdio};
 
-use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause, signal};
+use evener_tests::test_cluster::{PYTHON_WITH_SIGINT, TIMEOUT, TestCluster, pause, signal};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::Command,
@@ -39,8 +39,13 @@ async fn the_program_in_the_readme_of_the_python_client_handles_events() {
     let readme = include_str!("../../../clients/python/README.md");
     let nodes = ["n1", "n2", "n3"].map(|name| format!("{:?}", cluster.url(name))).join(", ");
     let program = first_program(readme, "python").replace(NODES, &nodes);
-    let mut running =
-        Command::new(python).arg("-c").arg(program).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let mut running = Command::new(python)
+        .args(PYTHON_WITH_SIGINT)
+        .arg(program)
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
     let mut lines = BufReader::new(running.stderr.take().unwrap()).lines();
     let mut printed = [lines.next_line().await.unwrap().unwrap(), lines.next_line().await.unwrap().unwrap()];
     printed.sort();
@@ -129,7 +134,7 @@ async fn hooks_in_python_run_before_and_after_a_replay_and_are_retried() {
     let mut cluster = TestCluster::new(EVENER);
     cluster.add_node("n1", &[]).await;
     let python = python();
-    check_replay_hooks(&cluster, Command::new(python).arg("-c").arg(HOOKS_PROGRAM)).await;
+    check_replay_hooks(&cluster, Command::new(python).args(PYTHON_WITH_SIGINT).arg(HOOKS_PROGRAM)).await;
 }
 
 /// Handles events slowly, and prints the position of each when it is done.
