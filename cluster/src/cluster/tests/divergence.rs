@@ -249,3 +249,21 @@ async fn p1_a_majority_on_older_copies_elects_the_node_that_has_the_lost_entries
         cluster.assert_whole(2, 50).await;
     }
 }
+
+/// Both histories begin that chunk at the same index, so the node tries to catch up by files.
+#[tokio::test(start_paused = true)]
+async fn p1_a_copied_chunk_does_not_replace_the_last_copy_of_committed_entries() {
+    let mut cluster = TestCluster::configured(95, 3, |config| config.checkpoint = Default::default()).await;
+    let older = [2, 3].map(|nth| (nth, cluster.disks[&nth].image()));
+    cluster.append(1, 0).await.unwrap();
+    pass(Duration::from_secs(2)).await;
+    assert_eq!(cluster.nodes[&1].journal.chunks().len(), 1);
+    for nth in [3, 2, 1] {
+        cluster.kill(nth).await;
+    }
+    cluster.disks.extend(older.map(|(nth, image)| (nth, disk_of(image))));
+    cluster.continue_without_node_1(200).await;
+    let why = cluster.refusal(1).await;
+    assert!(why.contains("diverged"), "{why}");
+    assert_eq!(verify_directory(&cluster.disks[&1]).unwrap().unwrap().events, Some(1));
+}
