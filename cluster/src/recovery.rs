@@ -166,6 +166,13 @@ impl AppliedState {
         self.index.apply(index, recorded, entry, payload, outcomes);
     }
 
+    /// Starts to seal the full chunks on another thread, since that may read them.
+    pub(crate) fn seal_full_chunks(&self) {
+        if let Some(journal) = self.journal.clone() {
+            self.background.start(move || journal.seal_full_chunks());
+        }
+    }
+
     /// Records that entries were applied: the journal may seal their chunks, and the applied mark advances. Starts a
     /// checkpoint if one is due.
     pub(crate) fn applied(&self, verdicts: Vec<Verdict>, bytes: usize) {
@@ -174,13 +181,8 @@ impl AppliedState {
         }
         let entries = self.pace.entries.fetch_add(verdicts.len() as u64, Relaxed) + verdicts.len() as u64;
         let bytes = self.pace.bytes.fetch_add(bytes as u64, Relaxed) + bytes as u64;
-        if let Some(journal) = &self.journal {
-            let has_full_chunk = journal.record(verdicts);
-            if has_full_chunk {
-                // Elsewhere, since it may read the chunk, and the proposers of this batch wait for their answers.
-                let journal = journal.clone();
-                self.background.start(move || journal.seal_full_chunks());
-            }
+        if self.journal.as_ref().is_some_and(|journal| journal.record(verdicts)) {
+            self.seal_full_chunks();
         }
         self.view.publish();
         let due = entries >= self.pace.settings.entries || bytes >= self.pace.settings.bytes;

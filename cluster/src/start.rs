@@ -217,6 +217,9 @@ impl Cluster {
             loop {
                 sleep_until(node.next_tick(WATERMARK_SYNC)).await;
                 node.journal.sync_watermark();
+                if node.journal.has_full_chunk() {
+                    node.applied_state.seal_full_chunks();
+                }
             }
         });
         self.spawn(heartbeat_task::run);

@@ -255,6 +255,12 @@ impl Journal {
         false
     }
 
+    /// Returns whether a chunk is full, applied and synced, but not sealed. A frame that a quorum has may be applied
+    /// before this disk has synced it, so this can become true after the last [`record`](Self::record).
+    pub fn has_full_chunk(&self) -> bool {
+        full_chunk(&self.inner.writer.lock(), self.inner.chunk_bytes).is_some()
+    }
+
     /// Seals the full chunks, the oldest first. May read them; the disk thread writes the footers. A chunk that is
     /// known to be damaged, and those after it, stay open until it is repaired.
     pub fn seal_full_chunks(&self) {

@@ -341,8 +341,8 @@ impl TestCluster {
     /// Runs a client command that must succeed, and returns its stdout.
     pub async fn run_ok(&self, args: &[&str]) -> String {
         let output = self.run(args).await;
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "evener {} failed:\n{stderr}", args.join(" "));
+        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+        assert!(output.status.success(), "evener {} failed:\n{stdout}{stderr}", args.join(" "));
         String::from_utf8(output.stdout).expect("it prints text")
     }
 

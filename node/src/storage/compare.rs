@@ -170,11 +170,22 @@ async fn ask_all(nodes: &[&(String, &dyn Answers)], request: BackupRequest) -> V
         let open = nodes.iter().zip(&mut parts).filter(|(_, part)| has(part, false));
         join_all(open.map(async |((_, answers), part)| {
             until_sealed(*answers, request, part.as_ref().map_or(0, |part| part.end)).await;
-            *part = ask(*answers, request).await;
+            *part = ask(*answers, request).await.and_then(comparable);
         }))
         .await;
     }
     parts
+}
+
+/// Refuses an intact last chunk that still lacks its footer: its hash differs from that of a sealed one, which is no
+/// damage.
+fn comparable(part: BackupPart) -> Result<BackupPart, ApiError> {
+    let is_intact = part.verified.as_ref().is_some_and(|verified| verified.damage.is_none());
+    if is_intact && !part.sealed && part.next.is_none() {
+        let message = "it has not sealed its last chunk yet; repeat the command after the next append";
+        return Err(ApiError::new(&codes::OVERLOADED, message));
+    }
+    Ok(part)
 }
 
 /// Waits until a node has sealed a chunk, whose frames end at `end`, but not for ever. Each request reads at most the
@@ -246,7 +257,7 @@ mod tests {
             let (n1, n2) = (Sealing(n1, AtomicUsize::new(0)), Sealing(n2, AtomicUsize::new(0)));
             let nodes: [(String, &dyn Answers); 2] = [("n1".into(), &n1), ("n2".into(), &n2)];
             let found = compare(&nodes, &mut |_| ()).await.unwrap();
-            assert_eq!(found.ok, is_equal, "{found:?}");
+            assert_eq!((found.ok, found.damage.len()), (is_equal, 0), "{found:?}");
         }
     }
 

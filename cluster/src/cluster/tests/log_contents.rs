@@ -177,3 +177,24 @@ async fn a_marker_is_refused_only_beyond_the_head_of_the_leader() {
         assert_eq!(error.refusal.as_deref(), Some(&expected), "{error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_chunk_that_is_applied_before_it_is_synced_is_sealed_without_another_entry() {
+    for slow in [1, 2] {
+        let cluster = TestCluster::bootstrapped(7, 3).await;
+        pass(Duration::from_secs(2)).await;
+        cluster.disks[&slow].set_sync_scheduler(Arc::new(|job| {
+            tokio::spawn(async move {
+                pass(Duration::from_millis(300)).await;
+                job();
+            });
+        }));
+        let mut filling = event(1);
+        filling.events[0].data = vec![7; CHUNK_BYTES_MIN as usize];
+        cluster.nodes[&1].append(&filling).await.unwrap();
+        pass(Duration::from_secs(3)).await;
+        for (nth, node) in &cluster.nodes {
+            assert!(node.journal.chunks().iter().all(|chunk| chunk.hash.is_some()), "n{nth}, with n{slow} slow");
+        }
+    }
+}
