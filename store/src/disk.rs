@@ -12,6 +12,7 @@ mod blocks;
 mod direct;
 mod file;
 mod job_queue;
+mod names;
 mod platform;
 
 #[cfg(any(test, feature = "testing"))]
@@ -23,6 +24,7 @@ mod memory;
 
 pub(crate) use blocks::BLOCK_BYTES;
 pub use file::FileDisk;
+pub use names::sync_name;
 
 #[cfg(any(test, feature = "testing"))]
 pub use self::{

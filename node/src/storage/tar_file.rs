@@ -29,7 +29,7 @@ use std::{
 
 use evener_store::{
     Disk, Done,
-    disk::{Op, Space},
+    disk::{Op, Space, sync_name},
 };
 use parking_lot::Mutex;
 use tar::{Archive, EntryType, Header};
@@ -93,8 +93,7 @@ impl TarFile {
         self.file.sync_all()?;
         check_new(&self.path).map_err(|error| io::Error::other(error.message))?;
         fs::rename(part(&self.path), &self.path)?;
-        let directory = self.path.parent().filter(|directory| !directory.as_os_str().is_empty());
-        File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+        sync_name(&self.path)
     }
 
     /// Deletes the incomplete file.

@@ -17,7 +17,7 @@ use std::{
 use bytes::Bytes;
 use rustix::{buffer::spare_capacity, fs::FlockOperation, io::Errno};
 
-use super::{Disk, Done, Op, Space, direct::DirectFile, job_queue::JobQueue, platform};
+use super::{Disk, Done, Op, Space, direct::DirectFile, job_queue::JobQueue, names::sync_name, platform};
 use crate::error::{Damage, OpenError};
 
 /// The longest read that allocates its memory before the length of the file is known.
@@ -86,9 +86,7 @@ impl FileDisk {
         for dir in Self::DIRECTORIES {
             directory.sync_dir(dir).map_err(failed("sync the data directory"))?;
         }
-        if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-            File::open(parent).and_then(|dir| dir.sync_all()).map_err(failed("sync the parent of"))?;
-        }
+        sync_name(&path).map_err(failed("sync the parent of"))?;
         let job_queue = JobQueue::start("evener-disk").map_err(failed("start the disk thread for"))?;
         Ok(Self { job_queue, directory })
     }

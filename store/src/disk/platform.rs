@@ -1,7 +1,7 @@
 //! Everything that the real disk uses of Linux alone, and a fallback for other Unix systems. The fallback is as
 //! durable, but slower. `cargo test -p evener-store --features portable` tests it on Linux.
 
-pub(super) use system::{LOST_BYTES, is_cached, open_direct, preallocate, prefetch};
+pub(super) use system::{LOST_BYTES, is_cached, open_direct, preallocate, prefetch, sync_file_system};
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod system {
@@ -27,6 +27,11 @@ mod system {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.set_len(len),
             result => Ok(result?),
         }
+    }
+
+    /// Syncs everything on the file system of a file.
+    pub(crate) fn sync_file_system(file: &File) -> io::Result<()> {
+        Ok(rustix::fs::syncfs(file)?)
     }
 
     /// Returns `false` if reading this byte is known to wait for the device.
@@ -56,6 +61,11 @@ mod system {
 
     pub(crate) fn preallocate(file: &File, len: u64) -> io::Result<()> {
         file.set_len(len)
+    }
+
+    pub(crate) fn sync_file_system(file: &File) -> io::Result<()> {
+        rustix::fs::sync();
+        file.sync_all()
     }
 
     pub(crate) fn is_cached(_: &File, _offset: u64) -> bool {

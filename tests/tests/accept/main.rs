@@ -15,6 +15,7 @@ mod contexts;
 mod contract;
 mod damage;
 mod demo;
+mod directories;
 mod edits;
 mod emit;
 mod exact;

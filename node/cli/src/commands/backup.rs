@@ -41,7 +41,7 @@ pub(super) struct Args {
     /// Make a new backup in a subdirectory of DIR, and delete all but the latest N backups of this cluster in DIR
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
-    /// Repeat the backup at this interval, such as 1h, until interrupted
+    /// Repeat the backup at this interval, such as 1h, until interrupted; a failed run does not end the schedule
     #[arg(long, value_name = "TIME", value_parser = measured_time)]
     schedule: Option<Duration>,
     #[command(flatten)]
@@ -64,17 +64,23 @@ impl Args {
     pub(super) fn run(self) -> Result<(), ApiError> {
         self.check_target()?;
         let Some(interval) = self.schedule else { return self.back_up() };
+        self.server.client()?;
+        let mut is_first = true;
         loop {
             let begun = Instant::now();
-            match self.back_up() {
+            let result = self.back_up();
+            let wait = interval.saturating_sub(begun.elapsed());
+            match result {
                 Ok(()) => {}
-                // The next one may succeed: a node may be restarting, or repairing its log.
-                Err(error) if error.may_repeat() || error.is(&codes::NO_SERVER) || error.is(&codes::UNREADABLE) => {
+                // Whoever has named the wrong directory is still there to correct it.
+                Err(error) if is_first && error.is(&codes::OTHER_BACKUP) => return Err(error),
+                Err(error) => {
                     print_error(&error);
+                    eprintln!("the next backup starts in {}s", wait.as_secs());
                 }
-                Err(error) => return Err(error),
             }
-            std::thread::sleep(interval.saturating_sub(begun.elapsed()));
+            is_first = false;
+            std::thread::sleep(wait);
         }
     }
 
