@@ -40,8 +40,8 @@ const STEP_BYTES: usize = 4 << 20;
 pub enum RestorePoint {
     /// The end of the copy.
     End,
-    /// The moment before the event at this position of the default context was stored.
-    Position(Position),
+    /// The moment before the event at this position of a context was stored.
+    Position(ContextId, Position),
     /// The moment after the last entry that was recorded at this time or before.
     Time(Timestamp),
 }
@@ -49,7 +49,7 @@ pub enum RestorePoint {
 /// The identity of the new cluster and of its first node, both chosen at random by the caller.
 #[derive(Clone, Copy, Debug)]
 pub struct NewCluster {
-    /// The id of the cluster.
+    /// The id of the cluster. If it is a UUID of version 7, epochs continue from its time.
     pub cluster: ClusterId,
     /// The incarnation of the node's directory.
     pub incarnation: Incarnation,
@@ -98,6 +98,9 @@ pub enum RestoreError {
     /// The cluster was created after the point to restore. Nothing was written.
     #[error("the cluster was created later")]
     BeforeCreation,
+    /// The position is of a context that does not exist or is a merged one. Nothing was written.
+    #[error("only these contexts have events of their own: {}", .0.join(", "))]
+    Context(Vec<String>),
 }
 
 impl From<io::Error> for RestoreError {
@@ -157,7 +160,7 @@ impl Cut {
             }
             let (outcomes, _) = replay.fork().apply_with_outcomes(frame)?;
             let keep = match to {
-                RestorePoint::Position(position) => outcomes.iter().position(|outcome| passes(outcome, position)),
+                RestorePoint::Position(_, position) => outcomes.iter().position(|outcome| passes(outcome, position)),
                 RestorePoint::End | RestorePoint::Time(_) => Some(0),
             };
             // Its events are refused or were stored before.
@@ -169,11 +172,18 @@ impl Cut {
             return Err(OpenError::Damaged(damaged.damage).into());
         }
         let state = replay.state();
-        let (head, recorded) = (state.head(ContextId::DEFAULT), state.recorded);
+        let context = if let RestorePoint::Position(context, _) = to { context } else { ContextId::DEFAULT };
+        let own = || state.contexts.iter().filter(|(_, known)| known.merges.is_empty());
+        let (head, recorded) = (state.head(context), state.recorded);
         match found {
             Some(_) if state.cluster == ClusterId::default() => Err(RestoreError::BeforeCreation),
             Some(cut) => Ok(cut),
-            None if [RestorePoint::Position(head), RestorePoint::Time(recorded)].contains(&to) => Ok(Self::default()),
+            None if own().all(|(id, _)| *id != context) => {
+                Err(RestoreError::Context(own().map(|(_, known)| known.name.clone()).collect()))
+            }
+            None if [RestorePoint::Position(context, head), RestorePoint::Time(recorded)].contains(&to) => {
+                Ok(Self::default())
+            }
             None => Err(RestoreError::AfterEnd { head, recorded }),
         }
     }
@@ -183,9 +193,9 @@ impl Cut {
 fn may_pass(replay: &Replay, frame: &Frame, to: RestorePoint) -> bool {
     match to {
         RestorePoint::End => false,
-        RestorePoint::Position(position) => {
-            let head = replay.state().head(ContextId::DEFAULT);
-            frame.context == ContextId::DEFAULT && head.0 + u64::from(frame.count) > position.0
+        RestorePoint::Position(context, position) => {
+            let head = replay.state().head(context);
+            frame.context == context && head.0 + u64::from(frame.count) > position.0
         }
         RestorePoint::Time(time) => {
             frame.kind == FrameKind::Commands && Payload::parse(&frame.payload).is_ok_and(|entry| entry.proposed > time)

@@ -10,9 +10,13 @@ use crate::{
     reason::Existing,
 };
 
-/// The number of epochs that a restore skips. After the backup the old cluster has issued more epochs, and databases
-/// that fence by them have kept the highest: the owners of this cluster must have higher ones. So many are not issued
-/// in decades, and a thousand restores in a row still leave epochs that every JSON reader represents exactly.
+/// The epochs that a cluster may issue per millisecond, on average, and still be fenced by a later restore.
+const EPOCHS_PER_MS: u64 = 1 << 10;
+
+/// The latest time that counts, in the year 2109: every JSON reader represents the epochs up to twice that exactly.
+const RESTORE_MS_MAX: u64 = 1 << 42;
+
+/// The number of epochs that a restore skips if it has no usable time. So many are not issued in decades.
 const SKIPPED_EPOCHS: u64 = 1 << 32;
 
 /// Maximum number of restores that are remembered. A database that was not used since an earlier one is not recognized.
@@ -30,7 +34,9 @@ impl State {
             self.restores.remove(0);
         }
         self.cluster = cluster;
-        self.issued.epoch = Epoch(self.issued.epoch.0.saturating_add(SKIPPED_EPOCHS));
+        let (last, by_time) = (self.issued.epoch, epoch_at_creation(cluster));
+        let skipped = Epoch(last.0.saturating_add(SKIPPED_EPOCHS));
+        self.issued.epoch = by_time.filter(|epoch| *epoch > last).unwrap_or(skipped);
         self.processors.values_mut().for_each(|processor| processor.replaces_rows = false);
         let active: Vec<NodeId> = self.sessions.keys().copied().collect();
         active.into_iter().for_each(|node| self.end_session(index, node));
@@ -44,8 +50,17 @@ impl State {
         // What they wait for concerns the old nodes.
         self.operations.iter_mut().for_each(|operation| operation.goal = None);
         // Every node of the cluster must be able to apply this entry.
-        self.level = self.level.max(FeatureLevel::VERSIONS);
+        self.level = self.level.max(by_time.map_or(FeatureLevel::VERSIONS, |_| FeatureLevel::DRAINS));
         self.mark_changed(index);
         Outcome::Done
     }
+}
+
+/// Returns the epoch for the time in a cluster's id, if that is a UUID of version 7. Earlier releases use version 4.
+///
+/// Databases that fence by epoch have kept the highest one of the old cluster, and of any cluster that was restored
+/// before this one. The backup knows neither, so only the time can order them.
+fn epoch_at_creation(cluster: ClusterId) -> Option<Epoch> {
+    let ms = cluster.0.as_u64_pair().0 >> 16;
+    (cluster.0.get_version_num() == 7 && ms <= RESTORE_MS_MAX).then(|| Epoch(ms * EPOCHS_PER_MS))
 }

@@ -1,6 +1,6 @@
 //! The environment of a node: its interfaces to the outside, and the configuration of its parts.
 
-use std::{collections::BTreeMap, io::ErrorKind, path::Path, sync::Arc};
+use std::{collections::BTreeMap, io::ErrorKind, sync::Arc};
 
 use evener_cluster::{
     Config,
@@ -17,7 +17,8 @@ use evener_store::{Disk, disk::FileDisk, error::OpenError};
 use uuid::Uuid;
 
 use crate::{
-    actors, codes, error::ApiError, exec, remote::RemotePrograms, settings::Settings, threads::Threads, webhook,
+    actors, codes, error::ApiError, exec, remote::RemotePrograms, settings::Settings, storage::is_unused,
+    threads::Threads, webhook,
 };
 
 /// The interfaces of a node to the outside (disk, network, clock) and its random seed.
@@ -37,12 +38,12 @@ impl Environment {
     /// none behind.
     pub(super) async fn of_machine(settings: &Settings, standalone: bool, threads: &Threads) -> Result<Self, ApiError> {
         // An existing node keeps its name.
-        if is_empty(&settings.data)
+        if is_unused(&settings.data)
             && let Err(error) = name::check(&settings.name)
         {
             return Err(ApiError::new(&codes::BAD_SETTING, format!("node.name is {:?}: it {error}", settings.name)));
         }
-        if !bootstraps(settings, standalone) && settings.join.is_empty() && is_empty(&settings.data) {
+        if !bootstraps(settings, standalone) && settings.join.is_empty() && is_unused(&settings.data) {
             let message = format!("{} holds no node", settings.data.display());
             return Err(ApiError::new(&codes::NOTHING_TO_START, message));
         }
@@ -63,11 +64,6 @@ impl Environment {
 /// Returns whether a new cluster is bootstrapped if the directory is empty.
 pub(super) fn bootstraps(settings: &Settings, standalone: bool) -> bool {
     settings.bootstrap || (standalone && settings.join.is_empty() && settings.cluster.is_none())
-}
-
-fn is_empty(data: &Path) -> bool {
-    std::fs::read_dir(data)
-        .map_or_else(|error| error.kind() == std::io::ErrorKind::NotFound, |mut entries| entries.next().is_none())
 }
 
 /// Returns the cluster's configuration for these settings.

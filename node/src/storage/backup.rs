@@ -5,7 +5,7 @@
 //! has; each file is synced and checked; then the manifest is replaced. So the directory always has the backup that its
 //! manifest describes. A backup into one file is written from its beginning, and gets its name at the end.
 
-use std::{collections::BTreeMap, fs, io, ops::Range, path::Path, time::Duration};
+use std::{collections::BTreeMap, io, ops::Range, path::Path, time::Duration};
 
 use evener_core::id::LogIndex;
 use evener_store::{
@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
+    directory::entries,
     manifest::{FileEntry, MANIFEST, Manifest, hex},
     not_read,
     tar_file::{TarFile, is_tar},
@@ -98,16 +99,7 @@ async fn backup_to_tar(answers: &dyn Answers, tar: TarFile, rate: u64) -> Result
 /// Checks that a directory is new, empty, or one that a backup has begun to fill.
 pub(super) fn check_target(directory: &Path) -> Result<(), ApiError> {
     let failed = |error| ApiError::new(&codes::FILE, format!("failed to read {}: {error}", directory.display()));
-    let mut names = Vec::new();
-    match fs::read_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(failed(error)),
-        Ok(entries) => {
-            for entry in entries {
-                names.push(entry.map_err(failed)?.file_name().to_string_lossy().into_owned());
-            }
-        }
-    }
+    let names = entries(directory).map_err(failed)?;
     let begun =
         |name: &String| name == "lock" || FileDisk::DIRECTORIES.contains(&name.as_str()) || name.starts_with(MANIFEST);
     let Some(other) = names.iter().find(|name| !begun(name)) else { return Ok(()) };

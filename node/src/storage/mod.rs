@@ -4,6 +4,7 @@
 mod accept_loss;
 mod backup;
 mod compare;
+mod directory;
 mod files;
 mod kept;
 mod manifest;
@@ -30,6 +31,7 @@ use tar_file::TarFile;
 pub use accept_loss::{AcceptedLoss, accept_loss};
 pub use backup::{BACKUP_RATE, Backup, backup};
 pub use compare::{Comparison, Difference, compare};
+pub use directory::is_unused;
 pub use evener_cluster::restore::{RestorePoint, RestoredProcessor};
 pub use kept::backup_and_keep;
 pub use report::{Damage, Positions, Report};

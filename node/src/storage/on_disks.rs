@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use evener_cluster::restore::{NewCluster, RestorePoint};
+use evener_core::time::Timestamp;
 use evener_store::Disk;
 
 use super::{
@@ -31,5 +32,5 @@ pub fn restore(source: &Arc<dyn Disk>, target: &Arc<dyn Disk>, new: NewCluster) 
     let missing = || ApiError::new(&codes::NO_BACKUP, format!("{} holds no backup", source.name()));
     let manifest = Manifest::read(&**source)?.ok_or_else(missing)?;
     check_backup(source, &manifest)?;
-    restore_as(source, &manifest, RestorePoint::End, new, target)
+    restore_as(source, &manifest, RestorePoint::End, Timestamp(0), new, target)
 }

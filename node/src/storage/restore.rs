@@ -1,6 +1,12 @@
 //! Makes a new cluster of a backup: its first node is started with the restored directory.
 
-use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::Path,
+    sync::Arc,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
 use evener_cluster::{
     restore::{self, NewCluster, RestoreError, RestorePoint, Restored, RestoredProcessor},
@@ -9,6 +15,7 @@ use evener_cluster::{
 use evener_core::{
     context,
     id::{ClusterId, ContextId, FeatureLevel, Incarnation},
+    time::Timestamp,
 };
 use evener_store::{
     Disk, FileDisk,
@@ -21,12 +28,13 @@ use uuid::Uuid;
 
 use super::{
     OpenBackup,
+    directory::entries,
     files::BackupFiles,
     kept::several_backups,
-    manifest::{FileEntry, Manifest, hex},
+    manifest::{FileEntry, MANIFEST, Manifest, hex},
     not_read, open_backup,
 };
-use crate::{codes, describe::time_text, engine::Cut, error::ApiError};
+use crate::{codes, describe::time_text, engine::Cut, error::ApiError, reset};
 
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -64,7 +72,20 @@ pub fn restore(backup: &Path, data: &Path, to: RestorePoint, paused: bool) -> Re
         None => open_node(backup)?,
     };
     let target: Arc<dyn Disk> = Arc::new(FileDisk::open(data).map_err(not_read)?);
-    restore_to(&source, &manifest, to, paused, &target)
+    restore_to(&source, &manifest, to, taken_by(backup, &manifest), paused, &target)
+}
+
+/// Returns the latest time at which a backup can have been taken. Its log only tells the time of the last entry, which
+/// may be much earlier in an idle cluster. A stopped node has no manifest, and is current.
+fn taken_by(backup: &Path, manifest: &Manifest) -> Timestamp {
+    let timestamp = |time: SystemTime| {
+        Timestamp(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX))
+    };
+    let written_last = if backup.is_file() { backup.to_owned() } else { backup.join(MANIFEST) };
+    let written = fs::metadata(written_last).and_then(|file| file.modified()).ok().map(timestamp);
+    // A manifest that was extracted from a tar file has the time of the last entry.
+    let recorded = manifest.cut.as_ref().and_then(|cut| reset::time(&cut.recorded).ok());
+    written.filter(|_| written > recorded).unwrap_or_else(|| timestamp(SystemTime::now()))
 }
 
 /// Opens the data directory of a stopped node as a backup with all of its log: what is left if a majority of the nodes
@@ -103,14 +124,7 @@ fn no_backup(directory: &Path) -> ApiError {
 /// Checks that a directory is empty, or does not exist. A refused restore may have left the files that it is locked by.
 fn check_empty(data: &Path) -> Result<(), ApiError> {
     let failed = |error| ApiError::new(&codes::FILE, format!("failed to read {}: {error}", data.display()));
-    let names = |directory: &Path| match fs::read_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(failed(error)),
-        Ok(entries) => {
-            let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
-            entries.map(name).collect::<io::Result<Vec<_>>>().map_err(failed)
-        }
-    };
+    let names = |directory: &Path| entries(directory).map_err(failed);
     let mut there = names(data)?;
     there.retain(|name| name != "lock" && !FileDisk::DIRECTORIES.contains(&name.as_str()));
     for directory in FileDisk::DIRECTORIES.iter().filter(|name| !name.is_empty()) {
@@ -145,16 +159,17 @@ pub(super) fn check_backup(source: &Arc<dyn Disk>, manifest: &Manifest) -> Resul
     Ok(())
 }
 
-/// Restores a verified backup.
+/// Restores a verified backup, which has everything that was recorded until `taken`.
 pub(super) fn restore_to(
     source: &Arc<dyn Disk>,
     manifest: &Manifest,
     to: RestorePoint,
+    taken: Timestamp,
     paused: bool,
     target: &Arc<dyn Disk>,
 ) -> Result<Restore, ApiError> {
-    let new = NewCluster { cluster: ClusterId(Uuid::new_v4()), incarnation: Incarnation(Uuid::new_v4()), paused };
-    restore_as(source, manifest, to, new, target)
+    let new = NewCluster { cluster: ClusterId(Uuid::now_v7()), incarnation: Incarnation(Uuid::new_v4()), paused };
+    restore_as(source, manifest, to, taken, new, target)
 }
 
 /// Restores a verified backup as the cluster with these ids.
@@ -162,11 +177,16 @@ pub(super) fn restore_as(
     source: &Arc<dyn Disk>,
     manifest: &Manifest,
     to: RestorePoint,
+    taken: Timestamp,
     new: NewCluster,
     target: &Arc<dyn Disk>,
 ) -> Result<Restore, ApiError> {
     let files = BackupFiles::new(source.clone(), manifest);
-    let restored = restore::restore(&files, manifest.chunk_bytes, to, target, new);
+    let up_to = |to| restore::restore(&files, manifest.chunk_bytes, to, target, new);
+    let restored = match (up_to(to), to) {
+        (Err(RestoreError::AfterEnd { .. }), RestorePoint::Time(time)) if time <= taken => up_to(RestorePoint::End),
+        (restored, _) => restored,
+    };
     let Restored { last, recorded, heads, processors } = restored.map_err(|error| match error {
         RestoreError::Open(error) => {
             let hint = "empty the directory, and restore again; no node starts with an incomplete one";
@@ -176,6 +196,10 @@ pub(super) fn restore_as(
             let end = time_text(recorded);
             let message = format!("the backup in {} ends at position {head} and {end}", source.name());
             ApiError::new(&codes::USAGE, message).hint("name an earlier point, or leave it out; nothing was restored")
+        }
+        error @ RestoreError::Context(_) => {
+            ApiError::new(&codes::UNKNOWN_CONTEXT, format!("in the backup in {}, {error}", source.name()))
+                .hint("name one of them with --context, or use --to-time; nothing was restored")
         }
         RestoreError::BeforeCreation => {
             let message = format!("the cluster of the backup in {} was created later", source.name());

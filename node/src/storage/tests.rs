@@ -14,7 +14,8 @@ use std::{
 use evener_cluster::{sim_wire, transport::PausableClock, verify::verify_directory};
 use evener_core::{
     event::{DataKind, Event},
-    id::Position,
+    id::{ContextId, Position},
+    time::Timestamp,
 };
 use evener_store::{
     Disk,
@@ -215,7 +216,9 @@ async fn a_backup_and_a_data_directory_count_the_events_of_all_contexts_of_users
     node.context("orders").append_raw([event(2), event(3)]).await.unwrap();
     node.context("all").merge(["orders", "default"]).await.unwrap();
     node.backup(&backup).await.unwrap();
-    let earlier = restore(&backup, &home.path().join("earlier"), RestorePoint::Position(Position(0)), false).unwrap();
+    let earlier =
+        restore(&backup, &home.path().join("earlier"), RestorePoint::Position(ContextId::DEFAULT, Position(0)), false)
+            .unwrap();
     assert_eq!(earlier.left_out, [("all".into(), 3), ("default".into(), 1), ("orders".into(), 2)].into());
     restore(&backup, &restored, RestorePoint::End, false).unwrap();
     assert_eq!(verify(&restored).unwrap().node, None, "it has no name before its start");
@@ -356,7 +359,7 @@ fn restored(backup: &MemoryDisk, to: RestorePoint) -> Result<(Restore, MemoryDis
     let source: Arc<dyn Disk> = Arc::new(backup.clone());
     let (manifest, data) = (Manifest::read(&*source)?.expect("it is a backup"), MemoryDisk::new());
     let target: Arc<dyn Disk> = Arc::new(data.clone());
-    restore_to(&source, &manifest, to, false, &target).map(|done| (done, data))
+    restore_to(&source, &manifest, to, Timestamp(0), false, &target).map(|done| (done, data))
 }
 
 #[tokio::test]
@@ -376,12 +379,12 @@ async fn a_log_is_restored_up_to_any_position_or_time() {
     };
     for position in 0..=10 {
         let head = if (7..10).contains(&position) { 7 } else { position };
-        check(RestorePoint::Position(Position(position)), head);
+        check(RestorePoint::Position(ContextId::DEFAULT, Position(position)), head);
     }
     check(RestorePoint::End, 10);
     check(RestorePoint::Time(crate::reset::time(&full.cut.recorded).unwrap()), 10);
     let refused = |to| restored(&target, to).err().expect("the backup does not have it").message;
-    assert!(refused(RestorePoint::Position(Position(11))).contains("ends at position 10"));
+    assert!(refused(RestorePoint::Position(ContextId::DEFAULT, Position(11))).contains("ends at position 10"));
     let time = |text| RestorePoint::Time(crate::reset::time(text).unwrap());
     assert!(refused(time("9999-01-01T00:00:00Z")).contains("ends at position 10"));
     assert!(refused(time("1999-01-01T00:00:00Z")).contains("was created later"));

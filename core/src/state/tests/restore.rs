@@ -57,6 +57,26 @@ fn a_restored_cluster_has_no_nodes_and_gives_higher_epochs_than_the_old_one_ever
     assert!(lowest > last, "databases that know epoch {last} accept {lowest}");
 }
 
+#[test]
+fn epochs_rise_with_each_restore_whichever_backup_it_uses() {
+    const NOW_MS: u64 = 1_800_000_000_000;
+    let restore = |backup: &State, ms| {
+        let mut log = Log { state: backup.clone(), index: 100 };
+        log.apply(Command::Restore(ClusterId(uuid::Builder::from_unix_timestamp_millis(ms, &[0; 10]).into_uuid())));
+        log.state
+    };
+    let mut states = alloc::vec![Log::of(1).state];
+    for (backup, second) in [0, 0, 2, 2, 0, 3].into_iter().zip(0..) {
+        let restored = restore(&states[backup], NOW_MS + second * 1_000);
+        assert!(restored.issued.epoch.0 > states.last().unwrap().issued.epoch.0 + 1_000_000);
+        states.push(restored);
+    }
+    for wrong_clock in [0, 1 << 42, (1 << 48) - 1] {
+        let epoch = restore(&states[1], wrong_clock).issued.epoch.0;
+        assert!((states[1].issued.epoch.0 + (1 << 32)..1 << 53).contains(&epoch), "{epoch}");
+    }
+}
+
 /// Claims all events in a database with one row, which a cluster has written, and with a record of each event before it.
 /// Returns the position of the next event to handle, and the number of records that are deleted.
 fn next_event(state: &State, cluster: u128, epoch: Epoch, next: u64) -> Result<(u64, usize), ClaimError> {

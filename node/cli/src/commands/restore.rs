@@ -2,10 +2,13 @@
 
 use std::path::PathBuf;
 
-use evener_core::id::Position;
+use evener_core::{
+    context,
+    id::{ContextId, Position},
+};
 
 use super::{
-    args::number,
+    args::{name, number},
     backup::stored_events,
     output::{Format, count, some},
 };
@@ -33,6 +36,9 @@ pub(super) struct Args {
     /// left out, too
     #[arg(long, value_name = "POSITION", value_parser = number::<u64>, conflicts_with = "to_time")]
     to_position: Option<u64>,
+    /// Context that --to-position refers to; all contexts are restored to that moment [default: default]
+    #[arg(long, value_name = "NAME", value_parser = name(), requires = "to_position", conflicts_with = "to_time")]
+    context: Option<String>,
     /// Restore what was recorded up to this time, such as 2026-01-31T08:00:00Z
     #[arg(long, value_name = "TIME")]
     to_time: Option<String>,
@@ -47,8 +53,9 @@ pub(super) struct Args {
 impl Args {
     /// Restores the backup, and prints the next step.
     pub(super) fn run(self) -> Result<(), ApiError> {
+        let context = self.context.as_deref().map_or(ContextId::DEFAULT, context::of);
         let to = match (self.to_position, self.to_time) {
-            (Some(position), _) => RestorePoint::Position(Position(position)),
+            (Some(position), _) => RestorePoint::Position(context, Position(position)),
             (None, Some(time)) => RestorePoint::Time(reset::time(&time)?),
             (None, None) => RestorePoint::End,
         };
