@@ -11,6 +11,7 @@ use crate::{
     codes,
     engine::{Read, Verb},
     error::ApiError,
+    history::History,
     http::grpc::connection::{CallError, Connection, PageStream},
 };
 
@@ -45,10 +46,11 @@ impl Client {
         server: &str,
         until: Option<Instant>,
         read: &Read,
+        history: History,
         is_tail: bool,
     ) -> Result<(Connection, PageStream), ApiError> {
         let mut connection = self.connection(server, until).await?;
-        let begun = timeout(ATTEMPT_TIMEOUT, connection.read(read, is_tail));
+        let begun = timeout(ATTEMPT_TIMEOUT, connection.read(read, history, is_tail));
         let pages = self.call_begun(server, self.answer_until(server, until, Verb::Read, begun).await).await?;
         self.servers.mark_answered(server);
         Ok((connection, pages))

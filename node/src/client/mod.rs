@@ -4,6 +4,7 @@
 //! It tries the next server when one fails, follows leader hints, and repeats requests whose outcome is
 //! *unknown* with the same ids, so that its caller sees an error only when it has to decide something.
 
+mod address;
 mod liveness;
 mod not_evener;
 mod pool;
@@ -40,6 +41,7 @@ use crate::{
     wire::{Call, decode, read_answer},
 };
 
+pub use address::without_secrets;
 pub use batch_queue::{BATCH_APPENDS, BATCH_BYTES, BATCHES_IN_FLIGHT};
 pub use reading::{Line, Reading};
 
@@ -201,7 +203,7 @@ impl Client {
     }
 
     async fn why_not_ready(&self, server: &str) -> Option<String> {
-        Some(match self.http.get(format!("{server}/readyz")).timeout(CHECK_AFTER).send().await {
+        Some(match self.http.get(self.servers.with_credentials(server) + "/readyz").timeout(CHECK_AFTER).send().await {
             Ok(answer) if answer.status().is_success() => return None,
             Ok(answer) if answer.status() == StatusCode::SERVICE_UNAVAILABLE => {
                 format!("{server}: {}", answer.text().await.unwrap_or_default().trim())
@@ -243,7 +245,7 @@ impl Client {
     ) -> Result<reqwest::Response, ApiError> {
         let row = verb.entry();
         let method = row.method.parse().expect("the table has valid methods");
-        let mut request = self.http.request(method, format!("{server}{}", call.target(verb)));
+        let mut request = self.http.request(method, self.servers.with_credentials(server) + &call.target(verb));
         if row.method != "GET" {
             request = request.header("content-type", "application/json").body(call.body.clone());
         }

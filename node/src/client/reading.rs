@@ -15,6 +15,7 @@ use crate::{
     engine::{Page, Read, Verb},
     error::ApiError,
     event::PackedEvents,
+    history::History,
     http::grpc::connection::{Connection, PageStream},
     wire::snapshot,
 };
@@ -40,6 +41,7 @@ pub struct Reading {
     client: Client,
     read: Read,
     tail: bool,
+    history: History,
     /// The server that is read from.
     server: String,
     stream: Option<(Connection, PageStream)>,
@@ -53,7 +55,20 @@ pub struct Reading {
 impl Reading {
     pub(super) fn new(client: Client, read: Read, tail: bool) -> Self {
         let server = client.servers.current();
-        Self { client, read, tail, server, stream: None, retries: None, is_finished: false, lines: VecDeque::new() }
+        let (history, lines) = (History::EMPTY, VecDeque::new());
+        Self { client, read, tail, history, server, stream: None, retries: None, is_finished: false, lines }
+    }
+
+    /// Makes it fail unless the cluster continues the history of an earlier read.
+    #[must_use]
+    pub fn in_history(self, history: History) -> Self {
+        Self { history, ..self }
+    }
+
+    /// Returns the history that the positions so far belong to.
+    #[must_use]
+    pub const fn history(&self) -> History {
+        self.history
     }
 
     /// Returns the next line; `None` after the last of a read. A tail has no last line.
@@ -111,7 +126,7 @@ impl Reading {
 
     /// Returns the next page of the open stream; `None` if it has ended.
     async fn next_page(&mut self) -> Result<Option<Page<PackedEvents>>, ApiError> {
-        let Self { client, read, tail, server, stream, retries, .. } = self;
+        let Self { client, read, tail, history, server, stream, retries, .. } = self;
         if *tail && (read.backwards || read.until.is_some() || read.snapshot.is_some()) {
             let why = "a tail has no `until` and no `snapshot`, and is not `backwards`: read the events instead";
             return Err(ApiError::new(&codes::BAD_QUERY, why));
@@ -125,7 +140,7 @@ impl Reading {
             Some(open) => open,
             None => {
                 *server = client.servers.current();
-                stream.insert(Box::pin(client.read_from(server, until, read, *tail)).await?)
+                stream.insert(Box::pin(client.read_from(server, until, read, *history, *tail)).await?)
             }
         };
         let page = timeout(ATTEMPT_TIMEOUT, pages.next());
@@ -133,6 +148,7 @@ impl Reading {
             Some(_) => client.answer_until(server, until, Verb::Read, page).await,
             None => client.answer_of(server, if *tail { TAIL_CHECK_AFTER } else { CHECK_AFTER }, page).await,
         };
+        *history = pages.history;
         client.result_of(server, Verb::Read, waited)
     }
 

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::address::without_secrets;
 use crate::{codes, error::ApiError};
 
 /// Servers of one cluster. A clone is the same list.
@@ -20,7 +21,10 @@ struct List {
 
 #[derive(Debug)]
 struct Server {
+    /// Its URL without credentials, which messages may show.
     url: String,
+    /// Its URL as it was given. A proxy in front of it may need the credentials.
+    given: String,
     /// When it last left a request without an answer.
     unresponsive_since: Option<Instant>,
 }
@@ -34,10 +38,16 @@ const SKIP_TIME: Duration = Duration::from_secs(10);
 impl Servers {
     /// Reads `URL[,URL…]`; `host:port` is short for `http://host:port`.
     pub(super) fn parse(urls: &str) -> Result<Self, ApiError> {
-        let urls = urls.split(',').map(str::trim).filter(|url| !url.is_empty());
-        let servers: Vec<Server> = urls
-            .map(|url| Ok(Server { url: server(url)?, unresponsive_since: None }))
-            .collect::<Result<_, ApiError>>()?;
+        let each = urls.split(',').map(str::trim).filter(|url| !url.is_empty());
+        let servers: Result<Vec<_>, _> = each.map(|url| server(url).map(Server::new)).collect();
+        // The error quotes a part of the list, which may be a part of a password.
+        let servers = servers.map_err(|error| match without_secrets(urls) {
+            shown if shown == urls || !error.is(&codes::USAGE) => error,
+            shown => invalid(&format!(
+                "'{shown}' (shown without credentials and parameters) is not a server: expected a form like \
+                 http://127.0.0.1:4750"
+            )),
+        })?;
         if servers.is_empty() {
             return Err(invalid("no server is specified"));
         }
@@ -48,6 +58,11 @@ impl Servers {
     pub(super) fn current(&self) -> String {
         let list = self.0.lock();
         list.servers[list.current].url.clone()
+    }
+
+    /// Returns the URL of a server for an HTTP request.
+    pub(super) fn with_credentials(&self, url: &str) -> String {
+        self.0.lock().servers.iter().find(|server| server.url == url).map_or(url, |server| &server.given).to_owned()
     }
 
     /// Returns all servers.
@@ -87,7 +102,7 @@ impl Servers {
             Some(place) if list.servers[place].is_skipped() => {}
             Some(place) => return list.current = place,
             None if list.servers.len() < SERVERS_MAX => {
-                list.servers.push(Server { url: leader, unresponsive_since: None });
+                list.servers.push(Server::new(leader));
                 return list.current = list.servers.len() - 1;
             }
             None => {}
@@ -140,6 +155,11 @@ impl List {
 }
 
 impl Server {
+    fn new(given: String) -> Self {
+        let url = given.rsplit_once('@').map_or_else(|| given.clone(), |(_, host)| format!("http://{host}"));
+        Self { url, given, unresponsive_since: None }
+    }
+
     fn is_skipped(&self) -> bool {
         self.unresponsive_since.is_some_and(|unresponsive_since| unresponsive_since.elapsed() < SKIP_TIME)
     }
@@ -222,6 +242,12 @@ mod tests {
         assert_eq!(servers.current(), B);
         servers.advance(B);
         assert_eq!(servers.current(), A);
+    }
+
+    #[test]
+    fn credentials_are_sent_but_not_shown() {
+        let servers = Servers::parse("me:secret@a:1").unwrap();
+        assert_eq!([servers.current(), servers.with_credentials(A)], [A, "http://me:secret@a:1"]);
     }
 
     #[test]

@@ -80,6 +80,10 @@ impl Answers for EngineCell {
         self.engine().map_or(Ok(()), Answers::check_follows_log)
     }
 
+    fn has_histories(&self) -> bool {
+        self.engine().is_some_and(Answers::has_histories)
+    }
+
     fn limits(&self) -> Limits {
         self.engine().map_or(Limits::DEFAULT, Answers::limits)
     }

@@ -9,7 +9,7 @@ use evener_cluster::SearchPhase;
 use evener_core::{
     command::RefusalReason,
     criteria::Criteria,
-    id::{ContextId, Position},
+    id::{ContextId, FeatureLevel, Position},
     limits::Measured,
     reason::NotFound,
     time::Timestamp,
@@ -128,6 +128,11 @@ pub(super) fn check_follows_log(engine: &Engine) -> Result<(), ApiError> {
     let Some(missing) = missing.filter(|missing| missing.since.elapsed() >= TAIL_WAIT) else { return Ok(()) };
     let message = format!("this node gets no new events: {}", leader::missing(&engine.cluster().state(), &missing));
     Err(ApiError::new(&codes::NO_LEADER, message).hint("continue on another node; see `evener cluster status`"))
+}
+
+/// Returns whether all members can check the history of a reader.
+pub(super) fn has_histories(engine: &Engine) -> bool {
+    engine.cluster().state().level >= FeatureLevel::DRAINS
 }
 
 /// Returns whether a tail has reached the requested end.

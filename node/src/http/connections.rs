@@ -27,8 +27,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{body::overloaded, refused};
-use crate::metrics::Metrics;
+use super::{body::overloaded, event_source, refused};
+use crate::{engine::Verb, metrics::Metrics};
 use deadline::WriteDeadline;
 use requests::Requests;
 
@@ -195,7 +195,9 @@ fn reserved(router: &Router, connections_max: usize) -> Router {
         let mut response: Response = if HEALTH_PATHS.contains(&request.uri().path()) {
             next.run(request).await
         } else {
-            refused(request.headers(), &overloaded(format!("{connections_max} connections are already open")))
+            let error = overloaded(format!("{connections_max} connections are already open"));
+            let answer = if request.uri().path() == Verb::Tail.entry().path { event_source::failed } else { refused };
+            answer(request.headers(), &error)
         };
         response.headers_mut().insert("connection", HeaderValue::from_static("close"));
         response

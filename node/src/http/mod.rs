@@ -6,6 +6,7 @@
 mod answer;
 mod body;
 mod connections;
+mod event_source;
 mod forms;
 pub(crate) mod grpc;
 mod health;
@@ -163,8 +164,11 @@ async fn answered(
     call.body = if verb == Verb::Append { binding::append(&parts.headers, held.bytes)? } else { held.bytes };
     match verb {
         Verb::AppendMany => stream::append_many(&api, &parts.headers, &call).await,
-        Verb::Read | Verb::ReadBy => stream::read(&api, call.parse(verb)?).await,
-        Verb::Tail => stream::tail(&api, call.parse(verb)?, &parts.headers).await,
+        Verb::Read | Verb::ReadBy => stream::read(&api, verb, &call).await,
+        Verb::Tail => {
+            let begun = stream::tail(&api, &call, &parts.headers).await;
+            Ok(begun.unwrap_or_else(|error| event_source::failed(&parts.headers, &error)))
+        }
         Verb::ClusterStatus => {
             call.parse(verb)?;
             Ok(axum::Json(api.answers.cluster_report().await?).into_response())

@@ -111,6 +111,7 @@ fn query(verb: Verb) -> &'static [(&'static str, &'static str)] {
             ("snapshot", "string"),
             ("backwards", "boolean"),
             ("consistency", "string"),
+            ("history", "string"),
         ],
         Verb::Tail => &[
             ("context", "string"),
@@ -121,6 +122,7 @@ fn query(verb: Verb) -> &'static [(&'static str, &'static str)] {
             ("types", "list"),
             ("tags", "list"),
             ("stream", "string"),
+            ("history", "string"),
         ],
         Verb::Tracked => &[("context", "string")],
         Verb::DeadLetters => &[("sequence", "string")],
@@ -218,6 +220,7 @@ fn schemas() -> Value {
             "limit": {"type": "integer"}, "criteria": refer("Criteria"), "stream": {"type": "string"},
             "snapshot": {"type": "string", "description": "Begin with the newest snapshot of the stream that has this \
                 name, and return only the events after it."},
+            "history": {"type": "string", "description": "`0`, or the `history` of the read that this one resumes."},
             "backwards": {"type": "boolean"}, "consistency": {"enum": ["linearizable", "local"]}}},
         "Snapshot": {"type": "object", "required": ["stream", "name", "position"], "additionalProperties": false,
             "properties": {"context": {"type": "string"}, "stream": {"type": "string"},
@@ -232,7 +235,7 @@ fn schemas() -> Value {
                 "position": {"type": "integer"}, "revision": {"type": "integer"}, "data": {},
                 "data_base64": {"type": "string"}}}}},
         "End": {"type": "object", "required": ["next", "marker"], "properties": {
-            "next": {"type": "integer"}, "marker": {"type": "integer"}}},
+            "next": {"type": "integer"}, "marker": {"type": "integer"}, "history": {"type": "string"}}},
         "BackupRequest": {"type": "object", "additionalProperties": false, "properties": {
             "last": {"type": "integer", "description": "The last entry of the backup; without it a backup begins."},
             "chunk": {"type": "integer", "description": "The first entry of the chunk; without it the first chunk."},

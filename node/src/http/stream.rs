@@ -17,14 +17,19 @@ use tokio::time::timeout;
 use super::{
     SharedApi,
     answer::typed,
-    forms::{EVENTS, Form, LINES, NDJSON},
+    event_source::{ENDED, LAST_EVENT_ID},
+    forms::{EVENTS, EVENTS_WITH_HISTORY, Form, LINES, NDJSON},
     pages::{Pages, Wait, Written, odd},
 };
 use crate::{
     codes,
-    engine::{Page, Request},
+    engine::{Page, Request, Verb},
     error::ApiError,
-    wire::{Call, append, appended_line, binding, query},
+    history::History,
+    wire::{
+        Call, append, appended_line, binding, query,
+        read::{history_of_body, history_of_query},
+    },
 };
 
 /// Size of a piece that is passed to a connection.
@@ -51,9 +56,10 @@ pub(super) async fn append_many(api: &SharedApi, headers: &HeaderMap, call: &Cal
 }
 
 /// Streams the events of a read; the last page has the position to continue from. An error ends the stream.
-pub(super) async fn read(api: &SharedApi, request: Request) -> Result<Response, ApiError> {
-    let Request::Read(read) = request else { return Err(odd()) };
-    let (mut pages, form) = (Pages::of_read(api, read)?, &LINES);
+pub(super) async fn read(api: &SharedApi, verb: Verb, call: &Call) -> Result<Response, ApiError> {
+    let Request::Read(read) = call.parse(verb)? else { return Err(odd()) };
+    let history = if verb == Verb::Read { history_of_query(&call.query)? } else { history_of_body(&call.body)? };
+    let (mut pages, form) = (Pages::of_read(api, read)?.in_history(history), &LINES);
     // The first page is fetched before the answer begins, so that its error has its own status.
     let (page, last) = next(&mut pages, Wait::Not, form).await?;
     let rest = stream::unfold((!last).then_some(pages), move |pages| async move {
@@ -68,16 +74,22 @@ pub(super) async fn read(api: &SharedApi, request: Request) -> Result<Response, 
 }
 
 /// Streams events as they arrive.
-pub(super) async fn tail(api: &SharedApi, request: Request, headers: &HeaderMap) -> Result<Response, ApiError> {
-    let Request::Tail(mut read) = request else { return Err(odd()) };
+pub(super) async fn tail(api: &SharedApi, call: &Call, headers: &HeaderMap) -> Result<Response, ApiError> {
+    let Request::Tail(mut read) = call.parse(Verb::Tail)? else { return Err(odd()) };
     if read.backwards {
         return Err(query::bad("backwards", "is not supported when following new events"));
     }
     if read.snapshot.is_some() {
         return Err(query::bad("snapshot", "is not supported when following new events"));
     }
-    read.from = last_event_id(headers)?.unwrap_or(read.from);
-    let (mut pages, form) = (Pages::of_tail(api, read)?, &EVENTS);
+    let mut history = history_of_query(&call.query)?;
+    let form = if history.is_some() { &EVENTS_WITH_HISTORY } else { &EVENTS };
+    if let Some((next, seen)) = last_event_id(headers)? {
+        // A tail may begin beyond the head, but it advances only over events that exist.
+        let length = (next > read.from).then_some(History::of_length(next));
+        (read.from, history) = (next, seen.or(history.filter(|given| given.has_hash())).or(length));
+    }
+    let mut pages = Pages::of_tail(api, read)?.in_history(Some(history.unwrap_or_default()));
     // Existing events are sent at once; the answer begins even if there are none.
     let (page, last) = next(&mut pages, Wait::Not, form).await?;
     let rest = stream::unfold((!last).then(|| step(pages, form)), move |step_under_way| async move {
@@ -95,14 +107,17 @@ pub(super) async fn tail(api: &SharedApi, request: Request, headers: &HeaderMap)
     Ok(response)
 }
 
-/// Returns the position that a reader of server-sent events continues from; `None` if it begins. An invalid one is
-/// refused: to begin elsewhere would repeat or omit events.
-fn last_event_id(headers: &HeaderMap) -> Result<Option<Position>, ApiError> {
-    let Some(id) = headers.get("last-event-id") else { return Ok(None) };
-    let position = id.to_str().ok().and_then(|id| id.parse().ok());
-    position.map(|position| Some(Position(position))).ok_or_else(|| {
+/// Returns the position and the history that a reader of server-sent events continues from; `None` if it begins. An
+/// invalid id is refused: to begin elsewhere would repeat or omit events.
+fn last_event_id(headers: &HeaderMap) -> Result<Option<(Position, Option<History>)>, ApiError> {
+    let Some(id) = headers.get(LAST_EVENT_ID).filter(|id| id.as_bytes() != [ENDED as u8]) else { return Ok(None) };
+    let parse = |id: &str| match id.split_once('@') {
+        Some((next, history)) => Some((Position(next.parse().ok()?), Some(history.parse().ok()?))),
+        None => Some((Position(id.parse().ok()?), None)),
+    };
+    id.to_str().ok().and_then(|id| parse(id.trim_end_matches(ENDED))).map(Some).ok_or_else(|| {
         let id = String::from_utf8_lossy(id.as_bytes());
-        let message = format!("the header 'Last-Event-ID' is '{id}': it must be a non-negative integer");
+        let message = format!("the header 'Last-Event-ID' is '{id}': it must be an id or a non-negative integer");
         ApiError::new(&codes::BAD_QUERY, message)
             .hint("send the `id` of the last server-sent event, or omit the header and set the parameter `from`")
     })
@@ -122,8 +137,8 @@ type Step = Result<(Bytes, bool), ApiError>;
 
 /// Returns the next page as it is sent. It counts until the last part of it is read.
 async fn next(pages: &mut Pages, wait: Wait, form: &Form) -> Step {
-    let write = |page, last| {
-        let page = (form.page)(Page::unpack(page)?, last);
+    let write = |page, last, history| {
+        let page = (form.page)(Page::unpack(page)?, last, history);
         let bytes = page.len();
         Ok((page, bytes))
     };
@@ -154,9 +169,9 @@ mod tests {
             last_event_id(&[("last-event-id".parse().unwrap(), id)].into_iter().collect())
         };
         assert_eq!(last_event_id(&HeaderMap::new()).unwrap(), None);
-        assert_eq!(read(b"0").unwrap(), Some(Position(0)));
-        assert_eq!(read(b"18446744073709551615").unwrap(), Some(Position(u64::MAX)));
-        for id in [&b"abc"[..], b"-1", b"1.5", b"7 8", b"0x7", b"", b"18446744073709551616", b"\xff"] {
+        assert_eq!(read(b"0").unwrap(), Some((Position(0), None)));
+        assert_eq!(read(b"18446744073709551615").unwrap(), Some((Position(u64::MAX), None)));
+        for id in [&b"abc"[..], b"-1", b"1.5", b"7 8", b"0x7", b"7@", b"@7", b"", b"18446744073709551616", b"\xff"] {
             let error = read(id).unwrap_err();
             assert_eq!((error.code.as_ref(), error.status()), ("EV0101", 400), "{error}");
             let names_header = error.message.contains("'Last-Event-ID'");

@@ -1,10 +1,6 @@
-//! Reading stored events and following new ones.
+//! Reading stored events.
 
-use std::{
-    collections::VecDeque,
-    future::IntoFuture,
-    time::{Duration, SystemTime},
-};
+use std::{future::IntoFuture, time::SystemTime};
 
 use evener_core::{
     criteria::Criteria,
@@ -21,14 +17,10 @@ use crate::{
     client,
     engine::{Consistency, Page, PageSize, Read, Reply, Request},
     error::ApiError,
-    event::{PackedEvents, Stored},
+    event::PackedEvents,
     handler::ContextRef,
+    history::History,
 };
-
-/// The most events that a client reads at once.
-const PAGE_EVENTS: usize = 512;
-/// The delay before the next request if a server answers immediately without events.
-const POLL_DELAY: Duration = Duration::from_millis(100);
 
 /// A task that fetches a page.
 type PageTask = AbortOnDropHandle<Result<Page<PackedEvents>, ApiError>>;
@@ -38,6 +30,8 @@ type PageTask = AbortOnDropHandle<Result<Page<PackedEvents>, ApiError>>;
 pub struct Reading {
     node: Node,
     read: Read,
+    /// The history of the pages so far, if it is tracked.
+    history: Option<History>,
     /// The answer of a remote server, once it has begun.
     remote: Option<client::Reading>,
     /// The marker of the first page, if it reads backwards.
@@ -54,6 +48,7 @@ impl Reading {
         Self {
             node,
             read: Read { criteria, ..Read::default() },
+            history: None,
             remote: None,
             marker: None,
             ahead: None,
@@ -122,6 +117,20 @@ impl Reading {
         self.in_context(name.id_and_name().0)
     }
 
+    /// Fails with [`HISTORY_CHANGED`](crate::codes::HISTORY_CHANGED) unless the store continues this history of an
+    /// earlier read. Pass [`History::EMPTY`] on the first read.
+    pub fn in_history(mut self, history: History) -> Self {
+        self.history = Some(history);
+        self
+    }
+
+    /// Returns the history that the pages so far belong to. Call [`in_history`](Self::in_history) before the first
+    /// page, or it may remain empty.
+    #[must_use]
+    pub fn history(&self) -> History {
+        self.remote.as_ref().map(client::Reading::history).or(self.history).unwrap_or_default()
+    }
+
     pub(super) fn in_context(mut self, context: ContextId) -> Self {
         self.read.context = context;
         self
@@ -166,14 +175,18 @@ impl Reading {
             return Ok(None);
         }
         if let Some(client) = &self.node.0.client {
-            let remote = self.remote.get_or_insert_with(|| client.read(self.read.clone()));
-            return remote.page().await;
+            let read = || client.read(self.read.clone()).in_history(self.history.unwrap_or_default());
+            return self.remote.get_or_insert_with(read).page().await;
         }
         let ahead = self.ahead.take().filter(|((read, of), _)| (read, *of) == (&self.read, size));
         let mut page = match OptionFuture::from(ahead.map(|(_, task)| task)).await {
             Some(Ok(page)) => page?,
             Some(Err(_)) | None => self.fetch(size).await?,
         };
+        let is_last = page.end || self.read.limit == Some(page.events.len() as u64);
+        if let Some(history) = self.history.or_else(|| initial_history(&self.node).filter(|_| !is_last)) {
+            self.history = Some(continued(&self.node, history, self.read.context, page.to).await?);
+        }
         let Read { from, to, limit, backwards, consistency, continues, snapshot, .. } = &mut self.read;
         // The first page is linearizable; the others continue in its view.
         (*consistency, *continues, *snapshot) = (Consistency::Local, true, None);
@@ -219,7 +232,23 @@ impl IntoFuture for Reading {
     }
 }
 
-async fn page(node: &Node, request: Request) -> Result<Page, ApiError> {
+/// Returns the history that a reader begins with if its store can be replaced between two pages. That of an embedded
+/// node cannot.
+pub(super) fn initial_history(node: &Node) -> Option<History> {
+    (node.0.running.is_none() && node.0.answers.has_histories()).then_some(History::EMPTY)
+}
+
+/// Checks a history after a page was read, and extends it to `end`.
+pub(super) fn continued(
+    node: &Node,
+    history: History,
+    context: ContextId,
+    end: Position,
+) -> BoxFuture<'_, Result<History, ApiError>> {
+    Box::pin(history.continued(end, context, move |read| page(node, Request::Read(read))))
+}
+
+pub(super) async fn page(node: &Node, request: Request) -> Result<Page, ApiError> {
     match node.ask(request).await? {
         Reply::Page(page) => Ok(page),
         _ => Err(unexpected_reply()),
@@ -244,80 +273,4 @@ pub(crate) async fn limited_page(node: &Node, read: Read, limit: u64) -> Result<
     let page = page(node, Request::Read(read)).await?;
     let continues = if backwards { page.next > from } else { page.next < to };
     Ok(Page { to, end: !continues || page.events.is_empty(), ..page })
-}
-
-/// Follows new events.
-#[must_use = "nothing is followed until `next` is called"]
-pub struct Tail {
-    node: Node,
-    read: Read,
-    ready: VecDeque<Stored>,
-    /// The answer of a remote server, which sends events as they arrive.
-    remote: Option<client::Reading>,
-}
-
-impl Tail {
-    pub(super) fn new(node: Node, from: Position) -> Self {
-        Self {
-            node,
-            read: Read { from, limit: Some(PAGE_EVENTS as u64), ..Read::default() },
-            ready: VecDeque::new(),
-            remote: None,
-        }
-    }
-
-    /// Restricts it to matching events.
-    pub fn matching(mut self, criteria: Criteria) -> Self {
-        self.read.criteria = criteria;
-        self
-    }
-
-    /// Restricts it to this stream.
-    pub fn stream(mut self, stream: impl Into<String>) -> Self {
-        self.read.stream = Some(stream.into());
-        self
-    }
-
-    /// Sets the context to read: `default` if none is set.
-    pub fn context(mut self, name: impl ContextRef) -> Self {
-        self.read.context = name.id_and_name().0;
-        self
-    }
-
-    /// Returns the position that the tail has reached: no further event before it matches. The position also advances
-    /// while [`next`](Self::next) waits, so that a program can store it from time to time, and resume there.
-    #[must_use]
-    pub fn position(&self) -> Position {
-        self.ready.front().map_or(self.read.from, |stored| stored.position)
-    }
-
-    /// Waits for the next event and returns it.
-    ///
-    /// # Errors
-    /// If the node cannot answer. The next call continues after the last returned event.
-    pub async fn next(&mut self) -> Result<Stored, ApiError> {
-        loop {
-            if let Some(stored) = self.ready.pop_front() {
-                return Ok(stored);
-            }
-            let page = self.next_page().await?;
-            self.read.from = page.next.max(self.read.from);
-            self.read.continues = true;
-            self.ready.extend(page.events);
-        }
-    }
-
-    async fn next_page(&mut self) -> Result<Page, ApiError> {
-        if let Some(client) = &self.node.0.client {
-            let read = || client.tail(Read { limit: None, ..self.read.clone() });
-            let page = self.remote.get_or_insert_with(read).page().await?;
-            // The server has passed this page, so it has to be asked for again.
-            return page.expect("a tail without a limit has no end").unpack().inspect_err(|_| self.remote = None);
-        }
-        let page = page(&self.node, Request::Tail(self.read.clone())).await?;
-        if page.events.is_empty() && page.end {
-            tokio::time::sleep(POLL_DELAY).await;
-        }
-        Ok(page)
-    }
 }

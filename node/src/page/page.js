@@ -223,8 +223,14 @@ function show(live) {
   const { status, cluster, processors, dead_letters: letters, history } = live;
   owners = new Map(cluster.members.map((member, n) => [member.name, n]));
   const now = performance.now();
+  if (last && last.cluster !== cluster.cluster) {
+    // The position in an open dialog may now be that of another event.
+    $('letter').close();
+    $('replaced').hidden = false;
+    last = undefined;
+  }
   if (last) text($('rate'), number(Math.max(0, Math.round((status.head - last.head) * 1000 / (now - last.now)))));
-  last = { head: status.head, now };
+  last = { head: status.head, now, cluster: cluster.cluster };
   text($('head'), number(status.head));
   text($('leader'), cluster.leader ?? 'none');
   $('leader').className = cluster.leader ? '' : 'bad';
@@ -251,18 +257,28 @@ function showConnection(word, className, trouble) {
   text($('trouble'), trouble);
 }
 
+const RECONNECT_MS = 2000;
+
+function connect() {
+  const source = new EventSource('/page/live');
+  source.onmessage = (message) => {
+    const live = JSON.parse(message.data);
+    show(live);
+    if (live.cluster.trouble) showConnection('no leader', 'off', '');
+    else showConnection('live', 'on', '');
+  };
+  source.addEventListener('trouble', (message) => showConnection('not ready', 'off', message.data));
+  source.onerror = () => {
+    showConnection('no connection', 'off',
+      `${location.host} does not answer; retrying. The values below, if any, are the last ones received.`);
+    // The browser gives up after an error status, as from an overloaded node or a proxy.
+    if (source.readyState === EventSource.CLOSED) setTimeout(connect, RECONNECT_MS);
+  };
+}
+
 connectDialog();
 if ($('first').textContent) {
   show(JSON.parse($('first').textContent));
   showConnection('connecting', '', '');
 }
-const source = new EventSource('/page/live');
-source.onmessage = (message) => {
-  const live = JSON.parse(message.data);
-  show(live);
-  if (live.cluster.trouble) showConnection('no leader', 'off', '');
-  else showConnection('live', 'on', '');
-};
-source.addEventListener('trouble', (message) => showConnection('not ready', 'off', message.data));
-source.onerror = () => showConnection('no connection', 'off',
-  `${location.host} does not answer; retrying. The values below, if any, are the last ones received.`);
+connect();

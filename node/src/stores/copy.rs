@@ -1,7 +1,7 @@
 //! Copies events from one store to another.
 
 use evener_core::{
-    append::Request,
+    append::{Appended, Request},
     id::{ContextId, Position},
     tracking::Tracking,
 };
@@ -12,6 +12,7 @@ use crate::{
     engine::{Consistency, Read},
     error::ApiError,
     event::Stored,
+    history::History,
 };
 
 /// Events per append.
@@ -36,19 +37,33 @@ pub struct Copied {
 /// positions and the times at which they were recorded are those of the other store.
 ///
 /// # Errors
-/// If a store cannot answer, or the other store has an event with the same id and different content. What was copied
-/// until then stays.
-pub async fn copy(from: &dyn EventStore, mut read: Read, to: &dyn EventStore) -> Result<Copied, ApiError> {
+/// If a store cannot answer or loses events meanwhile, or the other store has an event with the same id and different
+/// content. What was copied until then stays.
+pub async fn copy(from: &dyn EventStore, read: Read, to: &dyn EventStore) -> Result<Copied, ApiError> {
+    copy_in_history(from, read, History::EMPTY, to, |_, _| {}).await
+}
+
+/// Does what [`copy`] does if the source continues `history`, and calls `progress` after each page.
+pub async fn copy_in_history(
+    from: &dyn EventStore,
+    mut read: Read,
+    mut history: History,
+    to: &dyn EventStore,
+    mut progress: impl FnMut(Copied, History) + Send,
+) -> Result<Copied, ApiError> {
+    let mut destination = Destination::new(to, read.context);
     let mut copied = Copied { next: read.from, ..Copied::default() };
     (read.backwards, read.snapshot) = (false, None);
     let mut left = read.limit.unwrap_or(u64::MAX);
     while left > 0 {
         read.limit = Some(left.min(EVENTS_MAX));
-        let page = from.read(read.clone()).await.map_err(|error| error.doing("failed to read the events to copy"))?;
+        let page = from.read(read.clone()).await.map_err(unread)?;
+        history = history.continued(page.to, read.context, |read| from.read(read)).await.map_err(unread)?;
         let read_events = page.events.len() as u64;
-        copied.new += store_all(to, read.context, page.events, None).await?;
+        copied.new += destination.store(page.events, None).await?;
         copied.events += read_events;
         copied.next = page.next;
+        progress(copied, history);
         if page.end {
             break;
         }
@@ -59,13 +74,66 @@ pub async fn copy(from: &dyn EventStore, mut read: Read, to: &dyn EventStore) ->
     Ok(copied)
 }
 
-/// Stores events in appends of a bounded size; returns how many were new. `record` makes the position of the source
-/// that an append records, from the position of its last event.
-pub(super) async fn store_all(
+/// Describes an error of the source.
+pub(super) fn unread(error: ApiError) -> ApiError {
+    with_hint(error.doing("failed to read the events to copy"))
+}
+
+fn unstored(error: ApiError) -> ApiError {
+    with_hint(error.doing("failed to store the copied events"))
+}
+
+/// Says how a copy recovers from a changed history.
+pub(super) fn with_hint(error: ApiError) -> ApiError {
+    let hint = "a store was restored or replaced: copy again from the beginning (to follow, use a new name); events \
+                that the destination already has are kept, and not stored twice";
+    if error.is(&codes::HISTORY_CHANGED) { error.hint(hint) } else { error }
+}
+
+/// Makes the position of the source that an append records, from the position of its last event.
+type Record<'r> = Option<&'r (dyn Fn(Position) -> Tracking + Sync)>;
+
+/// A context that events are copied to. If it lost some of them, to continue would leave a gap.
+pub(super) struct Destination<'s> {
+    store: &'s dyn EventStore,
+    context: ContextId,
+    history: History,
+}
+
+impl<'s> Destination<'s> {
+    pub(super) const fn new(store: &'s dyn EventStore, context: ContextId) -> Self {
+        Self { store, context, history: History::EMPTY }
+    }
+
+    /// Checks that it has kept its events, and notes those that it has now.
+    pub(super) async fn observe(&mut self) -> Result<(), ApiError> {
+        let Self { store, context, history } = *self;
+        let head = store.head(context).await.map_err(unstored)?;
+        self.history = history.continued(head, context, |read| store.read(read)).await.map_err(unstored)?;
+        Ok(())
+    }
+
+    /// Stores events; returns how many were new.
+    pub(super) async fn store(&mut self, events: Vec<Stored>, record: Record<'_>) -> Result<u64, ApiError> {
+        let Self { store, context, history } = *self;
+        if events.is_empty() {
+            return Ok(0);
+        }
+        if record.is_some() {
+            // A position that is recorded after a gap would hide the gap from a restarted copy.
+            history.check(context, |read| store.read(read)).await.map_err(unstored)?;
+        }
+        let new = store_all(store, context, events, record).await?;
+        self.observe().await.map(|()| new)
+    }
+}
+
+/// Stores events in appends of a bounded size; returns how many were new.
+async fn store_all(
     to: &dyn EventStore,
     context: ContextId,
     events: Vec<Stored>,
-    record: Option<&(dyn Fn(Position) -> Tracking + Sync)>,
+    record: Record<'_>,
 ) -> Result<u64, ApiError> {
     let (mut new, mut batch, mut bytes, mut last) = (0, Vec::new(), 0, Position(0));
     let request = |events: Vec<RawEvent>, last| {
@@ -83,18 +151,26 @@ pub(super) async fn store_all(
     Ok(new + store(to, request(batch, last)).await?)
 }
 
-/// Returns whether a store has this event; `None` if it would not keep it. The request is an append with a position
-/// that is recorded already: it succeeds only as the repetition of an earlier one, or if a filter leaves nothing of it.
-pub(super) async fn is_copied(
+/// What became of an event in the destination.
+pub(super) enum Presence {
+    At(Position),
+    Missing,
+    Filtered,
+}
+
+/// Looks for an event in a store. The request is an append with a position that is recorded already: it succeeds only
+/// as the repetition of an earlier one, or if a filter leaves nothing of it.
+pub(super) async fn presence(
     to: &dyn EventStore,
     context: ContextId,
     event: RawEvent,
     recorded: Tracking,
-) -> Result<Option<bool>, ApiError> {
+) -> Result<Presence, ApiError> {
     let request = Request { context, events: vec![event], tracking: Some(recorded), ..Request::default() };
     match to.append(cloudevent::prepared(request)?).await {
-        Ok(appended) => Ok(appended.repeated.then_some(true)),
-        Err(error) if error.is(&codes::TRACKED) => Ok(Some(false)),
+        Ok(Appended { first, repeated: true, .. }) => Ok(Presence::At(first)),
+        Ok(_) => Ok(Presence::Filtered),
+        Err(error) if error.is(&codes::TRACKED) => Ok(Presence::Missing),
         Err(error) => Err(error),
     }
 }
@@ -114,7 +190,7 @@ async fn store(to: &dyn EventStore, request: Request) -> Result<u64, ApiError> {
             request.events.retain(|event| !known.iter().any(|stored| stored.is(event)));
         }
         if request.events.len() == before {
-            return Err(error.doing("failed to store the copied events"));
+            return Err(unstored(error));
         }
     }
     Ok(0)

@@ -11,7 +11,7 @@ use std::{
 use evener_core::{hash::xxh64, id::Position, tracking::Tracking};
 use futures::{
     FutureExt,
-    future::{pending, select_all},
+    future::{pending, select_all, try_join_all},
 };
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
@@ -20,13 +20,14 @@ use tokio::{
 
 use super::{
     EventStore,
-    copy::{EVENTS_MAX, is_copied, store_all},
+    copy::{Destination, EVENTS_MAX, Presence, presence, unread, with_hint},
 };
 use crate::{
     codes,
     engine::Read,
     error::{ApiError, Class},
     event::Stored,
+    history::History,
 };
 
 /// The wait after an error that may be temporary.
@@ -37,6 +38,8 @@ const POLL_DELAY: Duration = Duration::from_millis(100);
 const PAGES_MAX: usize = 64;
 /// Bytes of the events in these pages, unless a single page has more.
 const WAITING_BYTES_MAX: usize = 16 << 20;
+/// The difference between the clocks of two stores up to which a restarted copy compares at most one batch of events.
+const CLOCK_SKEW_MS: u64 = 2_000;
 
 /// Events of one source.
 struct Page {
@@ -70,7 +73,7 @@ struct Page {
 ///
 /// # Errors
 /// If an event cannot be stored, for example because one with the same id has different content; or if the name was
-/// used for another store.
+/// used for another store, or either store has lost events, as by a restore from an older backup.
 pub async fn follow(
     from: &dyn EventStore,
     read: Read,
@@ -139,10 +142,15 @@ pub async fn follow_all(
         let (senders, queues): (Vec<_>, Vec<_>) = sources.iter().map(|_| mpsc::channel(PAGES_MAX)).unzip();
         let reading = sources.iter().zip(senders).map(|(source, pages)| source.read_into(to, pages).boxed());
         let queues = queues.into_iter().map(|pages| Queue { pages, page: None }).collect();
+        let to = sources.iter().map(|source| Destination::new(to, source.read.context)).collect();
         let mut merge = Merge { sources, queues, to, taken: (0, Vec::new()) };
-        let error = tokio::select! {
-            (error, ..) = select_all(reading) => error,
-            error = merge.run(patience, &order) => error,
+        // The destination is observed before its recorded positions are read, so that it cannot lose them unnoticed.
+        let error = match try_join_all(merge.to.iter_mut().map(Destination::observe)).await {
+            Ok(_) => tokio::select! {
+                (error, ..) = select_all(reading) => error,
+                error = merge.run(patience, &order) => error,
+            },
+            Err(error) => error,
         };
         // Another program has copied these events, or the outcome of an append is unknown: what is recorded is true.
         if !error.is(&codes::TRACKED) {
@@ -178,7 +186,7 @@ impl Source<'_> {
     /// Reads the events that are not copied yet, and then each new one. Returns only an error.
     async fn read_into(&self, to: &dyn EventStore, pages: mpsc::Sender<Page>) -> ApiError {
         let room = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
-        let begun = loop {
+        let (begun, mut history) = loop {
             match self.begin(to).await {
                 Ok(begun) => break begun,
                 Err(error) if is_temporary(&error) => self.wait_after(&error).await,
@@ -188,13 +196,13 @@ impl Source<'_> {
         let mut read =
             Read { from: begun, backwards: false, snapshot: None, limit: Some(EVENTS_MAX), ..self.read.clone() };
         loop {
-            let page = match self.store.tail(read.clone()).await {
+            let page = match self.next_page(&read, &mut history).await {
                 Ok(page) => page,
                 Err(error) if is_temporary(&error) => {
                     self.wait_after(&error).await;
                     continue;
                 }
-                Err(error) => return error.doing("failed to read the events to copy"),
+                Err(error) => return unread(error),
             };
             (read.from, read.continues) = (page.next, true);
             if page.events.is_empty() {
@@ -213,6 +221,12 @@ impl Source<'_> {
         }
     }
 
+    async fn next_page(&self, read: &Read, history: &mut History) -> Result<super::Page, ApiError> {
+        let page = self.store.tail(read.clone()).await?;
+        *history = history.continued(page.to, read.context, |read| self.store.read(read)).await?;
+        Ok(page)
+    }
+
     /// Waits before the source is tried again. The others continue meanwhile.
     async fn wait_after(&self, error: &ApiError) {
         tracing::warn!(source = self.name, %error, "failed to read the events to copy; retrying");
@@ -221,20 +235,31 @@ impl Source<'_> {
 
     /// Returns whether `to` has the events before a recorded position. That is recorded with a batch that ends with the
     /// event before it, and of which a filter has kept at least one.
+    ///
+    /// The last event is proof enough, unless the source has recorded it later than `to`. Then the source may have lost
+    /// it and got it again, behind events that were never copied. Clocks only decide how far back those are looked for.
     async fn was_copied_up_to(&self, to: &dyn EventStore, recorded: Tracking) -> Result<bool, ApiError> {
         let end = Position(recorded.position);
-        let (from, limit) = (Position(0), Some(EVENTS_MAX));
-        let mut read = Read { from, to: Some(end), backwards: true, snapshot: None, limit, ..self.read.clone() };
-        let mut seen = 0;
-        while seen < EVENTS_MAX {
+        let (context, limit) = (self.read.context, Some(EVENTS_MAX));
+        let mut read = Read { to: Some(end), backwards: true, snapshot: None, limit, ..self.read.clone() };
+        let (mut seen, mut has_any) = (0, false);
+        while seen < EVENTS_MAX || has_any {
             let page = self.store.read(read.clone()).await?;
             if seen == 0 && page.events.first().is_none_or(|last| last.position.next() != end) {
                 return Ok(false);
             }
             for stored in page.events {
                 seen += 1;
-                if let Some(is_copied) = is_copied(to, read.context, stored.event, recorded.clone()).await? {
-                    return Ok(is_copied);
+                let from = match presence(to, context, stored.event, recorded.clone()).await? {
+                    Presence::At(position) => position,
+                    Presence::Missing => return Ok(false),
+                    Presence::Filtered => continue,
+                };
+                has_any = true;
+                let copy = to.read(Read { context, from, to: Some(from.next()), ..Read::default() }).await?.events;
+                let skew = if seen < EVENTS_MAX { 0 } else { CLOCK_SKEW_MS };
+                if copy.first().is_some_and(|copy| stored.recorded.0 <= copy.recorded.0 + skew) {
+                    return Ok(true);
                 }
             }
             if page.end {
@@ -242,25 +267,25 @@ impl Source<'_> {
             }
             (read.to, read.continues) = (Some(page.next), true);
         }
-        Ok(false)
+        Ok(has_any)
     }
 
-    /// Returns the first position that is not copied yet. Fails if the recorded one is of another store: events would
-    /// be omitted.
-    async fn begin(&self, to: &dyn EventStore) -> Result<Position, ApiError> {
+    /// Returns the first position that is not copied yet, and its history. Fails if the recorded position is of another
+    /// history: events would be omitted.
+    async fn begin(&self, to: &dyn EventStore) -> Result<(Position, History), ApiError> {
         let Read { context, from, .. } = self.read;
         let source = recorded_name(&self.name, &self.read);
-        let Some(recorded) = to.tracked(context, source.clone()).await? else { return Ok(from) };
+        let Some(recorded) = to.tracked(context, source.clone()).await? else { return Ok((from, History::EMPTY)) };
         let tracking = Tracking { source, position: recorded };
-        let problem = match self.store.head(context).await? {
+        let head = self.store.head(context).await?;
+        let history = History::EMPTY.extended(head, context, |read| self.store.read(read)).await.map_err(unread)?;
+        let problem = match head {
             head if head.0 < recorded => format!("but this store has only {head} events"),
-            _ if self.was_copied_up_to(to, tracking).await? => return Ok(Position(recorded)),
-            _ => "but the event before it in this store is not in the other one".to_owned(),
+            _ if self.was_copied_up_to(to, tracking).await? => return Ok((Position(recorded), history)),
+            _ => "but an event before it in this store is not in the other one".to_owned(),
         };
         let message = format!("{:?} was copied up to position {recorded}, {problem}", self.name);
-        let hint = "another store was copied under this name, or this one was restored from an older backup: use a new \
-                    name";
-        Err(ApiError::new(&codes::INVALID_APPEND, message).hint(hint))
+        Err(with_hint(ApiError::new(&codes::HISTORY_CHANGED, message)))
     }
 }
 
@@ -275,7 +300,8 @@ struct Queue {
 struct Merge<'s> {
     sources: &'s [Source<'s>],
     queues: Vec<Queue>,
-    to: &'s dyn EventStore,
+    /// The destination of each source.
+    to: Vec<Destination<'s>>,
     /// Events that were taken and are not stored yet, with the index of their source.
     taken: (usize, Vec<Stored>),
 }
@@ -336,10 +362,7 @@ impl Merge<'_> {
         let name = recorded_name(&source.name, &source.read);
         let record = |position: Position| Tracking { source: name.clone(), position: position.next().0 };
         let events = std::mem::take(&mut self.taken.1);
-        if events.is_empty() {
-            return Ok(());
-        }
-        store_all(self.to, source.read.context, events, Some(&record)).await.map(drop)
+        self.to[self.taken.0].store(events, Some(&record)).await.map(drop)
     }
 
     /// Waits for the next page of a source without events, at most until then.

@@ -60,4 +60,8 @@ impl<S: EventStore + 'static> Answers for StoreAnswers<S> {
             }
         })
     }
+
+    fn has_histories(&self) -> bool {
+        true
+    }
 }

@@ -14,6 +14,7 @@ use crate::{
     describe::time_text,
     engine::{Consistency, Read},
     error::ApiError,
+    history::History,
     reset::time,
 };
 
@@ -38,6 +39,8 @@ struct Body {
     snapshot: Option<String>,
     backwards: bool,
     consistency: Consistency,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<String>,
 }
 
 /// Parses a time in the format of RFC 3339.
@@ -71,8 +74,23 @@ pub fn from_query(text: &str) -> Result<Read, ApiError> {
         consistency,
         continues: false,
     };
+    history_in(&mut query)?;
     query.finish()?;
     Ok(read)
+}
+
+/// Returns the history in the query of a read or a tail.
+pub(crate) fn history_of_query(text: &str) -> Result<Option<History>, ApiError> {
+    history_in(&mut Query::parse(text)?)
+}
+
+/// Returns the history in the body of a read.
+pub(crate) fn history_of_body(body: &[u8]) -> Result<Option<History>, ApiError> {
+    super::json::<Body>(body)?.history.as_deref().map(str::parse).transpose()
+}
+
+fn history_in(query: &mut Query) -> Result<Option<History>, ApiError> {
+    query.text("history")?.as_deref().map(str::parse).transpose()
 }
 
 /// Encodes a read as a query, which can express only one item of criteria.
@@ -155,6 +173,7 @@ pub fn to_body(read: &Read) -> Vec<u8> {
         snapshot: read.snapshot.clone(),
         backwards: read.backwards,
         consistency: read.consistency,
+        history: None,
     };
     serde_json::to_vec(&body).expect("a read is plain values")
 }

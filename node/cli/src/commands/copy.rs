@@ -9,16 +9,17 @@ use std::{
 use super::{
     args::{ReadArgs, duration},
     block_on,
+    left_out::{note_left_out, note_only_default},
     output::{count, some},
 };
 use evener::{
-    ContextId, Node, codes,
+    ContextId, Node,
+    client::{Client, without_secrets},
+    codes,
     error::ApiError,
-    stores::{Copied, EventStore, InContext, Read, Source, copy, follow_all, recorded_name},
+    stores::{Copied, EventStore, InContext, Source, copy_in_history, follow_all, recorded_name},
 };
 
-/// Events that are copied before the progress may be printed.
-const PART_EVENTS: u64 = 10_000;
 /// The time between two lines about the progress.
 const PROGRESS_WAIT: Duration = Duration::from_secs(5);
 
@@ -51,7 +52,7 @@ pub(super) struct Args {
     /// different name for each source and context. If only some events are selected, a hash of the selection is added
     /// to the name, so that a different selection starts from the beginning. `evener tracking NAME` shows the position;
     /// it takes the context of the destination as --context.
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["to", "limit"])]
+    #[arg(long, value_name = "NAME", value_parser = copy_name, conflicts_with_all = ["to", "limit", "history"])]
     follow: Option<String>,
     /// Also follow another store, under its own name (repeatable)
     ///
@@ -71,6 +72,7 @@ impl Args {
     /// Copies the events, and reports how many.
     pub(super) fn run(self) -> Result<(), ApiError> {
         let read = self.read_args.read()?;
+        let mut history = self.read_args.history.unwrap_or_default();
         let copied = block_on(async {
             let (source, mut destination) = (open(&self.source).await?, open(&self.destination).await?);
             if let Some(context) = &self.into {
@@ -82,8 +84,9 @@ impl Args {
                     eprintln!(
                         "copying the events of {}, and each new one, until interrupted; the position is recorded as \
                          {recorded}",
-                        self.source
+                        without_secrets(&self.source)
                     );
+                    self.note_left_out().await;
                     let mut stores = vec![(name, source.clone())];
                     for (name, url) in &self.others {
                         stores.push((name, open(url).await?));
@@ -101,7 +104,19 @@ impl Args {
                         never = report(&*source, &*destination, context, &recorded) => match never {},
                     }
                 }
-                None => copy_in_parts(&*source, read, &*destination).await,
+                None => {
+                    let (begun, mut shown) = (history, Instant::now());
+                    let progress = |Copied { events, next, .. }, seen| {
+                        history = seen;
+                        if shown.elapsed() > PROGRESS_WAIT {
+                            shown = Instant::now();
+                            eprintln!("{} copied; --history {seen} --from {next} continues", some(events, "event"));
+                        }
+                    };
+                    let copied = copy_in_history(&*source, read, begun, &*destination, progress).await?;
+                    self.note_left_out().await;
+                    Ok(copied)
+                }
             }
         });
         // The hints of these codes are about --server, which this command does not have.
@@ -117,9 +132,28 @@ impl Args {
         })?;
         let (events, next) = (some(copied.events, "event"), copied.next);
         let (new, known) = (count(copied.new), count(copied.events - copied.new));
-        eprintln!("{events} read: {new} new, {known} already present; --from {next} continues");
+        eprintln!("{events} read: {new} new, {known} already present; --history {history} --from {next} continues");
         Ok(())
     }
+
+    async fn note_left_out(&self) {
+        for url in self.others.iter().map(|(_, url)| url).chain([&self.source]) {
+            match Client::connect(url) {
+                Ok(cluster) => note_left_out(&cluster, &self.read_args).await,
+                // A database has no list of contexts.
+                Err(_) if self.read_args.context.is_none() => note_only_default(),
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+/// Parses the name of a copy, which the destination stores for all time.
+fn copy_name(text: &str) -> Result<String, String> {
+    if text.contains("://") && without_secrets(text) != text {
+        return Err("the name is stored in the destination, so it cannot be a URL with credentials".to_owned());
+    }
+    Ok(text.to_owned())
 }
 
 fn named_store(text: &str) -> Result<(String, String), String> {
@@ -151,25 +185,6 @@ async fn report(from: &dyn EventStore, to: &dyn EventStore, context: ContextId, 
         if let Some(position) = recorded.filter(|_| recorded != shown) {
             eprintln!("copied up to position {}", count(position));
             shown = recorded;
-        }
-    }
-}
-
-/// Copies events, and prints how far it has come from time to time.
-async fn copy_in_parts(from: &dyn EventStore, read: Read, to: &dyn EventStore) -> Result<Copied, ApiError> {
-    let (mut all, mut shown) = (Copied { next: read.from, ..Copied::default() }, Instant::now());
-    let mut left = read.limit.unwrap_or(u64::MAX);
-    loop {
-        let limit = left.min(PART_EVENTS);
-        let part = copy(from, Read { from: all.next, limit: Some(limit), ..read.clone() }, to).await?;
-        all = Copied { events: all.events + part.events, new: all.new + part.new, next: part.next };
-        left -= part.events;
-        if part.events < limit || left == 0 {
-            return Ok(all);
-        }
-        if shown.elapsed() > PROGRESS_WAIT {
-            shown = Instant::now();
-            eprintln!("{} copied; --from {} continues", some(all.events, "event"), all.next);
         }
     }
 }

@@ -11,6 +11,7 @@ use super::{
     Server,
     args::ReadArgs,
     block_on,
+    left_out::note_left_out,
     output::{count, say_json},
 };
 use evener::{client::Line, codes, error::ApiError};
@@ -30,7 +31,9 @@ pub(super) struct Args {
 impl Args {
     /// Exports the events.
     pub(super) fn run(self) -> Result<(), ApiError> {
-        let mut reading = self.server.client()?.read(self.read_args.read()?);
+        let client = self.server.client()?;
+        let mut reading = client.read(self.read_args.read()?).in_history(self.read_args.history.unwrap_or_default());
+        let mut continues = None;
         let mut out = self.file.as_deref().map(create).transpose()?;
         let events = block_on(async {
             let mut events = 0;
@@ -38,7 +41,8 @@ impl Args {
                 let json = match line {
                     Line::Event(_, json) => json,
                     Line::Snapshot(..) => continue,
-                    Line::Progress { marker, .. } => {
+                    Line::Progress { next, marker } => {
+                        continues = self.read_args.history.map(|_| (next, reading.history()));
                         self.read_args.note_beyond_head(marker);
                         continue;
                     }
@@ -49,6 +53,7 @@ impl Args {
                     None => say_json(&json)?,
                 }
             }
+            note_left_out(&client, &self.read_args).await;
             Ok::<u64, ApiError>(events)
         })?;
         if let (Some(file), Some(path)) = (out, &self.file) {
@@ -57,6 +62,9 @@ impl Args {
             file.persist_noclobber(path).map_err(|error| not_created(path, &error.error))?;
         }
         eprintln!("{} events exported", count(events));
+        if let Some((next, history)) = continues {
+            eprintln!("--history {history} --from {next} continues");
+        }
         Ok(())
     }
 }

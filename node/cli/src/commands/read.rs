@@ -10,10 +10,11 @@ use super::{
     Format, Server,
     args::{ReadArgs, name},
     block_on,
+    left_out::note_left_out,
     output::{columns, maybe, say, say_json},
 };
 use crate::text::truncate;
-use evener::{client::Line, codes, error::ApiError, printable::printable};
+use evener::{History, client::Line, codes, error::ApiError, printable::printable};
 
 /// Read events
 ///
@@ -29,6 +30,8 @@ pub(super) struct Args {
     #[arg(long)]
     backwards: bool,
     /// Print a trailer {"next":P,"marker":M}: the next position, and the marker for `evener append --marker`
+    ///
+    /// With --history, it also has the history for the next read.
     #[arg(long)]
     trailer: bool,
     #[command(flatten)]
@@ -40,7 +43,8 @@ impl Args {
     pub(super) fn run(self) -> Result<(), ApiError> {
         let mut read = self.read_args.read()?;
         (read.backwards, read.snapshot) = (self.backwards, self.snapshot);
-        let mut reading = self.server.client()?.read(read);
+        let client = self.server.client()?;
+        let mut reading = client.read(read).in_history(self.read_args.history.unwrap_or_default());
         let (mut show, mut is_explained) = (Show::new(&self.server), false);
         block_on(async {
             while let Some(line) = reading.next().await.map_err(|error| error.doing("failed to read events"))? {
@@ -50,7 +54,7 @@ impl Args {
                     Line::Event(_, json) => show.event(&json)?,
                     Line::Progress { next, marker } => {
                         if self.trailer {
-                            show.trailer(next, marker)?;
+                            show.trailer(next, marker, self.read_args.history.map(|_| reading.history()))?;
                         }
                         is_explained |= self.read_args.note_beyond_head(marker);
                     }
@@ -59,6 +63,10 @@ impl Args {
             if !is_explained {
                 // On stderr: a name may be misspelt.
                 eprintln!("no event matches");
+            }
+            // A stream belongs to one context.
+            if !is_explained || self.read_args.stream.is_none() {
+                note_left_out(&client, &self.read_args).await;
             }
             show.end()
         })
@@ -97,10 +105,12 @@ impl Show {
     }
 
     /// Shows the trailer of the read.
-    fn trailer(&mut self, next: Position, marker: Position) -> Result<(), ApiError> {
-        match self.format {
-            Format::Table => say(&format!("next {next}, marker {marker}\n")),
-            _ => self.line(&format!("{{\"next\":{next},\"marker\":{marker}}}")),
+    fn trailer(&mut self, next: Position, marker: Position, history: Option<History>) -> Result<(), ApiError> {
+        match (self.format, history) {
+            (Format::Table, None) => say(&format!("next {next}, marker {marker}\n")),
+            (Format::Table, Some(history)) => say(&format!("next {next}, marker {marker}, history {history}\n")),
+            (_, None) => self.line(&format!(r#"{{"next":{next},"marker":{marker}}}"#)),
+            (_, Some(history)) => self.line(&format!(r#"{{"next":{next},"marker":{marker},"history":"{history}"}}"#)),
         }
     }
 

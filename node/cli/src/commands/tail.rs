@@ -9,6 +9,7 @@ use super::{
     Server,
     args::{ReadArgs, ServerArgs, duration},
     block_on,
+    left_out::note_left_out,
     read::Show,
 };
 use evener::{client::Line, codes, engine::Consistency, error::ApiError};
@@ -45,8 +46,9 @@ impl Args {
                 (None, None) => head,
             };
             self.read_args.note_beyond_head(head);
+            note_left_out(&client, &self.read_args).await;
             let end = read.to;
-            let mut tail = client.tail(read);
+            let mut tail = client.tail(read).in_history(self.read_args.history.unwrap_or_default());
             let next = async || tail.next().await.map_err(|error| error.doing("failed to follow events"));
             let followed = follow(next, self.timeout, |line| {
                 let next = match line {

@@ -9,7 +9,7 @@ use clap::{
 };
 
 use super::Cli;
-use evener::{codes, settings};
+use evener::{client::without_secrets, codes, settings};
 
 /// Returns the command line's definition.
 pub(super) fn command() -> Command {
@@ -32,6 +32,7 @@ pub(super) fn print_usage_error(mut error: clap::Error, words: impl Iterator<Ite
         return ExitCode::SUCCESS;
     }
     improve_tips(&mut error, &words.collect::<Vec<_>>());
+    hide_secrets(&mut error);
     let text = error.render();
     if std::io::stderr().is_terminal() {
         eprint!("{}", text.ansi());
@@ -42,6 +43,19 @@ pub(super) fn print_usage_error(mut error: clap::Error, words: impl Iterator<Ite
         eprintln!("\ncode: {} ({})", codes::USAGE.id, codes::USAGE.title);
     }
     ExitCode::from(codes::USAGE.exit_code())
+}
+
+/// Removes the credentials from a URL that the error quotes.
+fn hide_secrets(error: &mut clap::Error) {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
+        if let Some(ContextValue::String(quoted)) = error.get(kind)
+            && quoted.contains("://")
+            && without_secrets(quoted) != *quoted
+        {
+            error.insert(kind, ContextValue::String(without_secrets(quoted)));
+            error.remove(ContextKind::Suggested);
+        }
+    }
 }
 
 /// Replaces clap's tips by better ones.

@@ -28,6 +28,7 @@ use crate::{
     engine::{Page, Read},
     error::ApiError,
     event::PackedEvents,
+    history::History,
 };
 
 /// The longest accepted message: a server sends at most 128 KiB of events, or a single one of 1 MB, and a snapshot.
@@ -128,9 +129,9 @@ impl Connection {
     }
 
     /// Starts a read, or a tail.
-    pub(crate) async fn read(&mut self, read: &Read, is_tail: bool) -> Result<PageStream, CallError> {
-        let request = Body::new(Full::new(requests::read(read, is_tail)));
-        Ok(PageStream { pages: self.call(if is_tail { "Tail" } else { "Read" }, request).await?, is_tail })
+    pub(crate) async fn read(&mut self, read: &Read, history: History, is_tail: bool) -> Result<PageStream, CallError> {
+        let request = Body::new(Full::new(requests::read(read, history, is_tail)));
+        Ok(PageStream { pages: self.call(if is_tail { "Tail" } else { "Read" }, request).await?, is_tail, history })
     }
 
     /// Calls a method of `Events`, and waits until its answer begins.
@@ -159,13 +160,18 @@ pub(crate) struct PageStream {
     /// A `TailResponse` has fields of a `ReadResponse`, with the same numbers.
     pages: Streaming<ReadResponse>,
     is_tail: bool,
+    /// The history of the last page. Earlier versions send none.
+    pub history: History,
 }
 
 impl PageStream {
     /// Returns the next page; `None` if the call has ended. Each page of a tail counts as an end.
     pub(crate) async fn next(&mut self) -> Result<Option<Page<PackedEvents>>, CallError> {
         let Some(page) = self.pages.message().await? else { return Ok(None) };
-        let ReadResponse { events, next, marker, snapshot, packed_events } = page;
+        let ReadResponse { events, next, marker, snapshot, packed_events, history } = page;
+        if let Some(history) = history {
+            self.history = history.parse().map_err(CallError::Refused)?;
+        }
         let events = if events.is_empty() {
             PackedEvents::from_bytes(packed_events)
                 .map_err(|error| ApiError::new(&codes::NOT_EVENER, error.to_string()))

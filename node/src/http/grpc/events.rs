@@ -23,6 +23,7 @@ use crate::{
     engine::{Page, Read, Reply, Request as Asked},
     error::ApiError,
     event::PackedEvents,
+    history::History,
     http::{
         SharedApi,
         pages::{Pages, Wait, Written, odd},
@@ -83,17 +84,21 @@ impl Events for Service {
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        let packed = request.get_ref().packed;
+        let (packed, seen) = (request.get_ref().packed, history(request.get_ref().history.as_deref())?);
         let pages = values::read(request.into_inner()).and_then(|read| Pages::of_read(&self.0, read));
-        let pages = pages.map_err(|error| status(&error))?;
-        Ok(Response::new(messages(pages, Wait::Not, move |page, last| values::read_response(page, last, packed))))
+        let pages = pages.map_err(|error| status(&error))?.in_history(seen);
+        Ok(Response::new(messages_with_history(pages, Wait::Not, move |page, last, history| {
+            Ok(ReadResponse { history, ..values::read_response(page, last, packed)? })
+        })))
     }
 
     async fn tail(&self, request: Request<TailRequest>) -> Result<Response<Self::TailStream>, Status> {
-        let packed = request.get_ref().packed;
+        let (packed, seen) = (request.get_ref().packed, history(request.get_ref().history.as_deref())?);
         let pages = values::tail(request.into_inner()).and_then(|read| Pages::of_tail(&self.0, read));
-        let pages = pages.map_err(|error| status(&error))?;
-        Ok(Response::new(messages(pages, Wait::ForEvents, move |page, _| values::tail_response(page, packed))))
+        let pages = pages.map_err(|error| status(&error))?.in_history(seen);
+        Ok(Response::new(messages_with_history(pages, Wait::ForEvents, move |page, _, history| {
+            Ok(TailResponse { history, ..values::tail_response(page, packed)? })
+        })))
     }
 
     async fn save_snapshot(
@@ -128,6 +133,10 @@ impl Events for Service {
             .map(|head| Response::new(HeadResponse { head }))
             .map_err(|error: ApiError| status(&error))
     }
+}
+
+fn history(text: Option<&str>) -> Result<Option<History>, Status> {
+    text.map(str::parse).transpose().map_err(|error| status(&error))
 }
 
 /// Returns the answer to each of these appends.
@@ -194,8 +203,17 @@ pub(super) fn messages<M: Message + 'static>(
     wait: Wait,
     write: impl Fn(Page<PackedEvents>, bool) -> Result<M, ApiError> + Clone + Send + 'static,
 ) -> BoxStream<'static, Result<M, Status>> {
-    let write = move |page, last| {
-        let message = write(page, last)?;
+    messages_with_history(pages, wait, move |page, last, _| write(page, last))
+}
+
+/// Does what [`messages`] does, for a protocol that can carry the history of a page.
+fn messages_with_history<M: Message + 'static>(
+    pages: Pages,
+    wait: Wait,
+    write: impl Fn(Page<PackedEvents>, bool, Option<String>) -> Result<M, ApiError> + Clone + Send + 'static,
+) -> BoxStream<'static, Result<M, Status>> {
+    let write = move |page, last, history: Option<History>| {
+        let message = write(page, last, history.map(|history| history.to_string()))?;
         let bytes = message.encoded_len();
         Ok((message, bytes))
     };

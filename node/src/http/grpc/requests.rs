@@ -20,6 +20,7 @@ use super::{
 use crate::{
     cloudevent::rfc3339,
     engine::{Consistency, Read},
+    history::History,
 };
 
 /// Bytes before a message: whether it is compressed, and its length.
@@ -35,7 +36,7 @@ pub(crate) fn append(request: &Request) -> Bytes {
 }
 
 /// Encodes a read, or a tail.
-pub(super) fn read(read: &Read, is_tail: bool) -> Bytes {
+pub(super) fn read(read: &Read, history: History, is_tail: bool) -> Bytes {
     let consistency = match read.consistency {
         Consistency::Linearizable => evener::Consistency::Linearizable,
         Consistency::Local => evener::Consistency::Local,
@@ -53,12 +54,14 @@ pub(super) fn read(read: &Read, is_tail: bool) -> Bytes {
         since: read.since.map(rfc3339),
         until: read.until.map(rfc3339),
         packed: true,
+        history: Some(history.to_string()),
     };
     if !is_tail {
         return message(0, |out| request.encode_raw(out));
     }
-    let evener::ReadRequest { from, to, limit, criteria, stream, context, since, packed, .. } = request;
-    message(0, |out| evener::TailRequest { from, to, limit, criteria, stream, context, since, packed }.encode_raw(out))
+    let evener::ReadRequest { from, to, limit, criteria, stream, context, since, packed, history, .. } = request;
+    let tail = evener::TailRequest { from, to, limit, criteria, stream, context, since, packed, history };
+    message(0, |out| tail.encode_raw(out))
 }
 
 /// Returns the message that `write` encodes, which has about this many bytes.
@@ -239,9 +242,9 @@ mod tests {
             stream: Some("s".into()),
             ..Read::default()
         };
-        assert_eq!(values::tail(decoded(&read(&tail, true))).unwrap(), tail);
+        assert_eq!(values::tail(decoded(&read(&tail, History::EMPTY, true))).unwrap(), tail);
         let (until, snapshot) = (Some(Timestamp(1_767_225_600_999)), Some("count.v1".into()));
         let all = Read { until, snapshot, backwards: true, consistency: Consistency::Local, ..tail };
-        assert_eq!(values::read(decoded(&read(&all, false))).unwrap(), all);
+        assert_eq!(values::read(decoded(&read(&all, History::EMPTY, false))).unwrap(), all);
     }
 }

@@ -413,3 +413,13 @@ async fn a_program_that_breaks_the_contract_gets_the_reason() {
     let nothing = answer(1, evener::answer::Verdict::Unspecified);
     check(&[offer("remote"), nothing], "EV0100", "no verdict").await;
 }
+
+#[tokio::test]
+async fn a_umadb_subscription_after_an_event_that_does_not_exist_is_refused() {
+    use super::generated::umadb::{SubscribeRequest, dcb_client::DcbClient};
+    let url = serve_small(Arc::new(Small::default())).await;
+    let mut client = DcbClient::new(Channel::from_shared(url).unwrap().connect_lazy());
+    let events = client.subscribe(SubscribeRequest { after: Some(1), ..SubscribeRequest::default() }).await;
+    let refused = events.unwrap().into_inner().message().await.unwrap_err();
+    assert!(refused.message().contains("the history has changed"), "{refused}");
+}

@@ -200,7 +200,7 @@ pub(super) fn read(request: evener::ReadRequest) -> Result<Read, ApiError> {
 
 /// Returns the read that a tail is.
 pub(super) fn tail(request: evener::TailRequest) -> Result<Read, ApiError> {
-    let evener::TailRequest { from, to, limit, criteria, stream, context, since, packed: _ } = request;
+    let evener::TailRequest { from, to, limit, criteria, stream, context, since, packed: _, history: _ } = request;
     read(evener::ReadRequest { from, to, limit, criteria, stream, context, since, ..evener::ReadRequest::default() })
 }
 
@@ -219,8 +219,8 @@ pub(super) fn read_response(
     packed: bool,
 ) -> Result<evener::ReadResponse, ApiError> {
     let snapshot = page.snapshot.take().map(Into::into);
-    let evener::TailResponse { events, next, marker, packed_events } = tail_response(page, packed)?;
-    Ok(evener::ReadResponse { events, next, marker: last.then_some(marker), snapshot, packed_events })
+    let evener::TailResponse { events, next, marker, packed_events, history } = tail_response(page, packed)?;
+    Ok(evener::ReadResponse { events, next, marker: last.then_some(marker), snapshot, packed_events, history })
 }
 
 /// Returns a page of a tail as a message.

@@ -192,6 +192,10 @@ pub struct ReadRequest {
     /// Asks for `packed_events` instead of `events`, as the Rust client does.
     #[prost(bool, tag = "12")]
     pub packed: bool,
+    /// `0` on a first read; to resume, the last `history` that was received. The call fails with EV0110 if events were
+    /// lost since then, as by a restore: `from` would skip the new events that have their positions.
+    #[prost(string, optional, tag = "13")]
+    pub history: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadResponse {
@@ -209,6 +213,9 @@ pub struct ReadResponse {
     /// The events in the encoding of the log, which the node sends without decoding them: see `PackedEvents` in Rust.
     #[prost(bytes = "bytes", tag = "5")]
     pub packed_events: ::prost::bytes::Bytes,
+    /// The history that the positions belong to, if the request has one. Store it with `next`.
+    #[prost(string, optional, tag = "6")]
+    pub history: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// What was derived from the events of a stream, up to one of them.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -294,6 +301,9 @@ pub struct TailRequest {
     pub since: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, tag = "8")]
     pub packed: bool,
+    /// As in `ReadRequest`.
+    #[prost(string, optional, tag = "9")]
+    pub history: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Events, or none: every few seconds, and whenever events were passed that do not match, only the position is sent.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -309,6 +319,9 @@ pub struct TailResponse {
     /// As in `ReadResponse`.
     #[prost(bytes = "bytes", tag = "5")]
     pub packed_events: ::prost::bytes::Bytes,
+    /// As in `ReadResponse`.
+    #[prost(string, optional, tag = "6")]
+    pub history: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HeadRequest {

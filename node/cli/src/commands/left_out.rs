@@ -1,0 +1,38 @@
+//! The note about the contexts that a command does not cover.
+
+use std::time::Duration;
+
+use evener_core::{context, id::ContextId};
+
+use super::{args::ReadArgs, output::some};
+use evener::{
+    client::Client,
+    engine::{Context, Reply, Request},
+};
+
+/// The longest time by which the note delays a command.
+const NOTE_WAIT: Duration = Duration::from_secs(2);
+
+/// Prints on stderr which other contexts have events, unless the user has chosen a context.
+pub(super) async fn note_left_out(client: &Client, read_args: &ReadArgs) {
+    if read_args.context.is_some() {
+        return;
+    }
+    let Ok(Reply::Contexts(contexts)) = client.clone().within(NOTE_WAIT).ask(&Request::Contexts).await else {
+        return note_only_default();
+    };
+    let is_left_out = |other: &&Context| {
+        let is_fixed = [ContextId::DEFAULT, ContextId::SYSTEM].contains(&context::of(&other.name));
+        !is_fixed && other.merges.is_empty() && other.head > 0
+    };
+    let describe = |other: &Context| format!("'{}' ({})", other.name, some(other.head, "event"));
+    let others: Vec<_> = contexts.iter().filter(is_left_out).map(describe).collect();
+    if !others.is_empty() {
+        eprintln!("this covers only the context 'default'; left out: {}; select one with --context", others.join(", "));
+    }
+}
+
+/// Prints the note for a store whose contexts are not known.
+pub(super) fn note_only_default() {
+    eprintln!("this covers only the context 'default'; if the store has others, select one with --context");
+}
