@@ -40,6 +40,8 @@ ANSWER_TIMEOUT = 15.0
 BYTES_PER_SECOND_MIN = 32 << 10
 #: How the details of a failed call begin if there was no connection to send it on.
 UNSENT = ("failed to connect", "DNS resolution failed")
+#: The history of a reader that has seen nothing.
+EMPTY_HISTORY = "0"
 
 
 #: After these a call is repeated.
@@ -124,9 +126,13 @@ class Appended:
 
 
 class Reading(Iterator[Event]):
-    """The events of a read. At its end `marker` is set: the condition of an append that is based on the read."""
+    """The events of a read. At its end `marker` is set: the condition of an append that is based on the read.
 
-    def __init__(self, pages: Iterable[pb.ReadResponse | pb.TailResponse]):
+    `history` identifies the events that its positions refer to. To resume, pass it together with `start`.
+    """
+
+    def __init__(self, pages: Iterable[pb.ReadResponse | pb.TailResponse], history: str = EMPTY_HISTORY):
+        self.history = history
         self.marker: int | None = None
         self.next_position: int | None = None
         self._events = self._iterate(pages)
@@ -134,6 +140,7 @@ class Reading(Iterator[Event]):
 
     def _iterate(self, pages: Iterable[pb.ReadResponse | pb.TailResponse]) -> Iterator[Event]:
         for page in pages:
+            self.history = page.history or self.history
             yield from map(Event._of, page.events)
             self.next_position = page.next
             if isinstance(page, pb.TailResponse) or page.HasField("marker"):
@@ -195,6 +202,7 @@ class Client:
         unless: Mapping[str, list[str]] | None = None,
         marker: int | None = None,
         expect: Mapping[str, int | None] | None = None,
+        context: str = "default",
     ) -> Appended:
         """Appends events: all or none.
 
@@ -208,6 +216,7 @@ class Client:
         request = pb.AppendRequest(
             events=[event._message() for event in events],
             conditions=conditions,
+            context=context,
             expectations=[
                 pb.Expectation(stream=stream, no_stream=True)
                 if revision is None
@@ -229,19 +238,33 @@ class Client:
         start: int = 0,
         limit: int | None = None,
         backwards: bool = False,
+        context: str = "default",
+        history: str | None = None,
     ) -> Reading:
-        """Reads existing events: of any of the types, with all of the tags."""
+        """Reads existing events: of any of the types, with all of the tags.
+
+        With the `history` of an earlier reading, it fails with EV0110 if events were lost since then, as by a restore.
+        """
         request = pb.ReadRequest(criteria=_criteria(types, tags), stream=stream, limit=limit, backwards=backwards)
+        request.context, request.history = context, history or EMPTY_HISTORY
         setattr(request, "from", start)
-        return Reading(self._pages(lambda stub: stub.Read(request)))
+        return Reading(self._pages(lambda stub: stub.Read(request)), request.history)
 
     def tail(
-        self, *, types: Iterable[str] = (), tags: Iterable[str] = (), stream: str | None = None, start: int = 0
+        self,
+        *,
+        types: Iterable[str] = (),
+        tags: Iterable[str] = (),
+        stream: str | None = None,
+        start: int = 0,
+        context: str = "default",
+        history: str | None = None,
     ) -> Reading:
-        """Reads existing events and then new ones, without an end."""
+        """Reads existing events and then new ones, until the connection breaks. See `read` for `history`."""
         request = pb.TailRequest(criteria=_criteria(types, tags), stream=stream)
+        request.context, request.history = context, history or EMPTY_HISTORY
         setattr(request, "from", start)
-        return Reading(self._pages(lambda stub: stub.Tail(request)))
+        return Reading(self._pages(lambda stub: stub.Tail(request)), request.history)
 
     def work(
         self,

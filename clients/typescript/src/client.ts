@@ -7,8 +7,9 @@ import { type ClientReadableStream, type ServiceError } from "@grpc/grpc-js";
 import { converted, EvenerError, isRepeatable } from "./error.js";
 import { identified, message, type Event } from "./event.js";
 import type * as pb from "./messages.js";
+import { checkKnown } from "./options.js";
 import { connect, reachable, received, unary, type Server } from "./proto.js";
-import { Reading } from "./reading.js";
+import { EMPTY_HISTORY, Reading } from "./reading.js";
 import { work, type Handler, type WorkOptions } from "./work.js";
 
 /** How often a call is repeated if a server cannot answer for now. */
@@ -19,6 +20,9 @@ const FIRST_ANSWER_TIMEOUT = 3000;
 const ANSWER_TIMEOUT = 15_000;
 /** The slowest upload that an append waits for, in bytes per millisecond: half of what the server accepts. */
 const BYTES_PER_MS_MIN = 32;
+
+const TAIL_OPTIONS = ["types", "tags", "criteria", "stream", "context", "from", "history", "to", "since", "limit"];
+const READ_OPTIONS = [...TAIL_OPTIONS, "until", "backwards", "consistency"];
 
 /** Which events: of any of the types, with all of the tags. */
 export interface Criteria {
@@ -31,6 +35,10 @@ export interface Options extends Criteria {
   stream?: string;
   /** The first position. */
   from?: number;
+  /** The `history` of the reading that this one resumes. It fails with EV0110 if events were lost since then. */
+  history?: string;
+  /** The context to read: by default `default`. */
+  context?: string;
   limit?: number;
   /** Returns the last event first. */
   backwards?: boolean;
@@ -43,6 +51,12 @@ export interface Conditions {
   marker?: number;
   /** The streams are at these revisions; null: the stream has no event. */
   expect?: Record<string, number | null>;
+}
+
+/** Where events are appended, and on which conditions. */
+export interface AppendOptions extends Conditions {
+  /** By default `default`. */
+  context?: string;
 }
 
 /** The positions of appended events: of the first one, and after the last one. */
@@ -63,7 +77,10 @@ export class Client {
   }
 
   /** Appends events: all or none. */
-  async append(appended: Event | Event[], { unless, marker, expect = {} }: Conditions = {}): Promise<Appended> {
+  async append(appended: Event | Event[], options: AppendOptions = {}): Promise<Appended> {
+    checkKnown("an option of append", options, ["context", "unless", "marker", "expect"]);
+    const { context, unless, marker, expect = {} } = options;
+    checkKnown("a field of `unless`", unless ?? {}, ["types", "tags"]);
     const conditional = unless !== undefined || marker !== undefined;
     const expectations = Object.entries(expect).map(([stream, revision]): pb.Expectation =>
       revision === null ? { stream, noStream: true } : { stream, revision },
@@ -75,6 +92,7 @@ export class Client {
       events,
       conditions: conditional ? [{ criteria: criteria(unless), marker: marker ?? 0 }] : [],
       expectations,
+      context,
     };
     const bytes = events.reduce((sum, { json, binary }) => sum + (json ?? binary ?? "").length, 0);
     const timeout = ANSWER_TIMEOUT + bytes / BYTES_PER_MS_MIN;
@@ -91,14 +109,18 @@ export class Client {
 
   /** Reads existing events. */
   read<Data = any>({ types, tags, ...rest }: Options = {}): Reading<Data> {
-    const request: pb.ReadRequest = { criteria: criteria({ types, tags }), ...rest };
-    return new Reading(() => this.pages((server) => server.events.read(request)), false);
+    checkKnown("an option of read", rest, READ_OPTIONS);
+    const history = rest.history ?? EMPTY_HISTORY;
+    const request: pb.ReadRequest = { criteria: criteria({ types, tags }), ...rest, history };
+    return new Reading(() => this.pages((server) => server.events.read(request)), false, history);
   }
 
-  /** Reads existing events and then new ones, without an end. */
+  /** Reads existing events and then new ones, until the connection breaks. */
   tail<Data = any>({ types, tags, ...rest }: Omit<Options, "backwards" | "limit"> = {}): Reading<Data> {
-    const request: pb.TailRequest = { criteria: criteria({ types, tags }), ...rest };
-    return new Reading(() => this.pages((server) => server.events.tail(request)), true);
+    checkKnown("an option of tail", rest, TAIL_OPTIONS);
+    const history = rest.history ?? EMPTY_HISTORY;
+    const request: pb.TailRequest = { criteria: criteria({ types, tags }), ...rest, history };
+    return new Reading(() => this.pages((server) => server.events.tail(request)), true, history);
   }
 
   /**
@@ -106,6 +128,7 @@ export class Client {
    * The program is connected to all servers. Name every node: each delivers only the events of its own segments.
    */
   async work<Data = any>(processor: string, handler: Handler<Data>, options: WorkOptions = {}): Promise<void> {
+    checkKnown("an option of work", options, ["credits", "concurrency", "signal", "beforeReplay", "afterReplay"]);
     await work(this.servers, processor, handler, options);
   }
 

@@ -3,6 +3,12 @@
 import { randomUUID } from "node:crypto";
 
 import type * as pb from "./messages.js";
+import { checkKnown } from "./options.js";
+
+const ATTRIBUTES = ["type", "subject", "id", "source", "key", "tags", "time", "extensions", "specversion"];
+const PAYLOAD = ["data", "dataContentType", "dataSchema", "json", "binary"];
+/** An event that was read can be appended elsewhere, and gets new values for these. */
+const ASSIGNED = ["position", "revision", "recordedMs"];
 
 /** An event to append. `data` is any JSON value, or a `Uint8Array`. */
 export interface Event<Data = any> {
@@ -40,6 +46,7 @@ export function identified(event: Event): Event {
 
 /** Returns the message of an event. */
 export function message(event: Event): pb.Event {
+  checkKnown("a field of an event", event, [...ATTRIBUTES, ...PAYLOAD, ...ASSIGNED]);
   const { data, extensions = {}, source = "typescript", ...rest } = event;
   const values = Object.entries(extensions).map(([name, value]) => [name, JSON.stringify(value)] as const);
   return { ...rest, ...payload(data), source, extensions: Object.fromEntries(values) };

@@ -1,6 +1,6 @@
 /** Client of Evener, an event store and event processor in one. */
 
-export { Client, type Appended, type Conditions, type Criteria, type Options } from "./client.js";
+export { Client, type Appended, type AppendOptions, type Conditions, type Criteria, type Options } from "./client.js";
 export { EvenerError } from "./error.js";
 export { type Event, type StoredEvent } from "./event.js";
 export { Reading } from "./reading.js";
