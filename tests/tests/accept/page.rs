@@ -7,23 +7,29 @@ use tokio::process::Command;
 
 use super::EVENER;
 
-/// Returns the content of a page after its scripts have shown the first data.
-async fn content(cluster: &TestCluster, url: &str) -> String {
+/// Returns the command that starts a browser without a window.
+pub(super) fn browser(cluster: &TestCluster) -> Command {
     let profile = cluster.new_folder("browser");
     let browser = std::env::var("EVENER_CHROMIUM").unwrap_or_else(|_| "chromium".to_owned());
-    let mut command = Command::new(&browser);
+    let mut command = Command::new(browser);
     command.args(["--headless", "--disable-gpu", "--no-first-run", "--disable-background-networking"]);
-    command.args(["--disable-component-update", "--disable-sync", "--dump-dom"]);
-    command.arg(format!("--user-data-dir={}", profile.display())).arg("--timeout=3000");
+    command.args(["--disable-component-update", "--disable-sync"]);
+    command.arg(format!("--user-data-dir={}", profile.display()));
     if profile.metadata().unwrap().uid() == 0 {
         // Chromium does not start as root otherwise.
         command.arg("--no-sandbox");
     }
-    let output = command.arg(url).kill_on_drop(true).output();
+    command.kill_on_drop(true);
+    command
+}
+
+/// Returns the content of a page after its scripts have shown the first data.
+async fn content(cluster: &TestCluster, url: &str) -> String {
+    let output = browser(cluster).args(["--dump-dom", "--timeout=3000", url]).output();
     let output = tokio::time::timeout(Duration::from_secs(60), output).await.expect("the browser ends");
     let hint = "run `apt install chromium`, or set EVENER_CHROMIUM to the path of Chromium or Chrome";
-    let output = output.unwrap_or_else(|error| panic!("failed to run {browser}: {error}; {hint}"));
-    assert!(output.status.success(), "{browser} failed:\n{}", String::from_utf8_lossy(&output.stderr));
+    let output = output.unwrap_or_else(|error| panic!("failed to run the browser: {error}; {hint}"));
+    assert!(output.status.success(), "the browser failed:\n{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
