@@ -14,7 +14,7 @@ use std::{
 use evener_core::{
     append::Appended,
     command::{Change, Command, Entry, Operate, Outcome},
-    id::{ClusterId, ContextId, Incarnation, LogIndex, Position, SegmentId, Term},
+    id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, Position, SegmentId, Term},
     processor::Processor,
     time::Timestamp,
 };
@@ -305,7 +305,9 @@ impl RestoredLog {
         let term = Term(term.0 + 1);
         let (vote, membership) = group_of_one(node, incarnation, term);
         let context = ContextId::DEFAULT;
-        let commands = [Command::Restore(cluster)].into_iter().chain(self.pauses(incarnation).filter(|_| paused));
+        // Earlier builds would derive other epochs from this restore. The version of the second command stops them.
+        let commands = [Command::Restore(cluster), Command::RaiseLevel(FeatureLevel::DRAINS)];
+        let commands = commands.into_iter().chain(self.pauses(incarnation).filter(|_| paused));
         let restore = encode_entry(&Entry { proposed, context, commands: commands.collect() });
         let frame = |index, kind, payload| Frame { index, term, kind, context, count: 0, payload };
         let (first, second) = (last.next(), last.next().next());
