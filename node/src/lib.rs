@@ -165,6 +165,7 @@ pub use handler::{
 };
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use handler::{Checkpoint, CheckpointDatabase, HasPool};
+pub use history::History;
 pub use node::Node;
 pub use promotion::Promotion;
 pub use reset::{ResetAt, ResetRequest};
@@ -215,6 +216,7 @@ pub mod start;
 pub mod wire;
 
 mod health;
+mod history;
 
 #[doc(hidden)]
 pub mod json_text;

@@ -10,6 +10,7 @@ mod inline;
 mod operate;
 mod read;
 mod snapshots;
+mod tail;
 mod wait;
 mod work;
 
@@ -52,10 +53,11 @@ pub use deprecated::Outside;
 #[doc(hidden)]
 pub use environment::Environment;
 pub use operate::{DeadLetters, ProcessorHandle, caused_by, failed_before, of_type, sequence};
+pub use read::Reading;
 pub(crate) use read::limited_page;
-pub use read::{Reading, Tail};
 pub use snapshots::StreamSnapshots;
 pub use start::NodeBuilder;
+pub use tail::Tail;
 
 use decide::Turns;
 use inline::InlineProcessors;

@@ -57,6 +57,8 @@ mod handle;
 #[cfg(feature = "postgres")]
 mod postgres;
 
+#[doc(hidden)]
+pub use copy::copy_in_history;
 pub use copy::{Copied, copy};
 pub use evener_core::append;
 pub use event_store::EventStore;

@@ -155,6 +155,10 @@ impl Answers for Engine {
         read::check_follows_log(self)
     }
 
+    fn has_histories(&self) -> bool {
+        read::has_histories(self)
+    }
+
     fn limits(&self) -> Limits {
         self.cluster().state().limits
     }

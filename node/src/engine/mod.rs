@@ -144,6 +144,13 @@ pub trait Answers: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Returns whether readers are given a [`History`](crate::History). During an upgrade they are not, because the
+    /// node on which they resume might refuse it.
+    #[doc(hidden)]
+    fn has_histories(&self) -> bool {
+        false
+    }
+
     /// Returns the limits in force, as far as this node knows them.
     fn limits(&self) -> Limits {
         Limits::DEFAULT

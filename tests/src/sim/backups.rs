@@ -149,7 +149,8 @@ impl Backups {
         let data = MemoryDisk::new();
         let (source, target): (Arc<dyn Disk>, Arc<dyn Disk>) =
             (Arc::new(disk_of(backup.image.clone())), Arc::new(data.clone()));
-        let new = NewCluster { cluster: ClusterId(rng.uuid()), incarnation: Incarnation(rng.uuid()), paused: true };
+        let id = uuid::Builder::from_unix_timestamp_millis(rng.number() % (1 << 42), &[0; 10]).into_uuid();
+        let new = NewCluster { cluster: ClusterId(id), incarnation: Incarnation(rng.uuid()), paused: true };
         on_disks::restore(&source, &target, new).map_err(|error| error.message)?;
 
         let (trace, net) = (&self.run.trace, SimNet::new(Settings::seeded(rng.number())));

@@ -21,6 +21,7 @@ mod emit;
 mod exact;
 mod frozen;
 mod full_disks;
+mod history;
 mod idle;
 mod joining;
 mod kills;

@@ -281,6 +281,9 @@ pub(super) struct ReadArgs {
     /// Read the server's own data, which may be outdated, without asking the other nodes
     #[arg(long)]
     pub local: bool,
+    /// Fail if events were lost since the read that printed this history, as by a restore; 0 on a first read
+    #[arg(long, value_parser = |text: &str| text.parse::<evener::History>().map_err(|error| error.message))]
+    pub history: Option<evener::History>,
 }
 
 impl ReadArgs {

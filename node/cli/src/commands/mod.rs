@@ -15,6 +15,7 @@ mod copy;
 mod export;
 mod fold;
 mod import;
+mod left_out;
 mod read;
 mod tail;
 mod tracking;

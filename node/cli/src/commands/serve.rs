@@ -1,9 +1,6 @@
 //! `evener serve`
 
-use std::{
-    io::Write,
-    path::{Path, PathBuf},
-};
+use std::{io::Write, path::PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, FromArgMatches};
 use sd_notify::NotifyState;
@@ -98,7 +95,7 @@ impl Args {
         let settings = self.flags.load()?.settings;
         settings.check()?;
         let log = logs::start(&settings)?;
-        let first_start = is_empty(&settings.data);
+        let first_start = evener::storage::is_unused(&settings.data);
         let welcome_settings = settings.clone();
         block_on(async {
             let builder = processors.into_iter().fold(Node::with(settings), NodeBuilder::processor);
@@ -149,10 +146,6 @@ fn print(line: &str) {
     if let Err(error) = std::thread::Builder::new().name("stdout".into()).spawn(write) {
         tracing::warn!(%error, "failed to start the thread that writes to stdout");
     }
-}
-
-fn is_empty(data: &Path) -> bool {
-    std::fs::read_dir(data).map_or(true, |mut entries| entries.next().is_none())
 }
 
 /// Returns the text for the first start of a node.
