@@ -8,21 +8,12 @@
 //! | `tracking_info` | recorded in the same entry; and the extension `tracking` of its events, a JSON object |
 //! | `data` | JSON if it is an object or an array, else bytes; returned as it was given |
 //!
-//! UmaDB stores events whose ids it has already, unless their condition fails: then it takes the append for a
-//! repetition and returns the first answer. Ids are unique here, so such events are stored under the same id with a
-//! suffix.
-//!
-//! Unlike there: an append without a condition that repeats an earlier one is stored once; a condition whose `after` is
-//! beyond the head is refused; an append without events is answered with the head; and an append that is stored with
-//! suffixes is not recognized when it is repeated.
+//! UmaDB stores events whose ids it has already. Ids are unique here, so such events get a suffix. If a condition
+//! fails, and the first events that break it have the ids of the append, the append is a repetition and is answered
+//! with their position. An append with neither a condition nor tracking is stored once, unlike in UmaDB. The manual
+//! lists all differences.
 
-use std::{
-    collections::BTreeSet,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-};
+use std::collections::BTreeSet;
 
 use evener_core::{
     append::{self, Appended, Condition},
@@ -31,7 +22,10 @@ use evener_core::{
     id::{ContextId, Position},
     tracking::Tracking,
 };
-use futures::{StreamExt, future::ready, stream::BoxStream};
+use futures::{
+    StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
 use prost::Message;
 use tonic::{Code, Request, Response, Status};
 use uuid::Uuid;
@@ -79,20 +73,16 @@ impl Dcb for Service {
     }
 
     async fn subscribe(&self, request: Request<SubscribeRequest>) -> Result<Response<Self::SubscribeStream>, Status> {
-        let SubscribeRequest { query, after, batch_size: _ } = request.into_inner();
+        let SubscribeRequest { query, after, batch_size } = request.into_inner();
         let read = Read { from: Position(after.unwrap_or(0)), criteria: criteria(query), ..Read::default() };
         let pages = Pages::of_tail(&self.0, read).map_err(|error| status(&error))?;
-        let answers = messages(pages, Wait::ForEvents, |page, _| {
-            Ok(SubscribeResponse { events: sequenced(page.unpack()?.events) })
-        });
-        // Clients may take an answer without events for the end.
-        let answers = answers.filter(|answer| ready(answer.as_ref().map_or(true, |answer| !answer.events.is_empty())));
-        Ok(Response::new(answers.boxed()))
+        let answers = answers(pages, Wait::ForEvents, None, batch_size);
+        Ok(Response::new(answers.map_ok(|answer| SubscribeResponse { events: answer.events }).boxed()))
     }
 
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
-        let appended = self.append_or_repeat(&request.into_inner()).await.map_err(|error| status(&error))?;
-        Ok(Response::new(AppendResponse { position: appended.next.0 }))
+        let position = self.append_or_repeat(&request.into_inner()).await.map_err(|error| status(&error))?;
+        Ok(Response::new(AppendResponse { position }))
     }
 
     async fn head(&self, _: Request<HeadRequest>) -> Result<Response<HeadResponse>, Status> {
@@ -112,7 +102,7 @@ impl Dcb for Service {
 
 impl Service {
     async fn pages(&self, request: ReadRequest) -> Result<BoxStream<'static, Result<ReadResponse, Status>>, ApiError> {
-        let ReadRequest { query, start, backwards, limit, subscribe, batch_size: _ } = request;
+        let ReadRequest { query, start, backwards, limit, subscribe, batch_size } = request;
         let backwards = backwards.unwrap_or(false);
         let read = Read {
             from: Position(if backwards { 0 } else { start.unwrap_or(0).saturating_sub(1) }),
@@ -124,62 +114,154 @@ impl Service {
         };
         // The range of such a read may end before the head.
         let known = if read.to.is_some() { Some(head(&self.0, ContextId::DEFAULT).await?) } else { None };
-        // The last event that was sent: the last page may have none.
-        let reached = Arc::new(AtomicU64::new(0));
-        let answer = move |page, _| {
-            let page = Page::unpack(page)?;
-            let head = if limit.is_some() {
-                if let Some(end) = page.events.last().map(|stored| stored.position.next().0) {
-                    reached.store(end, Relaxed);
+        let answers = if subscribe.unwrap_or(false) && !backwards {
+            answers(Pages::of_tail(&self.0, read)?, Wait::ForEvents, known, batch_size)
+        } else {
+            answers(Pages::of_read(&self.0, read)?, Wait::Not, known, batch_size)
+        };
+        if limit.is_none() {
+            return Ok(answers);
+        }
+        // A limited read has seen nothing beyond its last event.
+        let limited =
+            |answer: ReadResponse| ReadResponse { head: answer.events.last().map(|last| last.position), ..answer };
+        Ok(answers.map_ok(limited).boxed())
+    }
+
+    /// Appends events, unless the append is a repetition. Returns the position of the last event; 0 if there is none.
+    async fn append_or_repeat(&self, request: &AppendRequest) -> Result<u64, ApiError> {
+        if request.events.is_empty() {
+            return self.append_nothing(request).await.map(|()| 0);
+        }
+        match self.store(request).await {
+            Ok(appended) => Ok(appended.next.0),
+            Err(error) if error.is(&codes::CONDITION) => self.repeated_at(request).await?.ok_or(error),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Checks the condition of an append without events, and records its tracking.
+    async fn append_nothing(&self, request: &AppendRequest) -> Result<(), ApiError> {
+        if request.tracking_info.is_some() {
+            return self.0.answers.track(&converted(request, false)?).await.map(drop);
+        }
+        let Some((position, _)) = self.conflicts(request, 1).await?.pop() else { return Ok(()) };
+        Err(ApiError::new(&codes::CONDITION, format!("the event at position {position} matches the condition")))
+    }
+
+    /// Stores events if their condition and tracking allow it, even if their ids exist.
+    async fn store(&self, request: &AppendRequest) -> Result<Appended, ApiError> {
+        let is_guarded = request.condition.is_some() || request.tracking_info.is_some();
+        let before = self.0.answers.applied_head(ContextId::DEFAULT);
+        match self.0.answers.append(&converted(request, false)?).await {
+            Ok(appended) if !appended.repeated || !is_guarded => return Ok(appended),
+            // After a change of leader, the cluster resends the append and may find its own first attempt. Events that
+            // arrived during this call, while the condition held, must be neither refused nor stored again.
+            Ok(appended) if before.is_some_and(|head| head <= appended.first) => {
+                let conflicts = self.conflicts(request, 1).await;
+                let conflicts = conflicts.map_err(|error| ApiError::new(&codes::OUTCOME_UNKNOWN, error.message))?;
+                if conflicts.iter().all(|(position, _)| *position > appended.first.0) {
+                    return Ok(appended);
                 }
-                last(reached.load(Relaxed))
-            } else {
-                last(known.unwrap_or(page.to.0))
-            };
-            Ok(ReadResponse { events: sequenced(page.events), head })
-        };
-        if subscribe.unwrap_or(false) && !backwards {
-            return Ok(messages(Pages::of_tail(&self.0, read)?, Wait::ForEvents, answer));
+            }
+            Err(error) if !error.is(&codes::PARTLY_STORED) && !error.is(&codes::OTHER_CONTENT) => return Err(error),
+            _ => {}
         }
-        Ok(messages(Pages::of_read(&self.0, read)?, Wait::Not, answer))
+        self.0.answers.append(&converted(request, true)?).await
     }
 
-    /// Appends events. If they are stored already, and a condition holds nevertheless, they are stored once more.
-    async fn append_or_repeat(&self, request: &AppendRequest) -> Result<Appended, ApiError> {
-        let first = match self.append_as(request, false).await {
-            Ok(appended) if !appended.repeated || request.condition.is_none() => return Ok(appended),
-            Ok(appended) => Some(appended),
-            Err(error) if error.is(&codes::PARTLY_STORED) || error.is(&codes::OTHER_CONTENT) => None,
-            Err(error) => return Err(error),
-        };
-        match (self.append_as(request, true).await, first) {
-            (Err(error), Some(first)) if error.is(&codes::CONDITION) || error.is(&codes::TRACKED) => Ok(first),
-            (answer, _) => answer,
+    /// Returns the position of an append's last event, if its events are the first ones that break its condition.
+    async fn repeated_at(&self, request: &AppendRequest) -> Result<Option<u64>, ApiError> {
+        let ids: Vec<_> = request.events.iter().map(|event| identity(&event.uuid)).collect();
+        if ids.contains(&None) {
+            return Ok(None);
         }
+        let (mut positions, found): (Vec<_>, Vec<_>) = self.conflicts(request, ids.len()).await?.into_iter().unzip();
+        Ok(positions.pop().filter(|_| found == ids))
     }
 
-    async fn append_as(&self, request: &AppendRequest, again: bool) -> Result<Appended, ApiError> {
-        let uuids: BTreeSet<_> = request.events.iter().map(|event| &event.uuid).collect();
-        let again = again || uuids.len() < request.events.len();
-        let events = request.events.iter().enumerate().map(|(n, event)| {
-            let wrong = |error| ApiError::new(&codes::BAD_EVENT, format!("event {n} of the append: {error}"));
-            self::event(event, request.tracking_info.as_ref(), again).map_err(wrong)
-        });
-        let events = events.collect::<Result<Vec<_>, _>>()?;
-        let condition = request.condition.clone().map(|condition| Condition {
-            criteria: criteria(condition.fail_if_events_match),
-            marker: Position(condition.after.unwrap_or(0)),
-        });
-        let tracking = request.tracking_info.clone();
-        let append = append::Request {
-            request: cloudevent::request_id(&events),
-            conditions: condition.into_iter().collect(),
-            tracking: tracking.map(|tracking| Tracking { source: tracking.source, position: tracking.position }),
-            events,
-            ..append::Request::default()
-        };
-        self.0.answers.append(&append).await
+    /// Returns the positions (from 1) and ids of the first events that break the condition of an append.
+    async fn conflicts(&self, request: &AppendRequest, limit: usize) -> Result<Vec<(u64, Option<Uuid>)>, ApiError> {
+        let Some(Condition { criteria, marker }) = condition(request) else { return Ok(Vec::new()) };
+        let mut read = Read { from: marker, criteria, ..Read::default() };
+        let mut found = Vec::new();
+        loop {
+            read.limit = Some((limit - found.len()) as u64);
+            let Reply::Page(page) = self.0.answers.call(Asked::Read(read.clone())).await? else { return Err(odd()) };
+            found.extend(page.events.into_iter().map(|Stored { position, event, .. }| {
+                (position.next().0, identity(&uuid(&event.source, event.given_id, event.id)))
+            }));
+            if page.end || found.len() >= limit {
+                return Ok(found);
+            }
+            (read.from, read.to) = (page.next, Some(page.to));
+        }
     }
+}
+
+/// Returns the answers of a read, whose head is `known` or else the end of its pages.
+fn answers(
+    pages: Pages,
+    wait: Wait,
+    known: Option<u64>,
+    batch_size: Option<u32>,
+) -> BoxStream<'static, Result<ReadResponse, Status>> {
+    let answer = move |page, _| {
+        let page = Page::unpack(page)?;
+        Ok(ReadResponse { head: last(known.unwrap_or(page.to.0)), events: sequenced(page.events) })
+    };
+    batches(messages(pages, wait, answer), batch_size)
+}
+
+/// Splits answers into batches. Clients take an empty batch for the end, so only a read that finds nothing has one.
+fn batches(
+    answers: BoxStream<'static, Result<ReadResponse, Status>>,
+    size: Option<u32>,
+) -> BoxStream<'static, Result<ReadResponse, Status>> {
+    let size = size.unwrap_or(u32::MAX).max(1) as usize;
+    let mut empty = Some(ReadResponse::default());
+    let split = move |answer: Option<Result<ReadResponse, Status>>| match answer {
+        Some(Ok(ReadResponse { events, head })) => {
+            empty = (empty.is_some() && events.is_empty()).then(|| ReadResponse { events: Vec::new(), head });
+            let (count, mut events) = (events.len().div_ceil(size), events.into_iter());
+            (0..count).map(|_| Ok(ReadResponse { events: events.by_ref().take(size).collect(), head })).collect()
+        }
+        Some(Err(status)) => {
+            empty = None;
+            vec![Err(status)]
+        }
+        None => Vec::from_iter(empty.take().map(Ok)),
+    };
+    answers.map(Some).chain(stream::iter([None])).map(split).flat_map(stream::iter).boxed()
+}
+
+/// Returns an append as the log takes it; `again` if its ids may belong to stored events.
+fn converted(request: &AppendRequest, again: bool) -> Result<append::Request, ApiError> {
+    let uuids: BTreeSet<_> = request.events.iter().map(|event| &event.uuid).collect();
+    let again = again || uuids.len() < request.events.len();
+    let events = request.events.iter().enumerate().map(|(n, event)| {
+        let wrong = |error| ApiError::new(&codes::BAD_EVENT, format!("event {n} of the append: {error}"));
+        self::event(event, request.tracking_info.as_ref(), again).map_err(wrong)
+    });
+    let events = events.collect::<Result<Vec<_>, _>>()?;
+    let tracking = request.tracking_info.clone();
+    Ok(append::Request {
+        request: cloudevent::request_id(&events),
+        conditions: condition(request).into_iter().collect(),
+        tracking: tracking.map(|tracking| Tracking { source: tracking.source, position: tracking.position }),
+        events,
+        ..append::Request::default()
+    })
+}
+
+fn condition(request: &AppendRequest) -> Option<Condition> {
+    let umadb::AppendCondition { fail_if_events_match, after } = request.condition.clone()?;
+    Some(Condition { criteria: criteria(fail_if_events_match), marker: Position(after.unwrap_or(0)) })
+}
+
+/// Returns the UUID that identifies an event. Senders that give no ids send the nil UUID, so it identifies nothing.
+fn identity(uuid: &str) -> Option<Uuid> {
+    Uuid::try_parse(uuid).ok().filter(|uuid| !uuid.is_nil())
 }
 
 /// Returns the position of the last event before this head; none if there is no event.

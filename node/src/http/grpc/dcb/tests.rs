@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use futures::StreamExt;
+use futures::{StreamExt, future::BoxFuture};
 use tonic::transport::Channel;
 
 use super::*;
 use crate::{
-    engine::tests::alone,
+    engine::{Answers, Engine, tests::alone},
     http::{
         grpc::generated::umadb::{AppendCondition, Query, QueryItem, TrackingInfo, dcb_client::DcbClient},
         tests::serve_small,
@@ -98,6 +98,106 @@ async fn p3_an_append_is_taken_for_a_repetition_if_its_condition_fails() {
     assert_eq!(append(&mut client, &one, Some((with_tag("z"), None))).await.unwrap(), 3, "its condition holds");
     let (events, _) = read(&mut client, ReadRequest { query: with_tag("x"), ..ReadRequest::default() }).await;
     assert_eq!(events, [(1, one[0].clone()), (3, one[0].clone())], "both have the id that was given");
+}
+
+/// Appends events on the condition that no event has this tag, with this position of a source.
+async fn guarded(
+    client: &mut Client,
+    events: &[&umadb::Event],
+    tag: Option<&str>,
+    tracked: Option<u64>,
+) -> Result<u64, Code> {
+    let request = AppendRequest {
+        events: events.iter().copied().cloned().collect(),
+        condition: tag.map(|tag| AppendCondition { fail_if_events_match: with_tag(tag), after: None }),
+        tracking_info: tracked.map(|position| TrackingInfo { source: "upstream".into(), position }),
+    };
+    client.append(request).await.map(|answer| answer.into_inner().position).map_err(|status| status.code())
+}
+
+const REFUSED: Result<u64, Code> = Err(Code::FailedPrecondition);
+
+#[tokio::test]
+async fn p3_only_the_first_events_that_break_a_condition_make_a_repetition() {
+    let mut client = connect().await;
+    let [a, b, c] = ["x", "y", "x"].map(|tag| event("t", &[tag], b""));
+    let retagged = umadb::Event { tags: vec!["z".into()], ..a.clone() };
+    let upper = umadb::Event { uuid: a.uuid.to_uppercase(), ..a.clone() };
+    let nil = umadb::Event { uuid: Uuid::nil().to_string(), ..event("t", &["nil"], b"") };
+    let many: Vec<_> = (0..600).map(|_| event("t", &["many"], b"")).collect();
+    for (why, events, tag, expect) in [
+        ("new", vec![&a, &b, &c], "x", Ok(3)),
+        ("an earlier event breaks it", vec![&c], "x", REFUSED),
+        ("a later event breaks it", vec![&a], "y", REFUSED),
+        ("one event does not match", vec![&a, &b, &c], "x", REFUSED),
+        ("another order", vec![&c, &a], "x", REFUSED),
+        ("the matching events", vec![&a, &c], "x", Ok(3)),
+        ("another spelling", vec![&upper], "x", Ok(1)),
+        ("a reused id", vec![&retagged], "z", Ok(4)),
+        ("its repetition", vec![&retagged], "z", Ok(4)),
+        ("no id", vec![&nil], "nil", Ok(5)),
+        ("no id again", vec![&nil], "nil", REFUSED),
+        ("two pages", many.iter().collect(), "many", Ok(605)),
+        ("two pages again", many.iter().collect(), "many", Ok(605)),
+    ] {
+        assert_eq!(guarded(&mut client, &events, Some(tag), None).await, expect, "{why}");
+    }
+}
+
+#[tokio::test]
+async fn conditions_and_tracking_apply_without_new_events() {
+    let (mut client, stored) = (connect().await, event("t", &["x"], b""));
+    assert_eq!(guarded(&mut client, &[&stored], None, Some(1)).await, Ok(1));
+    assert_eq!(guarded(&mut client, &[&stored], None, Some(1)).await, REFUSED);
+    assert_eq!(guarded(&mut client, &[&stored], None, Some(2)).await, Ok(2));
+    for (tag, tracked, expect) in [
+        (None, None, Ok(0)),
+        (Some("y"), None, Ok(0)),
+        (Some("x"), None, REFUSED),
+        (Some("y"), Some(2), REFUSED),
+        (Some("x"), Some(3), REFUSED),
+        (Some("y"), Some(3), Ok(0)),
+        (None, Some(3), REFUSED),
+    ] {
+        assert_eq!(guarded(&mut client, &[], tag, tracked).await, expect, "{tag:?} {tracked:?}");
+    }
+}
+
+#[tokio::test]
+async fn p3_an_append_that_the_cluster_resends_is_stored_once() {
+    struct Resends(Engine);
+    impl Answers for Resends {
+        fn call(&self, request: Asked) -> BoxFuture<'_, Result<Reply, ApiError>> {
+            Box::pin(async move {
+                Answers::call(&self.0, request.clone()).await?;
+                Answers::call(&self.0, request).await
+            })
+        }
+
+        fn applied_head(&self, context: ContextId) -> Option<Position> {
+            self.0.applied_head(context)
+        }
+    }
+    let url = serve_small(Arc::new(Resends(alone().await))).await;
+    let mut client = DcbClient::new(Channel::from_shared(url).unwrap().connect_lazy());
+    let [a, b, c, d] = ["a", "b", "c", "d"].map(|tag| event("t", &[tag], b""));
+    assert_eq!(guarded(&mut client, &[&a], Some("x"), None).await, Ok(1));
+    assert_eq!(guarded(&mut client, &[&b], None, Some(1)).await, Ok(2));
+    assert_eq!(guarded(&mut client, &[&c, &d], Some("c"), None).await, Ok(4));
+}
+
+#[tokio::test]
+async fn batches_have_the_requested_size_and_are_empty_only_if_nothing_is_found() {
+    let answer = |events| ReadResponse { events: vec![SequencedEvent::default(); events], head: Some(9) };
+    for (pages, size, expect) in [
+        (vec![0, 3, 0, 1, 0], None, vec![3, 1]),
+        (vec![3], Some(2), vec![2, 1]),
+        (vec![2], Some(0), vec![1, 1]),
+        (vec![0, 0], None, vec![0]),
+    ] {
+        let sent: Vec<_> = batches(stream::iter(pages).map(answer).map(Ok).boxed(), size).try_collect().await.unwrap();
+        assert_eq!(sent, expect.into_iter().map(answer).collect::<Vec<_>>());
+    }
 }
 
 #[tokio::test]
