@@ -5,6 +5,8 @@ mod connection;
 mod facts;
 mod listener;
 mod page;
+mod pool;
+mod pooler;
 mod processors;
 mod queue;
 mod row;
@@ -20,13 +22,14 @@ use evener_core::{
     limits::{Limits, Measured},
 };
 use futures::future::BoxFuture;
-use sqlx::{Connection, PgConnection, PgPool};
+use sqlx::{Connection, Executor, PgConnection, PgPool, postgres::PgConnectOptions};
 use tokio::{sync::OnceCell, time::timeout};
 
 use self::{
-    connection::unavailable,
+    connection::{unavailable, unconnected},
     facts::Candidate,
     listener::Listener,
+    pool::Pool,
     processors::{LEASE, Resources},
     queue::Queue,
 };
@@ -53,7 +56,7 @@ const TAIL_WAIT: Duration = Duration::from_secs(5);
 /// For this, transactions that append to one context commit one after the other. Appends that wait in this program are
 /// stored together by the next transaction, each with its own answer, so the rate grows with the number of concurrent
 /// appends. Conditions that search many events do so before that, and delay no other append. [`tail`](EventStore::tail)
-/// waits for notifications (`LISTEN`) and does not poll.
+/// waits for notifications (`LISTEN`). Behind a pooler in transaction mode, it polls every 100 ms.
 ///
 /// ```no_run
 /// use evener::{prelude::*, stores::PostgresStore};
@@ -81,7 +84,10 @@ const TAIL_WAIT: Duration = Duration::from_secs(5);
 /// ```
 ///
 /// The events are as durable and as available as the database. It needs the encoding UTF8. Several stores can share a
-/// database if each has a schema of its own, which the `search_path` of the pool's connections selects.
+/// database: each is in the first schema of its pool's `search_path`.
+///
+/// Tails and processors open up to six connections in addition to those of the pool, with its hooks and its current
+/// connect options. For TLS, add `sslmode=verify-full` to the URL, and `sslrootcert=FILE` for a private CA.
 #[derive(Clone)]
 pub struct PostgresStore {
     inner: Arc<Inner>,
@@ -90,7 +96,7 @@ pub struct PostgresStore {
 }
 
 struct Inner {
-    pool: PgPool,
+    pool: Pool,
     queue: Arc<Queue>,
     listener: OnceCell<Listener>,
     /// What processors need, if there are any.
@@ -104,10 +110,11 @@ impl PostgresStore {
     /// # Errors
     /// If the database cannot be used, or a later version of Evener has changed the tables.
     pub async fn new(pool: &PgPool) -> Result<Self, ApiError> {
-        schema::update(pool).await?;
+        let adapted = pooler::adapt(pool).await.map_err(|error| unconnected(&error, &pool.connect_options()))?;
+        let pool = schema::update(adapted).await?;
         let queue = Arc::new(Queue::new(pool.clone()));
         let (listener, resources) = (OnceCell::new(), OnceCell::new());
-        Ok(Self { inner: Arc::new(Inner { pool: pool.clone(), queue, listener, resources }), lease: LEASE })
+        Ok(Self { inner: Arc::new(Inner { pool, queue, listener, resources }), lease: LEASE })
     }
 
     /// Opens the store at this URL, as [`Self::new`] does, with connections of its own.
@@ -115,11 +122,17 @@ impl PostgresStore {
     /// # Errors
     /// If the database cannot be used, or a later version of Evener has changed the tables.
     pub async fn connect(url: &str) -> Result<Self, ApiError> {
+        let options = url.parse::<PgConnectOptions>();
+        let mut options = options.map_err(|error| unavailable(&error).doing("failed to read the database URL"))?;
         // The pool would retry for 30 s, and then report only that it timed out.
-        let failed = |error: sqlx::Error| unavailable(&error).doing("failed to connect to the database");
-        PgConnection::connect(url).await.map_err(failed)?.close().await.map_err(failed)?;
-        let pool = PgPool::connect(url).await.map_err(failed)?;
-        Self::new(&pool).await
+        let mut connected = PgConnection::connect_with(&options).await;
+        // PgBouncer refuses this startup parameter by default, and the store does not need it.
+        if connected.as_ref().is_err_and(|error| error.to_string().contains("extra_float_digits")) {
+            options = options.extra_float_digits(None);
+            connected = PgConnection::connect_with(&options).await;
+        }
+        let _ = connected.map_err(|error| unconnected(&error, &options))?.close().await;
+        Self::new(&PgPool::connect_lazy_with(options)).await
     }
 
     /// Appends events within a transaction of the program: they are stored if it commits. Until then no other append to
@@ -141,7 +154,12 @@ impl PostgresStore {
         }
         let request = checked(request)?;
         let events = request.events.clone();
-        let answer = append::append(transaction, request).await.map_err(|error| unavailable(&error))?;
+        let answer = async {
+            let restore = self.inner.pool.enter(transaction).await?;
+            let answer = append::append(transaction, request).await?;
+            transaction.execute(restore).await.map(|_| answer)
+        };
+        let answer = answer.await.map_err(|error| unavailable(&error))?;
         answer.map_err(|refusal| refused(refusal, &events))
     }
 
@@ -149,8 +167,12 @@ impl PostgresStore {
         let request = checked(request)?;
         let mut compared = None;
         if !self.inner.queue.is_quick(&request) {
-            let mut connection = self.inner.pool.acquire().await.map_err(|error| unavailable(&error))?;
-            match append::compare(&mut connection, &request).await.map_err(|error| unavailable(&error))? {
+            let outcome = async {
+                let mut transaction = self.inner.pool.begin().await?;
+                let outcome = append::compare(&mut transaction, &request).await?;
+                transaction.commit().await.map(|()| outcome)
+            };
+            match outcome.await.map_err(|error| unavailable(&error))? {
                 ControlFlow::Continue(with) => compared = Some(with),
                 ControlFlow::Break(answer) => return answer.map_err(|refusal| refused(refusal, &request.events)),
             }

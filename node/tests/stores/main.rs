@@ -8,7 +8,7 @@ mod groups;
 mod in_postgres;
 mod processors;
 // This crate may not depend on the harness of the acceptance tests.
-#[allow(unreachable_pub, reason = "it is public in that harness")]
+#[allow(dead_code, unreachable_pub, reason = "other tests of the harness use it")]
 #[path = "../../../tests/src/postgres.rs"]
 mod postgres;
 

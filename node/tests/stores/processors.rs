@@ -1,6 +1,7 @@
 //! Processors on a store in PostgreSQL.
 
 mod changes;
+mod connections;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -19,11 +19,12 @@ use evener_core::{
     id::{ContextId, Revision},
     tail::Tail,
 };
-use sqlx::{Error, PgConnection, PgExecutor};
+use sqlx::{Error, PgConnection};
 
 use super::{
     connection::{column, number},
     facts::{Candidate, Compared, Facts, LIMITS},
+    pool::Pool,
     row::NewRow,
 };
 
@@ -161,11 +162,8 @@ const STORE: &str = "
     SELECT pg_notify('evener_events', '')";
 
 /// Returns the recorded position of a source.
-pub(super) async fn tracked(
-    executor: impl PgExecutor<'_>,
-    context: ContextId,
-    source: &str,
-) -> Result<Option<u64>, Error> {
-    let position = sqlx::query_scalar("SELECT position FROM evener_sources WHERE context = $1 AND source = $2");
-    Ok(position.bind(i64::from(context.0)).bind(source).fetch_optional(executor).await?.map(number))
+pub(super) async fn tracked(pool: &Pool, context: ContextId, source: &str) -> Result<Option<u64>, Error> {
+    let position = "SELECT (SELECT position FROM evener_sources WHERE context = $1 AND source = $2)";
+    let position = sqlx::query_scalar::<_, Option<i64>>(position).bind(i64::from(context.0)).bind(source);
+    Ok(pool.value(position).await?.map(number))
 }

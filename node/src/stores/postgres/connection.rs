@@ -1,6 +1,8 @@
 //! Numbers as columns, and the errors of the database.
 
-use std::time::Duration;
+use std::{io::ErrorKind, time::Duration};
+
+use sqlx::{Error, postgres::PgConnectOptions};
 
 use crate::{codes, error::ApiError};
 
@@ -17,11 +19,6 @@ pub(super) fn is_refusal(error: &sqlx::Error) -> bool {
     code.is_some_and(|code| EVENT_ERRORS.iter().any(|class| code.starts_with(class)))
 }
 
-/// Begins a transaction in which each statement sees what others have committed before it. If the program is frozen,
-/// the database ends the transaction, so that others can take its locks.
-pub(super) const BEGIN: &str =
-    "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '5s'";
-
 /// Converts to the type of the columns. Positions, revisions and epochs are far below 2^63; digests use all bits.
 pub(super) const fn column(value: u64) -> i64 {
     value.cast_signed()
@@ -37,5 +34,74 @@ pub(super) fn unavailable(error: &sqlx::Error) -> ApiError {
     if is_refusal(error) {
         return ApiError::new(&codes::BAD_EVENT, format!("the database cannot store an event: {error}"));
     }
-    ApiError::new(&codes::DATABASE, format!("the database failed: {error}")).retry_after(RETRY_AFTER)
+    let failed = || ApiError::new(&codes::DATABASE, format!("the database failed: {error}")).retry_after(RETRY_AFTER);
+    let denied = |why| ApiError::new(&codes::DATABASE_ACCESS, format!("the database denied access: {why}"));
+    match error {
+        Error::Configuration(why) => misconfigured(why),
+        Error::Tls(why) => tls_failed(why),
+        Error::Io(why) if why.get_ref().and_then(|cause| cause.downcast_ref()).is_some_and(is_lasting) => {
+            tls_failed(why)
+        }
+        Error::PoolTimedOut => {
+            failed().hint("check that the server runs, the pool has a free connection, and `after_connect` succeeds")
+        }
+        Error::Database(answer) => {
+            let why = answer.message();
+            // PgBouncer has one code for all of its errors.
+            let says = |phrases: &[&str]| phrases.iter().any(|phrase| why.contains(phrase));
+            match answer.code().as_deref().unwrap_or_default() {
+                "28000" | "28P01" => denied(why),
+                "08P01" if says(&["authentication failed", "no such user", "login rejected", "SSL required"]) => {
+                    denied(why)
+                }
+                "42501" => denied(why).hint("grant the privilege to the role, or connect as the owner of the tables"),
+                "3D000" | "3F000" | "42P01" => misconfigured(why),
+                "08P01" if says(&["no such database"]) => misconfigured(why),
+                "08P01" if says(&["unsupported startup parameter"]) => {
+                    misconfigured(why).hint("add the parameter to PgBouncer's ignore_startup_parameters")
+                }
+                "26000" | "42P05" => {
+                    misconfigured(why).hint("behind a pooler, add `statement-cache-capacity=0` to the database URL")
+                }
+                "25006" => failed().hint("connect to the primary server; during a failover, repeat the request"),
+                _ => failed(),
+            }
+        }
+        _ => failed(),
+    }
+}
+
+/// Returns the error of a store's first connection.
+pub(super) fn unconnected(error: &Error, options: &PgConnectOptions) -> ApiError {
+    let is_tcp = options.get_socket().is_none() && !options.get_host().starts_with('/');
+    let error = match error {
+        // These are about a certificate file, unless the socket is a file too.
+        Error::Io(why) if is_tcp && matches!(why.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
+            tls_failed(why)
+        }
+        // A startup option has an invalid value or name.
+        Error::Database(answer) if is_refusal(error) || answer.code().is_some_and(|code| code == "42704") => {
+            misconfigured(answer.message())
+        }
+        _ => unavailable(error),
+    };
+    error.doing("failed to connect to the database")
+}
+
+/// Returns whether a new connection would get the same error. One that was damaged on the way may be replaced.
+fn is_lasting(error: &rustls::Error) -> bool {
+    use rustls::{AlertDescription as Alert, Error::*};
+    match error {
+        AlertReceived(alert) => !matches!(alert, Alert::BadRecordMac | Alert::InternalError),
+        other => matches!(other, InvalidCertificate(_) | PeerIncompatible(_)),
+    }
+}
+
+fn misconfigured(why: impl ToString) -> ApiError {
+    ApiError::new(&codes::DATABASE_SETUP, why.to_string())
+}
+
+fn tls_failed(why: impl std::fmt::Display) -> ApiError {
+    misconfigured(format!("TLS failed: {why}"))
+        .hint("check the host and sslmode in the database URL, and the files in sslrootcert, sslcert and sslkey")
 }

@@ -1,13 +1,12 @@
-//! Listens to the notifications of a database.
+//! Listens to the notifications of a database, or polls it if a pooler cannot deliver them.
 
 use std::time::Duration;
 
-use sqlx::{
-    PgPool,
-    postgres::{PgListener, PgPoolOptions},
-};
+use sqlx::postgres::PgListener;
 use tokio::{sync::watch, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
+
+use super::pool::Pool;
 
 /// The channel of notifications about new events.
 const EVENTS: &str = "evener_events";
@@ -15,6 +14,13 @@ const EVENTS: &str = "evener_events";
 const PROCESSORS: &str = "evener_processors";
 /// The wait before a connection that cannot be made is tried again.
 const CONNECT_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The polling interval behind a pooler.
+const POLL_DELAY: Duration = Duration::from_millis(100);
+
+/// Two values that change whenever a notification is sent: about events, and about processors.
+const POLL: &str = "SELECT
+    concat((SELECT sum(next) FROM evener_contexts)),
+    concat((SELECT (sum(changed), sum(last_program)) FROM evener_processors), (SELECT count(*) FROM evener_programs))";
 
 /// A connection that receives notifications. It is closed when this is dropped.
 pub(super) struct Listener {
@@ -25,14 +31,14 @@ pub(super) struct Listener {
 
 impl Listener {
     /// Starts listening, on a connection in addition to those of the pool.
-    pub(super) async fn start(pool: &PgPool) -> Result<Self, sqlx::Error> {
-        let own = PgPoolOptions::new().max_connections(1).max_lifetime(None).idle_timeout(None);
-        let own = own.connect_with((*pool.connect_options()).clone()).await?;
-        let mut listener = PgListener::connect_with(&own).await?;
-        listener.ignore_pool_close_event(true);
-        listener.listen_all([EVENTS, PROCESSORS]).await?;
+    pub(super) async fn start(pool: &Pool) -> Result<Self, sqlx::Error> {
+        let pool = pool.additional(1);
         let (appended, processors) = (watch::Sender::new(()), watch::Sender::new(()));
-        let task = tokio::spawn(listen(listener, appended.clone(), processors.clone()));
+        let task = if pool.is_behind_pooler() {
+            tokio::spawn(poll(pool, appended.clone(), processors.clone()))
+        } else {
+            tokio::spawn(listen(connect(&pool).await?, pool, appended.clone(), processors.clone()))
+        };
         Ok(Self { appended, processors, _task: AbortOnDropHandle::new(task) })
     }
 
@@ -47,22 +53,59 @@ impl Listener {
     }
 }
 
-async fn listen(mut listener: PgListener, appended: watch::Sender<()>, processors: watch::Sender<()>) {
+async fn connect(pool: &Pool) -> Result<PgListener, sqlx::Error> {
+    let mut listener = PgListener::connect_with(pool.connections()).await?;
+    // It would reconnect with outdated options.
+    listener.eager_reconnect(false);
+    listener.listen_all([EVENTS, PROCESSORS]).await?;
+    Ok(listener)
+}
+
+async fn reconnect(pool: &Pool) -> PgListener {
     loop {
-        let channel = match listener.try_recv().await {
-            Ok(notification) => notification.map(|notification| notification.channel().to_owned()),
-            Err(error) => {
-                tracing::warn!(%error, "failed to listen to the database; retrying");
-                sleep(CONNECT_RETRY_DELAY).await;
-                None
-            }
-        };
+        match connect(pool).await {
+            Ok(listener) => return listener,
+            Err(error) => tracing::warn!(%error, "failed to listen to the database; retrying"),
+        }
+        sleep(CONNECT_RETRY_DELAY).await;
+    }
+}
+
+async fn listen(mut listener: PgListener, pool: Pool, appended: watch::Sender<()>, processors: watch::Sender<()>) {
+    loop {
+        let channel = listener.try_recv().await.ok().flatten().map(|notification| notification.channel().to_owned());
+        if channel.is_none() {
+            // It may still hold the pool's only connection.
+            drop(listener);
+            listener = reconnect(&pool).await;
+        }
         // After a lost connection, notifications of both may be missing.
         if channel.as_deref() != Some(PROCESSORS) {
             appended.send_replace(());
         }
         if channel.as_deref() != Some(EVENTS) {
             processors.send_replace(());
+        }
+    }
+}
+
+async fn poll(pool: Pool, appended: watch::Sender<()>, processors: watch::Sender<()>) {
+    let mut last = (String::new(), String::new());
+    loop {
+        sleep(POLL_DELAY).await;
+        if appended.is_closed() && processors.is_closed() {
+            continue;
+        }
+        match pool.row(sqlx::query_as::<_, (String, String)>(POLL)).await {
+            Ok(now) => {
+                appended.send_if_modified(|()| now.0 != last.0);
+                processors.send_if_modified(|()| now.1 != last.1);
+                last = now;
+            }
+            Err(error) => {
+                tracing::warn!(%error, "failed to poll the database; retrying");
+                sleep(CONNECT_RETRY_DELAY).await;
+            }
         }
     }
 }

@@ -4,10 +4,11 @@ use evener_core::{
     id::{ContextId, Position},
     time::Timestamp,
 };
-use sqlx::{PgPool, Postgres, QueryBuilder, postgres::PgRow};
+use sqlx::{PgConnection, Postgres, QueryBuilder, postgres::PgRow};
 
 use super::{
     connection::number,
+    pool::Pool,
     row::{self, COLUMNS},
     search::Search,
 };
@@ -21,16 +22,22 @@ const PAGE_EVENTS: u64 = 512;
 /// The maximum bytes of the events of a page. One event always fits.
 const PAGE_BYTES: u64 = 1 << 20;
 
+const HEAD: &str = "SELECT coalesce((SELECT next FROM evener_contexts WHERE context = $1), 0)";
+
 /// Returns the position of the next event.
-pub(super) async fn head(executor: impl sqlx::PgExecutor<'_>, context: ContextId) -> Result<Position, sqlx::Error> {
-    let next = sqlx::query_scalar("SELECT next FROM evener_contexts WHERE context = $1").bind(i64::from(context.0));
-    Ok(Position(next.fetch_optional(executor).await?.map_or(0, number)))
+pub(super) async fn head(pool: &Pool, context: ContextId) -> Result<Position, sqlx::Error> {
+    Ok(Position(number(pool.value(sqlx::query_scalar(HEAD).bind(i64::from(context.0))).await?)))
+}
+
+/// Returns the position of the next event, within a transaction.
+pub(super) async fn head_within(transaction: &mut PgConnection, context: ContextId) -> Result<Position, sqlx::Error> {
+    Ok(Position(number(sqlx::query_scalar(HEAD).bind(i64::from(context.0)).fetch_one(transaction).await?)))
 }
 
 /// Returns the position of the first event that was recorded at `time` or later; the head if all were recorded before.
 /// The times of later events are never earlier, so that it is found by binary search.
 pub(super) async fn first_at(
-    pool: &PgPool,
+    transaction: &mut PgConnection,
     context: ContextId,
     head: Position,
     time: Timestamp,
@@ -42,7 +49,7 @@ pub(super) async fn first_at(
             "SELECT recorded < to_timestamp($3 / 1000.0) FROM evener_events WHERE context = $1 AND position = $2",
         );
         let bound = is_before.bind(i64::from(context.0)).bind(middle.0 as i64).bind(time.0 as f64);
-        match bound.fetch_one(pool).await? {
+        match bound.fetch_one(&mut *transaction).await? {
             true => low = middle.next(),
             false => high = middle,
         }
@@ -51,15 +58,16 @@ pub(super) async fn first_at(
 }
 
 /// Returns a page of events.
-pub(super) async fn read(pool: &PgPool, read: &Read) -> Result<Page, sqlx::Error> {
-    let head = head(pool, read.context).await?;
+pub(super) async fn read(pool: &Pool, read: &Read) -> Result<Page, sqlx::Error> {
+    let mut transaction = pool.begin().await?;
+    let head = head_within(&mut transaction, read.context).await?;
     let mut read = read.clone();
     // A read that continues has the end already, and the begin unless it reads backwards.
     if let Some(since) = read.since.filter(|_| !read.continues || read.backwards) {
-        read.from = read.from.max(first_at(pool, read.context, head, since).await?);
+        read.from = read.from.max(first_at(&mut transaction, read.context, head, since).await?);
     }
     if let Some(until) = read.until.filter(|_| !read.continues) {
-        let end = first_at(pool, read.context, head, until).await?;
+        let end = first_at(&mut transaction, read.context, head, until).await?;
         read.to = Some(read.to.map_or(end, |to| to.min(end)));
     }
     let read = &read;
@@ -67,7 +75,7 @@ pub(super) async fn read(pool: &PgPool, read: &Read) -> Result<Page, sqlx::Error
     let limit = read.limit.unwrap_or(PAGE_EVENTS).min(PAGE_EVENTS);
     let (mut low, mut high, mut events) = (read.from, to, Vec::new());
     if low < high && limit > 0 {
-        let rows = select(read, to, limit).build().persistent(false).fetch_all(pool).await?;
+        let rows = select(read, to, limit).build().persistent(false).fetch_all(&mut *transaction).await?;
         let rows: Vec<(Stored, u64)> = rows.iter().map(|row: &PgRow| row::stored(row)).collect::<Result<_, _>>()?;
         let is_full = rows.len() as u64 >= limit || rows.iter().map(|(_, size)| size).sum::<u64>() >= PAGE_BYTES;
         events.extend(rows.into_iter().map(|(stored, _)| stored));
@@ -78,6 +86,7 @@ pub(super) async fn read(pool: &PgPool, read: &Read) -> Result<Page, sqlx::Error
             None => low = high,
         }
     }
+    transaction.commit().await?;
     let (next, marker) = if read.backwards { (high, to) } else { (low, low.min(head)) };
     Ok(Page { snapshot: None, events, next, marker, to, end: low >= high })
 }

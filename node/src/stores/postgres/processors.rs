@@ -116,7 +116,7 @@ impl PostgresStore {
         if let Some(time) = request.start_time {
             definition.start = Start::At(self.position_at(definition.context, time).await?);
         }
-        let resources = self.inner.resources.get_or_try_init(|| Resources::start(&self.inner.pool)).await?;
+        let resources = self.inner.resources.get_or_try_init(|| async { Resources::start(&self.inner.pool) }).await?;
         let table = Table::open(resources.transactions.clone(), definition, request.promote).await?;
         let (handlers, renewals) = (resources.handlers.clone(), resources.renewals.clone());
         let sessions = Sessions { store: self.clone(), renewals, table: table.into(), runner, handlers };
@@ -125,8 +125,12 @@ impl PostgresStore {
 
     /// Returns the position of the first event that was recorded at this time or later.
     async fn position_at(&self, context: ContextId, time: Timestamp) -> Result<Position, ApiError> {
-        let pool = &self.inner.pool;
-        let found = async { page::first_at(pool, context, page::head(pool, context).await?, time).await };
+        let found = async {
+            let mut transaction = self.inner.pool.begin().await?;
+            let head = page::head_within(&mut transaction, context).await?;
+            let position = page::first_at(&mut transaction, context, head, time).await?;
+            transaction.commit().await.map(|()| position)
+        };
         found.await.map_err(|error| unavailable(&error))
     }
 }

@@ -16,7 +16,6 @@ use evener_core::{
     id::{ContextId, Position},
 };
 use parking_lot::Mutex;
-use sqlx::PgPool;
 use tokio::{
     runtime::Handle,
     sync::{OwnedSemaphorePermit, Semaphore, oneshot},
@@ -25,8 +24,9 @@ use tokio::{
 
 use super::{
     append::{Answer, append_all},
-    connection::{BEGIN, unavailable},
+    connection::unavailable,
     facts::{Candidate, RECENT_EVENTS_MAX, oldest_marker},
+    pool::Pool,
 };
 use crate::{codes, error::ApiError, stores::lookup::refused};
 
@@ -44,7 +44,7 @@ const GROUP_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The appends that wait for a transaction.
 pub(super) struct Queue {
-    pool: PgPool,
+    pool: Pool,
     /// A context has an entry while a task stores its appends.
     waiting: Mutex<BTreeMap<ContextId, VecDeque<Waiting>>>,
     /// The heads of the contexts after the latest groups. Others may have appended since.
@@ -67,7 +67,7 @@ fn bytes(request: &Request) -> usize {
 }
 
 impl Queue {
-    pub(super) fn new(pool: PgPool) -> Self {
+    pub(super) fn new(pool: Pool) -> Self {
         let room = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
         Self { pool, waiting: Mutex::default(), heads: Mutex::default(), room, runtime: Handle::current() }
     }
@@ -181,8 +181,8 @@ impl Drop for Service {
 }
 
 /// Appends a group and commits it.
-async fn commit(pool: &PgPool, context: ContextId, group: &[Candidate]) -> Result<Vec<Answer>, ApiError> {
-    let mut transaction = pool.begin_with(BEGIN).await.map_err(|error| unavailable(&error))?;
+async fn commit(pool: &Pool, context: ContextId, group: &[Candidate]) -> Result<Vec<Answer>, ApiError> {
+    let mut transaction = pool.begin().await.map_err(|error| unavailable(&error))?;
     let appended = append_all(&mut transaction, context, group).await;
     let is_new = |answer: &Answer| answer.as_ref().is_ok_and(|appended| !appended.repeated);
     match appended {

@@ -1,10 +1,9 @@
 //! The tables, and their versions.
 
-use sqlx::PgPool;
 use uuid::Uuid;
 
-use super::connection::{BEGIN, unavailable};
-use crate::{codes, error::ApiError};
+use super::{connection::unavailable, pool::Pool};
+use crate::{codes, error::ApiError, search_path};
 
 /// The statements that lead from each version of the tables to the next one, beginning with none. Those that were
 /// released never change.
@@ -150,9 +149,13 @@ const TRIED: &str = "
 ALTER TABLE evener_set_aside ADD COLUMN tried JSON;
 ";
 
-/// Creates the tables, or brings them to the present version.
-pub(super) async fn update(pool: &PgPool) -> Result<(), ApiError> {
-    let found = try_update(pool).await.map_err(|error| unavailable(&error).doing("failed to create the tables"))?;
+/// The table by which a store is found.
+const TABLE: &str = "evener_versions";
+
+/// Creates the tables, or brings them to the present version. Returns a pool whose transactions use these tables.
+pub(super) async fn update(pool: Pool) -> Result<Pool, ApiError> {
+    let (found, path) =
+        try_update(&pool).await.map_err(|error| unavailable(&error).doing("failed to open the tables"))?;
     if found > VERSIONS.len() {
         let message = format!(
             "the tables of the store have version {found}, and this program knows {}: a later version of Evener has \
@@ -161,20 +164,24 @@ pub(super) async fn update(pool: &PgPool) -> Result<(), ApiError> {
         );
         return Err(ApiError::new(&codes::OUTDATED, message).hint("build this program with that version of Evener"));
     }
-    Ok(())
+    Ok(pool.with_path(&path))
 }
 
-/// Returns the version of the tables.
-async fn try_update(pool: &PgPool) -> Result<usize, sqlx::Error> {
-    let mut transaction = pool.begin_with(BEGIN).await?;
-    // Programs that start together do this one after the other.
-    sqlx::query("SELECT pg_advisory_xact_lock(hashtextextended('evener/tables', 0))")
-        .execute(&mut *transaction)
-        .await?;
-    let has_tables = sqlx::query_scalar::<_, bool>("SELECT to_regclass('evener_versions') IS NOT NULL");
-    if !has_tables.fetch_one(&mut *transaction).await? {
+/// Returns the version of the tables, and a `search_path` that starts with their schema.
+async fn try_update(pool: &Pool) -> Result<(usize, String), sqlx::Error> {
+    let mut transaction = pool.begin().await?;
+    sqlx::query(search_path::LOCK).execute(&mut *transaction).await?;
+    let place = search_path::locate(&mut transaction, TABLE).await?;
+    if let Some(warning) = &place.warning {
+        tracing::warn!("{warning}");
+    }
+    // The user's triggers may need the rest of the path.
+    let path = "SELECT set_config('search_path', quote_ident($1) || ', ' || current_setting('search_path'), true)";
+    let path = sqlx::query_scalar(path).bind(&place.schema).fetch_one(&mut *transaction).await?;
+    if !place.exists {
         let create = "CREATE TABLE evener_versions (version INT PRIMARY KEY, store TEXT NOT NULL)";
         sqlx::query(create).execute(&mut *transaction).await?;
+        search_path::set_guests(&mut transaction, TABLE, &[]).await?;
     }
     let version = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM evener_versions");
     let version = usize::try_from(version.fetch_one(&mut *transaction).await?).unwrap_or(usize::MAX);
@@ -187,11 +194,11 @@ async fn try_update(pool: &PgPool) -> Result<usize, sqlx::Error> {
             .await?;
     }
     transaction.commit().await?;
-    Ok(version)
+    Ok((version, path))
 }
 
 /// Returns the id of the store, which was drawn when its first table was created.
-pub(super) async fn store_id(pool: &PgPool) -> Result<Uuid, sqlx::Error> {
+pub(super) async fn store_id(pool: &Pool) -> Result<Uuid, sqlx::Error> {
     let id = sqlx::query_scalar::<_, String>("SELECT store FROM evener_versions WHERE version = 1");
-    Ok(Uuid::try_parse(&id.fetch_one(pool).await?).unwrap_or_default())
+    Ok(Uuid::try_parse(&pool.value(id).await?).unwrap_or_default())
 }

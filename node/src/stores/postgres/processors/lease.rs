@@ -10,13 +10,13 @@
 
 use std::{future::pending, sync::Arc, time::Duration};
 
-use sqlx::{Connection, PgConnection, postgres::PgConnectOptions};
+use sqlx::{AssertSqlSafe, Executor, PgConnection};
 use tokio::{
     sync::{Mutex, watch},
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use crate::stores::postgres::connection::column;
+use crate::{search_path::literal, stores::postgres::pool::Pool};
 
 /// Until when this program may handle events. Clones share it.
 #[derive(Clone)]
@@ -55,29 +55,30 @@ impl Lease {
 
 /// The connection by which all leases of this process are renewed: those of the pool may all be in use.
 pub(in crate::stores::postgres) struct Renewals {
-    options: Arc<PgConnectOptions>,
+    pool: Pool,
     /// Taken while it is in use: one that does not answer in time is closed, and replaced.
     connection: Mutex<Option<PgConnection>>,
 }
 
 impl Renewals {
-    pub(super) fn new(options: Arc<PgConnectOptions>) -> Self {
-        Self { options, connection: Mutex::default() }
+    pub(super) fn new(pool: Pool) -> Self {
+        Self { pool, connection: Mutex::default() }
     }
 
     /// Extends a lease; returns whether it has not ended before.
     async fn extend(&self, processor: &str, program: u64, lease: Duration) -> Result<bool, sqlx::Error> {
-        let renewed = sqlx::query(
-            "UPDATE evener_programs SET expires = clock_timestamp() + $3 * interval '1 millisecond'
-                WHERE processor = $1 AND program = $2",
+        // One message without parameters is a whole transaction, so a program that freezes holds no lock.
+        let (set_path, processor, millis) = (self.pool.set_path(), literal(processor), lease.as_millis());
+        let renewal = format!(
+            "{set_path}; UPDATE evener_programs SET expires = clock_timestamp() + {millis} * interval '1 millisecond'
+                WHERE processor = {processor} AND program = {program}"
         );
-        let renewed = renewed.bind(processor).bind(column(program)).bind(column(lease.as_millis() as u64));
         let mut place = self.connection.lock().await;
         let mut connection = match place.take() {
             Some(connection) => connection,
-            None => PgConnection::connect_with(&self.options).await?,
+            None => self.pool.connections().acquire().await?.detach(),
         };
-        let done = renewed.execute(&mut connection).await?;
+        let done = connection.execute(AssertSqlSafe(renewal)).await?;
         *place = Some(connection);
         Ok(done.rows_affected() == 1)
     }

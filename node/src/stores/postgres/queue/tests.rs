@@ -23,7 +23,7 @@ async fn queue() -> Arc<Queue> {
         pending::<()>().await;
     });
     let pool = PgPoolOptions::new().acquire_timeout(2 * GROUP_TIME_MAX).connect_lazy(&url).unwrap();
-    Arc::new(Queue::new(pool))
+    Arc::new(Queue::new(pool.into()))
 }
 
 /// Returns the sizes of the groups into which appends with these numbers of events, of so many bytes, are divided.
