@@ -410,6 +410,10 @@ codes! {
         "use a new or empty directory; clear this one only if an interrupted restore has filled it",
         "A backup is restored into an empty directory only, so that no data is overwritten or mixed. Nothing was \
          changed.";
+    DATABASE_SETUP = "EV0519" Invalid 400 "the connection to the database of an event store is misconfigured",
+        "correct the database URL or the setting that the message names",
+        "The URL is invalid, the database or schema does not exist, TLS cannot be set up, or a pooler does not support \
+         the connection's settings. Nothing was stored, and repeating the request does not help.";
 
     USAGE = "EV0600" Invalid 400 "the command line is wrong",
         "see `evener help COMMAND`",
@@ -490,6 +494,10 @@ codes! {
          authentication yet, so every client could reach services that only the nodes' network can reach, such as a \
          cloud metadata service. A node sends webhooks only to the hosts that it was started with. On other nodes, \
          segments of such a processor wait, show the reason, and move to a node that allows it.";
+    DATABASE_ACCESS = "EV0706" Unauthorized 403 "the database of an event store denies access",
+        "check the user, password and sslmode in the database URL, and the server's pg_hba.conf",
+        "The database or its pooler refused the login, or the role lacks a privilege. Nothing was stored, and \
+         repeating the request does not help.";
 
     NOT_YET = "EV0900" Refused 501 "this part is not implemented yet",
         "the README lists what is not implemented yet",

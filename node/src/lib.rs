@@ -194,6 +194,8 @@ pub mod logs;
 mod open_files;
 #[doc(hidden)]
 pub mod printable;
+#[cfg(feature = "postgres")]
+mod search_path;
 mod thread_progress;
 mod unknown_outcome;
 

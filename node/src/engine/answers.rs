@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use evener_core::{
     append::{self, Appended},
+    id::{ContextId, Position},
     limits::Limits,
 };
 use futures::future::{BoxFuture, FutureExt, join_all};
@@ -118,6 +119,14 @@ impl Answers for Engine {
 
     fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
         Box::pin(self.append(request))
+    }
+
+    fn track<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
+        Box::pin(async { self.cluster().append(request).await.map_err(|error| self.api_error(error)) })
+    }
+
+    fn applied_head(&self, context: ContextId) -> Option<Position> {
+        Some(self.cluster().events().head(context))
     }
 
     fn append_borrowed<'r>(

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use evener_core::{
     append::{self, Appended},
+    id::{ContextId, Position},
     limits::Limits,
 };
 use futures::future::BoxFuture;
@@ -51,6 +52,14 @@ impl Answers for EngineCell {
 
     fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
         self.engine().map_or_else(starting, |engine| Answers::append(engine, request))
+    }
+
+    fn track<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
+        self.engine().map_or_else(starting, |engine| engine.track(request))
+    }
+
+    fn applied_head(&self, context: ContextId) -> Option<Position> {
+        self.engine()?.applied_head(context)
     }
 
     fn append_borrowed<'r>(

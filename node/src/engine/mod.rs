@@ -36,6 +36,7 @@ pub(crate) mod tests;
 
 use evener_core::{
     append::{self, Appended},
+    id::{ContextId, Position},
     limits::Limits,
 };
 use futures::future::BoxFuture;
@@ -92,6 +93,18 @@ pub trait Answers: Send + Sync + 'static {
                 _ => Err(ApiError::new(&codes::BUG, "the request is not answered with positions")),
             }
         })
+    }
+
+    /// Records the position of a source under conditions, without events. Only UmaDB's protocol allows that.
+    #[doc(hidden)]
+    fn track<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
+        self.append(request)
+    }
+
+    /// Returns the head of a context as far as this node has applied the log, if that is known without a request.
+    #[doc(hidden)]
+    fn applied_head(&self, _: ContextId) -> Option<Position> {
+        None
     }
 
     /// Answers [`Request::AppendMany`] without copying the events.

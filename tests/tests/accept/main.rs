@@ -14,6 +14,7 @@ mod conditions;
 mod contexts;
 mod contract;
 mod damage;
+mod databases;
 mod demo;
 mod directories;
 mod edits;

@@ -231,6 +231,13 @@ fn check_version(stored: Option<i64>) -> Result<(), String> {
     }
 }
 
+fn not_created(error: sqlx::Error) -> String {
+    format!(
+        "the tables of checkpoints cannot be created ({error}); create them with the statements of \
+         `CheckpointDatabase::TABLES`"
+    )
+}
+
 /// The most records in a statement. SQLite allows 32,766 values.
 const RECORDS_MAX: usize = 4_096;
 
@@ -266,12 +273,13 @@ macro_rules! database {
         for_update: $for_update:literal,
         for_key_share: $for_key_share:literal,
         lacks_table: $lacks_table:expr,
+        $(ensure_tables: $ensure_tables:path,)?
     ) => {
         impl CheckpointDatabase for $database {
             fn create_tables(pool: &Pool<Self>) -> BoxFuture<'_, Result<(), sqlx::Error>> {
                 Box::pin(async move {
                     for table in Self::TABLES {
-                        sqlx::query(table).execute(pool).await?;
+                        sqlx::raw_sql(table).execute(pool).await?;
                     }
                     Ok(())
                 })
@@ -289,6 +297,10 @@ macro_rules! database {
                 if let Some(lock) = lock {
                     sqlx::query(lock).bind(processor).execute(&mut *transaction).await?;
                 }
+                $(
+                    let ensured = $ensure_tables(&mut transaction, "evener_checkpoints", &<$database>::TABLES).await;
+                    ensured.map_err(not_created)?;
+                )?
                 check_version(sqlx::query_scalar(READ_VERSION).fetch_optional(&mut *transaction).await?)?;
                 let rows = concat!(
                     "SELECT segment, mask, epoch, next, cluster FROM evener_checkpoints ",
@@ -440,12 +452,7 @@ macro_rules! database {
                     match claimed.as_ref().err().and_then(|cause| cause.downcast_ref()) {
                         Some(sqlx::Error::Database(error)) if lacks_table(&**error) => {
                             let created = <$database>::create_tables(&self.0).await;
-                            created.map_err(|error| {
-                                format!(
-                                    "the tables of checkpoints cannot be created ({error}); create them with the \
-                                     statements of `CheckpointDatabase::TABLES`"
-                                )
-                            })?;
+                            created.map_err(not_created)?;
                             self.try_claim(processor, segment, rule).await
                         }
                         _ => claimed,
@@ -518,4 +525,5 @@ database! {
     // It waits for claims, and not for transactions that move `next`.
     for_key_share: " FOR KEY SHARE",
     lacks_table: |error| error.code().is_some_and(|code| code == "42P01"),
+    ensure_tables: crate::search_path::ensure,
 }

@@ -15,7 +15,6 @@ use evener_core::{
     worker::Fault,
 };
 use parking_lot::Mutex;
-use sqlx::PgPool;
 use tokio::{sync::watch, time::Instant};
 
 use super::{
@@ -29,7 +28,7 @@ use crate::{
     engine::Read,
     event::LogEvent,
     handler::{Emitted, Handlers, Host, LetterHost, NextLetter, Runner, SegmentCheckpoint, Verdict, fault_of},
-    stores::postgres::{connection::number, page, row},
+    stores::postgres::{connection::number, page, pool::Pool, row},
 };
 
 /// One session of a processor in this program.
@@ -41,7 +40,7 @@ pub(super) struct Program {
     pub runner: Arc<dyn Runner>,
     pub handlers: Handlers,
     /// The connections by which events are read.
-    pub pool: PgPool,
+    pub pool: Pool,
     pub me: NodeId,
     pub lease: Lease,
     /// The state of the tables, as this program knows it.
@@ -129,7 +128,7 @@ impl Program {
     /// Returns the position up to which a version has handled all events.
     pub(super) async fn passed(&self, version: &str) -> Result<Position, sqlx::Error> {
         let passed = sqlx::query_scalar("SELECT coalesce(min(next), 0) FROM evener_segments WHERE processor = $1");
-        Ok(Position(number(passed.bind(version).fetch_one(&self.pool).await?)))
+        Ok(Position(number(self.pool.value(passed.bind(version)).await?)))
     }
 
     /// Reads one event.

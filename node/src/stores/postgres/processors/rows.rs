@@ -16,10 +16,10 @@ use evener_core::{
     token::Token,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use sqlx::{PgConnection, PgPool};
+use sqlx::PgConnection;
 use uuid::Uuid;
 
-use crate::stores::postgres::connection::number;
+use crate::stores::postgres::{connection::number, pool::Pool};
 
 /// The version that every processor has.
 pub(super) const VERSION: u32 = 1;
@@ -165,7 +165,7 @@ pub(super) async fn sessions(
 
 /// Returns the next position of a context, and the criteria of all programs that run a processor at that moment or did
 /// so in the last minute: the events before that position are read with them. `own` are those of this program.
-pub(super) async fn wanted(pool: &PgPool, own: &Definition) -> Result<(Position, Criteria), sqlx::Error> {
+pub(super) async fn wanted(pool: &Pool, own: &Definition) -> Result<(Position, Criteria), sqlx::Error> {
     let row = sqlx::query_as::<_, (Option<i64>, Vec<String>)>(
         "SELECT (SELECT next FROM evener_contexts WHERE context = $1),
             ARRAY(
@@ -174,7 +174,7 @@ pub(super) async fn wanted(pool: &PgPool, own: &Definition) -> Result<(Position,
                     WHERE processor = $2 AND ended > clock_timestamp() - interval '1 minute'
             )",
     );
-    let (next, all) = row.bind(i64::from(own.context.0)).bind(&own.name).fetch_one(pool).await?;
+    let (next, all) = pool.row(row.bind(i64::from(own.context.0)).bind(&own.name)).await?;
     // Those of a later version of Evener may have another form; its programs handle their events themselves.
     let all = all.iter().filter_map(|json| serde_json::from_str::<Criteria>(json).ok());
     let criteria = all.fold(own.criteria.clone(), |joined, other| joined.joined(&other));

@@ -65,7 +65,7 @@ impl RunningProcessor {
         let head = page::head(pool, definition.context).await.map_err(|error| unavailable(&error))?;
         loop {
             let next = sqlx::query_scalar("SELECT min(next) FROM evener_segments WHERE processor = $1");
-            let next = next.bind(&definition.name).fetch_one(pool).await.map_err(|error| unavailable(&error))?;
+            let next = pool.value(next.bind(&definition.name)).await.map_err(|error| unavailable(&error))?;
             if Position(number(next)) >= head {
                 return Ok(());
             }
@@ -160,7 +160,7 @@ impl RunningProcessor {
         let mut transaction = self.table.begin().await.map_err(|error| unavailable(&error))?;
         // Read once no progress is recorded any more: otherwise the segments might be beyond it, and a reset to the
         // head would be a replay.
-        let head = page::head(&mut *transaction.transaction, self.table.definition().context).await;
+        let head = page::head_within(&mut transaction.transaction, self.table.definition().context).await;
         transaction.set_head(head.map_err(|error| unavailable(&error))?);
         // The plain name means the version in place, which may be another one.
         let processor = transaction.state.processors.get(&self.table.id);

@@ -15,7 +15,7 @@ use evener_core::{
     time::Timestamp,
     version::{Role, split},
 };
-use sqlx::{PgPool, Postgres, Transaction};
+use sqlx::{Postgres, Transaction};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -25,8 +25,10 @@ use crate::{
     error::ApiError,
     promotion::Promotion,
     stores::postgres::{
-        connection::{BEGIN, column, number, unavailable},
-        page, schema,
+        connection::{column, number, unavailable},
+        page,
+        pool::Pool,
+        schema,
     },
 };
 
@@ -51,7 +53,7 @@ pub(super) struct Known {
 
 /// The tables of one processor.
 pub(super) struct Table {
-    pool: PgPool,
+    pool: Pool,
     cluster: ClusterId,
     definition: Definition,
     /// The number of the processor in the state.
@@ -74,14 +76,14 @@ pub(super) struct Change<'t> {
 impl Table {
     /// Opens the tables of a processor, and creates the processor if it does not exist. If `promotes` is set and it is
     /// the next version, it replaces the present one once it has caught up.
-    pub(super) async fn open(pool: PgPool, definition: Definition, promotes: bool) -> Result<Self, ApiError> {
+    pub(super) async fn open(pool: Pool, definition: Definition, promotes: bool) -> Result<Self, ApiError> {
         let failed = |error: sqlx::Error| unavailable(&error);
         let cluster = ClusterId(schema::store_id(&pool).await.map_err(failed)?);
         let known = Known { index: LogIndex(0), stamp: 0, state: Arc::default() };
         let id = versions::id_of(&definition.name);
         let table = Self { pool, cluster, definition, id, known: watch::Sender::new(known) };
         let insert = sqlx::query("INSERT INTO evener_processors (name, family) VALUES ($1, $1) ON CONFLICT DO NOTHING");
-        insert.bind(table.family()).execute(&table.pool).await.map_err(failed)?;
+        table.pool.execute(insert.bind(table.family())).await.map_err(failed)?;
         let head = page::head(&table.pool, table.definition.context).await.map_err(failed)?;
         let mut change = table.begin().await.map_err(failed)?;
         change.create(head).await?;
@@ -109,7 +111,7 @@ impl Table {
 
     /// Begins a transaction. It waits for those that others have begun.
     pub(super) async fn begin(&self) -> Result<Change<'_>, sqlx::Error> {
-        let mut transaction = self.pool.begin_with(BEGIN).await?;
+        let mut transaction = self.pool.begin().await?;
         let row = sqlx::query_as::<_, Columns>(
             "SELECT changes, stamp, last_epoch, last_program, (extract(epoch FROM clock_timestamp()) * 1000)::bigint
             FROM evener_processors WHERE name = $1 FOR UPDATE",

@@ -33,6 +33,7 @@ async fn p5_no_new_event_is_taken_for_a_replay_while_a_version_is_promoted() {
     let server = Postgres::start();
     let pool = PgPool::connect(&server.url()).await.unwrap();
     let store = PostgresStore::new(&pool).await.unwrap();
+    let pool = store.inner.pool.clone();
     let event = |nth: u128| crate::RawEvent { id: uuid::Uuid::from_u128(nth), kind: "t".into(), ..Default::default() };
     let source = |event| crate::RawEvent { source: "/test".into(), ..event };
     let events = (0..10).map(event).map(source).collect();
