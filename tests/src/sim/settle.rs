@@ -3,7 +3,13 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use evener::engine::{Reply, Request};
-use evener_core::{processor::Processor, version::Role};
+use evener_core::{
+    clocks,
+    id::{LogIndex, Position, ProcessorId},
+    processor::Processor,
+    version::Role,
+};
+use evener_store::payload::decode_entry;
 use tokio::{
     task::JoinHandle,
     time::{sleep, timeout},
@@ -11,6 +17,7 @@ use tokio::{
 
 use super::{
     client::{RunContext, Writer},
+    log_cursor::LogCursor,
     plan::{Plan, Turnover},
     sim_cluster::{SimCluster, until},
     sim_rng::SimRng,
@@ -19,6 +26,12 @@ use crate::oracle::{self, Violation};
 
 /// The time after the last event within which progress is still written to the log.
 const QUIET_WAIT: Duration = Duration::from_secs(3);
+
+/// By how much the measurements of a clock vary.
+const CLOCK_NOISE_MS: i64 = 200;
+
+/// How many times the bound a backlog may take.
+const BACKLOG_ROUNDS_MAX: u32 = 3;
 
 /// A cluster whose faults have ended.
 pub struct Settling<'r> {
@@ -34,7 +47,8 @@ impl Settling<'_> {
     /// Waits for the tasks of the load and for the recovery of the cluster; returns what did not recover.
     pub async fn check(&self, load: Vec<JoinHandle<()>>) -> Vec<Violation> {
         let (mut found, bound) = (Vec::new(), self.plan.liveness);
-        if timeout(bound, self.settle(load)).await.is_ok() {
+        if timeout(bound, self.settle(load)).await.is_ok() && self.catches_up().await {
+            self.cluster.trace.record("all is well");
             found.extend(self.check_idle().await);
             found.extend(self.stale_views().await);
         } else {
@@ -62,8 +76,32 @@ impl Settling<'_> {
         Writer::new(self.context, 1_001, &rng).append_at(&self.cluster.members()[0].0).await;
         self.wait_until_equal().await;
         sleep(Duration::from_secs(1)).await;
-        self.wait_until_caught_up().await;
-        self.cluster.trace.record("all is well");
+    }
+
+    /// Returns whether the processors catch up. A backlog can take longer than the bound, so they get more time as long
+    /// as each one that is behind advances.
+    async fn catches_up(&self) -> bool {
+        for _ in 0..BACKLOG_ROUNDS_MAX {
+            let before = self.backlogs();
+            if timeout(self.plan.liveness, self.wait_until_caught_up()).await.is_ok() {
+                return true;
+            }
+            if !self.backlogs().is_disjoint(&before) {
+                break;
+            }
+        }
+        false
+    }
+
+    /// Returns the processors that are behind, with their positions.
+    fn backlogs(&self) -> BTreeSet<(ProcessorId, Option<Position>)> {
+        let members = self.cluster.members();
+        let Some((_, process)) = members.first() else { return BTreeSet::new() };
+        process.cluster.with_state(|state, _| {
+            let running = state.processors.iter().filter(|(_, p)| p.role != Role::Previous);
+            let behind = running.filter(|(_, p)| p.low() != Some(state.head(p.definition.context)));
+            behind.map(|(id, p)| (*id, p.low())).collect()
+        })
     }
 
     /// Waits until all expected members are up and have applied the same index.
@@ -107,10 +145,27 @@ impl Settling<'_> {
         sleep(QUIET_WAIT).await;
         let last = || self.cluster.members().first().and_then(|(_, process)| process.cluster.status().last);
         let (before, idle) = (last(), self.plan.idle);
+        let mut nodes = self.cluster.members().into_iter().map(|(_, process)| process.cluster);
+        let leader = nodes.find(|node| node.status().leadership.leader == Some(node.status().node));
         sleep(idle).await;
         let after = last();
         self.cluster.trace.record(format_args!("the log ends at {before:?}, and after {idle:?} at {after:?}"));
-        (before != after).then(|| format!("an idle cluster's log went from {before:?} to {after:?}"))
+        // Clocks stay wrong after the faults. One near the limit may be found off late, and the new leader writes an
+        // entry.
+        let has_handed_over = leader.map(|node| node.status()).is_some_and(|former| {
+            let is_off = former.clock_ahead_ms.is_some_and(|ahead| clocks::is_off(ahead.abs() + CLOCK_NOISE_MS));
+            is_off && former.leadership.leader != Some(former.node)
+        });
+        let expected = if has_handed_over { before.map(LogIndex::next) } else { before };
+        (expected != after)
+            .then(|| format!("an idle cluster's log went from {before:?} to {after:?}: {:?}", self.last_entry()))
+    }
+
+    fn last_entry(&self) -> Option<String> {
+        let (machine, process) = self.cluster.members().into_iter().next()?;
+        let (mut cursor, disk) = (LogCursor::new(process.cluster.chunk_bytes()), machine.disk());
+        let last = std::iter::from_fn(|| cursor.read(&disk)).last()?;
+        Some(format!("{:?} in term {}", decode_entry(&last.payload).ok(), last.term))
     }
 
     fn node_statuses(&self) -> impl Iterator<Item = String> {
