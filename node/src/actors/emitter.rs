@@ -1,10 +1,12 @@
 //! Takes the verdicts of handlers, and prepares the events that they emit for the log: their ids, and the checks of an
 //! append.
 
+mod positional_id;
+
 use std::{sync::Arc, time::Duration};
 
 use evener_core::{
-    append::{self, Request},
+    append::{self, History, Request},
     command::Right,
     event::Event,
     id::{ContextId, FeatureLevel, Position, ProcessorId, SessionId},
@@ -13,7 +15,12 @@ use evener_core::{
     version::split,
     worker::Fault,
 };
+use evener_store::{
+    events::ReadError,
+    history::{HistorySearch, SHORT_CHECK_PROBES_MAX},
+};
 
+pub(crate) use self::positional_id::PositionalId;
 use super::NodeServices;
 use crate::{
     cloudevent, describe,
@@ -21,6 +28,9 @@ use crate::{
     handler::{Emitted, Host, LetterHost, NextLetter, Runner, Verdict, fault_of},
     metrics::HandlerMetrics,
 };
+
+/// From this level on, all members recognize an emitted event by the id of its cause.
+const CAUSE_IDS: FeatureLevel = FeatureLevel::DRAINS;
 
 /// A processor on this node, of which handlers run.
 #[derive(Clone)]
@@ -100,14 +110,45 @@ impl HandlingNode {
                 FeatureLevel::PROCESSING
             ));
         }
-        let Self { processor, version, component, context, .. } = self;
-        let cause = Cause { processor, version: *version, component, context: *context, event };
+        let Self { processor, version, component, .. } = self;
+        let cause = Cause { processor, version: *version, component, event };
         let events = match prepare(events, &cause, &limits) {
             Ok(events) => events,
             Err(cause) => return Verdict::retry(cause),
         };
-        emitted.push((event.position, events));
-        Verdict::Handled
+        match self.unrecognized(events, event.position, level).map(|events| within(events, &limits)) {
+            Ok(Ok(events)) => {
+                emitted.push((event.position, events));
+                Verdict::Handled
+            }
+            Ok(Err(cause)) => Verdict::retry(cause),
+            Err(error) => Verdict::unable(format!("failed to look up the ids of emitted events: {error}")),
+        }
+    }
+
+    /// Returns the events that are not stored under a [`PositionalId`], with the ids under which they are appended.
+    /// This node has applied its claim, and therefore everything that former owners emitted.
+    fn unrecognized(
+        &self,
+        mut events: Vec<Event>,
+        cause: Position,
+        level: FeatureLevel,
+    ) -> Result<Vec<Event>, ReadError> {
+        let (reader, context) = (self.services.cluster().events(), self.context);
+        let is_merged = self
+            .services
+            .look(|state, _| state.contexts.get(&context).is_some_and(|context| !context.merges.is_empty()));
+        if is_merged {
+            // Its sources may use one id for different events, which only their positions tell apart.
+            events.iter_mut().for_each(|event| PositionalId::of(event, context, cause).assign(event));
+            return Ok(events);
+        }
+        let history = HistorySearch::new(reader, SHORT_CHECK_PROBES_MAX);
+        events.retain_mut(|event| {
+            let id = PositionalId::of(event, context, cause);
+            id.reconcile(event, level < CAUSE_IDS, |id| history.event_id(context, id))
+        });
+        history.checked(events)
     }
 }
 
@@ -118,8 +159,6 @@ pub(crate) struct Cause<'a> {
     pub version: u32,
     /// The name of the component that handled the event; empty if the processor has no others.
     pub component: &'a str,
-    /// The context whose events the processor handles.
-    pub context: ContextId,
     /// The event that was handled.
     pub event: &'a LogEvent,
 }
@@ -132,6 +171,11 @@ pub(crate) fn prepare(mut events: Vec<Event>, cause: &Cause<'_>, limits: &Limits
         cloudevent::without_empty(event);
         cloudevent::check(event).map_err(refused)?;
     }
+    within(events, limits)
+}
+
+/// Returns the events if they are within the limits of an append. Their ids count towards these.
+fn within(events: Vec<Event>, limits: &Limits) -> Result<Vec<Event>, String> {
     let request = Request { events, ..Request::default() };
     let refused =
         |refusal| format!("the events that the handler emitted cannot be appended: {}", describe::refusal(&refusal));
@@ -143,16 +187,16 @@ pub(crate) fn prepare(mut events: Vec<Event>, cause: &Cause<'_>, limits: &Limits
 /// The source is part of the id, so the default one is the same on every node. All versions of a processor give the
 /// same id: what the previous version has emitted is not emitted again.
 fn identify(event: &mut Event, cause: &Cause<'_>, number: usize) {
-    let Cause { processor, version, component, context, event: handled } = *cause;
+    let Cause { processor, version, component, event: handled } = *cause;
     let processor = split(processor).0;
     if event.source.is_empty() {
         event.source = format!("/evener/processors/{processor}");
     }
     let component = if component.is_empty() { "0" } else { component };
-    let handled = match context {
-        ContextId::DEFAULT => handled.position.to_string(),
-        // A context may be deleted and created again, and merged ones may have other events then.
-        _ => format!("{context}/{}/{}", handled.position, handled.event.id),
+    let handled = match &handled.event {
+        Event { id, given_id: Some(_), .. } => *id,
+        // A copy of the event in another store has this id.
+        Event { id, source, .. } => cloudevent::derived_id(source, &id.to_string()),
     };
     let given = format!("{processor}/{version}/{component}/{handled}/{number}");
     event.id = cloudevent::derived_id(&event.source, &given);
@@ -166,35 +210,22 @@ mod tests {
     use super::*;
     use crate::event::Stored;
 
+    fn id(processor: &str, component: &str, position: u64, event: &Event, number: usize) -> String {
+        let (position, event) = (Position(position), event.clone());
+        let event = &LogEvent::from(Stored { position, revision: None, recorded: Timestamp(0), event });
+        let mut emitted = Event::default();
+        identify(&mut emitted, &Cause { processor, version: 1, component, event }, number);
+        emitted.given_id.unwrap()
+    }
+
     #[test]
     fn p3_the_id_of_an_emitted_event_follows_from_the_handled_event() {
-        let handled = |context, position, id| {
-            let event = Event { id: uuid::Uuid::from_u128(id), ..Event::default() };
-            let stored = Stored { position: Position(position), revision: None, recorded: Timestamp(0), event };
-            (context, LogEvent::from(stored))
-        };
-        let of_component = |component: &str, processor: &str, version, (context, handled): &(_, LogEvent), number| {
-            let mut event = Event::default();
-            let cause = Cause { processor, version, component, context: *context, event: handled };
-            identify(&mut event, &cause, number);
-            (event.id, event.given_id.unwrap())
-        };
-        let identified =
-            |processor: &str, version, handled: &_, number| of_component("", processor, version, handled, number);
-        let mails = of_component("mails", "p", 1, &handled(ContextId::DEFAULT, 7, 1), 0);
-        assert_eq!(mails.1, "p/1/mails/7/0");
-        let id = |processor: &str, version, position, number| {
-            identified(processor, version, &handled(ContextId::DEFAULT, position, 1), number)
-        };
-        assert_eq!(id("p", 1, 7, 0), id("p", 1, 7, 0));
-        assert_eq!(id("p", 1, 7, 0).1, "p/1/0/7/0");
-        assert_eq!(id("p", 1, 7, 0), id("p@2", 1, 7, 0));
-        let others = [id("p", 1, 7, 0), id("q", 1, 7, 0), id("p", 2, 7, 0), id("p", 1, 8, 0), id("p", 1, 7, 1)];
-        let ids: std::collections::BTreeSet<_> = others.iter().map(|(id, _)| id).collect();
-        assert_eq!(ids.len(), others.len());
-        // Processors of several contexts may have one name, one after the other.
-        let contexts = [(ContextId(0), 1), (ContextId(9), 1), (ContextId(8), 1), (ContextId(8), 2)];
-        let ids = contexts.map(|(context, event)| identified("p", 1, &handled(context, 7, event), 0).0);
-        assert_eq!(ids.iter().collect::<std::collections::BTreeSet<_>>().len(), ids.len());
+        let bare = Event { id: uuid::Uuid::from_u128(1), source: "/s".into(), ..Event::default() };
+        let mut event = bare.clone();
+        cloudevent::identify(&mut event);
+        assert_eq!(id("p", "mails", 7, &event, 2), format!("p/1/mails/{}/2", event.id));
+        for same in [id("p", "", 7, &event, 0), id("p@2", "", 8, &event, 0), id("p", "", 7, &bare, 0)] {
+            assert_eq!(same, format!("p/1/0/{}/0", event.id));
+        }
     }
 }

@@ -34,7 +34,7 @@ use super::{Delivery, Event, FromDelivery, Result, Verdict, encode};
 /// let billing: Processor = Processor::new("billing").on(bill);
 /// ```
 ///
-/// Their ids are derived from the processor, its component, the position of the handled event, and their number. Events
+/// Their ids are derived from the processor, its component, the id of the handled event, and their number. Events
 /// that are emitted in a replay are dropped, unless the processor was built with
 /// [`emit_in_replay`](super::Processor::emit_in_replay). All events that are emitted for one event form one append, and
 /// the limits of an append apply.

@@ -70,7 +70,8 @@ async fn p5_emitted_events_are_stored_once_despite_failures_and_replays() {
     let (mut found, ids) = invoices(&node).await;
     found.sort_unstable();
     assert_eq!(found, [(1, 0), (2, 0), (2, 1), (3, 0), (3, 1), (3, 2)]);
-    assert!(ids.contains(&"billing/1/0/3/2".to_owned()), "{ids:?}");
+    let cause = node.read(Criteria::ANY).await.unwrap().events[3].event.id;
+    assert!(ids.contains(&format!("billing/1/0/{cause}/2")), "{ids:?}");
     replay(&node).await;
     assert_eq!(invoices(&node).await.0.len(), 6, "a replay emits nothing");
 }
@@ -108,4 +109,15 @@ async fn p10_emitted_events_have_the_limits_of_an_append() {
     };
     assert!(cause.contains("the events that the handler emitted cannot be appended"), "{cause}");
     assert!(cause.contains("event_bytes_max"), "{cause}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_of_merged_contexts_that_share_an_id_are_different_causes() {
+    let processor = Processor::new("billing").on(bill).contexts(["a", "b"]).segments(1);
+    let node = Node::ephemeral().processor(processor.with_state(Failures::default())).start().await.unwrap();
+    for (context, order) in [("a", 1), ("b", 2)] {
+        node.context(context).append("s", [Ordered { order }]).named("first").await.unwrap();
+    }
+    node.caught_up("billing").await.unwrap();
+    assert_eq!(invoices(&node).await.0, [(1, 0), (2, 0), (2, 1)]);
 }

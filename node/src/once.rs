@@ -1,0 +1,19 @@
+//! Keeps a warning about a mistake in a program from being logged for every event.
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+
+/// The subjects that this process has warned about. They must be bounded, as types and processors are.
+pub(crate) struct OnceEach<T>(Mutex<BTreeSet<T>>);
+
+impl<T: Ord> OnceEach<T> {
+    pub(crate) const fn new() -> Self {
+        Self(Mutex::new(BTreeSet::new()))
+    }
+
+    /// Returns whether this is the first call for the subject.
+    pub(crate) fn is_first(&self, subject: T) -> bool {
+        self.0.lock().insert(subject)
+    }
+}
