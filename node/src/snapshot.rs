@@ -1,9 +1,9 @@
 //! Snapshots of streams: what a program has derived from the events of a stream, up to one of them. A read can begin
-//! with the newest snapshot, and then needs only the events after it.
+//! with a snapshot, and then needs only the events after it.
 //!
 //! A snapshot is an event of the context `snapshots`, which is created with the first one. So it is durable,
 //! checksummed, indexed and backed up like every event, and takes no space in the replicated state. The format is
-//! stored, so it cannot change:
+//! stored, so it can only gain extensions:
 //!
 //! | field of the event | what it has |
 //! |---|---|
@@ -11,17 +11,18 @@
 //! | stream | the stream |
 //! | tag `context=0` | the number of the stream's context |
 //! | extensions `ofposition`, `ofrevision` | the last event of the stream that the snapshot includes |
+//! | extension `ofdigest`, from version 0.2.0 on | the digest of the id and content of that event, in hex |
 //! | data | what was derived |
 
 use evener_core::{
     context,
     criteria::{Criteria, Criterion},
-    event::{DataKind, Event},
+    event::{DataKind, Event, EventContent},
     id::{ContextId, Position, Revision},
 };
 use serde::de::DeserializeOwned;
 
-use crate::cloudevent;
+use crate::{cloudevent, event::Stored};
 
 /// The name of the context that snapshots are stored in.
 pub(crate) const CONTEXT: &str = "snapshots";
@@ -29,6 +30,7 @@ pub(crate) const CONTEXT: &str = "snapshots";
 const SOURCE: &str = "/evener/snapshots";
 const POSITION: &str = "ofposition";
 const REVISION: &str = "ofrevision";
+const DIGEST: &str = "ofdigest";
 
 /// The state derived from a stream, up to a given event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,11 +75,7 @@ impl Snapshot {
 
     /// Reads a snapshot from the event that holds it; returns `None` if the event does not hold one.
     pub(crate) fn from_event(event: Event) -> Option<Self> {
-        let number = |name: &str| {
-            let (_, json) = event.extensions.iter().find(|(known, _)| known == name)?;
-            json.parse().ok()
-        };
-        let (position, revision) = (Position(number(POSITION)?), Revision(number(REVISION)?));
+        let (position, revision) = last_included(&event)?;
         Some(Self { name: event.kind, position, revision, data_kind: event.data_kind, data: event.data })
     }
 }
@@ -92,24 +90,60 @@ pub(crate) fn criteria(name: &str, of: ContextId) -> Criteria {
     Criteria(vec![Criterion { types: vec![name.to_owned()], tags: vec![tag(of)] }])
 }
 
-/// Returns the event that holds a snapshot, which includes the event of its stream with this revision. Its id follows
-/// from the content, so that several programs that take the same snapshot at the same time store it once.
-pub(crate) fn event(request: SaveSnapshot, revision: Revision) -> Event {
+/// Returns the position and the revision of the last event that a snapshot includes.
+pub(crate) fn last_included(snapshot: &Event) -> Option<(Position, Revision)> {
+    let number = |name: &str| extension(snapshot, name)?.parse().ok();
+    Some((Position(number(POSITION)?), Revision(number(REVISION)?)))
+}
+
+/// Returns whether a snapshot was taken at this event. It may have been copied from another cluster, or its context may
+/// have been deleted and created again.
+pub(crate) fn was_taken_at(snapshot: &Stored, last: &Stored) -> bool {
+    let is_same_event = match extension(&snapshot.event, DIGEST) {
+        Some(stored) => stored == digest(&last.event),
+        None => last.recorded <= snapshot.recorded,
+    };
+    is_same_event
+        && last.event.stream == snapshot.event.stream
+        && last.revision.is_some_and(|revision| last_included(&snapshot.event) == Some((last.position, revision)))
+}
+
+/// Returns whether two snapshots of one name and stream have the same data and were taken at the same event.
+pub(crate) fn are_equal(one: &Event, other: &Event) -> bool {
+    (&one.extensions, one.data_kind, &one.data) == (&other.extensions, other.data_kind, &other.data)
+}
+
+/// Returns the event that holds a snapshot, which includes its stream up to `last` with this revision.
+///
+/// `after` is the position that follows the previous snapshot of this name and stream. The id follows from it and from
+/// the content: programs that take the same snapshot at the same time store it once, but one that was replaced can be
+/// saved again.
+pub(crate) fn event(request: SaveSnapshot, last: &Event, revision: Revision, after: Position) -> Event {
     let SaveSnapshot { context, stream, name, position, data_kind, data } = request;
-    let (number, revision) = (context.to_string(), revision.to_string());
-    let parts = [&number, &stream, &name, &revision].map(String::as_bytes);
-    let id = cloudevent::uuid_v5(parts.into_iter().flat_map(|part| [part, &[0]]).chain([&data[..]]));
+    let extensions = [(POSITION, position.to_string()), (REVISION, revision.to_string()), (DIGEST, digest(last))];
+    let place = format!("{context}/{after}/{}", data_kind as u8);
+    let parts = [&place, &stream, &name].into_iter().chain(extensions.iter().map(|(_, value)| value));
+    let id = cloudevent::uuid_v5(parts.flat_map(|part| [part.as_bytes(), &[0]]).chain([&data[..]]));
     Event {
         id,
         source: SOURCE.to_owned(),
         kind: name,
         stream: Some(stream),
         tags: vec![tag(context)],
-        extensions: vec![(POSITION.to_owned(), position.to_string()), (REVISION.to_owned(), revision)],
+        extensions: extensions.map(|(name, json)| (name.to_owned(), json)).into(),
         data_kind,
         data,
         ..Event::default()
     }
+}
+
+fn extension<'e>(event: &'e Event, name: &str) -> Option<&'e str> {
+    event.extensions.iter().find(|(known, _)| known == name).map(|(_, json)| json.as_str())
+}
+
+/// Returns the digest of an event as a JSON string.
+fn digest(event: &Event) -> String {
+    format!("\"{:016x}\"", event.digest())
 }
 
 fn tag(context: ContextId) -> String {
@@ -131,16 +165,20 @@ mod tests {
         }
     }
 
-    /// Snapshots are stored in this form: it can never change.
+    fn event(request: SaveSnapshot, revision: Revision) -> Event {
+        super::event(request, &Event::default(), revision, Position(0))
+    }
+
+    /// Snapshots are stored in this form.
     #[test]
     fn golden_event_of_a_snapshot() {
         let json = cloudevent::to_json(&event(request(), Revision(3)));
         assert_eq!(
             json,
             [
-                r#"{"specversion":"1.0","id":"5be84ee6-1c0b-5978-be57-11082bdbb348","source":"/evener/snapshots","#,
+                r#"{"specversion":"1.0","id":"145f4353-97d9-52cd-9597-248e181a97dd","source":"/evener/snapshots","#,
                 r#""type":"account.v1","subject":"account-7","tags":"context=1","ofposition":41,"ofrevision":3,"#,
-                r#""data":{"cents":5}}"#,
+                r#""ofdigest":"286b6747ece322c6","data":{"cents":5}}"#,
             ]
             .concat()
         );

@@ -1,6 +1,13 @@
 //! Saves snapshots of streams.
 
-use evener_core::{append, command::RefusalReason, event::DataKind, id::Revision, reason::NotFound};
+use evener_cluster::SearchPhase;
+use evener_core::{
+    append,
+    command::RefusalReason,
+    event::{DataKind, Event},
+    id::{Position, Revision},
+    reason::NotFound,
+};
 
 use super::{Change, SaveSnapshot, SavedSnapshot, What, change, local::Engine, read};
 use crate::{cloudevent, codes, error::ApiError, event::Stored, snapshot};
@@ -9,8 +16,15 @@ use crate::{cloudevent, codes, error::ApiError, event::Stored, snapshot};
 pub(super) async fn save(engine: &Engine, request: SaveSnapshot) -> Result<SavedSnapshot, ApiError> {
     let SaveSnapshot { stream, name, position, .. } = request.clone();
     check(&request)?;
-    let revision = revision(engine, &request).await?;
-    let event = snapshot::event(request, revision);
+    // Another node may have applied more of the log: the event, or the previous snapshot.
+    read::fresh(engine).await.map_err(|error| error.hint("try again"))?;
+    let (last, revision) = last_included(engine, &request).await?;
+    let saved = SavedSnapshot { stream, name, position: position.0, revision: revision.0 };
+    let (previous, after) = previous(engine, &request).await?;
+    let event = snapshot::event(request, &last, revision, after);
+    if previous.is_some_and(|previous| snapshot::are_equal(&previous, &event)) {
+        return Ok(saved);
+    }
     let wrong = |why| ApiError::new(&codes::BAD_SNAPSHOT, format!("the snapshot cannot be stored: {why}"));
     cloudevent::check(&event).map_err(wrong)?;
     let (context, events) = (snapshot::context(), vec![event]);
@@ -22,7 +36,21 @@ pub(super) async fn save(engine: &Engine, request: SaveSnapshot) -> Result<Saved
         }
         answer => answer?,
     };
-    Ok(SavedSnapshot { stream, name, position: position.0, revision: revision.0 })
+    Ok(saved)
+}
+
+/// Returns the snapshot of this name and stream that was saved last, and the position after it.
+async fn previous(engine: &Engine, request: &SaveSnapshot) -> Result<(Option<Event>, Position), ApiError> {
+    let (criteria, stream) = (snapshot::criteria(&request.name, request.context), request.stream.clone());
+    let found = engine.cluster().search(SearchPhase::Continue, move |events| {
+        match read::snapshot::saved_before(events, &criteria, &stream, None) {
+            Ok(Some(stored)) => (Some(stored.event), stored.position.next()),
+            Ok(None) => (None, Position(0)),
+            // A damaged snapshot must not prevent its replacement.
+            Err(_) => (None, events.head(snapshot::context())),
+        }
+    });
+    found.await.map_err(|error| engine.api_error(error))
 }
 
 fn check(request: &SaveSnapshot) -> Result<(), ApiError> {
@@ -36,25 +64,19 @@ fn check(request: &SaveSnapshot) -> Result<(), ApiError> {
     Err(ApiError::new(&codes::BAD_SNAPSHOT, format!("the snapshot has no {missing}")))
 }
 
-/// Returns the revision of the last event that a snapshot includes.
-async fn revision(engine: &Engine, request: &SaveSnapshot) -> Result<Revision, ApiError> {
+/// Returns the last event that a snapshot includes, and its revision.
+async fn last_included(engine: &Engine, request: &SaveSnapshot) -> Result<(Event, Revision), ApiError> {
     let (context, position) = (request.context, request.position);
-    let exists = || engine.cluster().state().contexts.contains_key(&context);
     let head = || engine.cluster().events().head(context);
-    // The event may have been read on a node that has applied more of the log than this one.
-    if !exists() || position >= head() {
-        read::fresh(engine).await?;
-    }
-    if !exists() {
+    if !engine.cluster().state().contexts.contains_key(&context) {
         return Err(RefusalReason::NotFound(NotFound::Context(context)).into());
     }
-    let found =
-        engine.cluster().search(evener_cluster::SearchPhase::Start, move |events| events.get(context, position));
+    let found = engine.cluster().search(SearchPhase::Start, move |events| events.get(context, position));
     let found = found.await.map_err(|error| engine.api_error(error))?.map_err(read::unread)?;
     let wrong = |why| Err(ApiError::new(&codes::BAD_SNAPSHOT, why));
     match found {
         Some(Stored { event, revision: Some(revision), .. }) if event.stream.as_ref() == Some(&request.stream) => {
-            Ok(revision)
+            Ok((event, revision))
         }
         Some(Stored { event, .. }) => {
             let of = event.stream.map_or_else(|| "no stream".to_owned(), |stream| format!("the stream {stream:?}"));

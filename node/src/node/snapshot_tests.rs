@@ -9,7 +9,7 @@ use evener_store::{
 };
 
 use super::{Environment, Node};
-use crate::{codes, engine::Page, prelude::*, storage::RestorePoint};
+use crate::{RawEvent, codes, engine::Page, prelude::*, storage::RestorePoint};
 
 #[derive(Event, Serialize, Deserialize)]
 #[event(name = "account.credited.v1")]
@@ -68,7 +68,7 @@ async fn a_read_begins_with_the_newest_snapshot_and_has_only_the_events_after_it
     assert_eq!(found(&account.read("sum.v2").await.unwrap()), (None, 1_502), "another version has its own");
     assert_eq!(found(&node.snapshot("b").read("sum.v1").await.unwrap()), (None, 4));
     let earlier = account.read("sum.v1").to(Position(1_000)).await.unwrap();
-    assert_eq!(found(&earlier), (None, 997), "the snapshot includes later events than are asked for");
+    assert_eq!(found(&earlier), (at(499, "124750"), 497), "the newest includes later events than are asked for");
 }
 
 #[tokio::test(start_paused = true)]
@@ -96,6 +96,76 @@ async fn the_same_snapshot_is_stored_once() {
     assert_eq!(snapshots.read(Criteria::ANY).await.unwrap().events.len(), 1);
     save(2).await.unwrap();
     assert_eq!(found(&account.read("sum.v1").await.unwrap()), (at(1, "2"), 0), "a corrected one replaces it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_snapshot_with_the_most_events_wins_and_of_equal_ones_the_last_saved() {
+    let node = Node::ephemeral().start().await.unwrap();
+    credit(&node, "a", 4).await;
+    let account = node.snapshot("a");
+    for (position, data, read) in [(2, 3, "3"), (2, 999, "999"), (2, 3, "3"), (1, 1, "3"), (2, 999, "999")] {
+        tokio::time::advance(10.millis()).await;
+        account.save("sum.v1", Position(position), &data).await.unwrap();
+        assert_eq!(found(&account.read("sum.v1").await.unwrap()), (at(2, read), 1), "after {data} at {position}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p10_a_read_examines_a_bounded_number_of_snapshots_and_bytes() {
+    let node = Node::ephemeral().start().await.unwrap();
+    credit(&node, "a", 2).await;
+    let account = node.snapshot("a");
+    for (name, bytes, hiding) in [("small", 1, 256), ("large", 999_000, 17)] {
+        account.save(name, Position(1), &0).await.unwrap();
+        let events_read = async || account.read(name).await.unwrap().events.len();
+        for nth in 1..hiding {
+            account.save(name, Position(0), &(nth, "x".repeat(bytes))).await.unwrap();
+        }
+        assert_eq!(events_read().await, 0);
+        account.save(name, Position(0), &"x".repeat(bytes)).await.unwrap();
+        assert_eq!(events_read().await, 1);
+    }
+}
+
+/// Returns what a read of the stream `a` finds in a new node, after these events were imported in this order.
+async fn after_import(parts: [(&str, &[RawEvent]); 2]) -> Option<(u64, String)> {
+    let node = Node::ephemeral().start().await.unwrap();
+    node.context("snapshots").create().await.unwrap();
+    for (context, events) in parts {
+        tokio::time::advance(10.millis()).await;
+        node.append_raw(events.to_vec()).context(context).await.unwrap();
+    }
+    found(&node.snapshot("a").read("sum.v1").await.unwrap()).0
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copied_snapshot_is_used_only_if_it_matches_its_stream() {
+    let node = Node::ephemeral().start().await.unwrap();
+    credit(&node, "a", 3).await;
+    credit(&node, "b", 2).await;
+    for position in [1, 0] {
+        node.snapshot("a").save("sum.v1", Position(position), &position).await.unwrap();
+    }
+    let export = async |context: &str| -> Vec<RawEvent> {
+        let read = node.context(context).read(Criteria::ANY).await.unwrap();
+        read.events.into_iter().map(|stored| stored.event).collect()
+    };
+    let (events, snapshots) = (export("default").await, export("snapshots").await);
+    // As c54c571 stores them.
+    let mut older = snapshots.clone();
+    older.iter_mut().for_each(|snapshot| snapshot.extensions.truncate(2));
+    let import = async |order: [usize; 3], snapshots: &[RawEvent]| {
+        after_import([("default", &order.map(|nth| events[nth].clone())), ("snapshots", snapshots)]).await
+    };
+    for snapshots in [&snapshots, &older] {
+        assert_eq!(import([3, 0, 1], snapshots).await, None, "another revision is at its position");
+        assert_eq!(import([3, 4, 0], snapshots).await, None, "another stream is at its position");
+        assert_eq!(import([0, 3, 1], snapshots).await, at(0, "0"));
+        assert_eq!(import([0, 1, 2], snapshots).await, at(1, "1"));
+    }
+    assert_eq!(import([1, 2, 3], &snapshots).await, None, "another event has its position and revision");
+    assert_eq!(after_import([("snapshots", &snapshots), ("default", &events)]).await, at(1, "1"));
+    assert_eq!(after_import([("snapshots", &older), ("default", &events[1..])]).await, None);
 }
 
 #[tokio::test(start_paused = true)]

@@ -59,8 +59,9 @@ impl StreamSnapshots {
         }
     }
 
-    /// Reads the newest snapshot with this name and the events after it, in one request. If there is none that can be
-    /// read, all events are returned.
+    /// Reads a snapshot with this name and the events after it, in one request. Of the snapshots that match the stream,
+    /// it is the one that includes the most events, and of equal ones the last saved. If there is none, all events are
+    /// returned.
     pub fn read(&self, name: &str) -> Reading {
         let reading = self.node.read(Criteria::ANY).stream(&self.stream).snapshot(name);
         reading.in_context(self.context)

@@ -20,7 +20,8 @@ use evener::{
 
 /// Save a snapshot of a stream: the state that was derived from its events
 ///
-/// `evener read --stream STREAM --snapshot NAME` begins with the newest snapshot, and returns only the events after it.
+/// `evener read --stream STREAM --snapshot NAME` begins with the snapshot that includes the most events (of equal ones,
+/// the last saved), and returns only the events after it.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\nevener snapshot account-7 --name account.v1 --position 41 --data '{\"cents\": 100}'")]
 pub(super) struct Args {
