@@ -21,14 +21,21 @@ type Cause = Box<dyn StdError + Send + Sync>;
 /// }
 /// assert!(amount("x").is_err());
 /// ```
+///
+/// `?` also converts it into `Box<dyn std::error::Error>` and `anyhow::Error`. A handler that returns that
+/// `anyhow::Error` has the same effect on its event. To convert either of them back, use `.map_err(Error::retry)`.
 pub struct Error {
     kind: FaultKind,
     cause: Cause,
 }
 
+#[derive(Clone, Copy, Debug, thiserror::Error)]
 enum FaultKind {
+    #[error("the event is to be retried")]
     Retry(Option<Duration>),
+    #[error("the event is to be set aside")]
     SetAside,
+    #[error("the event is to be skipped")]
     Skip,
 }
 
@@ -89,7 +96,7 @@ impl fmt::Display for Error {
         let mut next = self.cause.source();
         while let Some(source) = next {
             let text = source.to_string();
-            if !last_text.contains(&text) {
+            if !last_text.contains(&text) && !source.is::<FaultKind>() {
                 write!(f, ": {text}")?;
             }
             last_text = text;
@@ -133,6 +140,35 @@ impl From<Error> for Cause {
     }
 }
 
+impl From<Error> for Box<dyn StdError + Send> {
+    fn from(error: Error) -> Self {
+        Cause::from(error)
+    }
+}
+
+impl From<Error> for Box<dyn StdError> {
+    fn from(error: Error) -> Self {
+        Cause::from(error)
+    }
+}
+
+/// An [`Error`] inside an `anyhow::Error`. Its kind is its source, because only the sources of an `anyhow::Error` can
+/// be downcast once it is boxed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct WithKind(Error, #[source] FaultKind);
+
+impl From<Error> for anyhow::Error {
+    fn from(error: Error) -> Self {
+        match error.kind {
+            FaultKind::Retry(None) => {
+                error.cause.downcast::<ApiError>().map_or_else(Self::from_boxed, |api| Self::new(*api))
+            }
+            kind => Self::new(WithKind(error, kind)),
+        }
+    }
+}
+
 impl<E: StdError + Send + Sync + 'static> From<E> for Error {
     fn from(error: E) -> Self {
         Self::retry(error)
@@ -165,7 +201,11 @@ impl<E: Into<Cause> + Send> Outcome for std::result::Result<(), E> {
     fn into_result(self) -> Result {
         self.map_err(|error| match error.into().downcast::<BoxedError>() {
             Ok(boxed) => boxed.0,
-            Err(cause) => Error::retry(cause),
+            Err(cause) => {
+                let mut sources = std::iter::successors(cause.source(), |&source| source.source());
+                let kind = sources.find_map(|source| source.downcast_ref().copied());
+                Error { kind: kind.unwrap_or(FaultKind::Retry(None)), cause }
+            }
         })
     }
 }
@@ -225,6 +265,26 @@ mod tests {
         check(Err::<(), _>(Error::retry("tried")), retry("tried"));
         check(Err::<(), _>(Error::set_aside("no")), Verdict::SetAside { cause: "no".into() });
         check(Err::<(), _>(Error::skip("no")), Verdict::Skip { cause: "no".into() });
+    }
+
+    #[test]
+    fn it_converts_into_boxed_errors_and_anyhow() {
+        fn convert<E: From<Error>>(error: Error) -> Result<(), E> {
+            Err(error)?
+        }
+        assert_eq!(convert::<Box<dyn StdError>>(Error::retry("no")).unwrap_err().to_string(), "no");
+        assert_eq!(convert::<Box<dyn StdError + Send>>(Error::retry("no")).unwrap_err().to_string(), "no");
+        let api = ApiError::new(&crate::codes::PORT_IN_USE, "taken");
+        assert_eq!(convert::<anyhow::Error>(api.clone().into()).unwrap_err().downcast_ref(), Some(&api));
+
+        let verdict = |result: anyhow::Result<()>| Verdict::from(result.into_result().unwrap_err());
+        let kinds: [fn(&'static str) -> Error; 4] =
+            [Error::retry, Error::set_aside, Error::skip, |why| Error::after(3.secs(), why)];
+        for error in kinds {
+            assert_eq!(verdict(convert(error("no"))), Verdict::from(error("no")));
+            let with_context = convert::<anyhow::Error>(error("no")).map_err(|error| error.context("saving"));
+            assert_eq!(verdict(with_context), Verdict::from(error("saving: no")));
+        }
     }
 
     #[test]
