@@ -28,8 +28,9 @@ use crate::event::LogEvent;
 /// }
 /// ```
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot be a parameter of a handler",
-    label = "not available from a delivery",
+    message = "`{Self}` is not available to this handler",
+    label = "not provided by the delivery or the state",
+    note = "call `.with_state(…)` after `.on(…)`: it gives the state only to the handlers before it",
     note = "after the event a handler may take: `State<S>`, `Position`, `Meta`, `Attempt`, `Claim`, `Emit`, \
             `Replaying`, `ReplayContext<T>`, and `Checkpoint<DB>` with the feature `postgres` or `sqlite`",
     note = "`State<S>` has the type passed to `.with_state(…)`, which is the same for all handlers of a processor",
