@@ -1,7 +1,7 @@
 //! Decisions that span aggregates: a course has two seats, and a student takes one course, however many requests arrive
 //! at the same time. `cargo run -p evener --example courses`.
 
-use evener::{aggregate::DecisionError, prelude::*};
+use evener::{aggregate::DecisionError, prelude::*, tag_of};
 use futures::future::try_join_all;
 
 #[derive(Event, Serialize, Deserialize)]
@@ -31,7 +31,8 @@ async fn subscribe(node: &Node, course: &str, student: &str) -> Result<&'static 
         (_, 1..) => Err("the student has a course"),
         _ => Ok([Subscribed { course: course.into(), student: student.into() }]),
     };
-    match node.decide_by_tags([format!("course={course}"), format!("student={student}")], decide).await {
+    let tag = tag_of::<Subscribed>();
+    match node.decide_by_tags([tag.course(course), tag.student(student)], decide).await {
         Ok(_) => Ok("subscribed"),
         Err(DecisionError::Refused(why)) => Ok(why),
         Err(DecisionError::Failed(error)) => Err(error.into()),

@@ -4,6 +4,8 @@
 //! A struct is one event, an enum a family of them: one handler takes the whole family, and its `match` stays
 //! exhaustive. Errors point at the mistake in the source and show the correction.
 
+mod tag_constructors;
+
 use proc_macro::TokenStream;
 use proc_macro2::{Span, TokenStream as Tokens};
 use quote::quote;
@@ -26,7 +28,7 @@ const NAME_BYTES_MAX: usize = 512;
 ///   event's stream does. On an enum it applies to all variants; a variant may have its own.
 /// - `tags(course, student = id)`: the labels by which decisions and reads find the event, here `course=…` with the
 ///   field `course`, and `student=…` with the field `id`. On an enum they apply to all variants; a variant may have its
-///   own.
+///   own. Each tag gets a typed constructor: `evener::tag_of::<Subscribed>().course("rust")`.
 /// - `codec = Protobuf`: the type that writes and reads the payload, an `evener::Codec`. Without it, the payload is
 ///   JSON.
 /// - `from = CreditedV1`: an earlier form of the event, which is read as this one. `CreditedV1` is an event with its
@@ -74,7 +76,7 @@ fn stub(input: &DeriveInput) -> Tokens {
 
 fn expand(input: &DeriveInput) -> syn::Result<Tokens> {
     let attributes = EventAttributes::parse(&input.attrs)?;
-    let Body { names, name, key, tags } = match &input.data {
+    let Body { names, name, key, tags, tag_types } = match &input.data {
         Data::Struct(data) => of_struct(input, data, &attributes)?,
         Data::Enum(data) => of_enum(input, data, &attributes)?,
         Data::Union(data) => {
@@ -84,7 +86,11 @@ fn expand(input: &DeriveInput) -> syn::Result<Tokens> {
     let ty = &input.ident;
     let (impl_generics, ty_generics, where_clause) = input.generics.split_for_impl();
     let (earlier, codec) = (attributes.earlier(&names), attributes.codec());
+    let constructors = tag_constructors::expand(input, &tag_types);
+    let tag_names = tag_types.iter().map(|(name, _)| name);
+    let earlier_forms = attributes.from.iter().chain(&attributes.split_from);
     Ok(quote! {
+        #constructors
         #[automatically_derived]
         impl #impl_generics ::evener::Event for #ty #ty_generics #where_clause {
             const NAMES: &'static [&'static str] = &[#(#names),*];
@@ -93,6 +99,12 @@ fn expand(input: &DeriveInput) -> syn::Result<Tokens> {
             fn name(&self) -> &'static str { #name }
             fn key(&self) -> ::core::option::Option<::std::borrow::Cow<'_, str>> { #key }
             fn tags(&self) -> ::std::vec::Vec<::std::string::String> { #tags }
+            fn declared_tag_names() -> ::core::option::Option<::std::vec::Vec<&'static str>> {
+                ::core::option::Option::Some([
+                    ::std::vec![#(#tag_names),*],
+                    #(<#earlier_forms as ::evener::Event>::declared_tag_names()?,)*
+                ].concat())
+            }
         }
     })
 }
@@ -103,6 +115,8 @@ struct Body {
     name: Tokens,
     key: Tokens,
     tags: Tokens,
+    /// The name of each tag of each variant, and the type of its field.
+    tag_types: Vec<(String, Type)>,
 }
 
 fn of_struct(input: &DeriveInput, data: &DataStruct, attributes: &EventAttributes) -> syn::Result<Body> {
@@ -121,7 +135,8 @@ fn of_struct(input: &DeriveInput, data: &DataStruct, attributes: &EventAttribute
         Ok(tag.text_of(&quote!(self.#field)))
     });
     let tags = tags.collect::<syn::Result<Vec<_>>>()?;
-    Ok(Body { names: vec![name.clone()], name: quote!(#name), key, tags: quote!(::std::vec![#(#tags),*]) })
+    let tag_types = attributes.tags.iter().flatten().filter_map(|tag| tag.typed(&data.fields)).collect();
+    Ok(Body { names: vec![name.clone()], name: quote!(#name), key, tags: quote!(::std::vec![#(#tags),*]), tag_types })
 }
 
 fn of_enum(input: &DeriveInput, data: &DataEnum, attributes: &EventAttributes) -> syn::Result<Body> {
@@ -133,6 +148,7 @@ fn of_enum(input: &DeriveInput, data: &DataEnum, attributes: &EventAttributes) -
         return Err(Error::new(input.ident.span(), "a family of events needs at least one variant"));
     }
     let mut names: Vec<LitStr> = Vec::new();
+    let mut tag_types = Vec::new();
     let (mut name_arms, mut key_arms, mut tag_arms) = (Vec::new(), Vec::new(), Vec::new());
     for variant in &data.variants {
         let own = EventAttributes::parse(&variant.attrs)?;
@@ -167,6 +183,7 @@ fn of_enum(input: &DeriveInput, data: &DataEnum, attributes: &EventAttributes) -
             let at = if own.tags.is_some() { tag.field.span() } else { id.span() };
             tag.check(at, &variant.fields, &format!("variant `{id}`"))?;
             let (field, value) = (&tag.field, quote::format_ident!("tag_{nth}"));
+            tag_types.extend(tag.typed(&variant.fields));
             fields.push(quote!(#field: #value));
             texts.push(tag.text_of(&quote!(#value)));
         }
@@ -174,7 +191,7 @@ fn of_enum(input: &DeriveInput, data: &DataEnum, attributes: &EventAttributes) -
         names.push(name);
     }
     let [name, key, tags] = [name_arms, key_arms, tag_arms].map(|arms| quote!(match self { #(#arms),* }));
-    Ok(Body { names, name, key, tags })
+    Ok(Body { names, name, key, tags, tag_types })
 }
 
 /// Refuses `#[serde(alias = …)]` on a variant: its events are found by their name in the log, whatever serde calls it.
@@ -230,6 +247,12 @@ impl Parse for Tag {
 }
 
 impl Tag {
+    /// Returns its name and the type of its field.
+    fn typed(&self, fields: &Fields) -> Option<(String, Type)> {
+        let (_, field) = fields.members().zip(fields).find(|(member, _)| *member == self.field)?;
+        Some((self.name.clone(), field.ty.clone()))
+    }
+
     fn text_of(&self, value: &Tokens) -> Tokens {
         let format = format!("{}={{}}", self.name);
         quote!(::std::format!(#format, #value))

@@ -26,6 +26,12 @@ pub trait States<const N: usize>: Default + Send + Sync {
     /// Returns the criteria of the events of each aggregate: its types with its tag.
     fn criteria(tags: [String; N]) -> [Criterion; N];
 
+    /// Returns the names of the tags that the events of each aggregate declare, if they are known.
+    #[doc(hidden)]
+    fn declared_tag_names() -> [Option<Vec<&'static str>>; N] {
+        [const { None }; N]
+    }
+
     /// Applies an event to the aggregates whose criteria it matches.
     ///
     /// # Errors
@@ -40,6 +46,10 @@ macro_rules! several {
                 let names = [$($state::Event::READS),*];
                 let mut names = names.into_iter().map(|names| names.iter().map(|&name| name.to_owned()).collect());
                 tags.map(|tag| Criterion { types: names.next().unwrap_or_default(), tags: vec![tag] })
+            }
+
+            fn declared_tag_names() -> [Option<Vec<&'static str>>; $count] {
+                [$($state::Event::declared_tag_names()),*]
             }
 
             fn apply(&mut self, criteria: &[Criterion; $count], stored: &Stored) -> Result<(), ApiError> {

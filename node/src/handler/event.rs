@@ -1,5 +1,7 @@
 //! The trait of event types, and the encoding of their values in the log.
 
+mod event_type;
+
 use std::{borrow::Cow, fmt::Display, ops::Deref, sync::Arc};
 
 use evener_core::{
@@ -9,6 +11,7 @@ use evener_core::{
 use serde::{Serialize, de::DeserializeOwned, ser::Error as _};
 use uuid::Uuid;
 
+pub(crate) use self::event_type::EventType;
 use super::{
     codec::{CodecError, EncodedPayload},
     error, payload,
@@ -59,6 +62,12 @@ pub trait Event: Serialize + DeserializeOwned + Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Returns the names of the tags that it and its earlier forms declare; `None` if they are not known.
+    #[doc(hidden)]
+    fn declared_tag_names() -> Option<Vec<&'static str>> {
+        None
+    }
+
     /// Writes the payload with the type's codec; returns `None` if it is JSON.
     #[doc(hidden)]
     fn encode_with_codec(&self) -> Option<Result<EncodedPayload, CodecError>> {
@@ -90,6 +99,7 @@ pub trait Event: Serialize + DeserializeOwned + Send + Sync + 'static {
 /// # Errors
 /// If the value cannot be written as JSON, such as a map with keys that are not strings, or its codec refuses it.
 pub fn encode<E: Event>(event: &E, id: Uuid, source: &str, stream: Option<&str>) -> serde_json::Result<RawEvent> {
+    EventType::of::<E>().register();
     let (data_kind, content_type, data) = match event.encode_with_codec() {
         None => (DataKind::Json, None, payload::write(event)?),
         Some(encoded) => {
@@ -202,6 +212,7 @@ impl<'a> From<&'a Stored> for Encoded<'a> {
 impl Encoded<'_> {
     /// See [`decode`].
     pub(crate) fn decode<E: Event>(&self) -> Result<Decoded<E>, error::Error> {
+        EventType::of::<E>().register();
         match E::several_from_earlier(self) {
             Some(several) => Ok(Decoded { first: None, others: several?.into_iter() }),
             None => self.decode_one::<E>().map(Decoded::from),

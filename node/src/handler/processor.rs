@@ -2,6 +2,7 @@
 
 mod assembly;
 mod component;
+mod state;
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -22,7 +23,7 @@ use super::{
     Raw, Reset, Result,
     batch::BatchCall,
     checkpoint::Store,
-    event::decode,
+    event::{EventType, decode},
     function_runner::{BoundBatch, BoundHandler, Call, FailurePolicy, SequenceFunction},
     inline,
     reset::{HookCall, Hooks},
@@ -63,6 +64,8 @@ pub struct Processor<S = ()> {
     contexts: Vec<(String, Vec<String>)>,
     types: Vec<String>,
     tags: Vec<String>,
+    /// The types that its handlers take.
+    event_types: Vec<EventType>,
     handlers: Vec<BoundHandler<S>>,
     /// The handler of batches.
     batch: Option<BoundBatch<S>>,
@@ -123,6 +126,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             contexts,
             types,
             tags,
+            event_types: Vec::new(),
             handlers,
             batch,
             has_other_batch: false,
@@ -238,6 +242,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             }
         });
         self.stores.push(Arc::new(|state: &S| H::Args::store(state)));
+        self.event_types.push(EventType::of::<E>());
         self.has_other_batch |= self.batch.is_some();
         self.batch = Some(BoundBatch { names: E::READS, call, no_replay: false });
         self
@@ -249,11 +254,12 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     }
 
     /// Adds a handler of this event type or family.
-    fn bind_typed<E, C>(self, store: StoreOf<S>, call: C) -> Self
+    fn bind_typed<E, C>(mut self, store: StoreOf<S>, call: C) -> Self
     where
         E: Event,
         C: Fn(E, &Delivery, &S) -> Result<BoxFuture<'static, Result>> + Send + Sync + 'static,
     {
+        self.event_types.push(EventType::of::<E>());
         self.bind(Some(E::READS), store, move |delivery, state, number| {
             let mut events = decode::<E>(&delivery.stored)?.skip(number);
             // An event that was split may have become none.
@@ -335,52 +341,6 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     {
         self.hooks.after = Some(hook_call(hook));
         self
-    }
-
-    /// Sets the state that handlers take as `State<S>`; each call receives a clone.
-    pub fn with_state(self, state: S) -> Processor {
-        let handlers = self.handlers.into_iter().map(|BoundHandler { names, call, no_replay }| {
-            let state = state.clone();
-            let call: Call<()> = Arc::new(move |delivery, (), number| call(delivery, &state, number));
-            BoundHandler { names, call, no_replay }
-        });
-        let hook = |call: HookCall<S>| -> HookCall<()> {
-            let state = state.clone();
-            Arc::new(move |reset, ()| call(reset, &state))
-        };
-        let hooks = Hooks { before: self.hooks.before.map(hook), after: self.hooks.after.map(hook) };
-        let batch = self.batch.map(|BoundBatch { names, call, no_replay }| {
-            let state = state.clone();
-            let call: BatchCall<()> = Arc::new(move |deliveries, ()| call(deliveries, &state));
-            BoundBatch { names, call, no_replay }
-        });
-        let handlers = handlers.collect();
-        let stores = self.stores.into_iter().map(|store| -> StoreOf<()> {
-            let store = store(&state);
-            Arc::new(move |()| store.clone())
-        });
-        let stores = stores.collect();
-        Processor {
-            handlers,
-            stores,
-            batch,
-            has_other_batch: self.has_other_batch,
-            emits: self.emits,
-            definition: self.definition,
-            start: self.start,
-            contexts: self.contexts,
-            types: self.types,
-            tags: self.tags,
-            hooks,
-            no_replay_of_nothing: self.no_replay_of_nothing,
-            no_replay_of_all: self.no_replay_of_all,
-            emits_in_replay: self.emits_in_replay,
-            promotes: self.promotes,
-            sequence: self.sequence,
-            decide: self.decide,
-            concurrency: self.concurrency,
-            components: self.components.into_iter().map(|component| component.with_state(state.clone())).collect(),
-        }
     }
 
     /// Sets the number of segments at creation: 16 by default, at most the cluster's limit `segments_max` (16,384). It

@@ -10,7 +10,10 @@ use evener_core::{
 
 use super::Processor;
 use crate::{
-    handler::{Runner, checkpoint::Store, function_runner::FunctionRunner, incomplete::Incomplete},
+    handler::{
+        Runner, checkpoint::Store, event::EventType, function_runner::FunctionRunner, incomplete::Incomplete,
+        tags::is_declared,
+    },
     start::CreateRequest,
 };
 
@@ -58,6 +61,11 @@ impl Processor {
         self.check(!components.is_empty())?;
         components.iter().try_for_each(|component| component.check(false))?;
         let parts = || [&self].into_iter().chain(&components);
+        let event_types = || parts().flat_map(|part| &part.event_types).copied();
+        event_types().for_each(EventType::register);
+        if parts().flat_map(Self::names).all(|names| names.is_some()) {
+            self.warn_of_undeclared_tags(event_types());
+        }
         let stores: Vec<_> = parts().flat_map(|part| &part.stores).map(|store| store(&())).collect();
         if stores.iter().any(Option::is_some) && stores.iter().any(Option::is_none) {
             return Err(Incomplete::Checkpoint(self.definition.name));
@@ -87,6 +95,21 @@ impl Processor {
         let runners = components.into_iter().map(runner_of).collect();
         let runner = runner(self).with_components(runners);
         Ok((CreateRequest { promote, ..request }, Arc::new(runner)))
+    }
+
+    /// Warns if it is restricted to a tag that none of these types declares.
+    fn warn_of_undeclared_tags(&self, types: impl Iterator<Item = EventType>) {
+        let Some(names) = types.map(|of| (of.tag_names)()).collect::<Option<Vec<_>>>() else { return };
+        let declared = names.concat();
+        for tag in self.tags.iter().filter(|tag| !is_declared(tag, &declared)) {
+            tracing::warn!(
+                processor = self.definition.name,
+                tag,
+                ?declared,
+                "no event type of the processor declares this tag, so it gets only events that are tagged by hand; \
+                 build tags with `evener::tag_of`"
+            );
+        }
     }
 
     /// Checks its own handlers. If it has components, it has none.

@@ -1,4 +1,7 @@
 //! Aggregates that are derived from the events with one tag each.
+//!
+//! A tag that the aggregate's event type does not declare may be a mistake, or may be added to events by hand. If no
+//! stored event has it, it is logged. The decision fails only if its own events show that the tag is misspelled.
 
 use evener_core::{
     criteria::{Criteria, Criterion},
@@ -8,11 +11,16 @@ use uuid::Uuid;
 
 use super::Basis;
 use crate::{
+    RawEvent,
     aggregate::States,
     codes,
     error::ApiError,
-    handler::{Event, encode},
+    handler::{
+        Event, encode,
+        tags::{is_declared, is_misspelling},
+    },
     node::{Append, Node},
+    once::OnceEach,
 };
 
 /// See the [module](self).
@@ -20,17 +28,57 @@ pub(in crate::node) struct OfTags<S, const N: usize> {
     context: ContextId,
     /// For each aggregate, its types with its tag.
     criteria: [Criterion; N],
+    /// For each aggregate whose tag is neither declared nor on a stored event, the names that are declared.
+    unknown: [Option<Vec<&'static str>>; N],
     states: S,
     marker: Position,
 }
 
 impl<S: States<N>, const N: usize> OfTags<S, N> {
     pub(in crate::node) fn new(context: ContextId, tags: [String; N]) -> Self {
-        Self { context, criteria: S::criteria(tags), states: S::default(), marker: Position(0) }
+        let mut unknown = S::declared_tag_names();
+        for (names, tag) in unknown.iter_mut().zip(&tags) {
+            names.take_if(|names| is_declared(tag, names));
+        }
+        Self { context, criteria: S::criteria(tags), unknown, states: S::default(), marker: Position(0) }
     }
 
     pub(in crate::node) fn states(&self) -> &S {
         &self.states
+    }
+
+    /// Returns the unknown tags, each with the number of its aggregate and the names that are declared.
+    fn unknown_tags(&self) -> impl Iterator<Item = (usize, &String, &[&'static str])> {
+        (0..N).filter_map(|nth| Some((nth, self.criteria[nth].tags.first()?, self.unknown[nth].as_deref()?)))
+    }
+
+    fn warn_of_unknown_tags(&self) {
+        static WARNED: OnceEach<(&str, usize)> = OnceEach::new();
+        let aggregates = std::any::type_name::<S>();
+        for (_, tag, declared) in self.unknown_tags().filter(|(nth, ..)| WARNED.is_first((aggregates, *nth))) {
+            tracing::warn!(
+                tag,
+                ?declared,
+                aggregates,
+                "a decision is based on a tag that its aggregate's event type does not declare, so it sees only \
+                 events that are tagged by hand; build tags with `evener::tag_of` (logged once)"
+            );
+        }
+    }
+
+    /// Fails if an unknown tag is a misspelling of a tag of these events that the decision is not based on.
+    fn check_spelling(&self, events: &[RawEvent]) -> Result<(), ApiError> {
+        for (_, given, declared) in self.unknown_tags() {
+            let tags = events.iter().flat_map(|event| &event.tags);
+            let mut unused = tags.filter(|tag| !self.criteria.iter().any(|item| item.tags.contains(tag)));
+            if let Some(meant) = unused.find(|tag| is_declared(tag, declared) && is_misspelling(given, tag)) {
+                let why =
+                    format!("the tag {given:?} matches no event: the events of the decision are tagged {meant:?}");
+                let hint = format!("use {meant:?}; `evener::tag_of::<YourEvent>()` has a constructor for each tag");
+                return Err(ApiError::new(&codes::INVALID_APPEND, why).hint(hint));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -41,9 +89,13 @@ impl<S: States<N>, const N: usize> Basis for OfTags<S, N> {
         while let Some(page) = reading.next_page().await? {
             for stored in &page.events {
                 self.states.apply(&self.criteria, stored)?;
+                for (names, item) in self.unknown.iter_mut().zip(&self.criteria) {
+                    names.take_if(|_| item.matches(&stored.event.kind, &stored.event.tags));
+                }
             }
             self.marker = page.next;
         }
+        self.warn_of_unknown_tags();
         Ok(())
     }
 
@@ -66,6 +118,7 @@ impl<S: States<N>, const N: usize> Basis for OfTags<S, N> {
             Ok(raw)
         };
         let events = events.into_iter().map(raw).collect::<Result<Vec<_>, _>>()?;
+        self.check_spelling(&events)?;
         let append = node.append_raw(events).in_context(self.context);
         let condition = |append: Append, item: &Criterion| append.unless(Criteria(vec![item.clone()]), self.marker);
         Ok(self.criteria.iter().fold(append, condition))
