@@ -8,6 +8,7 @@
 mod diagnostics;
 mod event;
 mod payload;
+pub(crate) mod tags;
 
 mod delivery;
 
@@ -68,6 +69,7 @@ pub use processor::{Component, Processor, Ready, SEGMENTS};
 pub use reset::{FromState, Reset};
 pub(crate) use run::{Emitted, Host, Ran, Run, fault_of};
 pub(crate) use sequence_lock::{SequenceGuard, SequenceLocks};
+pub use tags::{Tagged, tag_of};
 pub(crate) use watch::HandlerTimer;
 #[doc(hidden)]
 pub use watch::{BlockedThread, HandlerWatch};

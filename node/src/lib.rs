@@ -161,7 +161,7 @@ pub use event::LogEvent;
 pub use handler::Every;
 pub use handler::{
     Attempt, Batch, Bincode, Claim, Codec, CodecError, Component, DurationExt, Emit, Error, Event, FromDelivery, Meta,
-    Outcome, Processor, Protobuf, Raw, RawBytes, ReplayContext, Replaying, Reset, Result, State,
+    Outcome, Processor, Protobuf, Raw, RawBytes, ReplayContext, Replaying, Reset, Result, State, Tagged, tag_of,
 };
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use handler::{Checkpoint, CheckpointDatabase, HasPool};
@@ -191,6 +191,7 @@ mod describe;
 mod log_writer;
 #[doc(hidden)]
 pub mod logs;
+mod once;
 mod open_files;
 #[doc(hidden)]
 pub mod printable;

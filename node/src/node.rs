@@ -312,7 +312,8 @@ impl Node {
     /// }
     ///
     /// async fn subscribe(node: &Node, course: &str, student: &str) -> Result {
-    ///     let tags = [format!("course={course}"), format!("student={student}")];
+    ///     let tag = evener::tag_of::<Subscribed>();
+    ///     let tags = [tag.course(course), tag.student(student)];
     ///     node.decide_by_tags(tags, |of_course: &Subscriptions, of_student: &Subscriptions| {
     ///         if of_course.0 >= 30 {
     ///             return Err("the course is full");
@@ -339,7 +340,8 @@ impl Node {
     /// as well, which orders them when they are handled.
     ///
     /// # Errors
-    /// The same as [`Self::decide`]. Also fails if an event of the decision has no tags.
+    /// The same as [`Self::decide`]. Also fails if an event of the decision has no tags, or if a tag matches
+    /// nothing and is a misspelling of one that the events of the decision have, such as `course:2` for `course=2`.
     pub async fn decide_by_tags<F: Decide<Shape, N>, Shape, const N: usize>(
         &self,
         tags: [impl Into<String>; N],

@@ -39,7 +39,7 @@ use evener_core::{coordinator::Bounds, processor::Definition};
 use ractor::{Actor, ActorCell, ActorRef};
 
 #[cfg(feature = "postgres")]
-pub(crate) use emitter::{Cause, prepare as prepare_emitted};
+pub(crate) use emitter::{Cause, PositionalId, prepare as prepare_emitted};
 use runners::Runners;
 pub use services::NodeServices;
 

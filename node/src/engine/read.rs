@@ -1,7 +1,7 @@
 //! Reads events page by page, and waits for more.
 
 mod first_at;
-mod snapshot;
+pub(super) mod snapshot;
 
 use std::time::Duration;
 
@@ -182,7 +182,7 @@ fn look(
     size: PageSize,
 ) -> Result<(Option<Snapshot>, events::Page<PackedEvents>), ReadError> {
     let name = read.snapshot.as_deref().filter(|_| !read.continues);
-    let snapshot = name.and_then(|name| snapshot::newest(events, read, name));
+    let snapshot = name.and_then(|name| snapshot::best(events, read, name));
     let after = snapshot.as_ref().map_or(read.from, |snapshot| snapshot.position.next());
     let limit = read.limit.unwrap_or(size.events).min(size.events);
     let query = Query {

@@ -97,7 +97,7 @@ pub(super) fn read_context<T: DeserializeOwned>(context: Option<&str>) -> Result
 #[diagnostic::on_unimplemented(
     message = "a hook of a replay, or a handler of batches, cannot ask for `{Self}`",
     note = "after its first parameter it takes nothing, a `Checkpoint<DB>`, a `State<S>`, or both in this order; \
-            `.with_state(…)` gives the `S`"
+            `.with_state(…)` gives the `S`, and must be called after the hook or handler is added"
 )]
 pub trait FromState<S>: Sized + Send {
     /// Extracts the values from the processor's state, and from an open transaction.

@@ -13,7 +13,7 @@ impl Remote {
             return self.run(deliveries.swap_remove(0), component).await;
         }
         match self.ask_batch(deliveries, component).await {
-            // The ids of emitted events follow from the position of the one event that caused them.
+            // The ids of emitted events follow from the one event that caused them.
             Ok(Verdict::Emitted { .. }) => Verdict::retry("a batch of several events cannot emit events"),
             Ok(verdict) => verdict,
             Err(no_answer) => verdict(Err(no_answer)),

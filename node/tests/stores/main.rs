@@ -4,6 +4,7 @@
 
 mod conformance;
 mod copies;
+mod emitted;
 mod groups;
 mod in_postgres;
 mod processors;

@@ -100,7 +100,7 @@ pub struct Checkpoint<DB: Database> {
 #[diagnostic::on_unimplemented(
     message = "the state `{Self}` has no pool for a `Checkpoint<{DB}>`",
     label = "no pool of this database",
-    note = "pass the pool to `.with_state(…)`, or implement `evener::HasPool<{DB}>` for `{Self}`"
+    note = "pass the pool to `.with_state(…)` after `.on(…)`, or implement `evener::HasPool<{DB}>` for `{Self}`"
 )]
 pub trait HasPool<DB: Database>: Send + Sync {
     /// Returns the pool.

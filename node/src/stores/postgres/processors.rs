@@ -15,6 +15,7 @@
 mod driver;
 mod lease;
 mod message;
+mod positional_ids;
 mod program;
 mod progress;
 mod refused;

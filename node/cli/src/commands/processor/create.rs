@@ -117,6 +117,8 @@ pub(in crate::commands) struct Create {
     ///
     /// If the flag is repeated, the first policy that applies to an event is used.
     ///
+    /// Values of payloads and extensions are compared as text: `1` and `"1"` are one sequence, and `1.0` is another.
+    ///
     /// Events to which the policy does not apply, such as those without a subject, form one sequence: if one of them
     /// keeps failing, all later ones are set aside.
     #[arg(long, value_name = "POLICY")]

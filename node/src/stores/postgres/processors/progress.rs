@@ -20,6 +20,7 @@ use tokio::{
 
 use super::{
     message::{Message, Messages},
+    positional_ids,
     refused::RefusedEvents,
     rows,
     table::{BEYOND, Change, Table},
@@ -208,6 +209,7 @@ impl Sender {
             // The session has ended, which the driver learns from the state.
             return change.transaction.rollback().await.map(|()| Vec::new());
         };
+        let has_older = change.state.sessions.values().any(|session| !session.capabilities.contains_key(rows::DRAINS));
         for Emission { handled, events } in emissions {
             if self.refused.contains(handled.position()) {
                 stale.extend(self.return_event(&mut change, &handled));
@@ -218,6 +220,9 @@ impl Sender {
             match change.apply(Command::Emit(Emit { node, session, processor: self.table.id, handled, append })) {
                 Outcome::Appended(Appended { repeated: false, .. }) => {
                     let context = self.table.definition().context;
+                    let events =
+                        positional_ids::unrecognized(&mut change.transaction, context, position, events, has_older)
+                            .await?;
                     let request = AppendRequest { context, events, ..AppendRequest::default() };
                     let appended = append_new(&mut change.transaction, request, self.checks_each).await;
                     appended.inspect_err(|error| self.refused.insert_if_refused(position, error))?;
