@@ -77,6 +77,7 @@ fn repeatable(command: &Command) -> bool {
         | Command::Assign(_)
         | Command::HandOver(_)
         | Command::HookDone(_)
+        | Command::Surveyed(_)
         | Command::Emit(_) => false,
         // They are never proposed.
         Command::Restore(_) | Command::Unreadable { .. } => false,

@@ -384,6 +384,7 @@ impl Canonical for Change {
                 variant!(out, 24, name);
                 list(out, sources.iter());
             }
+            Self::ResetAsNew(name, to, context) => variant!(out, 25, name, to, context),
         }
     }
 }

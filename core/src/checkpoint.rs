@@ -34,6 +34,8 @@
 //! cluster refer to. Continuing from such a row would skip events, so the segment stalls until an operator resets the
 //! processor.
 
+mod survey;
+
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
@@ -43,6 +45,7 @@ use core::{fmt, ops::RangeInclusive};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub use self::survey::survey;
 use crate::{
     command::LetterMove,
     id::{ClusterId, ContextId, Epoch, Position},

@@ -17,7 +17,7 @@ use crate::{
     limits::{LimitExceeded, Limits, Measured},
     principal::Principal,
     processor::{Definition, DefinitionEdit},
-    replay::{HookDone, ResetTo},
+    replay::{HookDone, ResetTo, Surveyed},
     scale::Scale,
     time::Timestamp,
     version::Promote,
@@ -85,6 +85,8 @@ pub enum Command<E = Event> {
         /// Its bytes.
         body: Vec<u8>,
     },
+    /// A user's database was surveyed for a reset.
+    Surveyed(Surveyed),
 }
 
 impl Command {
@@ -340,7 +342,7 @@ pub enum LetterMove {
         /// The event.
         position: Position,
     },
-    /// A leaving node returns a loan: none of its handlers has the letter any more, so that nothing needs to be fenced.
+    /// A node returns a loan: none of its handlers has the letter any more, so that nothing needs to be fenced.
     Return {
         /// The loan.
         right: Right,
@@ -484,6 +486,8 @@ pub enum Change {
     Scale(String, Option<Scale>),
     /// The context of this name has the events of these others, in the order of the log.
     MergeContexts(String, Vec<String>),
+    /// Like `Reset`, but handlers receive the events as new, and what they emit is stored.
+    ResetAsNew(String, ResetTo, Option<String>),
 }
 
 /// A selection of sequences.

@@ -125,8 +125,11 @@ impl FeatureLevel {
     /// From this level on an append is checked again if one of its ids was stored since its check, so that events are
     /// applied without a digest of their content.
     pub const RECHECKS: Self = Self(12);
+    /// From this level on a reset waits for running handlers and can deliver events as new, and a change of a lent
+    /// sequence does not renew the claim of its segment.
+    pub const DRAINS: Self = Self(13);
     /// The level of this build.
-    pub const CURRENT: Self = Self::RECHECKS;
+    pub const CURRENT: Self = Self::DRAINS;
 }
 
 /// A cluster, chosen once when it is created.

@@ -11,7 +11,7 @@ use crate::{
     criteria::Criteria,
     hash,
     id::{ContextId, Epoch, Generation, LogIndex, Position, ProcessorId, SegmentId},
-    letter::{Failure, SequenceKey, SetAside},
+    letter::{Failure, Loan, SequenceKey, SetAside},
     limits::Limits,
     name,
     replay::Replay,
@@ -150,7 +150,9 @@ pub struct Processor {
     pub segments: BTreeMap<SegmentId, Share>,
     /// Its sequences set aside.
     pub set_aside: SharedMap<SequenceKey, SetAside>,
-    /// Letters in all of them together.
+    /// Loans of sequences whose letters an operator has removed. Later events wait until the borrower returns the loan.
+    pub recalled: BTreeMap<SequenceKey, Loan>,
+    /// Letters in all sequences together.
     pub letters: u64,
     /// Those of them that are not listed.
     pub unlisted: u64,
@@ -435,6 +437,7 @@ impl Processor {
             changed: self.changed,
             segments: self.segments.clone(),
             set_aside: SharedMap::new(),
+            recalled: BTreeMap::new(),
             letters: self.letters,
             unlisted: self.unlisted,
             skipped: self.skipped,
@@ -452,7 +455,8 @@ impl Processor {
     pub fn replays(&self, share: &Share, sequence: &SequenceKey, position: Position) -> bool {
         let unhandled = || self.replay.as_ref().is_some_and(|replay| replay.is_unhandled(sequence, position));
         let replays = || share.token.replays(sequence.hash(), position) && !unhandled();
-        self.role == Role::Next || replays()
+        let as_new = self.replay.as_ref().is_some_and(|replay| replay.as_new);
+        self.role == Role::Next || (!as_new && replays()) || self.was_committed(sequence.hash(), position)
     }
 
     /// Returns the lowest position that any of its segments has still to read.

@@ -28,6 +28,7 @@ use crate::{
     processor::{Handler, Processor},
     reason::{Existing, Invalid, NotFound},
     removal::Removal,
+    replay::PendingResets,
     session::{RUNS_PROGRAMS, SENDS_WEBHOOKS, Session},
     tail::Tail,
     time::Timestamp,
@@ -39,9 +40,11 @@ use serde::{Deserialize, Serialize};
 mod advance;
 mod bounds;
 mod contexts;
+mod drain;
 mod edit;
 mod emit;
 mod letters;
+mod loans;
 mod membership;
 mod operate;
 mod operation;
@@ -63,6 +66,9 @@ pub struct State {
     pub cluster: ClusterId,
     /// The level that all members understand.
     pub level: FeatureLevel,
+    /// Whether the rules of [`FeatureLevel::DRAINS`] apply although the level is lower: a store in PostgreSQL does not
+    /// support all levels in between.
+    pub drains_early: bool,
     /// The limits by which `apply` is bounded.
     pub limits: Limits,
     /// The log's clock: `max(previous, the leader's)`.
@@ -90,6 +96,8 @@ pub struct State {
     pub names: BTreeMap<String, ProcessorId>,
     /// Versions that are to replace the present one.
     pub promotions: BTreeMap<ProcessorId, Promotion>,
+    /// Resets that have not taken effect yet.
+    pub resets: BTreeMap<ProcessorId, PendingResets>,
     /// The latest operations with their outcomes, oldest first.
     pub operations: VecDeque<Operation>,
     /// The latest failures of which applications are informed, oldest first.
@@ -130,6 +138,8 @@ pub enum Goal {
     Promoted(ProcessorId),
     /// This node is the leader, or did not become it before the term ended.
     Leads(NodeId, Term),
+    /// The handlers that ran before a reset of the processor have ended.
+    Reset(ProcessorId),
 }
 
 /// The last number assigned of each kind.
@@ -167,6 +177,7 @@ impl State {
             outcomes.push(self.apply_command(index, entry.context, command));
         }
         self.continue_promotions(index);
+        self.continue_resets(index);
         self.chain = chained(self.chain, index, entry, &outcomes);
         outcomes
     }
@@ -195,6 +206,7 @@ impl State {
             Command::Operate(operate) => self.operate(index, operate),
             Command::RaiseLevel(level) => self.raise_level(index, *level),
             Command::HookDone(done) => self.hook_done(index, done),
+            Command::Surveyed(surveyed) => self.surveyed(index, surveyed),
             Command::Emit(emit) => self.emit(index, context, emit),
             Command::Restore(cluster) => self.restore(index, *cluster),
         }

@@ -225,7 +225,10 @@ impl<T: EventNames + Clone> Worker<T> {
     }
 
     fn is_set_aside(&self, sequence: &SequenceKey) -> bool {
-        self.set_aside.contains(sequence) || self.unprocessed.contains_key(sequence)
+        // If its letters were dropped during a try, later events become letters, which wait until that try ends.
+        self.set_aside.contains(sequence)
+            || self.unprocessed.contains_key(sequence)
+            || self.tries.get(sequence).is_some_and(Try::runs)
     }
 
     /// Returns the sequence of an event.
@@ -259,11 +262,6 @@ impl<T: EventNames + Clone> Worker<T> {
             let is_unusual = self.unusual.contains(&work.hash) || self.set_aside.contains_hash(work.hash);
             let sequence = is_unusual.then(|| self.sequence_of(work));
             let is_set_aside = sequence.as_ref().is_some_and(|sequence| self.is_set_aside(sequence));
-            // Its letters were dropped while one of them is being tried: later events wait until that try ends.
-            let tried = sequence.as_ref().and_then(|sequence| self.tries.get(sequence));
-            if !is_set_aside && matches!(tried, Some(Try::Running(_))) {
-                break;
-            }
             // Letters are reported in order with the handled events, and a stalled event is tried alone: a batch ends
             // there.
             if (is_set_aside || stalled.is_some_and(|stalled| position >= stalled.position)) && !works.is_empty() {
@@ -468,6 +466,11 @@ impl<T: EventNames + Clone> Worker<T> {
             let Some(right) = waits.right.filter(|_| !self.tries.contains_key(sequence)) else { continue };
             if due > now {
                 return effects.push(Effect::WakeAt(due));
+            }
+            if waits.is_recalled {
+                self.tries.insert(sequence.clone(), Try::Reported(self.reports + 1));
+                self.letters.push(LetterMove::Return { right, sequence: sequence.clone() });
+                continue;
             }
             if running >= TRIES_MAX {
                 return;

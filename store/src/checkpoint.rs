@@ -30,9 +30,9 @@ pub const CHECKPOINT_BYTES_MAX: usize = 1 << 30;
 /// letters and no contexts beside the fixed ones, version 6 no edited processors, no versions of them and no recorded
 /// positions of sources, version 7 no restores, version 8 no limited rates, version 9 no numbers of segments between
 /// which processors are scaled, version 11 had the type of each letter as a text, version 13 listed all letters, in
-/// version 14 commands and webhooks handled one event of a segment at a time, and in version 15 the latest events
-/// always had digests.
-pub const VERSION: u16 = 16;
+/// version 14 commands and webhooks handled one event of a segment at a time, in version 15 the latest events
+/// always had digests, and version 16 had no pending resets.
+pub const VERSION: u16 = 17;
 
 const FILE: SmallFile =
     SmallFile { file: "checkpoint", magic: b"EVNRSTAT", version: VERSION, body_bytes_max: CHECKPOINT_BYTES_MAX };

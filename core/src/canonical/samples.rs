@@ -301,5 +301,6 @@ pub fn changes() -> Vec<Change> {
         Change::Promote(p(), Promote::default()),
         Change::Promote(p(), Promote { version: Some(2), force: true, leave_letters: true }),
         definition(Handler::Embedded, Start::Beginning, Sequencing::Components(components), OnError::SetAside),
+        Change::ResetAsNew(p(), ResetTo::Beginning, None),
     ]
 }

@@ -7,8 +7,9 @@ use core::time::Duration;
 
 use super::Effect;
 use crate::{
-    id::{Epoch, Generation, Position, SegmentId},
-    replay::ReplayPhase,
+    command::Command,
+    id::{Epoch, Generation, NodeId, Position, ProcessorId, SegmentId, SessionId},
+    replay::{Committed, HookDone, ReplayPhase},
     time::Moment,
 };
 
@@ -24,7 +25,7 @@ pub struct Hook {
     pub phase: ReplayPhase,
     /// The first segment, which this node owns.
     pub segment: SegmentId,
-    /// The hash bits that the fence covers: 0, which is all segments, for the hook that prepares a replay.
+    /// The hash bits that the fence covers: 0, which is all segments, for a survey and before a replay.
     pub mask: u32,
     /// The epoch of the segment's claim.
     pub epoch: Epoch,
@@ -32,6 +33,24 @@ pub struct Hook {
     pub from: Position,
     /// The context that the operator gave, as JSON.
     pub context: Option<String>,
+}
+
+impl Hook {
+    /// Returns the commands that record its success, in order. `committed` is the result of a survey.
+    #[must_use]
+    pub fn reports(
+        &self,
+        node: NodeId,
+        session: SessionId,
+        processor: ProcessorId,
+        committed: &Committed,
+    ) -> Vec<Command> {
+        let Self { generation, phase, epoch, .. } = *self;
+        if phase == ReplayPhase::Surveying {
+            return committed.reports(processor, epoch).into_iter().map(Command::Surveyed).collect();
+        }
+        Vec::from([Command::HookDone(HookDone { node, session, processor, generation, phase })])
+    }
 }
 
 /// What is being done about a hook.

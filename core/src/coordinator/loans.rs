@@ -21,7 +21,7 @@ pub(super) struct Loans {
     pub outbox: Outbox,
     /// What the worker knows to be lent, and the last report that it knows to be settled.
     set_aside: (u64, SetAsideSequences),
-    /// Whether the worker was asked to end, because the node leaves or an operator edited the processor.
+    /// Whether the worker was asked to end, because the node leaves or an operator changed the processor.
     drain_requested: bool,
     /// Whether it has ended after that.
     drained: bool,
@@ -38,8 +38,10 @@ impl Loans {
         effects: &mut Vec<Effect<T>>,
     ) {
         match self.worker {
-            None if lent.is_empty() || self.restart_at.is_some() || !self.outbox.is_acknowledged() || view.draining => {
-            }
+            None if lent.is_empty()
+                || self.restart_at.is_some()
+                || !self.outbox.is_acknowledged()
+                || view.returns_loans => {}
             Some(worker) if lent.is_empty() && self.outbox.is_acknowledged() => {
                 *self = Self::default();
                 effects.push(Effect::Stop(worker));
@@ -112,7 +114,7 @@ impl Loans {
         self.restart_at.take_if(|until| *until <= now).is_some()
     }
 
-    /// Returns the loans of a node that leaves, once none of its handlers has any of their letters.
+    /// Returns all loans, once no handler has any of their letters.
     pub(super) fn return_all<'a, T>(
         &mut self,
         lent: impl Iterator<Item = (Right, &'a SequenceKey)>,

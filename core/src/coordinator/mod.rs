@@ -401,9 +401,20 @@ impl Coordinator {
     fn divide_set_aside(&mut self) {
         let mut sets = BTreeMap::<_, Vec<_>>::new();
         for (sequence, &(set_aside, due)) in &self.due {
-            let SequenceView { position, attempts, mask, revision, wait, replaying, unlisted, .. } = set_aside;
-            let waits =
-                |right| SetAsideSequence { position, attempts, due, right, mask, revision, wait, replaying, unlisted };
+            let SequenceView { position, attempts, mask, revision, wait, replaying, unlisted, is_recalled, .. } =
+                set_aside;
+            let waits = |right| SetAsideSequence {
+                position,
+                attempts,
+                due,
+                right,
+                mask,
+                revision,
+                wait,
+                replaying,
+                unlisted,
+                is_recalled,
+            };
             if let Some(right) = set_aside.loan_right {
                 sets.entry(None).or_default().push((sequence.clone(), waits(Some(right))));
             }
@@ -535,7 +546,7 @@ impl Coordinator {
     fn hand_over<T>(&mut self, now: Moment, effects: &mut Vec<Effect<T>>) {
         let Some(view) = &self.view else { return };
         let in_flight = self.is_in_flight();
-        let mut stayed = !in_flight && !view.draining && self.loans.stop_if_drained(effects);
+        let mut stayed = !in_flight && !view.returns_loans && self.loans.stop_if_drained(effects);
         for (id, owned) in &mut self.segments {
             let Some(segment) = view.segments.get(id) else { continue };
             let to = match segment.motion {
@@ -556,9 +567,9 @@ impl Coordinator {
         }
     }
 
-    /// Returns the loans of a leaving node, once none of its handlers has any of their letters.
+    /// Returns all loans if the node has to, once none of its handlers has any of their letters.
     fn return_loans<T>(&mut self, effects: &mut Vec<Effect<T>>) {
-        if self.view.as_ref().is_none_or(|view| !view.draining) {
+        if self.view.as_ref().is_none_or(|view| !view.returns_loans) {
             return;
         }
         let lent = self.due.iter().filter_map(|(sequence, (set_aside, _))| Some((set_aside.loan_right?, sequence)));

@@ -348,7 +348,7 @@ impl OwnedSegment {
         };
         let is_passed = position < self.handled || self.token.replays(hash, position);
         let replays = || is_passed && (view.dropped.is_empty() || !is_unhandled());
-        Some(view.follows || replays())
+        Some(view.follows || (!view.as_new && (replays() || view.committed.contains(hash, position))))
     }
 
     /// Returns before which position all events are replays after a change of its epoch, because this node had handled

@@ -10,7 +10,7 @@ use crate::{
     id::{Epoch, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId},
     letter::{Letters, Loan, SequenceKey, WaitsFor},
     processor::{Definition, Processor, Share},
-    replay::ReplayPhase,
+    replay::{Committed, PendingResets, ReplayPhase},
     segment::Segment,
     state::State,
     time::{Moment, Timestamp},
@@ -26,7 +26,7 @@ pub struct ProcessorView {
     pub as_of: LogIndex,
     /// The definition of the processor.
     pub definition: Definition,
-    /// Whether an operator paused it, or a replay is being prepared.
+    /// Whether an operator paused it, a reset is pending, or a replay is being prepared.
     pub paused: bool,
     /// The most events per second that an operator allows on all nodes together, if this is limited.
     pub limit: Option<u32>,
@@ -36,6 +36,8 @@ pub struct ProcessorView {
     pub cause_bytes_max: u32,
     /// Whether the node is leaving: handlers that run longer than the bound are then stopped, not waited for.
     pub draining: bool,
+    /// Whether the node has to return its loans, because it is leaving or a reset is pending.
+    pub returns_loans: bool,
     /// The processor's generation, raised by each reset.
     pub generation: Generation,
     /// Whether it is a version that follows the present one, so that all events are replays.
@@ -46,6 +48,10 @@ pub struct ProcessorView {
     pub replay_context: Option<String>,
     /// The letters that the reset dropped: the replay handles some of their events for the first time.
     pub dropped: BTreeMap<SequenceKey, Letters>,
+    /// Events that are replays whatever the tokens and `dropped` say.
+    pub committed: Committed,
+    /// Whether the events of the running replay are delivered as new.
+    pub as_new: bool,
     /// The hook of the replay, if this node has to run it.
     pub hook: Option<Hook>,
     /// The node's segments.
@@ -70,7 +76,7 @@ pub struct SegmentView {
 }
 
 /// A sequence set aside.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SequenceView {
     /// Its segment.
     pub segment: SegmentId,
@@ -80,6 +86,8 @@ pub struct SequenceView {
     pub own_right: Option<Right>,
     /// The right of this node to try it by a loan. Its claim's epoch is from the same state as the loan.
     pub loan_right: Option<Right>,
+    /// Whether the loan is to be returned instead of tried.
+    pub is_recalled: bool,
     /// The position of its first letter.
     pub position: Position,
     /// How often the first letter was tried.
@@ -123,6 +131,7 @@ impl ProcessorView {
     pub fn of(state: &State, as_of: LogIndex, id: ProcessorId, node: NodeId) -> Option<Self> {
         let processor = state.processors.get(&id)?;
         let session = state.sessions.get(&node)?;
+        let pending = state.resets.get(&id);
         let mut segments = BTreeMap::new();
         for (id, share) in processor.segments.iter().filter(|(_, share)| share.claim.owner == Some(node)) {
             let stalled = share.stalled.as_ref().map(|stall| {
@@ -130,15 +139,20 @@ impl ProcessorView {
                 (stall.position, stall.failure.attempt, wait)
             });
             let (segment, epoch) = (share.segment, share.claim.epoch);
-            // The entry that hands it over also splits or merges it.
-            let motion = if processor.must_leave(share) { Motion::Release } else { share.claim.motion };
+            let motion = match share.claim.motion {
+                // The entry that hands it over also splits or merges it.
+                _ if processor.must_leave(share) => Motion::Release,
+                // A reset needs its final token, but no other owner.
+                Motion::Stay if pending.is_some_and(|pending| pending.awaits(&share.claim)) => Motion::To(node),
+                motion => motion,
+            };
             let token = share.token.clone();
             segments.insert(*id, SegmentView { segment, epoch, token, motion, stalled });
         }
         let set_aside = set_aside_sequences(processor, node, &segments, state.recorded);
         let definition = processor.definition.clone();
         // Nothing is handled while a replay is prepared, letters included.
-        let paused = processor.paused || processor.is_preparing() || processor.role.is_released();
+        let paused = processor.paused || pending.is_some() || processor.is_preparing() || processor.role.is_released();
         let (draining, cause_bytes_max) = (session.draining, state.limits.cause_bytes_max);
         let rate = processor.rate.map(|rate| part_of_rate(rate, processor, node, state.readable_until(processor)));
         Some(Self {
@@ -149,12 +163,16 @@ impl ProcessorView {
             rate,
             cause_bytes_max,
             draining,
+            returns_loans: draining || pending.is_some(),
             generation: processor.generation,
             follows: processor.role == Role::Next,
-            preparing: processor.is_preparing(),
+            preparing: processor.is_preparing()
+                || pending.is_some_and(|pending| pending.busy_node(processor).is_none()),
             replay_context: processor.replay.as_ref().and_then(|replay| replay.context.clone()),
             dropped: processor.replay.as_ref().map(|replay| replay.dropped.clone()).unwrap_or_default(),
-            hook: hook_of(processor, node),
+            committed: processor.replay.as_ref().map(|replay| replay.committed.clone()).unwrap_or_default(),
+            as_new: processor.replay.as_ref().is_some_and(|replay| replay.as_new),
+            hook: hook_of(processor, pending, node),
             segments,
             set_aside,
         })
@@ -190,18 +208,22 @@ fn part_of_rate(rate: u32, processor: &Processor, node: NodeId, head: Position) 
 }
 
 /// Returns the hook that `node` has to run: it owns the first segment, and a hook is awaited.
-fn hook_of(processor: &Processor, node: NodeId) -> Option<Hook> {
-    let replay = processor.replay.as_ref().filter(|replay| replay.awaits_hook())?;
+fn hook_of(processor: &Processor, pending: Option<&PendingResets>, node: NodeId) -> Option<Hook> {
+    let (phase, from, context) = match (pending, &processor.replay) {
+        (Some(pending), _) if pending.busy_node(processor).is_none() => (ReplayPhase::Surveying, Position(0), None),
+        (None, Some(replay)) if replay.awaits_hook() => (replay.phase, replay.from, replay.context.clone()),
+        _ => return None,
+    };
     let (segment, share) = processor.segments.first_key_value()?;
-    (share.claim.owner == Some(node)).then(|| Hook {
+    (share.claim.owner == Some(node)).then_some(Hook {
         generation: processor.generation,
-        phase: replay.phase,
+        phase,
         segment: *segment,
         // What prepares a replay concerns all segments: its fence overlaps all of theirs.
-        mask: if replay.phase == ReplayPhase::Preparing { 0 } else { share.segment.mask },
+        mask: if phase == ReplayPhase::Ending { share.segment.mask } else { 0 },
         epoch: share.claim.epoch,
-        from: replay.from,
-        context: replay.context.clone(),
+        from,
+        context,
     })
 }
 
@@ -233,9 +255,10 @@ fn set_aside_sequences(
                 segment: *segment,
                 claim: share.claim.epoch,
             }),
+            is_recalled: false,
             position: first.position,
             attempts: first.attempts,
-            replaying: first.replaying,
+            replaying: first.replaying || processor.was_committed(hash, first.position),
             unlisted: set_aside.letters.to_list().map(|part| part.last),
             mask: share.segment.mask,
             revision: set_aside.revision,
@@ -245,5 +268,20 @@ fn set_aside_sequences(
         };
         sequences.push((sequence.clone(), set_aside));
     }
-    sequences.into_iter().collect()
+    let mut sequences = BTreeMap::from_iter(sequences);
+    // Until the loan is returned, the owner queues later events and does not try them.
+    for (sequence, loan) in &processor.recalled {
+        let Some((&segment, share)) = processor.share_of(sequence.hash()) else { continue };
+        let right = Right::Loan { epoch: loan.epoch, segment, claim: share.claim.epoch };
+        let recalled = SequenceView {
+            segment,
+            is_owned: segments.contains_key(&segment),
+            loan_right: (loan.node == node).then_some(right),
+            is_recalled: true,
+            remaining: Some(Duration::ZERO),
+            ..SequenceView::default()
+        };
+        sequences.insert(sequence.clone(), recalled);
+    }
+    sequences
 }

@@ -3,6 +3,7 @@
 mod checkpoint;
 mod components;
 mod database;
+mod drain;
 mod fence;
 mod limits;
 mod loans;

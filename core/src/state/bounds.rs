@@ -92,7 +92,7 @@ impl Change {
             | Self::Throttle(processor, _)
             | Self::Scale(processor, _)
             | Self::Promote(processor, ..) => name(limits, processor, Measured::ProcessorName),
-            Self::Reset(processor, _, context) => {
+            Self::Reset(processor, _, context) | Self::ResetAsNew(processor, _, context) => {
                 name(limits, processor, Measured::ProcessorName)?;
                 let (max, bytes) = (limits.reset_context_bytes_max, context.as_ref().map_or(0, String::len));
                 LimitExceeded::check(LimitName::ResetContextBytes, max, bytes, || Measured::ResetContext)

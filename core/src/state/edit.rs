@@ -76,7 +76,9 @@ impl State {
         set_aside.letters.set_edited(position, payload.clone().map(Arc::new));
         if is_first {
             set_aside.restart_schedule(now);
-            self.take_back(index, id, sequence);
+            if !self.drains() {
+                self.take_back(index, id, sequence);
+            }
         }
         if let Some(processor) = self.processors.get_mut(&id) {
             processor.changed = index;

@@ -156,6 +156,12 @@ impl State {
                 Ok(())
             }
             LetterMove::Return { right, sequence } => {
+                if let Right::Loan { epoch, .. } = *right
+                    && processor.recalled.get(sequence) == Some(&Loan { node, epoch })
+                {
+                    processor.recalled.remove(sequence);
+                    return Ok(());
+                }
                 processor.held_letters(node, *right, sequence)?.loan = None;
                 self.lend(index, id, sequence);
                 Ok(())
@@ -276,62 +282,8 @@ impl State {
         }
     }
 
-    /// Ends a loan whose holder has not reported a result, and may still be handling the letter. The claim of the
-    /// segment is renewed, so that a database refuses that holder once another node has written under the new epoch.
-    pub(super) fn take_back(&mut self, index: LogIndex, id: ProcessorId, sequence: &SequenceKey) {
-        let Some(processor) = self.processors.get_mut(&id) else { return };
-        let Some(set_aside) = processor.set_aside.get_mut(sequence) else { return };
-        if set_aside.loan.take().is_none() {
-            return;
-        }
-        if let Some(share) = processor.segments.values_mut().find(|share| share.segment.holds(sequence.hash())) {
-            share.claim.renew(self.issued.next_epoch(), index);
-        }
-        processor.changed = index;
-    }
-
-    /// Decides whether, and to which node, the next try of a sequence is lent: after `own_attempts` attempts to another
-    /// capable node, a different one each time if there are several.
-    pub(super) fn lend(&mut self, index: LogIndex, id: ProcessorId, sequence: &SequenceKey) {
-        let own_attempts = self.limits.own_attempts;
-        let segment = self.processors.get(&id).and_then(|p| p.share_of(sequence.hash())).map(|(id, _)| *id);
-        let others = segment.map_or_else(Vec::new, |segment| self.others(id, segment));
-        let Some(processor) = self.processors.get_mut(&id) else { return };
-        let Some(set_aside) = processor.set_aside.get_mut(sequence) else { return };
-        let attempts = set_aside.first().attempts;
-        let wanted = set_aside.waits_for == WaitsFor::NextTry && attempts >= own_attempts;
-        let to = (wanted && !others.is_empty()).then(|| others[attempts as usize % others.len()]);
-        debug_assert!(set_aside.loan.is_none(), "a loan ends with a report, or is taken back");
-        set_aside.loan = to.map(|node| Loan { node, epoch: self.issued.next_epoch() });
-        processor.changed = index;
-    }
-
-    /// Lends the next try of a sequence to the next node, as its handler could not be called on `node`: all nodes that
-    /// can run the processor take turns, including its owner.
-    fn lend_on(&mut self, index: LogIndex, id: ProcessorId, sequence: &SequenceKey, node: NodeId) {
-        let Some(processor) = self.processors.get(&id) else { return };
-        let owner = processor.share_of(sequence.hash()).and_then(|(_, share)| share.claim.owner);
-        let able = || self.sessions.keys().copied().filter(|other| self.can_run(*other, processor));
-        let next = able().find(|other| *other > node).or_else(|| able().next());
-        let to = next.filter(|next| *next != node && Some(*next) != owner);
-        let loan = to.map(|node| Loan { node, epoch: self.issued.next_epoch() });
-        let Some(processor) = self.processors.get_mut(&id) else { return };
-        if let Some(set_aside) = processor.set_aside.get_mut(sequence) {
-            debug_assert!(set_aside.loan.is_none(), "a loan ends with a report, or is taken back");
-            set_aside.loan = loan;
-        }
-        processor.changed = index;
-    }
-
-    /// Returns the nodes that may be given work of this processor, without the segment's owner, in order.
-    fn others(&self, id: ProcessorId, segment: SegmentId) -> Vec<NodeId> {
-        let Some(processor) = self.processors.get(&id) else { return Vec::new() };
-        let owner = processor.segments.get(&segment).and_then(|share| share.claim.owner);
-        let nodes = self.sessions.keys().copied();
-        nodes.filter(|node| Some(*node) != owner && self.can_run(*node, processor)).collect()
-    }
-
-    /// Retries, skips or drops letters for an operator.
+    /// Retries, skips or drops letters for an operator. A borrower keeps its loan: to fence it would take a new claim,
+    /// which cancels the handlers of other sequences.
     pub(super) fn change_letters(
         &mut self,
         index: LogIndex,
@@ -361,8 +313,11 @@ impl State {
             };
         }
         for sequence in &meant {
-            self.take_back(index, id, sequence);
+            if !self.drains() {
+                self.take_back(index, id, sequence);
+            }
             let Some(processor) = self.processors.get_mut(&id) else { break };
+            let loan = processor.set_aside.get(sequence).and_then(|set_aside| set_aside.loan);
             match change {
                 LetterChange::Retry => {}
                 LetterChange::Skip => {
@@ -377,6 +332,8 @@ impl State {
             }
             if let Some(set_aside) = processor.set_aside.get_mut(sequence) {
                 set_aside.restart_schedule(now);
+            } else if let Some(loan) = loan {
+                processor.recalled.insert(sequence.clone(), loan);
             }
         }
         if let Some(processor) = self.processors.get_mut(&id) {
@@ -448,7 +405,8 @@ impl Processor {
         if !self.has_right(node, right, sequence) || self.is_outdated(right, sequence) {
             return None;
         }
-        self.set_aside.get(sequence)?.letters.at_or_after(position.next())
+        let letter = self.set_aside.get(sequence)?.letters.at_or_after(position.next())?;
+        Some(Letter { replaying: letter.replaying || self.was_committed(sequence.hash(), letter.position), ..letter })
     }
 
     /// Returns whether the epoch that handlers received by this right is not the present one of the sequence's segment.
@@ -566,7 +524,7 @@ impl SetAside {
         }
     }
 
-    /// Schedules a try now, by the segment's owner, with attempts counted from 1 again.
+    /// Schedules a try now, with attempts counted from 1 again.
     pub(super) fn restart_schedule(&mut self, now: Timestamp) {
         self.revision = self.revision.wrapping_add(1);
         self.letters.set_attempts(0);

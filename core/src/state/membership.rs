@@ -210,6 +210,8 @@ impl State {
                     processor.changed = index;
                 }
             }
+            let recalled = processor.recalled.iter().filter(|(_, loan)| loan.node == node);
+            returned.extend(recalled.map(|(sequence, _)| (processor.id, sequence.clone())));
             for (sequence, set_aside) in &processor.set_aside {
                 if set_aside.loan.is_some_and(|loan| loan.node == node) {
                     returned.push((processor.id, sequence.clone()));

@@ -1,6 +1,6 @@
 //! Changes made by operators, each with an operation id by which its outcome can be queried.
 
-use alloc::{boxed::Box, string::String};
+use alloc::{boxed::Box, collections::BTreeMap, string::String};
 use core::time::Duration;
 
 use uuid::Uuid;
@@ -82,7 +82,8 @@ impl State {
             }
             Change::Split(name, segment) => self.split(index, name, *segment),
             Change::Merge(name, segment) => self.merge(index, name, *segment),
-            Change::Reset(name, to, context) => self.reset(index, name, *to, context.as_ref()),
+            Change::Reset(name, to, context) => self.reset(index, name, *to, context.clone(), false),
+            Change::ResetAsNew(name, to, context) => self.reset(index, name, *to, context.clone(), true),
             Change::Unpin(name, segment) => self.unpin(index, name, *segment),
             Change::Letters(name, selection, change) => match self.id_of(name) {
                 Some(id) => self.change_letters(index, id, selection, *change),
@@ -127,6 +128,9 @@ impl State {
                 let pending = self.versions(split(name).0).find(|(_, id)| self.promotions.contains_key(id));
                 pending.map(|(_, id)| Goal::Promoted(id))
             }
+            Change::Reset(name, ..) | Change::ResetAsNew(name, ..) => {
+                self.id_of(name).filter(|id| self.resets.contains_key(id)).map(Goal::Reset)
+            }
             Change::Expect(peer) => Some(Goal::Joined(peer.clone())),
             Change::Leave(node) => Some(Goal::Left(*node)),
             Change::Lead(node, term) => Some(Goal::Leads(*node, *term)),
@@ -145,6 +149,7 @@ impl State {
             Goal::Joined(peer) => self.members.values().any(|member| member.peer == *peer),
             Goal::Left(node) => !self.members.contains_key(node),
             Goal::Promoted(id) => !self.promotions.contains_key(id),
+            Goal::Reset(id) => !self.is_resetting(*id),
             Goal::Leads(..) => true,
         }
     }
@@ -226,6 +231,7 @@ impl State {
         }
         self.names.remove(&name);
         self.processors.remove(&id);
+        self.resets.remove(&id);
         self.mark_changed(index);
         Outcome::Changed(1)
     }
@@ -416,6 +422,7 @@ fn fresh(
         changed,
         segments: segments.collect(),
         set_aside: SharedMap::new(),
+        recalled: BTreeMap::new(),
         letters: 0,
         unlisted: 0,
         skipped: 0,

@@ -63,7 +63,7 @@ impl Change {
             Self::Leave(_) => ChangeKind::Leave,
             Self::Lead(..) => ChangeKind::Lead,
             Self::SkipEvent(..) => ChangeKind::SkipEvent,
-            Self::Reset(..) => ChangeKind::Reset,
+            Self::Reset(..) | Self::ResetAsNew(..) => ChangeKind::Reset,
             Self::Split(..) => ChangeKind::Split,
             Self::Merge(..) => ChangeKind::Merge,
             Self::Move(..) => ChangeKind::Move,
@@ -90,6 +90,7 @@ impl Change {
             Self::Delete(name)
             | Self::Pause(name, _)
             | Self::Reset(name, ..)
+            | Self::ResetAsNew(name, ..)
             | Self::Edit(name, _)
             | Self::Throttle(name, _)
             | Self::Scale(name, _) => of(name),

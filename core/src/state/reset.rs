@@ -1,15 +1,15 @@
 //! Resets: a processor's tokens move back or forward, and a replay begins.
 
-use alloc::{collections::BTreeMap, string::String};
+use alloc::{borrow::Cow, collections::BTreeMap, string::String};
 
-use super::{IssuedIds, State, invalid, processor_not_found};
+use super::{Goal, IssuedIds, State, invalid, processor_not_found};
 use crate::{
     command::{Outcome, RefusalReason},
     id::{FeatureLevel, LogIndex, Position, ProcessorId},
     letter::{Letters, SequenceKey, SetAside},
     processor::{Handler, Processor},
     reason::Invalid,
-    replay::{HookDone, Replay, ReplayPhase, ResetTo},
+    replay::{Committed, HookDone, Replay, ReplayPhase, Reset, ResetTo, Span},
     time::Timestamp,
 };
 
@@ -17,53 +17,50 @@ use crate::{
 type Dropped = BTreeMap<SequenceKey, Letters>;
 
 impl State {
-    /// Moves all segments of a processor. Every claim is renewed, so that no progress under way can move a token past
-    /// events that are to be handled again. Returns how many positions are passed again, or are skipped.
-    pub(super) fn reset(&mut self, index: LogIndex, name: &str, to: ResetTo, context: Option<&String>) -> Outcome {
+    /// Resets a processor, once its running handlers have ended if the level allows that. Returns how many positions
+    /// are passed again, or are skipped, as far as the log knows now.
+    pub(super) fn reset(
+        &mut self,
+        index: LogIndex,
+        name: &str,
+        to: ResetTo,
+        context: Option<String>,
+        as_new: bool,
+    ) -> Outcome {
         let Some(id) = self.id_of(name) else { return processor_not_found(name) };
-        let (now, level) = (self.recorded, self.level);
         let head = self.head_of(id);
-        let Some(processor) = self.processors.get_mut(&id) else { return processor_not_found(name) };
-        if to == ResetTo::Beginning && level >= FeatureLevel::ABILITIES {
-            // Those that were skipped are handled, too.
-            processor.skipped = 0;
+        if let ResetTo::At(position) = to
+            && position > head
+        {
+            return invalid(Invalid::ResetBeyondHead { position, head });
         }
-        let mut dropped = processor.still_dropped();
-        let moved = match to {
-            ResetTo::Beginning => processor.move_tokens(Position(0), &mut dropped),
-            ResetTo::Head => processor.move_tokens(head, &mut dropped),
-            ResetTo::At(position) if position > head => {
-                return invalid(Invalid::ResetBeyondHead { position, head });
-            }
-            ResetTo::At(position) => processor.move_tokens(position, &mut dropped),
-            ResetTo::ReplayEnd if level >= FeatureLevel::MANY_SEQUENCES && processor.inherits_unlisted(&dropped) => {
-                return invalid(Invalid::NoReplay(name.into()));
-            }
-            ResetTo::ReplayEnd => match processor.end_replay() {
-                Some(skipped) => {
-                    processor.set_aside_again(&dropped, now);
-                    skipped
-                }
-                None => return invalid(Invalid::NoReplay(name.into())),
-            },
-            ResetTo::TokensBeyondHead => {
-                let stalled = processor.segments.values_mut().filter_map(|share| share.stalled.take()).count();
-                processor.replaces_rows = true;
-                processor.renew_claims(&mut self.issued, index);
-                processor.changed = index;
-                self.mark_changed(index);
-                // Segments without events are not stalled in the log, and continue too.
-                let least = u64::from(level >= FeatureLevel::MANY_SEQUENCES);
-                return Outcome::Changed(least.max(stalled as u64));
-            }
+        let reset = Reset { to, context, as_new, head, recorded: self.recorded };
+        let Some(mut after) = self.after_resets(id).map(Cow::into_owned) else { return processor_not_found(name) };
+        let Some(moved) = after.reset(&reset, &Committed::default(), self.level, head) else {
+            return invalid(Invalid::NoReplay(name.into()));
         };
-        processor.replaces_rows |= to != ResetTo::ReplayEnd;
-        processor.begin_replay(level, context.cloned(), now, head, dropped);
-        processor.renew_claims(&mut self.issued, index);
-        processor.generation = processor.generation.next();
-        processor.changed = index;
-        self.mark_changed(index);
+        // No handler has run since the reset that is being prepared.
+        if self.drains() && !self.processors.get(&id).is_some_and(Processor::is_preparing) {
+            self.defer_reset(index, id, reset);
+        } else {
+            self.finish_resets(index, after);
+        }
         Outcome::Changed(moved)
+    }
+
+    /// Stores a processor that was reset. Every claim is renewed, so that no progress under way can move a token past
+    /// events that are to be handled again.
+    pub(super) fn finish_resets(&mut self, index: LogIndex, mut processor: Processor) {
+        let id = processor.id;
+        processor.renew_claims(&mut self.issued, index);
+        processor.changed = index;
+        self.processors.insert(id, processor);
+        self.resets.remove(&id);
+        // Otherwise they would wait again with the next reset.
+        for operation in &mut self.operations {
+            operation.goal.take_if(|goal| *goal == Goal::Reset(id));
+        }
+        self.mark_changed(index);
     }
 
     /// Records that a hook of a replay has run: once, and only of the latest reset.
@@ -98,7 +95,9 @@ impl State {
     pub(super) fn finish_replay(&mut self, index: LogIndex, id: ProcessorId) {
         let Some(processor) = self.processors.get_mut(&id) else { return };
         let hooks = processor.has_hooks(self.level);
-        let is_left = processor.segments.values().any(|share| share.token.replay_end().is_some());
+        let running = processor.replay.iter().filter(|replay| replay.phase == ReplayPhase::Running);
+        let is_left = processor.segments.values().any(|share| share.token.replay_end().is_some())
+            || running.flat_map(|replay| &replay.committed.0).any(|span| processor.wants_some(span));
         if let Some(replay) = processor.replay.as_mut().filter(|replay| replay.phase == ReplayPhase::Ended)
             && !is_left
         {
@@ -113,12 +112,77 @@ impl State {
         }
         replay.phase = if hooks { ReplayPhase::Ending } else { ReplayPhase::Ended };
         replay.dropped.clear();
+        replay.as_new = false;
+        processor.forget_committed();
         processor.changed = index;
         self.mark_changed(index);
     }
 }
 
 impl Processor {
+    /// Moves its tokens and begins the replay. `committed` is the result of the survey. Returns how many positions are
+    /// passed again, or are skipped; `None` if there is no replay to end, and then nothing changes.
+    pub(super) fn reset(
+        &mut self,
+        reset: &Reset,
+        committed: &Committed,
+        level: FeatureLevel,
+        head: Position,
+    ) -> Option<u64> {
+        if reset.to == ResetTo::Beginning && level >= FeatureLevel::ABILITIES {
+            // Those that were skipped are handled, too.
+            self.skipped = 0;
+        }
+        let mut dropped = self.still_dropped();
+        let moved = match reset.to {
+            ResetTo::Beginning => self.move_tokens(Position(0), &mut dropped),
+            ResetTo::Head => {
+                // Handlers may have passed that head before they learned of the reset, which must not start a replay.
+                let passed = self.high().max(committed.end()).unwrap_or_default();
+                self.move_tokens(passed.min(head).max(reset.head), &mut dropped)
+            }
+            ResetTo::At(position) => self.move_tokens(position, &mut dropped),
+            ResetTo::ReplayEnd if level >= FeatureLevel::MANY_SEQUENCES && self.inherits_unlisted(&dropped) => {
+                return None;
+            }
+            ResetTo::ReplayEnd => {
+                let skipped = self.end_replay()?;
+                self.set_aside_again(&dropped, reset.recorded);
+                skipped
+            }
+            ResetTo::TokensBeyondHead => {
+                let stalled = self.segments.values_mut().filter_map(|share| share.stalled.take()).count();
+                self.replaces_rows = true;
+                // Segments without events are not stalled in the log, and continue too.
+                return Some(u64::from(level >= FeatureLevel::MANY_SEQUENCES).max(stalled as u64));
+            }
+        };
+        self.replaces_rows |= reset.to != ResetTo::ReplayEnd;
+        self.begin_replay(level, reset, head, dropped, committed.clone());
+        self.generation = self.generation.next();
+        Some(moved)
+    }
+
+    /// Returns whether an event is a replay because a survey found its effects.
+    #[must_use]
+    pub fn was_committed(&self, hash: u64, position: Position) -> bool {
+        self.replay.as_ref().is_some_and(|replay| !replay.as_new && replay.committed.contains(hash, position))
+    }
+
+    /// Returns whether its tokens have not passed all events of a span.
+    fn wants_some(&self, span: &Span) -> bool {
+        let mut items = self.segments.values().flat_map(|share| share.token.items());
+        items.any(|item| item.next < span.until && item.part.overlaps(span.part))
+    }
+
+    /// Forgets the committed events at the end of a replay. Letters from before its start may still need them.
+    fn forget_committed(&mut self) {
+        let first = self.set_aside.values().map(|set_aside| set_aside.first().position).min();
+        if let Some(Replay { committed, from, .. }) = &mut self.replay {
+            committed.0.retain(|span| span.from < *from && first.is_some_and(|first| first < span.until));
+        }
+    }
+
     /// Returns whether nodes run hooks before and after its replays: only functions of a program have any.
     fn has_hooks(&self, level: FeatureLevel) -> bool {
         match self.definition.handler {
@@ -208,23 +272,27 @@ impl Processor {
     fn begin_replay(
         &mut self,
         level: FeatureLevel,
-        context: Option<String>,
-        now: Timestamp,
+        reset: &Reset,
         head: Position,
         dropped: Dropped,
+        mut committed: Committed,
     ) {
-        let until = self.segments.values().filter_map(|share| share.token.replay_end()).max();
+        committed.0.extend(self.replay.iter().flat_map(|replay| &replay.committed.0));
+        let spans = committed.0.iter().filter(|span| reset.to != ResetTo::ReplayEnd && self.wants_some(span));
+        let ends = self.segments.values().filter_map(|share| share.token.replay_end());
+        let until = ends.chain(spans.map(|span| span.until)).max();
         let hooks = self.has_hooks(level);
         self.replay = match (until, self.replay.take()) {
             (Some(until), _) => {
                 let from = self.low().unwrap_or_default();
                 let phase = if hooks { ReplayPhase::Preparing } else { ReplayPhase::Running };
-                Some(Replay { context, started: now, from, until: until.min(head), phase, dropped })
+                let Reset { context, as_new, recorded: started, .. } = reset.clone();
+                Some(Replay { context, started, from, until: until.min(head), phase, dropped, committed, as_new })
             }
             // A hook that prepared a replay has run, so the one that follows it runs too.
             (None, Some(replay)) if replay.phase != ReplayPhase::Ended => {
                 let phase = if hooks { ReplayPhase::Ending } else { ReplayPhase::Ended };
-                Some(Replay { phase, dropped: BTreeMap::new(), ..replay })
+                Some(Replay { phase, dropped: BTreeMap::new(), as_new: false, ..replay })
             }
             (None, known) => known,
         };
@@ -238,5 +306,6 @@ impl Processor {
         for set_aside in self.set_aside.values_mut() {
             set_aside.loan = None;
         }
+        self.recalled.clear();
     }
 }

@@ -4,6 +4,7 @@ mod appends;
 mod bounds;
 mod claims;
 mod contexts;
+mod drain;
 mod edit;
 mod full_nodes;
 mod letters;
@@ -23,11 +24,12 @@ use uuid::Uuid;
 use super::State;
 use crate::{
     backoff::Backoff,
-    command::{Admit, Begin, Bootstrap, Change, Command, Entry, Operate, Outcome},
+    command::{Admit, Begin, Bootstrap, Change, Command, Entry, HandOver, LetterMove, Operate, Outcome, Right},
     criteria::Criteria,
     id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, NodeId, SessionId},
     limits::Limits,
     processor::{Definition, Handler, OnError, Processor, Start},
+    replay::{ResetTo, Surveyed},
     sequence::Sequencing,
     session::RUNS_PROGRAMS,
     time::Timestamp,
@@ -72,6 +74,33 @@ impl Log {
     fn change(&mut self, change: Change) -> Outcome {
         let operation = Uuid::from_u128(u128::from(self.index) << 64 | 1);
         self.apply(Command::Operate(Operate { operation, principal: None, reason: None, change }))
+    }
+
+    /// Resets the processor, and acts for its nodes until that has taken effect.
+    fn reset(&mut self, to: ResetTo, context: Option<&str>) -> Outcome {
+        let outcome = self.change(Change::Reset("p".into(), to, context.map(String::from)));
+        let processor = self.processor().id;
+        if self.state.resets.contains_key(&processor) {
+            self.drain();
+            let epoch = self.state.issued.epoch.next();
+            self.apply(Command::Surveyed(Surveyed { processor, epoch, spans: vec![], is_last: true }));
+        }
+        outcome
+    }
+
+    /// Returns all loans, and hands each claim over to its owner.
+    fn drain(&mut self) {
+        let Processor { id: processor, segments, set_aside, .. } = self.processor().clone();
+        for (sequence, loan) in set_aside.iter().filter_map(|(sequence, it)| Some((sequence.clone(), it.loan?))) {
+            let (segment, claim) = letters::place(self, &sequence.name);
+            let right = Right::Loan { epoch: loan.epoch, segment, claim };
+            letters::send(self, loan.node.0, vec![LetterMove::Return { right, sequence }], vec![]);
+        }
+        for (segment, share) in segments {
+            let (to, epoch, next, letters) = (share.claim.owner, share.claim.epoch, share.token.low(), vec![]);
+            let Some((node, session)) = to.and_then(|node| Some((node, self.session(node.0)?))) else { continue };
+            self.apply(Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to, letters }));
+        }
     }
 
     fn create(&mut self, on_error: OnError) {

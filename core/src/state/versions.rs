@@ -10,7 +10,7 @@ use crate::{
     letter::{Letters, SequenceKey},
     processor::Processor,
     reason::{Invalid, NotFound},
-    replay::{Replay, ReplayPhase},
+    replay::{Committed, Replay, ReplayPhase},
     segment::Segment,
     time::Timestamp,
     version::{Promote, Promotion, Role, full_name, split},
@@ -199,6 +199,9 @@ impl State {
         if next.role == Role::Previous {
             return true;
         }
+        if self.resets.contains_key(&id) {
+            return false;
+        }
         // If it started further ahead, the present version first handles what it skipped.
         let is_behind = high <= passed;
         if low >= passed {
@@ -231,6 +234,8 @@ impl State {
             }
             (previous.role, previous.changed) = (Role::Previous, index);
         }
+        // What the other version has handled meanwhile must not be new again.
+        next.replay.iter_mut().for_each(|replay| replay.as_new = false);
         (next.role, next.changed) = (Role::Present, index);
         self.processors.insert(id, next);
         self.promotions.remove(&id);
@@ -263,8 +268,8 @@ impl Processor {
             return;
         }
         let (from, until) = (self.low().unwrap_or_default(), previous.high().unwrap_or_default());
-        let phase = ReplayPhase::Ended;
-        let replay = Replay { context: None, started: now, from, until, phase, dropped: BTreeMap::new() };
+        let (phase, dropped, committed) = (ReplayPhase::Ended, BTreeMap::new(), Committed::default());
+        let replay = Replay { context: None, started: now, from, until, phase, dropped, committed, as_new: false };
         let replay = self.replay.get_or_insert(replay);
         for (sequence, letters) in unhandled {
             replay.dropped.entry(sequence).or_default().merge(&letters);

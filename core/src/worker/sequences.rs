@@ -31,6 +31,8 @@ pub struct SetAsideSequence {
     pub replaying: bool,
     /// If its first letter is not listed, the position up to which the log has to be read for it, from `position` on.
     pub unlisted: Option<Position>,
+    /// Whether its loan is to be returned instead of tried.
+    pub is_recalled: bool,
 }
 
 impl SetAsideSequence {
@@ -38,7 +40,18 @@ impl SetAsideSequence {
     #[must_use]
     pub const fn untried(position: Position) -> Self {
         let (wait, unlisted) = (Duration::ZERO, None);
-        Self { position, attempts: 0, due: None, right: None, mask: 0, revision: 0, wait, replaying: false, unlisted }
+        Self {
+            position,
+            attempts: 0,
+            due: None,
+            right: None,
+            mask: 0,
+            revision: 0,
+            wait,
+            replaying: false,
+            unlisted,
+            is_recalled: false,
+        }
     }
 }
 

@@ -316,17 +316,19 @@ fn a_letter_is_not_tried_again_before_the_log_has_processed_the_try() {
 }
 
 #[test]
-fn p5_events_behind_a_dropped_letter_wait_for_the_end_of_its_try() {
+fn p5_p6_only_events_behind_a_dropped_letter_wait_for_the_end_of_its_try() {
     let mut worker = worker(OnError::SetAside);
     let right = Some(Right::Claim(SegmentId(0), Epoch(7)));
     let waits = SetAsideSequence { attempts: 1, due: Some(T0), right, ..SetAsideSequence::untried(Position(0)) };
     worker.step(T0, Input::SetAside { settled: 0, sequences: [(key("a"), waits)].into() });
     // An operator drops it, while the handler has it.
     worker.step(T0, Input::SetAside { settled: 0, sequences: [].into() });
-    assert_eq!(runs(&worker.step(T0, Input::Feed(vec![work(1, "b"), work(2, "a")]))), [(vec![1], 1)]);
-    assert_eq!(runs(&worker.step(T0, ran(1, None))), []);
-    let effects = worker.step(T0, tried("a", [0], None));
-    assert_eq!(runs(&effects), [(vec![2], 1)]);
+    assert_eq!(runs(&worker.step(T0, Input::Feed(vec![work(1, "a"), work(2, "b")]))), [(vec![2], 1)]);
+    let queued = SetAsideSequences::from([(key("a"), SetAsideSequence { position: Position(1), ..waits })]);
+    assert_eq!(worker.step(T0, Input::SetAside { settled: 1, sequences: queued.clone() }), []);
+    worker.step(T0, tried("a", [0], None));
+    let effects = worker.step(T0, Input::SetAside { settled: 2, sequences: queued });
+    assert!(matches!(effects[..], [Effect::Try { position: Position(1), .. }]), "{effects:?}");
 }
 
 #[test]

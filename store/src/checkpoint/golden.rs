@@ -22,15 +22,16 @@ use evener_core::{
         ClusterId, ComponentId, Epoch, FeatureLevel, Generation, Incarnation, NodeId, ProcessorId, SegmentId, SessionId,
     },
     incident::Incident,
-    letter::{Failure, Letter, LetterEdit, Letters, Payload, SequenceKey},
+    letter::{Failure, Letter, LetterEdit, Letters, Loan, Payload, SequenceKey},
     limits::{LimitName, Limits},
     principal::Principal,
     processor::{Definition, Handler, OnError, Start},
     reason::LimitReached,
-    replay::ResetTo,
+    replay::{Committed, PendingResets, Reset, ResetTo, Span},
     scale::Scale,
+    segment::Segment,
     sequence::Sequencing,
-    state::{ChangeKind, Operation, State, Subject},
+    state::{ChangeKind, Goal, Operation, State, Subject},
     token::Item,
     tracking::Tracking,
     version::Promotion,
@@ -58,6 +59,7 @@ const GOLDEN: &[(u16, &str)] = &[
     (14, include_str!("golden/14.hex")),
     (15, include_str!("golden/15.hex")),
     (16, include_str!("golden/16.hex")),
+    (17, include_str!("golden/17.hex")),
 ];
 
 const RAISE: &str = "the layout of the replicated state, or the effect of commands on it, has changed: raise VERSION \
@@ -316,6 +318,22 @@ fn fields_that_no_command_sets(built: &mut Built) {
     }
 }
 
+/// Sets the fields of pending resets and recalled loans.
+fn draining(state: &mut State) {
+    let committed =
+        Committed([Span { from: Position(1), until: Position(3), part: Segment { id: 1, mask: 3 } }].into());
+    let (context, head, recorded) = (Some("{}".into()), Position(6), Timestamp(4));
+    let resets = vec![Reset { to: ResetTo::At(Position(1)), context, as_new: true, head, recorded }];
+    state.resets.insert(ProcessorId(1), PendingResets { resets, epoch: Epoch(7), committed: committed.clone() });
+    state.operations.back_mut().unwrap().goal = Some(Goal::Reset(ProcessorId(1)));
+    state.drains_early = true;
+    let processor = state.processors.get_mut(&ProcessorId(3)).unwrap();
+    let sequence = SequenceKey { component: ComponentId(0), name: "r".into() };
+    processor.recalled.insert(sequence, Loan { node: NodeId(2), epoch: Epoch(5) });
+    let replay = processor.replay.as_mut().unwrap();
+    (replay.committed, replay.as_new) = (committed, true);
+}
+
 /// A failure that applications are informed of.
 fn incident() -> Incident {
     Incident {
@@ -371,6 +389,7 @@ fn rich() -> State {
     progress_and_letters(&mut built);
     operations(&mut built);
     fields_that_no_command_sets(&mut built);
+    draining(&mut built.state);
     built.state.incidents.push_back(incident());
     built.state.replacements.insert(NodeId(5), NodeId(6));
     built.state

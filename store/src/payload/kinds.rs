@@ -17,10 +17,11 @@
 //! | 13 | `HookDone` | the value |
 //! | 14 | `Emit` | as in [`payload`](crate::payload) |
 //! | 15 | `Restore` | the cluster |
+//! | 16 | `Surveyed` | the value |
 //!
 //! ```text
 //! version 0           [body]
-//! version 1 to 8      [len v][len bytes of fields][body]
+//! version 1 to 9      [len v][len bytes of fields][body]
 //! ```
 //!
 //! A command has the lowest version that can represent it, so commands without new fields are written as before, at no
@@ -34,11 +35,12 @@
 //!   `Move` in version 2; `EditLetter`, `CreateContext` and `DeleteContext` in version 3; `Edit`, `Promote`, the
 //!   handler `Remote`, the policy `FirstOf` and the selection `Caused` in version 4; `Scale`, `MergeContexts`, the
 //!   handler `WebhookBatch` and the policies `Function` and `Components` in version 5; the selections `FailedBefore`
-//!   and `OfType` in version 6; `List` of letters in version 7.) Otherwise the older build would skip the command as
-//!   unreadable, and its state would diverge.
+//!   and `OfType` in version 6; `List` of letters in version 7; `ResetAsNew` in version 9.) Otherwise the older build
+//!   would skip the command as unreadable, and its state would diverge.
 //! - *The meaning of a field or the order changes*: a new kind.
 //! - *A feature level changes what existing commands do*: the commands that set it get the next version, and so do
-//!   checkpoints, so that an older build stops before it applies them in its own way. (Level 12 came in version 8.)
+//!   checkpoints, so that an older build stops before it applies them in its own way. (Level 12 came in version 8, and
+//!   level 13 in version 9.)
 
 use evener_core::{
     append::Append,
@@ -59,14 +61,14 @@ use crate::{
     varint,
 };
 
-/// The kind number of the restore of a cluster, the latest kind.
-const KIND_RESTORE: u16 = 15;
+/// The kind number of the result of a survey, the latest kind.
+const KIND_SURVEYED: u16 = 16;
 const EMIT_HEAD: &str = "the head of emitted events";
 
 /// The version from which on a body has fields.
 const VERSION_FIELDS: u16 = 1;
 /// The latest version of every kind.
-pub(super) const VERSION: u16 = 8;
+pub(super) const VERSION: u16 = 9;
 
 /// Writes the body of a command and returns its row: kind and version.
 pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) -> u16 {
@@ -96,6 +98,7 @@ pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) -> u16 {
         Command::RaiseLevel(level) => put(out, level),
         Command::HookDone(done) => put(out, done),
         Command::Restore(cluster) => put(out, cluster),
+        Command::Surveyed(surveyed) => put(out, surveyed),
         Command::Unreadable { body, .. } => out.extend_from_slice(body),
     }
     put_fields(out, from, &fields, kind, version_needed(command))
@@ -127,9 +130,17 @@ fn version_needed(command: &Command) -> u16 {
     match command {
         Command::Advance(advance) => advance.items.iter().map(|item| newest(&item.letters)).max().unwrap_or(0),
         Command::HandOver(hand_over) => newest(&hand_over.letters),
-        Command::Bootstrap(bootstrap) if bootstrap.first.level >= FeatureLevel::RECHECKS => 8,
-        Command::RaiseLevel(level) if *level >= FeatureLevel::RECHECKS => 8,
+        Command::Bootstrap(bootstrap) => version_of_level(bootstrap.first.level),
+        Command::RaiseLevel(level) => version_of_level(*level),
         Command::Operate(operate) => version_of_change(&operate.change),
+        _ => 0,
+    }
+}
+
+fn version_of_level(level: FeatureLevel) -> u16 {
+    match level {
+        _ if level >= FeatureLevel::DRAINS => 9,
+        FeatureLevel::RECHECKS => 8,
         _ => 0,
     }
 }
@@ -172,6 +183,7 @@ fn version_of_change(change: &Change) -> u16 {
         Change::Reset(..) | Change::Split(..) | Change::Merge(..) | Change::Move(..) => 2,
         Change::EditLetter(..) | Change::CreateContext(_) | Change::DeleteContext(_) => 3,
         Change::Edit(..) | Change::Promote(..) | Change::Throttle(..) => 4,
+        Change::ResetAsNew(..) => 9,
     }
 }
 
@@ -191,7 +203,8 @@ const fn number_of(command: &Command) -> u16 {
         Command::RaiseLevel(_) => 12,
         Command::HookDone(_) => 13,
         Command::Emit(_) => KIND_EMIT,
-        Command::Restore(_) => KIND_RESTORE,
+        Command::Restore(_) => 15,
+        Command::Surveyed(_) => KIND_SURVEYED,
         Command::Unreadable { kind, .. } => *kind,
     }
 }
@@ -223,7 +236,7 @@ pub(super) fn take_command<'p, E: From<EncodedEvent<'p>>>(
     body: &'p [u8],
 ) -> Result<Command<E>, DecodeError> {
     let kind = kind_of(row);
-    if !(1..=KIND_RESTORE).contains(&kind) {
+    if !(1..=KIND_SURVEYED).contains(&kind) {
         return Err(DecodeError::UnknownKind { number, kind });
     }
     let (fields, body) = fields_and_body(row, body)?;
@@ -255,7 +268,8 @@ pub(super) fn take_command<'p, E: From<EncodedEvent<'p>>>(
             let (node, session, processor, handled) = take_body(EMIT_HEAD, head)?;
             Command::Emit(Emit { node, session, processor, handled, append: take_append(append, &[])? })
         }
-        _ => Command::Restore(take_body("a restore", body)?),
+        15 => Command::Restore(take_body("a restore", body)?),
+        _ => Command::Surveyed(take_body("the result of a survey", body)?),
     })
 }
 

@@ -137,7 +137,7 @@ fn all_commands() -> Vec<Command> {
         create(Handler::Embedded, Sequencing::Components(vec![component])),
         advance(vec![listed()]),
     ]);
-    [commands, later_commands::with_concurrency()].concat()
+    [commands, later_commands::with_concurrency(), later_commands::of_level_13()].concat()
 }
 
 fn operate(change: Change) -> Command {
@@ -506,7 +506,7 @@ fn read_all(bytes: &[u8]) {
     }
     assert_eq!(check_event(bytes), take_event(bytes).map(drop));
     assert_eq!(check_append(bytes, &[]), take_append::<Event>(bytes, &[]).map(drop));
-    for kind in 0..=15 {
+    for kind in 0..=16 {
         assert_eq!(check_command(0, kind, bytes), take_command::<Event>(0, kind, bytes).map(drop));
     }
     match (decode_entry(bytes), read_entry(bytes)) {

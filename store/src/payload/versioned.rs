@@ -128,6 +128,8 @@ changes! {
     Scale(name: String, scale: Option<Scale>);
     /// Since version 5.
     MergeContexts(name: String, sources: Vec<String>);
+    /// Since version 9.
+    ResetAsNew(name: String, to: ResetTo, context: Option<String>);
 }
 
 /// The limits of version 0.

@@ -108,5 +108,22 @@ proptest! {
         let effects = cluster.assert_effects_once();
         let all: BTreeSet<u64> = (0..cluster.log.len() as u64).collect();
         prop_assert!(skips || effects == all, "lost: {:?}", all.difference(&effects).collect::<Vec<_>>());
+        let components = cluster.processor().definition.sequencing.components().count();
+        let new = cluster.assert_new_once();
+        prop_assert!(skips || new == all.len() * components, "an event took effect only as a replay");
+    }
+
+    #[test]
+    fn p5_each_event_takes_effect_as_new_once_whatever_fails_around_a_reset(
+        sequencing in sequencing(),
+        limits in prop_oneof![2 => limits(), 1 => few_sequences()],
+        mut faults in faults(),
+        actions in collection::vec(prop_oneof![150 => action(), 1 => Just(Action::Reset(ResetTo::Beginning))], 0..900),
+    ) {
+        faults.skip.clear();
+        let components = sequencing.components().count();
+        let mut cluster = TestCluster::with_checkpoints(sequencing, OnError::SetAside, limits, faults);
+        run(&mut cluster, actions);
+        prop_assert_eq!(cluster.assert_new_once(), cluster.log.len() * components);
     }
 }

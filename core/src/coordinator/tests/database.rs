@@ -68,6 +68,7 @@ impl Database {
     pub(super) fn update(&mut self, processor: &Processor) {
         let claims = processor.segments.values().map(|share| &share.claim).filter(|claim| claim.owner.is_some());
         let loans = processor.set_aside.values().filter_map(|set_aside| set_aside.loan);
+        let loans = loans.chain(processor.recalled.values().copied());
         let rights = claims.map(|claim| claim.epoch).chain(loans.map(|loan| loan.epoch)).collect();
         self.clock += 1;
         self.claims = processor.segments.iter().map(|(id, share)| (*id, share.claim.epoch)).collect();

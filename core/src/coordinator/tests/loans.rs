@@ -9,11 +9,12 @@ use super::{
     test_cluster::{Faults, NODES, TestCluster},
 };
 use crate::{
-    command::{Change, LetterChange},
-    id::{Epoch, NodeId, SegmentId},
-    letter::Loan,
+    command::{Change, LetterChange, Outcome, Selection},
+    id::{Epoch, FeatureLevel, NodeId, SegmentId},
+    letter::{LetterEdit, Loan},
     limits::Limits,
     processor::OnError,
+    replay::ResetTo,
 };
 
 /// The first failure is the owner's, the next try is lent.
@@ -105,9 +106,10 @@ fn p4_a_lost_borrower_writes_nothing_once_another_node_has_written() {
 }
 
 #[test]
-fn p4_an_operators_retry_of_a_lent_sequence_fences_its_borrower() {
+fn p4_an_operators_retry_of_a_lent_sequence_fences_its_borrower_at_an_earlier_level() {
     for change in [LetterChange::Retry, LetterChange::Skip, LetterChange::Drop] {
         let (mut cluster, _, loan) = lent();
+        cluster.state.level = FeatureLevel::RECHECKS;
         cluster.change_letters("lent", change);
         cluster.append("other");
         cluster.run_until(|cluster| cluster.calls.iter().any(|call| call.position == 1));
@@ -225,4 +227,53 @@ fn a_leaving_borrower_with_progress_in_flight_returns_its_other_loans() {
         cluster.take(step);
     }
     assert_eq!(lent_to(&cluster, borrower), 0);
+}
+
+#[test]
+fn p5_p6_a_change_of_a_lent_sequence_disturbs_no_other_and_keeps_its_own_order() {
+    let changes = [LetterChange::Retry, LetterChange::Skip, LetterChange::Drop];
+    let changes = changes.map(|change| Change::Letters("p".into(), Selection::All, change));
+    for change in changes.into_iter().chain([Change::EditLetter("p".into(), LetterEdit::json("lent", "1"))]) {
+        let (mut cluster, owner, _) = lent();
+        cluster.slow.insert(owner);
+        cluster.append("other");
+        cluster.run_until(|cluster| cluster.is_running(owner));
+        let before = claim(&cluster);
+        cluster.operator_changes += 1;
+        assert_eq!(cluster.change(change.clone()), Outcome::Changed(1));
+        cluster.append("lent");
+        cluster.append("other");
+        cluster.slow.remove(&owner);
+        cluster.settle(cluster.now + 60_000);
+        assert_eq!(handled(&cluster), [1, 3], "{change:?}: the borrower still has the earlier event");
+        finish(&mut cluster);
+        assert_eq!(handled(&cluster), [1, 3, 0, 2], "{change:?}");
+        assert_eq!((claim(&cluster), cluster.database.delayed.len()), (before, 0), "{change:?}");
+    }
+}
+
+fn handled(cluster: &TestCluster) -> Vec<u64> {
+    cluster.calls.iter().filter(|call| call.ok).map(|call| call.position).collect()
+}
+
+#[test]
+fn p4_a_borrower_that_dies_with_a_recalled_loan_is_fenced() {
+    let (mut cluster, _, loan) = lent();
+    cluster.change_letters("lent", LetterChange::Drop);
+    cluster.append("lent");
+    cluster.kill(loan.node);
+    assert!(cluster.settle(cluster.now + 60_000));
+    assert_eq!(handled(&cluster), [1]);
+    assert!(!cluster.database.write_delayed(0));
+}
+
+#[test]
+fn p5_a_reset_waits_for_the_try_of_a_borrower() {
+    let (mut cluster, _, loan) = lent();
+    cluster.change(Change::Reset("p".into(), ResetTo::Beginning, None));
+    cluster.settle(cluster.now + 60_000);
+    assert!(cluster.is_trying(loan.node) && handled(&cluster).is_empty());
+    finish(&mut cluster);
+    let marks: Vec<_> = cluster.calls.iter().filter(|call| call.ok).map(|call| call.replaying).collect();
+    assert_eq!(marks, [false, true]);
 }

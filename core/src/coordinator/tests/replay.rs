@@ -1,4 +1,5 @@
-//! Resets of a running processor, in any order of steps: a replay is complete, in order, and marked exactly.
+//! Resets that take effect at once, as they do until all members can drain. In any order of steps, a replay is
+//! complete, in order, and marked exactly.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +15,7 @@ use super::{
 use crate::{
     command::{Change, Outcome},
     hash,
-    id::{ComponentId, Epoch, Position},
+    id::{ComponentId, Epoch, FeatureLevel, Position},
     letter::SequenceKey,
     processor::OnError,
     replay::ResetTo,
@@ -169,6 +170,7 @@ proptest! {
     ) {
         let skips = on_error == OnError::Skip || !faults.skip.is_empty();
         let mut cluster = TestCluster::new(3, on_error, limits, faults);
+        cluster.state.level = FeatureLevel::RECHECKS;
         let mut resets = Resets::default();
         for action in actions {
             match action {
@@ -191,6 +193,7 @@ proptest! {
 #[test]
 fn p4_progress_in_flight_cannot_skip_a_part_of_a_replay() {
     let mut cluster = scenario(&[]);
+    cluster.state.level = FeatureLevel::RECHECKS;
     for nth in 0..30 {
         cluster.append(&std::format!("s{}", nth % 6));
     }

@@ -78,9 +78,9 @@ fn an_edit_of_a_later_letter_leaves_the_schedule() {
 fn an_edit_survives_a_replay_that_is_ended() {
     let mut log = dead();
     log.change(edit("s0", Some(1), payload(3)));
-    log.change(Change::Reset("p".into(), ResetTo::Beginning, None));
+    log.reset(ResetTo::Beginning, None);
     assert!(log.processor().set_aside.is_empty(), "its event is handled again as it is in the log");
-    log.change(Change::Reset("p".into(), ResetTo::ReplayEnd, None));
+    log.reset(ResetTo::ReplayEnd, None);
     assert_eq!(payloads(&log), [None, payload(3)]);
 }
 
@@ -100,7 +100,7 @@ fn p10_edited_payloads_are_bounded_each_and_together() {
     assert_eq!(log.change(edit("s0", Some(1), payload(400))), Outcome::Changed(1));
     assert_eq!(log.change(edit("s0", None, payload(1_100))), Outcome::Changed(1), "the previous payload is replaced");
     // A letter that a reset dropped keeps its payload.
-    log.change(Change::Reset("p".into(), ResetTo::At(Position(1)), None));
+    log.reset(ResetTo::At(Position(1)), None);
     assert_eq!(log.change(edit("s0", None, payload(1_101))), all);
 }
 

@@ -119,7 +119,8 @@ fn p5_no_further_letter_is_tried_once_the_right_to_its_sequence_has_ended() {
     assert_eq!(next(&log, loan.node, lent), Some(Position(1)));
     assert_eq!(next(&log, NodeId(1), Right::Claim(segment, claim)), None, "it is lent");
     log.change(Change::Letters("p".into(), Selection::All, LetterChange::Retry));
-    assert_eq!(next(&log, loan.node, lent), None, "an operator has taken it back");
+    log.begin(loan.node.0);
+    assert_eq!(next(&log, loan.node, lent), None, "its session has ended");
     assert_eq!(next(&log, NodeId(1), Right::Claim(segment, claim)), None, "the claim was renewed");
     assert_eq!(next(&log, NodeId(1), Right::Claim(segment, place(&log, "s0").1)), Some(Position(1)));
 }

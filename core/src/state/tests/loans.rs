@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     command::{Change, Command, LetterChange, LetterMove, Outcome, RefusalReason, Right, Selection},
-    id::{Epoch, NodeId, Position},
+    id::{Epoch, FeatureLevel, NodeId, Position},
     letter::Loan,
 };
 
@@ -55,7 +55,10 @@ fn p4_taking_back_an_unreported_loan_renews_the_claim_in_the_same_entry() {
     });
     check("it is removed", |log, loan| drop(log.apply(Command::Remove(loan.node))));
     for change in [LetterChange::Retry, LetterChange::Skip, LetterChange::Drop] {
-        check("an operator", |log, _| drop(log.change(Change::Letters("p".into(), Selection::All, change))));
+        check("an operator, at an earlier level", |log, _| {
+            log.state.level = FeatureLevel::RECHECKS;
+            log.change(Change::Letters("p".into(), Selection::All, change));
+        });
     }
 
     fn check(way: &str, take_back: impl FnOnce(&mut Log, Loan)) {
@@ -102,6 +105,7 @@ fn p4_under_an_old_epoch_a_failure_does_not_count_but_a_success_does() {
 fn p4_no_epoch_is_assigned_twice_after_deletions_and_repeated_failures() {
     let (mut log, loan) = lent();
     log.change(Change::Letters("p".into(), Selection::All, LetterChange::Drop));
+    log.begin(loan.node.0);
     let sent = set_aside(&log, "s0", 2, 3);
     assert!(send(&mut log, 1, vec![sent], vec![]).is_empty(), "an event of it failed once more");
     let again = loan_of(&log).expect("it is lent again");

@@ -20,7 +20,7 @@ use crate::{
 const EVENTS: u64 = 12;
 
 /// Returns a processor that has passed all its events, with the first and the last of them set aside.
-fn passed() -> Log {
+pub(super) fn passed() -> Log {
     let mut log = set_up(OnError::SetAside, EVENTS as usize);
     for position in [0, EVENTS - 1] {
         let name = format!("s{position}");
@@ -35,7 +35,7 @@ fn passed() -> Log {
     log
 }
 
-fn tokens(log: &Log, next: u64) -> Vec<TokenMove> {
+pub(super) fn tokens(log: &Log, next: u64) -> Vec<TokenMove> {
     let segments = log.processor().segments.iter();
     segments
         .map(|(segment, share)| TokenMove { segment: *segment, epoch: share.claim.epoch, next: Position(next) })
@@ -43,18 +43,18 @@ fn tokens(log: &Log, next: u64) -> Vec<TokenMove> {
 }
 
 fn reset(log: &mut Log, to: ResetTo) -> Outcome {
-    log.change(Change::Reset("p".into(), to, Some("{\"why\":1}".into())))
+    log.reset(to, Some("{\"why\":1}"))
 }
 
-fn lows(log: &Log) -> Vec<u64> {
+pub(super) fn lows(log: &Log) -> Vec<u64> {
     log.processor().segments.values().map(|share| share.token.low().0).collect()
 }
 
-fn phase(log: &Log) -> Option<ReplayPhase> {
+pub(super) fn phase(log: &Log) -> Option<ReplayPhase> {
     log.processor().replay.as_ref().map(|replay| replay.phase)
 }
 
-fn hook_done(log: &mut Log, node: u64, phase: ReplayPhase) -> Outcome {
+pub(super) fn hook_done(log: &mut Log, node: u64, phase: ReplayPhase) -> Outcome {
     let (session, processor) = (log.session(node).unwrap(), log.processor().id);
     let generation = log.processor().generation;
     let node = crate::id::NodeId(node);

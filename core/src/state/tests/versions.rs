@@ -220,7 +220,7 @@ fn p5_a_version_that_has_inherited_unlisted_letters_cannot_skip_them() {
         create(&mut log, 2);
         log.change(Change::Promote("p".into(), Promote { force: true, leave_letters: true, version: None }));
         let expected = if is_listed { Outcome::Changed(3) } else { refused(Invalid::NoReplay("p".into())) };
-        assert_eq!(log.change(Change::Reset("p".into(), ResetTo::ReplayEnd, None)), expected);
+        assert_eq!(log.reset(ResetTo::ReplayEnd, None), expected);
     }
 }
 
@@ -234,7 +234,7 @@ fn reset_with_a_letter() -> Log {
     assign(&mut log);
     let letter = set_aside(&log, "s1", 1, 1);
     pass(&mut log, "p", 3, vec![letter]);
-    assert_eq!(log.change(Change::Reset("p".into(), ResetTo::Beginning, None)), Outcome::Changed(3));
+    assert_eq!(log.reset(ResetTo::Beginning, None), Outcome::Changed(3));
     log
 }
 

@@ -1,5 +1,10 @@
 //! Commands that later versions and fields added.
 
+use evener_core::{
+    replay::{Span, Surveyed},
+    segment::Segment,
+};
+
 use super::*;
 
 /// Returns the commands that version 4 added.
@@ -39,5 +44,15 @@ pub(super) fn with_concurrency() -> Vec<Command> {
         operate(Change::Create(Box::new(Definition { concurrency: 300, ..webhook }))),
         operate(Change::Edit("p".into(), edit(1))),
         operate(Change::Edit("p".into(), edit(8))),
+    ]
+}
+
+/// Returns the commands that feature level 13 added.
+pub(super) fn of_level_13() -> Vec<Command> {
+    let spans = vec![Span { from: Position(4), until: Position(9), part: Segment { id: 1, mask: 3 } }];
+    vec![
+        Command::RaiseLevel(FeatureLevel::DRAINS),
+        operate(Change::ResetAsNew("p".into(), ResetTo::At(Position(7)), Some("{}".into()))),
+        Command::Surveyed(Surveyed { processor: ProcessorId(2), epoch: Epoch(5), spans, is_last: true }),
     ]
 }

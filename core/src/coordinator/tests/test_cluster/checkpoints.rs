@@ -11,13 +11,13 @@ use uuid::Uuid;
 
 use super::{Faults, TestCluster, TestWorker};
 use crate::{
-    checkpoint::{Changes, Checkpoint, ClaimError, NextChange, Origin, Record, Row, Save},
+    checkpoint::{Changes, Checkpoint, ClaimError, NextChange, Origin, Record, Row, Save, survey},
     command::{Command, Outcome},
-    coordinator::{Input, WorkerId, tests::database::Write},
+    coordinator::{Hook, Input, WorkerId, tests::database::Write},
     id::{ClusterId, Epoch, NodeId, Position},
     limits::Limits,
     processor::{Handler, OnError, Processor},
-    replay::{HookDone, ReplayPhase},
+    replay::{Committed, HookDone, ReplayPhase},
     segment::Segment,
     sequence::Sequencing,
     worker::{Fault, FaultKind},
@@ -38,6 +38,8 @@ pub(in super::super) struct Checkpoints {
     /// The events that took effect, in order, each with the hash of its sequence. A hook that prepares a replay removes
     /// those that are replayed.
     effects: Vec<(u64, u64)>,
+    /// The events that took effect as new, like those of a handler without replays. No hook removes them.
+    new_effects: Vec<(u64, u64)>,
     commits: usize,
     /// Transactions of handlers that were stopped, or that run on because their node does not know yet that it is
     /// fenced.
@@ -50,6 +52,7 @@ pub(super) struct Event {
     pub(super) hash: u64,
     pub(super) position: Position,
     pub(super) is_letter: bool,
+    pub(super) replaying: bool,
 }
 
 /// A transaction of a handler, with the state of the log as its node knows it.
@@ -94,6 +97,7 @@ impl Checkpoints {
     fn commit(&mut self, save: &Save, event: Event) -> bool {
         let is_committed = self.save(save);
         self.effects.extend(is_committed.then_some((event.hash, event.position.0)));
+        self.new_effects.extend((is_committed && !event.replaying).then_some((event.hash, event.position.0)));
         self.commits += usize::from(is_committed);
         is_committed
     }
@@ -138,7 +142,7 @@ impl Checkpoints {
 impl Event {
     fn save(self, checkpoint: &Checkpoint) -> Save {
         match self {
-            Self { hash, position, is_letter: true } => checkpoint.save_letter(hash, position),
+            Self { hash, position, is_letter: true, .. } => checkpoint.save_letter(hash, position),
             Self { hash, position, .. } => checkpoint.save(&[(hash, position)]),
         }
     }
@@ -158,21 +162,14 @@ impl TestCluster {
     }
 
     /// Calls the handler with an event. If it writes to a database with checkpoints, the event may have been handled.
-    pub(super) fn call_once(
-        &mut self,
-        worker: WorkerId,
-        event: Event,
-        attempt: u32,
-        replaying: bool,
-        write: Write,
-    ) -> Option<Fault> {
+    pub(super) fn call_once(&mut self, worker: WorkerId, event: Event, attempt: u32, write: Write) -> Option<Fault> {
         let Some(mut database) = self.checkpoints.take() else {
-            return self.call(event.position, attempt, replaying, write);
+            return self.call(event.position, attempt, event.replaying, write);
         };
         let (node, letter) = (write.node, Checkpoint::new(write.segment(), write.right.claim().1));
         let own = self.node(node).workers.get_mut(&worker).and_then(|test_worker| test_worker.checkpoint.as_mut());
         let mut checkpoint = own.filter(|_| !event.is_letter).map_or(letter, |own| own.clone());
-        let fault = self.transact(&mut database, &mut checkpoint, event, attempt, replaying, write);
+        let fault = self.transact(&mut database, &mut checkpoint, event, attempt, write);
         let own = self.node(node).workers.get_mut(&worker).and_then(|test_worker| test_worker.checkpoint.as_mut());
         if let Some(own) = own.filter(|_| !event.is_letter) {
             *own = checkpoint;
@@ -187,7 +184,6 @@ impl TestCluster {
         checkpoint: &mut Checkpoint,
         event: Event,
         attempt: u32,
-        replaying: bool,
         write: Write,
     ) -> Option<Fault> {
         if database.claim(checkpoint, self.processor()).is_err() {
@@ -196,7 +192,7 @@ impl TestCluster {
         if checkpoint.has_handled(event.hash, event.position) {
             return None;
         }
-        if let Some(fault) = self.call(event.position, attempt, replaying, write) {
+        if let Some(fault) = self.call(event.position, attempt, event.replaying, write) {
             return Some(fault);
         }
         let unresolved = [(event.hash, event.position)];
@@ -230,7 +226,7 @@ impl TestCluster {
         let processor = self.processor().clone();
         let next = test_worker.run.iter().filter_map(|run| run.works.get(run.handled));
         let runs = next.filter_map(|work| {
-            let event = Event { hash: work.hash, position: work.position, is_letter: false };
+            let event = Event { hash: work.hash, position: work.position, is_letter: false, replaying: work.replaying };
             Some((test_worker.checkpoint.clone()?, event))
         });
         let tries = test_worker.tries.iter().map(|tried| {
@@ -238,7 +234,7 @@ impl TestCluster {
             let hash = tried.sequence.hash();
             let checkpoint = Checkpoint::new(Segment { id: segment.0, mask: tried.mask }, epoch);
             let position = *tried.positions.last().expect("a letter is tried");
-            (checkpoint, Event { hash, position, is_letter: true })
+            (checkpoint, Event { hash, position, is_letter: true, replaying: tried.replaying })
         });
         // A handler that skips an event writes nothing.
         let writes = |(_, event): &(Checkpoint, Event)| !self.faults.skip.contains(&event.position.0);
@@ -262,6 +258,10 @@ impl TestCluster {
     /// Runs the hook of a replay, which removes the effects of the events that are replayed.
     pub(super) fn run_hook(&mut self, id: NodeId) {
         let hook = self.node(id).hook.take().expect("a hook runs");
+        if hook.phase == ReplayPhase::Surveying {
+            let result = self.survey(&hook).map_err(|_| "fenced".into());
+            return self.node(id).mail.push_back(Input::HookRan(hook, result));
+        }
         if hook.phase == ReplayPhase::Preparing && !self.clear_effects(hook.epoch, hook.from) {
             return self.node(id).mail.push_back(Input::HookRan(hook, Err("fenced".into())));
         }
@@ -269,6 +269,28 @@ impl TestCluster {
         let done = HookDone { node: id, session, processor, generation: hook.generation, phase: hook.phase };
         assert!(matches!(self.apply(Command::HookDone(done)), Outcome::Done | Outcome::Refused(_)));
         self.node(id).mail.push_back(Input::HookRan(hook, Ok(())));
+    }
+
+    /// Reports what the database has committed beyond the log.
+    fn survey(&mut self, hook: &Hook) -> Result<(), ClaimError> {
+        let (processor, mut committed) = (self.processor().clone(), Committed::default());
+        if let Some(database) = &mut self.checkpoints {
+            database.claim(&mut Checkpoint::new(Segment::ROOT, hook.epoch), &processor)?;
+            committed = survey(&processor, &database.rows, &database.records(Segment::ROOT));
+        }
+        for report in committed.reports(processor.id, hook.epoch) {
+            self.apply(Command::Surveyed(report));
+        }
+        Ok(())
+    }
+
+    /// Checks that no event took effect as new twice in a component. Returns the number of such effects.
+    pub(in super::super) fn assert_new_once(&self) -> usize {
+        let mut seen = BTreeSet::new();
+        for effect in &self.checkpoints.as_ref().expect("the handlers write to a database").new_effects {
+            assert!(seen.insert(effect), "event {} took effect as new twice", effect.1);
+        }
+        seen.len()
     }
 
     /// Removes the effects of the events that are replayed; returns whether the fence lets it.

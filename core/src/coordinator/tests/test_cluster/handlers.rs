@@ -55,7 +55,7 @@ impl TestCluster {
         let is_wanted = share.token.wants(hash, position) || !self.database.is_valid(write.right);
         assert!(is_wanted, "event {position} is handled though the token has passed it");
         let component = write.sequence.component;
-        let fault = self.call_once(worker, Event { hash, position, is_letter: false }, attempt, replaying, write);
+        let fault = self.call_once(worker, Event { hash, position, is_letter: false, replaying }, attempt, write);
         let test_worker = self.node(id).workers.get_mut(&worker).expect("the worker runs");
         let run = test_worker.run.as_mut().expect("a run is active");
         if fault.is_some() {
@@ -78,7 +78,7 @@ impl TestCluster {
             assert!(first == Some(positions[0]) || skipped, "the first letter of {sequence:?} is tried first");
         }
         let hash = sequence.hash();
-        let fault = self.call_once(worker, Event { hash, position, is_letter: true }, attempt, replaying, write);
+        let fault = self.call_once(worker, Event { hash, position, is_letter: true, replaying }, attempt, write);
         let next = self.processor().next_letter(id, right, &sequence, position);
         let test_worker = self.node(id).workers.get_mut(&worker).expect("the worker runs");
         let emitted = fault.is_none().then(|| emitted(sequence.component, position, replaying)).flatten();

@@ -1,0 +1,67 @@
+//! Loans: the tries of a sequence that keeps failing are lent to other nodes.
+
+use alloc::vec::Vec;
+
+use super::State;
+use crate::{
+    id::{LogIndex, NodeId, ProcessorId, SegmentId},
+    letter::{Loan, SequenceKey, WaitsFor},
+};
+
+impl State {
+    /// Ends a loan whose holder has not reported a result, and may still be handling the letter. The claim of the
+    /// segment is renewed, so that a database refuses that holder once another node has written under the new epoch.
+    pub(super) fn take_back(&mut self, index: LogIndex, id: ProcessorId, sequence: &SequenceKey) {
+        let Some(processor) = self.processors.get_mut(&id) else { return };
+        let loan = processor.set_aside.get_mut(sequence).and_then(|set_aside| set_aside.loan.take());
+        if loan.or(processor.recalled.remove(sequence)).is_none() {
+            return;
+        }
+        if let Some(share) = processor.segments.values_mut().find(|share| share.segment.holds(sequence.hash())) {
+            share.claim.renew(self.issued.next_epoch(), index);
+        }
+        processor.changed = index;
+    }
+
+    /// Decides whether, and to which node, the next try of a sequence is lent: after `own_attempts` attempts to another
+    /// capable node, a different one each time if there are several.
+    pub(super) fn lend(&mut self, index: LogIndex, id: ProcessorId, sequence: &SequenceKey) {
+        let own_attempts = self.limits.own_attempts;
+        let segment = self.processors.get(&id).and_then(|p| p.share_of(sequence.hash())).map(|(id, _)| *id);
+        let others = segment.map_or_else(Vec::new, |segment| self.others(id, segment));
+        let Some(processor) = self.processors.get_mut(&id) else { return };
+        let Some(set_aside) = processor.set_aside.get_mut(sequence) else { return };
+        let attempts = set_aside.first().attempts;
+        let wanted =
+            set_aside.waits_for == WaitsFor::NextTry && attempts >= own_attempts && !self.resets.contains_key(&id);
+        let to = (wanted && !others.is_empty()).then(|| others[attempts as usize % others.len()]);
+        debug_assert!(set_aside.loan.is_none(), "a loan ends with a report, or is taken back");
+        set_aside.loan = to.map(|node| Loan { node, epoch: self.issued.next_epoch() });
+        processor.changed = index;
+    }
+
+    /// Lends the next try of a sequence to the next node, as its handler could not be called on `node`: all nodes that
+    /// can run the processor take turns, including its owner.
+    pub(super) fn lend_on(&mut self, index: LogIndex, id: ProcessorId, sequence: &SequenceKey, node: NodeId) {
+        let Some(processor) = self.processors.get(&id) else { return };
+        let owner = processor.share_of(sequence.hash()).and_then(|(_, share)| share.claim.owner);
+        let able = || self.sessions.keys().copied().filter(|other| self.can_run(*other, processor));
+        let next = able().find(|other| *other > node).or_else(|| able().next());
+        let to = next.filter(|next| *next != node && Some(*next) != owner && !self.resets.contains_key(&id));
+        let loan = to.map(|node| Loan { node, epoch: self.issued.next_epoch() });
+        let Some(processor) = self.processors.get_mut(&id) else { return };
+        if let Some(set_aside) = processor.set_aside.get_mut(sequence) {
+            debug_assert!(set_aside.loan.is_none(), "a loan ends with a report, or is taken back");
+            set_aside.loan = loan;
+        }
+        processor.changed = index;
+    }
+
+    /// Returns the nodes that may be given work of this processor, without the segment's owner, in order.
+    pub(super) fn others(&self, id: ProcessorId, segment: SegmentId) -> Vec<NodeId> {
+        let Some(processor) = self.processors.get(&id) else { return Vec::new() };
+        let owner = processor.segments.get(&segment).and_then(|share| share.claim.owner);
+        let nodes = self.sessions.keys().copied();
+        nodes.filter(|node| Some(*node) != owner && self.can_run(*node, processor)).collect()
+    }
+}
