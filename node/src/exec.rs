@@ -1,6 +1,6 @@
 //! Handlers that are programs: `sh -c CMD`, one for each active segment, with events on its stdin and verdicts on its
 //! stdout, one JSON object per line. Events of sequences that are set aside are tried by separate programs, so that one
-//! that hangs does not block its segment.
+//! that hangs does not block its segment. All segments share these, up to `try_programs_max` of them.
 //!
 //! ```text
 //! > {"delivery":1,"processor":"mail","segment":3,"mask":15,"epoch":8,"lent":false,"attempt":1,…,"event":{…}}
@@ -203,7 +203,7 @@ impl Shared {
 
     /// Tries an event of a sequence that is set aside, concurrently with its segment.
     async fn run_try(&self, delivery: &Delivery) -> Vec<Verdict> {
-        let (_permit, idle) = self.retry_programs.take(delivery.segment).await;
+        let (_permit, idle) = self.retry_programs.take().await;
         let asked = self.ask(idle, std::slice::from_ref(delivery)).await.map(|(program, verdicts)| {
             if let Some(program) = program {
                 self.retry_programs.put_back(delivery.segment, program, self.settings.idle_wait);

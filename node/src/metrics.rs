@@ -144,6 +144,8 @@ pub struct Metrics {
     pub connections: Gauge,
     /// Failed attempts on this node.
     pub failures: Family<VerdictLabels, Counter>,
+    /// Events that handlers on this node emitted in a replay and that were dropped.
+    pub emits_dropped: Family<ProcessorLabels, Counter>,
     /// Log lines that this process dropped.
     pub log_lines_dropped: Counter,
     /// The time from the loss of a segment's owner until this node has taken the segment over.
@@ -161,6 +163,7 @@ impl fmt::Debug for Metrics {
 pub struct HandlerMetrics {
     processor: String,
     handled: Counter,
+    emits_dropped: Counter,
     time: Histogram,
     failures: Family<VerdictLabels, Counter>,
 }
@@ -171,6 +174,11 @@ impl HandlerMetrics {
         self.handled.inc();
     }
 
+    /// Counts emitted events that are dropped, because the handled event is a replay.
+    pub fn dropped_emits(&self, count: usize) {
+        count_dropped_emits(&self.processor, &self.emits_dropped, count);
+    }
+
     /// Records the duration of an attempt.
     pub fn observe(&self, time: Duration) {
         self.time.observe(time.as_secs_f64());
@@ -179,6 +187,15 @@ impl HandlerMetrics {
     /// Counts a failed attempt with this verdict.
     pub fn failed(&self, verdict: &'static str) {
         self.failures.get_or_create(&VerdictLabels { processor: self.processor.clone(), verdict }).inc();
+    }
+}
+
+/// Adds to the dropped emits of a processor. Logs the first one, and the total whenever it passes a power of ten.
+pub(crate) fn count_dropped_emits(processor: &str, counter: &Counter, count: usize) {
+    let before = counter.inc_by(count as u64);
+    let total = before + count as u64;
+    if before.checked_ilog10() < total.checked_ilog10() {
+        tracing::info!(processor, total, "dropped events that were emitted in a replay; a reset as new stores them");
     }
 }
 
@@ -228,6 +245,7 @@ impl Default for Metrics {
             handler_time: Family::new_with_constructor(long_histogram),
             connections: Gauge::default(),
             failures: Family::default(),
+            emits_dropped: Family::default(),
             log_lines_dropped: Counter::default(),
             takeover: short_histogram(),
         }
@@ -289,6 +307,8 @@ impl Metrics {
         all.register("build", "the version of this program", build);
         let tries = "failed attempts of handlers of this node to handle an event, by verdict";
         all.register("handler_failures", tries, self.failures.clone());
+        let dropped = "events that handlers of this node emitted in a replay and that were dropped";
+        all.register("emits_dropped", dropped, self.emits_dropped.clone());
         let lines = "log lines that this process dropped because stderr was not read fast enough";
         all.register("log_lines_dropped", lines, self.log_lines_dropped.clone());
         let time = "time from the loss of a segment's owner (its socket closed, or its heartbeats or renewals stopped) \
@@ -315,7 +335,8 @@ impl Metrics {
         let processor = processor.to_owned();
         let handled = self.handled.get_or_create_owned(&ProcessorLabels { processor: processor.clone() });
         let time = self.handler_time.get_or_create_owned(&ProcessorLabels { processor: processor.clone() });
-        HandlerMetrics { processor, handled, time, failures: self.failures.clone() }
+        let emits_dropped = self.emits_dropped.get_or_create_owned(&ProcessorLabels { processor: processor.clone() });
+        HandlerMetrics { processor, handled, emits_dropped, time, failures: self.failures.clone() }
     }
 
     /// Encodes all metrics as OpenMetrics text.

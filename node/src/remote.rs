@@ -558,6 +558,10 @@ impl Runner for RemoteRunner {
         Box::pin(self.remote.clone().tables())
     }
 
+    fn present_tables(&self) -> BoxFuture<'static, Handled<Option<Arc<dyn Tables>>>> {
+        Box::pin(self.remote.clone().present_tables())
+    }
+
     fn is_reachable(&self) -> bool {
         !self.remote.pool.programs.borrow().is_empty()
     }

@@ -1,18 +1,26 @@
 //! A reset request: what `POST /processors/NAME/reset` takes.
 
-use evener_core::{id::Position, replay::ResetTo, rfc3339, time::Timestamp};
+use evener_core::{command::Change, id::Position, replay::ResetTo, rfc3339, time::Timestamp, version::Role};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{codes, error::ApiError};
 
+/// The key under which [`ResetRequest::as_new`] wraps the context. Programs build a request from its fields, so it
+/// cannot gain one. Neither the HTTP request nor the log has the wrapper.
+const AS_NEW: &str = "evener/as-new";
+
 /// The request to reset a processor.
+///
+/// Every event that the processor had passed is a replay afterwards, even one that it skipped or that precedes its
+/// start. Only events that were set aside are not. [`as_new`](Self::as_new) turns that off.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ResetRequest {
     /// The place to which the processor is reset.
     pub to: ResetAt,
-    /// Any JSON: handlers of replayed events and the hooks of the replay receive it.
+    /// Any JSON: handlers of replayed events and the hooks of the replay receive it. [`as_new`](Self::as_new)
+    /// keeps its flag here too, so use [`with_context`](Self::with_context) to combine them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<Value>,
 }
@@ -45,9 +53,54 @@ impl ResetRequest {
 
     /// Sets the context, which is any JSON.
     #[must_use]
-    pub fn with_context(mut self, context: impl Into<Value>) -> Self {
-        self.context = Some(context.into());
-        self
+    pub fn with_context(self, context: impl Into<Value>) -> Self {
+        let (plain, as_new) = self.unwrapped();
+        let request = Self { context: Some(context.into()), ..plain };
+        if as_new { request.as_new() } else { request }
+    }
+
+    /// Delivers the events as new instead of as replays: `no_replay` handlers receive them, and emitted events are
+    /// stored unless they were stored before. The hooks of a replay still run, and only they receive the context.
+    ///
+    /// ```
+    /// use evener::{ResetAt, ResetRequest};
+    ///
+    /// let request = ResetRequest::to(ResetAt::Position(40)).as_new();
+    /// ```
+    #[must_use]
+    pub fn as_new(self) -> Self {
+        let (Self { to, context }, _) = self.unwrapped();
+        Self { to, context: Some(json!({AS_NEW: context})) }
+    }
+
+    /// Returns the request with the operator's own context, and whether it delivers events as new.
+    pub(crate) fn unwrapped(mut self) -> (Self, bool) {
+        match self.context.as_mut().and_then(|context| context.get_mut(AS_NEW)).map(Value::take) {
+            Some(context) => (Self { context: Some(context).filter(|context| !context.is_null()), ..self }, true),
+            None => (self, false),
+        }
+    }
+
+    /// Returns the change of the processor with this name and role. `to` is the place that the request means.
+    ///
+    /// # Errors
+    /// If it asks to deliver events as new, and none would be.
+    pub(crate) fn change(self, name: String, role: Role, to: ResetTo) -> Result<Change, ApiError> {
+        let (Self { context, .. }, as_new) = self.unwrapped();
+        let context = context.map(|context| context.to_string());
+        let (message, hint) = match to {
+            _ if !as_new => return Ok(Change::Reset(name, to, context)),
+            _ if !role.is_in_place() => (
+                format!("{name} is not the current version, so it cannot handle events as new"),
+                "promote it first, or reset the current version",
+            ),
+            ResetTo::Beginning | ResetTo::At(_) => return Ok(Change::ResetAsNew(name, to, context)),
+            ResetTo::Head | ResetTo::ReplayEnd | ResetTo::TokensBeyondHead => (
+                "this reset delivers no event again, so it cannot deliver any as new".to_owned(),
+                "reset to the beginning, a position or a time",
+            ),
+        };
+        Err(ApiError::new(&codes::INVALID_CHANGE, message).hint(hint))
     }
 }
 
@@ -125,6 +178,18 @@ mod tests {
         assert!(wrong("10k").is(&codes::USAGE) && wrong("").message.contains("a position, or a time"));
         assert_eq!(ResetAt::of_word("7").unwrap(), ResetAt::Position(7));
         assert!(matches!(ResetAt::of_word("2026-01-31T08:00:00Z"), Ok(ResetAt::Time(_))));
+    }
+
+    #[test]
+    fn a_reset_as_new_keeps_its_context_and_is_refused_if_nothing_would_be_new() {
+        let (plain, to) = (|| ResetRequest::to(ResetAt::Beginning), ResetTo::Beginning);
+        for request in [plain().as_new().with_context(1), plain().with_context(1).as_new().as_new()] {
+            let change = request.change("p".into(), Role::Present, to).unwrap();
+            assert_eq!(change, Change::ResetAsNew("p".into(), to, Some("1".into())));
+        }
+        for (role, to) in [(Role::Next, to), (Role::Previous, to), (Role::Present, ResetTo::Head)] {
+            assert!(plain().as_new().change("p".into(), role, to).unwrap_err().is(&codes::INVALID_CHANGE));
+        }
     }
 
     #[test]

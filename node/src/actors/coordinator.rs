@@ -7,7 +7,6 @@ use evener_core::{
     coordinator::{Coordinator, Effect, Hook, Input, PREPARING, ProcessorView, STALLED, SegmentStatus, WorkerId},
     id::{Generation, LogIndex, NodeId, Position, ProcessorId, SessionId},
     processor::{Definition, Handler, Processor},
-    replay::HookDone,
     segment::{Segment, SegmentSet},
     state::State as Replicated,
     time::Moment,
@@ -437,13 +436,13 @@ impl State {
         let (services, runner) = (self.arguments.services.clone(), self.arguments.runner.clone());
         let (processor, name) = (self.arguments.id, self.arguments.name.clone());
         self.hook = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            let (phase, generation) = (hook.phase, hook.generation);
+            let phase = hook.phase;
             tracing::info!(processor = %name, ?phase, "running a replay hook");
             let segment = Segment { id: hook.segment.0, mask: hook.mask };
             let result = loop {
                 let checkpoint = services.checkpoint(name.clone(), processor, segment, hook.epoch);
                 let reset = Reset::new(name.clone(), &hook, checkpoint);
-                let result = services.handlers.run_hook(runner.clone(), phase, reset).await;
+                let result = services.handlers.end_phase(runner.clone(), phase, reset).await;
                 let available = runner.available().filter(|_| result.is_err() && !runner.is_reachable());
                 let Some(mut available) = available else { break result.map_err(|error| error.to_string()) };
                 // No program is connected to this node. One may be to the next.
@@ -454,14 +453,15 @@ impl State {
             };
             if let Err(cause) = &result {
                 tracing::warn!(processor = %name, ?phase, cause, "a replay hook failed; retrying");
-            } else {
-                let done = HookDone { node: services.me(), session, processor, generation, phase };
+            }
+            let reports = result.as_ref().map(|committed| hook.reports(services.me(), session, processor, committed));
+            for report in reports.unwrap_or_default() {
                 // A refusal means that the log has another state by now, which the view shows.
-                while services.propose(Command::HookDone(done)).await.is_err() {
+                while services.propose(report.clone()).await.is_err() {
                     sleep(RETRY_DELAY).await;
                 }
             }
-            let _ = me.cast(CoordinatorMessage::Input(Input::HookRan(hook, result)));
+            let _ = me.cast(CoordinatorMessage::Input(Input::HookRan(hook, result.map(drop))));
         })));
     }
 
@@ -528,7 +528,10 @@ impl State {
 
 /// Returns how long a replay has waited for its hook.
 fn replay_age(services: &NodeServices, processor: ProcessorId) -> Duration {
-    let replay = |state: &Replicated| Some(state.processors.get(&processor)?.replay.as_ref()?.started);
+    let replay = |state: &Replicated| match state.resets.get(&processor) {
+        Some(pending) => Some(pending.resets.last()?.recorded),
+        None => Some(state.processors.get(&processor)?.replay.as_ref()?.started),
+    };
     services.look(|state, _| replay(state)).map_or(Duration::ZERO, |started| services.wall().since(started))
 }
 

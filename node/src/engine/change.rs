@@ -2,6 +2,7 @@
 //! it is waiting for.
 
 mod change_log;
+mod dead_letters;
 mod edit;
 mod limit;
 mod members;
@@ -33,6 +34,7 @@ use crate::{codes, error::ApiError, start::CreateRequest, webhook};
 pub(in crate::engine) use change_log::passes_over;
 pub use change_log::watch_unowned;
 use position_at::position_at;
+pub(super) use reset::reset_waits_for;
 
 /// Makes a change, or in a dry run describes what it would do.
 pub(super) async fn change(engine: &Engine, change: Change) -> Result<Operation, ApiError> {
@@ -65,6 +67,12 @@ impl Done {
     /// Returns the outcome of a change that is done.
     pub(super) fn complete(why: Option<String>) -> Self {
         Self { state: OperationState::Done, why, changed: None }
+    }
+
+    /// Adds a note to its description.
+    fn noting(self, note: Option<&str>) -> Self {
+        let why = self.why.into_iter().chain(note.map(str::to_owned)).reduce(|why, note| format!("{why}; {note}"));
+        Self { why, ..self }
     }
 
     /// Returns the outcome of a change that is committed but not in effect yet.
@@ -120,7 +128,8 @@ async fn make(engine: &Engine, change: &Change) -> Result<Done, ApiError> {
         What::Leave(node) => return members::leave(engine, &node, change).await,
         What::Transfer(node) => return members::transfer(engine, node.as_deref(), change).await,
     };
-    perform(engine, command, change).await
+    let note = dead_letters::why_not_retried(&engine.cluster().state(), change)?;
+    Ok(perform(engine, command, change).await?.noting(note.as_deref()))
 }
 
 fn check_context(name: &str) -> Result<(), ApiError> {
@@ -323,6 +332,7 @@ pub(super) fn waits_for(engine: &Engine, state: &State, goal: &Goal) -> Option<S
         Goal::Promoted(id) => {
             versions::waits_for(state, *id).unwrap_or_else(|| "the version was deleted in the meantime".to_owned())
         }
+        Goal::Reset(id) => reset_waits_for(state, *id).unwrap_or_default(),
         Goal::Leads(..) => unreachable!("this goal was handled above"),
     })
 }

@@ -17,7 +17,9 @@ use evener_core::{
 use serde_json::Value;
 
 use super::{
-    Processor, Room, Segment, SetAside, Used, WantedBy, letters,
+    Processor, Room, Segment, SetAside, Used, WantedBy,
+    change::reset_waits_for,
+    letters,
     local::{Engine, Now, OfProcessors},
     node_status::why_unowned,
     pace::{self, Pace},
@@ -74,7 +76,9 @@ pub(super) async fn processor(
     let now = Now::of(engine.cluster());
     let ((address, note), known, mut segments, head) = {
         let state = engine.cluster().state();
-        let Some(known) = state.processor(name) else { return Err(unknown(name)) };
+        // Otherwise a processor whose reset is pending would seem to have caught up.
+        let known = state.id_of(name).and_then(|id| state.after_resets(id)).ok_or_else(|| unknown(name))?;
+        let known = &*known;
         let full = state.full_nodes();
         let mut set_aside = set_aside_by_segment(known);
         let segments = known.segments.iter().map(|(id, share)| {
@@ -96,7 +100,10 @@ pub(super) async fn processor(
         let scale = known.scale.map(|Scale { min, max }| {
             format!("its segments are split and merged automatically, between {min} and {max} of them")
         });
-        let notes: Vec<String> = versions::note(&state, known).into_iter().chain(rate).chain(scale).collect();
+        let as_new = known.replay.as_ref().filter(|replay| replay.as_new);
+        let as_new = as_new.map(|_| "its replay delivers the events as new".to_owned());
+        let notes = [versions::note(&state, known), rate, scale, reset_waits_for(&state, known.id), as_new];
+        let notes: Vec<String> = notes.into_iter().flatten().collect();
         let names = (state.address(known), (!notes.is_empty()).then(|| notes.join("; ")));
         (names, (light, aside, room), segments, state.head(known.definition.context))
     };

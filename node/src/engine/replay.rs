@@ -17,7 +17,7 @@ pub(super) fn status(processor: &Processor, now: Timestamp, pace: Option<Pace>) 
     let places = processor.segments.values().flat_map(|share| share.token.items());
     let place = |item: &evener_core::token::Item| if item.replay_until > item.next { item.next } else { *until };
     let position = match phase {
-        ReplayPhase::Preparing => *from,
+        ReplayPhase::Surveying | ReplayPhase::Preparing => *from,
         ReplayPhase::Running => places.map(place).min().unwrap_or(*until).max(*from),
         ReplayPhase::Ending | ReplayPhase::Ended => *until,
     };
@@ -40,7 +40,7 @@ pub(super) fn status(processor: &Processor, now: Timestamp, pace: Option<Pace>) 
 
 const fn word(phase: ReplayPhase) -> &'static str {
     match phase {
-        ReplayPhase::Preparing => "preparing",
+        ReplayPhase::Surveying | ReplayPhase::Preparing => "preparing",
         ReplayPhase::Running => "running",
         ReplayPhase::Ending => "ending",
         ReplayPhase::Ended => "ended",

@@ -1,5 +1,5 @@
 //! The programs that retry set-aside events, in addition to the programs of their segments. Their number is bounded,
-//! including idle ones.
+//! including idle ones, and all segments share them.
 
 use std::{
     sync::{Arc, Weak},
@@ -21,7 +21,7 @@ pub(super) struct RetryPrograms {
 
 #[derive(Default)]
 struct IdlePrograms {
-    /// The idle programs, each with the segment for which it was started; the one that answered last comes last.
+    /// The idle programs, each with the segment of its latest event; the one that answered last comes last.
     programs: Vec<(SegmentId, Program)>,
     /// Whether a task is running that ends programs that are idle for too long.
     has_ender: bool,
@@ -33,19 +33,11 @@ impl RetryPrograms {
         Arc::new(Self { free: Arc::new(Semaphore::new(max)), idle: Mutex::default(), ending })
     }
 
-    /// Waits until one more program may run, and returns an idle one of this segment, if there is one.
-    pub(super) async fn take(&self, segment: SegmentId) -> (Option<OwnedSemaphorePermit>, Option<Program>) {
+    /// Waits until one more program may run, and returns an idle one, if there is one.
+    pub(super) async fn take(&self) -> (Option<OwnedSemaphorePermit>, Option<Program>) {
         // It is never closed.
         let permit = self.free.clone().acquire_owned().await.ok();
-        let mut idle = self.idle.lock();
-        let own = idle.programs.iter().rposition(|(of, _)| *of == segment);
-        let own = own.map(|at| idle.programs.remove(at).1);
-        // Idle programs of other segments are ended to make room.
-        let excess = idle.programs.len().saturating_sub(self.free.available_permits());
-        for (_, program) in idle.programs.drain(..excess) {
-            tokio::spawn(self.ending.track_future(program.end()));
-        }
-        (permit, own)
+        (permit, self.idle.lock().programs.pop().map(|(_, program)| program))
     }
 
     /// Returns a program that has answered, and ends it once it has been idle for `idle_wait`.

@@ -242,6 +242,14 @@ async fn p6_an_attempt_that_hangs_blocks_neither_its_segment_nor_other_attempts(
 }
 
 #[tokio::test]
+async fn p10_the_retries_of_all_segments_reuse_eight_programs() {
+    let runner = program(HANGS);
+    let all = futures::future::join_all((0..160).map(|nth| runner.run(set_aside(nth % 16, "1"))));
+    assert_eq!(all.await, vec![Verdict::Handled; 160]);
+    assert!(runner.0.started.load(Relaxed) <= 8);
+}
+
+#[tokio::test]
 async fn retry_programs_are_bounded_and_ended_when_idle() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("seen");
@@ -249,7 +257,7 @@ async fn retry_programs_are_bounded_and_ended_when_idle() {
     let runner = ExecRunner::new("mail", recorder(&file), "n1", settings);
     let all = futures::future::join_all((0..6).map(|segment| runner.run(set_aside(segment, "1"))));
     assert_eq!(all.await, vec![Verdict::Handled; 6]);
-    let ended = || (0..6).all(|segment| lines(&file, segment).last().is_some_and(|line| line == "end"));
+    let ended = || (0..2).all(|segment| lines(&file, segment).last().is_some_and(|line| line == "end"));
     while !ended() {
         tokio::task::yield_now().await;
     }

@@ -7,7 +7,7 @@ use evener_core::{
     id::{Epoch, Generation, SegmentId},
     replay::ReplayPhase,
 };
-use futures::future::BoxFuture;
+use futures::{FutureExt, future::BoxFuture};
 use tokio::time::Instant;
 
 use super::{EmittedEvents, OpenTransaction, Reset, Result, SegmentCheckpoint, SequenceGuard, Store, Tables};
@@ -236,6 +236,12 @@ pub trait Runner: Send + Sync + 'static {
     #[doc(hidden)]
     fn tables(&self) -> BoxFuture<'static, Option<Arc<dyn Tables>>> {
         Box::pin(std::future::ready(self.store().map(|store| store as Arc<dyn Tables>)))
+    }
+
+    /// Returns these tables without waiting for long; an error if it is not known now whether there are any.
+    #[doc(hidden)]
+    fn present_tables(&self) -> BoxFuture<'static, Result<Option<Arc<dyn Tables>>>> {
+        Box::pin(self.tables().map(Ok))
     }
 
     /// Returns a future that completes whenever the runner becomes able to handle events again, or `None` if the runner

@@ -10,7 +10,10 @@ use std::{
     time::Duration,
 };
 
-use evener_core::{id::SegmentId, replay::ReplayPhase};
+use evener_core::{
+    id::SegmentId,
+    replay::{Committed, ReplayPhase},
+};
 use futures::FutureExt;
 use tokio::{task::JoinHandle, time::timeout};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
@@ -93,6 +96,20 @@ impl Handlers {
     pub async fn run_hook(&self, runner: Arc<dyn Runner>, phase: ReplayPhase, reset: Reset) -> Result {
         let task = AbortOnDropHandle::new(self.threads.spawn(async move { runner.run_hook(phase, reset).await }));
         task.await.unwrap_or_else(|_| Err(Error::retry("the hook was ended with the node")))
+    }
+
+    /// Runs what ends a phase of a reset: the survey of the program's database, whose result it returns, or a hook.
+    pub(crate) async fn end_phase(
+        &self,
+        runner: Arc<dyn Runner>,
+        phase: ReplayPhase,
+        reset: Reset,
+    ) -> Result<Committed> {
+        if phase != ReplayPhase::Surveying {
+            return self.run_hook(runner, phase, reset).await.map(|()| Committed::default());
+        }
+        let Some(tables) = runner.present_tables().await? else { return Ok(Committed::default()) };
+        reset.checkpoint().survey(&*tables).await
     }
 
     /// Closes a segment on its runner.

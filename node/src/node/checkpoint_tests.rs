@@ -220,3 +220,17 @@ async fn a_database_with_the_effects_of_another_log_is_reported_until_an_operato
     node.caught_up("accounts").await.unwrap();
     assert_eq!(entries(&pool).await, [(0, 5), (0, 5), (1, 5), (1, 5), (2, 5), (2, 5), (3, 5), (4, 5)]);
 }
+
+#[tokio::test]
+async fn p5_a_handler_without_replays_takes_effect_once_through_resets_without_a_pause() {
+    let pool = database().await;
+    let node = start(Processor::new("accounts").on(credit).no_replay().segments(2).with_state(pool.clone()), 1).await;
+    for account in 1..=10 {
+        node.append("a", (0..10).map(|cents| Credited { account, cents })).await.unwrap();
+        while entries(&pool).await.last().is_none_or(|(last, _)| last.cast_unsigned() < account) {}
+        node.processor("accounts").reset(ResetRequest::to(ResetAt::Beginning)).await.unwrap();
+    }
+    node.caught_up("accounts").await.unwrap();
+    let expected = (1..=10).flat_map(|account| (0..10).map(move |cents| (account, cents)));
+    assert_eq!(entries(&pool).await[1..], expected.collect::<Vec<_>>());
+}

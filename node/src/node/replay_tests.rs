@@ -148,7 +148,7 @@ async fn a_dry_run_of_a_reset_counts_events_and_changes_nothing() {
     let crate::engine::Reply::Operation(trial) = node.ask(crate::engine::Request::Change(change)).await.unwrap() else {
         panic!("a change is answered with an operation");
     };
-    assert_eq!(trial.why.as_deref(), Some("it would handle 1 event again; nothing was changed"));
+    assert!(trial.why.unwrap().starts_with("it would handle 1 event again; nothing was changed; every event"));
     assert!(node.processor("totals").status().await.unwrap().replay.is_none());
     let error = node.processor("totals").reset(ResetRequest::to(ResetAt::Position(3))).await.unwrap_err();
     assert!(error.message.contains("beyond the head, 2"), "{error}");
@@ -246,4 +246,29 @@ async fn a_processor_that_starts_at_a_time_handles_the_later_events_and_none_as_
     let mut lines = story.take();
     lines.sort();
     assert_eq!(lines, ["count 1 false None", "count 2 false None"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn p5_a_reset_waits_for_a_slow_handler_before_its_hook_runs() {
+    async fn slow(_: Paid, State(story): State<Story>) {
+        story.push("begin".into());
+        tokio::time::sleep(60.secs()).await;
+    }
+    let story = Story::default();
+    let processor = Processor::new("totals").on(slow).no_replay().on(count).before_replay(clear);
+    let node = Node::ephemeral().processor(processor.with_state(story.clone())).start().await.unwrap();
+    node.append("a", [Paid { order: 1 }]).await.unwrap();
+    tokio::time::sleep(10.secs()).await;
+    let waiting = node.processor("totals").reset(ResetRequest::to(ResetAt::Beginning)).await.unwrap();
+    assert!(waiting.why.unwrap().contains("once the running handlers on"));
+    node.caught_up("totals").await.unwrap();
+    assert_eq!(story.take(), ["begin", "count 1 false None", "clear 1 None", "count 1 true None"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_as_new_runs_the_hooks_and_all_handlers() {
+    let (node, story) = set_up().await;
+    node.processor("totals").reset(ResetRequest::to(ResetAt::Position(1)).as_new()).await.unwrap();
+    ended(&node).await;
+    assert_eq!(story.take(), ["clear 1 None", "count 2 false None", "mail 2", "finish"]);
 }

@@ -14,7 +14,7 @@ use evener_core::{
 };
 use futures::future::BoxFuture;
 
-use super::{Guard, NoAnswer, Remote, Reply, Task};
+use super::{Guard, Needed, NoAnswer, Remote, Reply, Task};
 use crate::handler::{Cause, ClaimRule, Delivery, Error, Failure, Tables, Verdict};
 
 /// How often a claim is tried while others change the tables.
@@ -52,6 +52,13 @@ impl Remote {
         let mut programs = self.pool.programs.subscribe();
         programs.wait_for(|programs| programs.iter().any(|program| program.abilities.checkpoint)).await.ok()?;
         Some(self)
+    }
+
+    /// Waits briefly until any program is connected, and returns its tables if it has a database.
+    pub(super) async fn present_tables(self: Arc<Self>) -> Result<Option<Arc<dyn Tables>>, Error> {
+        let failed = |(NoAnswer::Unable(cause) | NoAnswer::Lost(cause))| Error::retry(cause);
+        let program = self.connected(Needed::WithHooks(Segment::ROOT.name())).await.map_err(failed)?;
+        Ok(program.abilities.checkpoint.then_some(self as Arc<dyn Tables>))
     }
 
     async fn claim_tables(&self, segment: Segment, rule: ClaimRule<'_>) -> Result<(), Cause> {

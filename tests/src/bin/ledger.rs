@@ -4,15 +4,19 @@
 //! An event is an amount for the account that is its stream. Some events fail once or more after they were written, and
 //! each takes the time of `LEDGER_DELAY`, in microseconds. With `LEDGER_BATCHES=yes`, events are written in batches.
 //! With a database `LEDGER_DATABASE_2`, the processor has a second version that writes there, and a processor
-//! `billing`, also in two versions, emits an invoice for each order.
+//! `billing`, also in two versions, emits an invoice for each order. It records its successful deliveries in the file
+//! `LEDGER_DELIVERIES`. A handler without replays writes a notice for each event that is not in a batch.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fs::OpenOptions,
+    io::Write,
     sync::Mutex,
     time::Duration,
 };
 
-use evener::prelude::*;
+use evener::{FromDelivery, handler::Delivery, prelude::*};
+use evener_tests::test_cluster::now_us;
 use sqlx::{PgPool, Postgres, QueryBuilder, Sqlite, sqlite::SqlitePoolOptions};
 
 /// An event that is written in batches.
@@ -41,7 +45,8 @@ fn fails_first(position: u64) -> bool {
 
 /// The tables of this program. Entries that a replay replaces are kept as `cleared`. `node` is a process id, and
 /// handlers of batches do not know their `attempt`.
-const TABLES: [&str; 2] = [
+const TABLES: [&str; 3] = [
+    "CREATE TABLE IF NOT EXISTS notices (amount BIGINT NOT NULL)",
     "CREATE TABLE IF NOT EXISTS accounts (name TEXT PRIMARY KEY, total BIGINT NOT NULL)",
     "CREATE TABLE IF NOT EXISTS entries (position BIGINT NOT NULL, account TEXT NOT NULL, amount BIGINT NOT NULL,
         epoch BIGINT NOT NULL, node BIGINT NOT NULL, lent BOOLEAN NOT NULL, replaying BOOLEAN NOT NULL, attempt BIGINT,
@@ -100,6 +105,12 @@ macro_rules! ledger {
                 if attempt <= failures(position) { Err(Error::retry("planned")) } else { Ok(()) }
             }
 
+            async fn notify(event: Raw, mut database: Checkpoint<$database>) -> Result {
+                let amount: i64 = serde_json::from_slice(&event.event.data)?;
+                sqlx::query("INSERT INTO notices (amount) VALUES ($1)").bind(amount).execute(&mut *database).await?;
+                Ok(())
+            }
+
             async fn add_all(batch: Batch<Amount>, mut database: Checkpoint<$database>) -> Result {
                 let account = |meta: &Meta| meta.stream().unwrap_or_default().to_owned();
                 let mut totals = BTreeMap::new();
@@ -143,7 +154,7 @@ macro_rules! ledger {
             let ledger = retry(Processor::new("ledger").version(version)).before_replay(clear);
             let ledger = match std::env::var_os("LEDGER_BATCHES") {
                 Some(_) => ledger.on_batch(add_all),
-                None => ledger.on_any(add).types(["t"]),
+                None => ledger.on_any(add).on_any(notify).no_replay().types(["t"]),
             };
             ledger.with_state(pool)
         }
@@ -169,13 +180,33 @@ async fn ledger(url: &str, version: u32) -> Result<Processor> {
     Ok(in_sqlite(pool, version))
 }
 
-/// Makes a version of the processor that emits.
+/// The replay to which a delivery belongs, named after its version and generation; `None` if the event is new.
+struct Pass(Option<String>);
+
+impl<S> FromDelivery<S> for Pass {
+    fn from_delivery(delivery: &Delivery, _: &S) -> Result<Self> {
+        Ok(Self(delivery.replaying.then(|| format!("{}/{}", delivery.processor, delivery.generation))))
+    }
+}
+
+/// Makes a version of the processor that emits. New orders of the stream `poison` always fail.
 fn billing(version: u32) -> Processor {
-    async fn bill(Order(number): Order, meta: Meta, Attempt(attempt): Attempt, emit: Emit) -> Result {
+    async fn bill(Order(number): Order, meta: Meta, Attempt(attempt): Attempt, Pass(pass): Pass, emit: Emit) -> Result {
+        if meta.stream() == Some("poison") {
+            // After the third failure it stays lent.
+            let wait = if attempt < 3 { 10.millis() } else { 3_600.secs() };
+            return pass.map(drop).ok_or_else(|| Error::after(wait, "poison"));
+        }
         emit.append(format!("invoices-{}", meta.stream().unwrap_or_default()), [Invoice(number)])?;
+        if attempt <= failures(number) {
+            return Err(Error::retry("planned"));
+        }
+        let line = format!("{} {number} {}\n", now_us(), pass.as_deref().unwrap_or("new"));
+        let path = std::env::var("LEDGER_DELIVERIES")?;
+        OpenOptions::new().create(true).append(true).open(path)?.write_all(line.as_bytes())?;
         // Orders take long enough that changes happen while they are handled.
-        tokio::time::sleep(10.millis()).await;
-        if attempt <= failures(number) { Err(Error::retry("planned")) } else { Ok(()) }
+        tokio::time::sleep(if pass.is_none() && number % 16 == 0 { 400.millis() } else { 10.millis() }).await;
+        Ok(())
     }
     Processor::new("billing").version(version).retry(50.millis(), 100.millis(), 10).on(bill)
 }

@@ -102,6 +102,7 @@ mod tests {
             changed: LogIndex(0),
             segments: shares.collect(),
             set_aside: evener_core::shared_map::SharedMap::new(),
+            recalled: [].into(),
             letters: 0,
             unlisted: 0,
             skipped: 0,

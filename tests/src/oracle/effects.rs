@@ -20,6 +20,8 @@ pub enum Commit {
     Claim(Segment, Epoch),
     /// The handler of the event with this position and id had its effect, under an epoch.
     Effect(Position, Uuid, Epoch),
+    /// A handler that receives no replays had its effect for the event at this position.
+    New(Position),
     /// A replay began: the effects from this position on were undone.
     Replay(Position),
 }
@@ -34,6 +36,7 @@ pub fn check(commits: &[Commit], log: &[LogEvent], sequencing: &Sequencing) -> V
             Commit::Claim(segment, epoch) => {
                 _ = claims.entry(segment).and_modify(|e| *e = epoch.max(*e)).or_insert(epoch)
             }
+            Commit::New(_) => {}
             Commit::Replay(from) => effects.retain(|(position, _)| *position < from),
             Commit::Effect(position, id, epoch) => {
                 let Some(logged) = log.get(position.0 as usize).filter(|logged| logged.event.id == id) else {
@@ -61,6 +64,19 @@ pub fn check(commits: &[Commit], log: &[LogEvent], sequencing: &Sequencing) -> V
         violated("P5", format!("{position} took effect {count} times"));
     }
     violations
+}
+
+/// Returns the events of `log` that did not take effect exactly once in a handler without replays.
+#[must_use]
+pub fn check_new(commits: &[Commit], log: &[LogEvent]) -> Vec<Violation> {
+    let mut counts: BTreeMap<Position, u32> = log.iter().map(|logged| (logged.position, 0)).collect();
+    for commit in commits {
+        if let Commit::New(position) = commit {
+            *counts.entry(*position).or_default() += 1;
+        }
+    }
+    let wrong = counts.into_iter().filter(|(_, count)| *count != 1);
+    wrong.map(|(at, count)| Violation { promise: "P5", what: format!("{at} was new {count} times") }).collect()
 }
 
 #[cfg(test)]
@@ -93,6 +109,13 @@ mod tests {
         let replayed = [CLAIM, effect(0), effect(1), effect(2), Commit::Replay(Position(2)), effect(2)];
         assert_eq!(found(&replayed), [""; 0]);
         assert_eq!(found(&replayed[..5]), ["2 took effect 0 times"]);
+    }
+
+    #[test]
+    fn an_event_that_is_new_twice_or_never_is_found() {
+        let found = check_new(&[0, 1, 0].map(|at| Commit::New(Position(at))), &Sample::of_two_appends().log);
+        let found: Vec<_> = found.into_iter().map(|violation| violation.what).collect();
+        assert_eq!(found, ["0 was new 2 times", "2 was new 0 times"]);
     }
 
     #[test]

@@ -124,6 +124,7 @@ impl Application {
         violations.extend(emitted::check(orders));
         let commits = self.handlers.database.commits();
         violations.extend(oracle::effects::check(&commits, merged, &Sequencing::KeyElseStream));
+        violations.extend(oracle::effects::check_new(&commits, merged));
         violations.extend(self.backups.check(self.acknowledged(), logs).await);
         let (events, commits) = (merged.len(), commits.len());
         self.run.trace.record(format_args!("the application has {events} events, and its database {commits} commits"));

@@ -35,7 +35,7 @@ pub fn capabilities() -> [(String, Vec<u32>); 2] {
 #[must_use]
 pub fn processors(seed: u64, database: &Database) -> [Embedded; 2] {
     let billing = Processor::new(BILLING).on_any(bill).types(["opened", "changed", "closed"]).segments(4);
-    let ledger = Processor::new(LEDGER).on_any(post).segments(6);
+    let ledger = Processor::new(LEDGER).on_any(post).on_any(notify).no_replay().segments(6);
     let state = Shared { seed, database: database.clone() };
     [(billing, SOURCES[0]), (ledger, MERGED)].map(|(processor, context)| {
         // Short, so that failed events are handled before the run ends.
@@ -96,4 +96,9 @@ async fn post(_: Raw, call: Call, Checkpoint(transaction): Checkpoint) -> Result
     let Delivery { stored, epoch, .. } = &call.delivery;
     transaction.lock().push(Commit::Effect(stored.position, stored.event.id, *epoch));
     call.finish().await
+}
+
+/// Writes an effect that no replay repeats or undoes.
+async fn notify(_: Raw, call: Call, Checkpoint(transaction): Checkpoint) {
+    transaction.lock().push(Commit::New(call.delivery.stored.position));
 }

@@ -92,7 +92,7 @@ impl Settling<'_> {
                 };
                 let mut done = all.map(|p| p.low() == Some(head(p)) && p.set_aside.is_empty() && is_scaled(p));
                 let barred = state.balance_view(slowest).next_bar_end().is_some();
-                let is_pending = barred || !state.promotions.is_empty();
+                let is_pending = barred || !state.promotions.is_empty() || !state.resets.is_empty();
                 done.all(|done| done) && !is_pending && oracle::balanced::check(state).is_empty()
             });
             if caught_up {

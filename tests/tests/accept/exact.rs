@@ -1,15 +1,18 @@
 //! Everything at random: while events arrive, nodes are killed, frozen, restarted, added and removed, segments are
-//! split, merged and moved, processors are reset, and their two versions replace each other. Each event takes effect
-//! exactly once, in the order of its sequence: in the database of each version of `ledger`, and as an event that one
-//! version of `billing` emits.
+//! split, merged and moved, processors are reset without a pause, lent dead letters are changed, and two versions
+//! replace each other. Each event takes effect exactly once, in the order of its sequence: in the database of each
+//! version of `ledger`, and as an event that one version of `billing` emits. A delivery is repeated only next to a kill
+//! or a freeze.
 
+mod deliveries;
 mod ledger;
+mod letters;
 
-use std::{collections::BTreeMap, fmt::Write, path::Path, time::Duration};
+use std::{collections::BTreeMap, fmt::Write, ops::Range, path::Path, time::Duration};
 
 use evener::engine::Processor;
 use evener_core::{hash, segment::Segment};
-use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
+use evener_tests::test_cluster::{TIMEOUT, TestCluster, now_us, pause};
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::SliceRandom};
 use tokio::time::Instant;
 
@@ -17,7 +20,7 @@ use self::ledger::{Ledger, Progress, Reset};
 use super::{EVENER, LEDGER};
 
 const STREAMS: u64 = 100;
-/// The most orders of a run: each takes 10 ms.
+/// The most orders of a run: most take 10 ms.
 const ORDERS_MAX: u64 = 20_000;
 /// The processor that emits comes first, because it moves the head.
 const PROCESSORS: [&str; 2] = ["billing", "ledger"];
@@ -25,7 +28,7 @@ const PROCESSORS: [&str; 2] = ["billing", "ledger"];
 const TIMES: [&str; 6] = ["--heartbeat", "100ms", "--election", "450ms", "--lease", "2s"];
 
 /// The changes of each run, which makes them in random order.
-const CHANGES: [(Change, usize); 9] = [
+const CHANGES: [(Change, usize); 13] = [
     (Change::Kill, 2),
     (Change::Freeze, 1),
     (Change::Restart, 1),
@@ -35,6 +38,10 @@ const CHANGES: [(Change, usize); 9] = [
     (Change::Processors(Verb::Move), 1),
     (Change::Processors(Verb::Reset), 3),
     (Change::Processors(Verb::Promote), 2),
+    (Change::Letters(&["retry"]), 1),
+    (Change::Letters(&["skip", "--yes"]), 1),
+    (Change::Letters(&["drop", "--yes"]), 1),
+    (Change::Letters(&["edit", "--data", "1"]), 1),
 ];
 
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +51,8 @@ enum Change {
     Restart,
     JoinOrLeave,
     Processors(Verb),
+    /// A `dead-letter` command on a sequence of `billing` that is lent.
+    Letters(&'static [&'static str]),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -71,10 +80,15 @@ async fn run(events: u64, in_batches: bool) {
     changes.shuffle(&mut run.random);
     let (rounds, orders, begun) = (changes.len() as u64, ORDERS_MAX.min(events / 8), Instant::now());
     for (nth, change) in (1..).zip(changes) {
+        if matches!(change, Change::Letters(_)) {
+            run.lend_poison().await;
+        }
         run.import(events * nth / rounds, orders * nth / rounds).await;
         run.record_progress().await;
         eprintln!("{change:?} after {} events and {:.1?}", run.events, begun.elapsed());
+        let begun_us = now_us();
         run.make(change).await;
+        run.faults_us.extend(matches!(change, Change::Kill | Change::Freeze).then(|| begun_us..now_us()));
     }
     for name in PROCESSORS {
         run.wait_done(name).await;
@@ -82,7 +96,11 @@ async fn run(events: u64, in_batches: bool) {
         run.change(name, Verb::Promote).await;
         run.wait_done(name).await;
     }
-    run.ledger.assert_exact(events).await;
+    run.ledger.assert_exact(events, in_batches).await;
+    for node in 1..=run.nodes {
+        run.faults_us.extend(deliveries::lost_sessions(&run.cluster.log(&format!("n{node}"))));
+    }
+    deliveries::assert_repeated_only_across(&run.faults_us, &run.cluster.folder().join("deliveries"));
     assert_once_in_order(&run.invoices().await, "invoices-s", orders);
 }
 
@@ -120,13 +138,16 @@ struct Run {
     nodes: u64,
     /// Whether the program writes its events in batches.
     in_batches: bool,
+    /// When nodes were killed or frozen.
+    faults_us: Vec<Range<u64>>,
 }
 
 impl Run {
     async fn start(seed: u64, in_batches: bool) -> Self {
         let (cluster, random) = (TestCluster::new(EVENER), SmallRng::seed_from_u64(seed));
         let (ledger, versions) = (Ledger::new(cluster.folder()), PROCESSORS.map(|name| (name, 1)).into());
-        let mut run = Self { cluster, random, ledger, versions, events: 0, orders: 0, nodes: 0, in_batches };
+        let mut run =
+            Self { cluster, random, ledger, versions, events: 0, orders: 0, nodes: 0, in_batches, faults_us: vec![] };
         for _ in 0..3 {
             run.add_node().await;
         }
@@ -136,8 +157,14 @@ impl Run {
     async fn add_node(&mut self) {
         self.nodes += 1;
         let [first, second] = &self.ledger.urls;
-        let env = [("LEDGER_DATABASE", &first[..]), ("LEDGER_DATABASE_2", second), ("LEDGER_BATCHES", "yes")];
-        let env = &env[..if self.in_batches { 3 } else { 2 }];
+        let deliveries = self.cluster.folder().join("deliveries").display().to_string();
+        let env = [
+            ("LEDGER_DELIVERIES", &deliveries[..]),
+            ("LEDGER_DATABASE", &first[..]),
+            ("LEDGER_DATABASE_2", second),
+            ("LEDGER_BATCHES", "yes"),
+        ];
+        let env = &env[..if self.in_batches { 4 } else { 3 }];
         self.cluster.add_node_with(&format!("n{}", self.nodes), Path::new(LEDGER), &TIMES, env).await;
     }
 
@@ -175,6 +202,13 @@ impl Run {
         self.ledger.progress.push(progress);
     }
 
+    /// Appends an order that always fails, and waits until its sequence is lent.
+    async fn lend_poison(&self) {
+        self.wait_until("billing", |processor| processor.version == self.versions["billing"]).await;
+        letters::append(&self.cluster, "poison").await;
+        letters::wait_lent(&self.cluster, "billing").await;
+    }
+
     fn any_node(&mut self) -> String {
         let running = self.cluster.running();
         running[self.random.random_range(0..running.len())].clone()
@@ -200,6 +234,12 @@ impl Run {
             Change::JoinOrLeave => {
                 self.cluster.run_ok(&["cluster", "leave", &node, "--yes"]).await;
                 self.cluster.wait_exit(&node).await;
+            }
+            Change::Letters(verb) => {
+                self.cluster.run_ok(&[&["dead-letter"], verb, &["billing", "--sequence", "poison"]].concat()).await;
+                if matches!(verb[0], "retry" | "edit") {
+                    self.cluster.run_ok(&["dead-letter", "drop", "billing", "--sequence", "poison", "--yes"]).await;
+                }
             }
             Change::Processors(verb) => {
                 for name in PROCESSORS {

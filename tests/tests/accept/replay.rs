@@ -1,6 +1,10 @@
 //! Resets of a running processor: the replay is complete, in order and marked exactly, even if an owner is killed.
 
-use std::{collections::BTreeMap, fmt::Write, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write,
+    path::Path,
+};
 
 use evener_core::id::Position;
 use evener_tests::test_cluster::{Handled, TestCluster, balanced_over, handled_events};
@@ -139,6 +143,7 @@ async fn p10_a_refused_reset_gives_its_reason_and_changes_nothing() {
         (&["totals", "--to", "replay-end"], 2, "there is no replay to end"),
         (&["totals", "--to", "beginning", "--replay-context", "{"], 2, "--replay-context is not JSON"),
         (&["totals", "--to", "beginning", "--replay-context", &long], 2, "reset_context_bytes_max allows 4096"),
+        (&["totals", "--to", "head", "--as-new"], 2, "cannot deliver any as new"),
         (&["nothing", "--to", "beginning"], 2, "there is no processor nothing"),
     ];
     for (args, code, part) in cases {
@@ -150,4 +155,49 @@ async fn p10_a_refused_reset_gives_its_reason_and_changes_nothing() {
     assert!(after.replay.is_none() && after.segments.iter().all(|segment| segment.token == 10), "{after:?}");
     let (_, stderr) = cluster.run_err(&["processor", "reset", "totals", "--to", "beginning"]).await;
     assert!(stderr.contains("it would handle 10 events again; there is no terminal to confirm it"), "{stderr}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn p5_each_event_is_new_once_through_resets_without_a_pause() {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &[]).await;
+    let folder = cluster.new_folder("seen");
+    std::fs::write(folder.join("delay-us"), "2000").unwrap();
+    let exec = format!("exec {RECORD} {}", folder.display());
+    cluster.run_ok(&["processor", "create", "totals", "--segments", "2", "--exec", &exec]).await;
+    let new = || handled_events(&folder).into_iter().filter(|seen| !seen.replaying).map(|seen| seen.position);
+    for from in (0..1_200).step_by(300) {
+        import(&cluster, &folder, from, 300).await;
+        cluster.wait_for("totals", "handling", |_| new().any(|position| position >= from)).await;
+        cluster.run_ok(&["processor", "reset", "totals", "--to", &from.to_string(), "--yes"]).await;
+        cluster.wait_passed("totals").await;
+    }
+    assert_eq!((new().count(), new().collect::<BTreeSet<_>>().len()), (1_200, 1_200));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reset_says_what_is_a_replay_and_counts_dropped_emits_unless_it_is_as_new() {
+    const EMITS: &str = r#"n=0; while read -r line; do n=$((n+1));
+        echo "{\"delivery\":$n,\"ok\":true,\"emit\":[{\"type\":\"invoice\"}]}"; done"#;
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &[]).await;
+    import(&cluster, cluster.folder(), 0, 5).await;
+    cluster.run_ok(&["processor", "create", "bill", "--type", "t", "--start", "head", "--exec", EMITS]).await;
+    for (flags, says, counts) in [
+        (&["--dry-run"][..], "counts as a replay", (0, 0)),
+        (&["--yes"], "counts as a replay", (0, 5)),
+        (&["--as-new", "--dry-run"], "count as new", (0, 5)),
+        (&["--as-new", "--yes"], "count as new", (5, 5)),
+        (&["--as-new", "--yes"], "count as new", (5, 5)),
+    ] {
+        let outcome = cluster.run_ok(&[&["processor", "reset", "bill", "--to", "beginning"], flags].concat()).await;
+        assert!(outcome.contains(says), "{outcome}");
+        cluster.wait_passed("bill").await;
+        let invoices = cluster.run_ok(&["read", "--type", "invoice", "-o", "ndjson"]).await;
+        let metrics = cluster.get("n1", "/metrics").await;
+        let dropped =
+            metrics.lines().find_map(|line| line.strip_prefix(r#"evener_emits_dropped_total{processor="bill"} "#));
+        let dropped: u64 = dropped.map_or(0, |count| count.parse().unwrap());
+        assert_eq!((invoices.matches(r#""type":"invoice""#).count(), dropped), counts, "{flags:?}");
+    }
 }

@@ -65,7 +65,7 @@ pub(super) enum Command {
     /// Retry sequences now, with a new attempt count; `list` shows the outcome
     ///
     /// If you changed the handler, start the new one first: restart a Rust program, or run `evener processor pause` and
-    /// `resume` to restart an `--exec` command.
+    /// `resume` to restart an `--exec` command. Each node runs at most 8 copies of such a command for retries.
     Retry(Retried),
     /// Skip the failing event of sequences, and continue with the next
     Skip(GivenUp),
@@ -206,12 +206,17 @@ fn outcome_line(verb: &str, name: &str, operation: &Operation) -> String {
             (_, None) => format!("{verb} {sequences}"),
         };
         let hint = if verb == "retry" { take_up(name) + "\n" } else { String::new() };
+        // The server adds a reason if no retry would run.
+        let note = operation.why.as_deref().and_then(|why| why.split_once("nothing was changed; "));
+        let hint = note.map_or(hint, |(_, note)| format!("{note}\n"));
         return format!("it would {what} of {name}; nothing was changed\n{hint}");
     }
     let lost = lost.map(|lost| format!("{lost} of ")).unwrap_or_default();
     let (is, its) = if touched == 1 { ("is", "its first event") } else { ("are", "their first events") };
     let see = format!("outcome: evener dead-letter list {name} (handled sequences are no longer listed)");
     match verb {
+        "retry" if let Some(why) = &operation.why => format!("{sequences} of {name} {is} due for a retry, but {why}\n"),
+        "skip" if let Some(why) = &operation.why => format!("{sequences} of {name} skipped {its}, but {why}\n"),
         "retry" => format!("{sequences} of {name} {is} retried now, from {its} on\n{see}\n{}\n", take_up(name)),
         "skip" => format!("{sequences} of {name} skipped {its}, and {is} retried from the next\n{see}\n"),
         _ => format!("{lost}{sequences} of {name} are dropped: they count as skipped\n"),

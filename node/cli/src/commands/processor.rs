@@ -5,6 +5,7 @@ mod create;
 mod edit;
 mod promote;
 mod replay;
+mod reset;
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use serde_json::Value;
 
 use super::{
     Server,
-    args::{ChangeArgs, DestructiveArgs, name, number, number_from_1, outcome_line},
+    args::{ChangeArgs, DestructiveArgs, name, number, number_from_1},
     block_on,
     fold::{folded, segments},
     leaderless::{self, LeaderlessNode, MarkedReply},
@@ -23,9 +24,8 @@ use super::{
 };
 use evener::{
     codes,
-    engine::{Operation, OperationState, Processor, Reply, Request, Segment, SetAside, WantedBy, What},
+    engine::{Operation, Processor, Reply, Request, Segment, SetAside, WantedBy, What},
     error::ApiError,
-    reset::{ResetAt, ResetRequest},
 };
 
 use create::Create;
@@ -118,25 +118,13 @@ pub(super) enum Command {
     },
     /// Move a processor to another position, so that events are handled again or skipped
     ///
-    /// Events that were handled before are replayed: handlers see `"replaying": true`. Events that were set aside at or
-    /// after the position are handled again, too. --dry-run counts the events. `--to replay-end` ends a running replay:
-    /// each segment continues where it was before the reset.
-    Reset {
-        /// Name of the processor
-        #[arg(value_parser = name())]
-        name: String,
-        /// New position: `beginning`, `head`, `replay-end`, a number, or a time such as 2026-01-31T08:00:00Z
-        #[arg(long, value_name = "POSITION")]
-        to: String,
-        /// Reset only the tokens in your own database that are beyond the head, as after restoring a backup
-        #[arg(long)]
-        tokens_beyond_head: bool,
-        /// Any JSON, passed to the handlers of replayed events and to replay hooks
-        #[arg(long = "replay-context", value_name = "JSON")]
-        context: Option<String>,
-        #[command(flatten)]
-        resetting: DestructiveArgs,
-    },
+    /// Running handlers finish first, so no pause is needed. Every event that the processor had passed then counts as a
+    /// replay, even if it was never handled because it was skipped or precedes the processor's start: handlers see
+    /// `"replaying": true`, and what they emit is dropped. --as-new delivers the events as new instead.
+    ///
+    /// Events that were set aside at or after the position are handled as new. --dry-run counts the events. `--to
+    /// replay-end` ends a running replay: each segment continues where it was before the reset.
+    Reset(reset::Reset),
     /// Split a segment in two
     ///
     /// Its owner first finishes the events that are being handled, so no event is handled again. Both halves stay with
@@ -244,33 +232,13 @@ impl Command {
             Self::Release(of) => of.change(What::Release),
             Self::SkipEvent { of, position } => of.skip_event(position),
             Self::Claim { of, node } => of.change(|name, segment| What::Claim(name, segment, node)),
-            Self::Reset { name, to, tokens_beyond_head, context, resetting } => {
-                let to = match (ResetAt::of_word(&to)?, tokens_beyond_head) {
-                    (ResetAt::Head, true) => ResetAt::TokensBeyondHead,
-                    (_, true) => return Err(ApiError::new(&codes::USAGE, "--tokens-beyond-head needs --to head")),
-                    (to, false) => to,
-                };
-                reset(name, to, context, resetting)
-            }
+            Self::Reset(reset) => reset.run(),
             Self::Split(of) => of.change(What::Split),
             Self::Merge(of) => of.change(What::Merge),
             Self::Move { of, node } => of.change(|name, segment| What::Move(name, segment, node)),
             Self::Promote(promote) => promote.run(),
         }
     }
-}
-
-fn reset(name: String, to: ResetAt, context: Option<String>, resetting: DestructiveArgs) -> Result<(), ApiError> {
-    let wrong = |error| ApiError::new(&codes::USAGE, format!("--replay-context is not JSON: {error}"));
-    let context = context.map(|json| serde_json::from_str(&json).map_err(wrong)).transpose()?;
-    let request = ResetRequest { to, context };
-    let action = format!("reset {name}");
-    let more = format!("progress: evener processor show {name}\n");
-    let text = |operation: &Operation| {
-        let done = !operation.dry_run && operation.state == OperationState::Done;
-        outcome_line(&action, operation) + if done { &more } else { "" }
-    };
-    resetting.change_with(&action, What::Reset(name, request), text)
 }
 
 impl Named {

@@ -4,9 +4,10 @@ use evener_cluster::SearchPhase;
 use evener_core::{
     command,
     coordinator::STALLED,
-    id::{Epoch, Position},
+    id::{Epoch, Position, ProcessorId},
     processor::{Processor, Share},
-    replay::ResetTo,
+    replay::{Replay, ReplayPhase, ResetTo},
+    state::State,
 };
 use evener_store::{
     EventReader,
@@ -26,6 +27,14 @@ const COUNT_EVENTS_MAX: u64 = 262_144;
 /// Events that are read at a time.
 const PAGE: usize = 512;
 
+const AS_REPLAYS: &str = "every event that the processor had passed counts as a replay, even if it was skipped or \
+    precedes the processor's start (dead letters do not); emits of replays are dropped by default, and counted in \
+    evener_emits_dropped_total; --as-new delivers the events as new";
+const AS_NEW: &str = "the events count as new, not as replays, even if they were handled before; their emits are \
+    stored unless they already are";
+const SKIPPED: &str =
+    "after a reset back, skipped events count as replays and their emits are dropped, unless that reset has --as-new";
+
 /// Resets a processor, or in a dry run counts the events that this would affect.
 ///
 /// # Errors
@@ -42,10 +51,20 @@ pub(super) async fn reset(
         Place::Known(to) => to,
         Place::At(time) => ResetTo::At(position_at(engine, processor(engine, &name)?.definition.context, time).await?),
     };
-    let context = request.context.as_ref().map(ToString::to_string);
-    let done = perform(engine, command::Change::Reset(name.clone(), to, context), change).await?;
+    let role = engine.cluster().state().processor(&name).map(|processor| processor.role).unwrap_or_default();
+    let command = request.clone().change(name.clone(), role, to)?;
+    let marks = if matches!(command, command::Change::ResetAsNew(..)) { AS_NEW } else { AS_REPLAYS };
+    let done = perform(engine, command, change).await?;
     if !change.dry_run {
-        return Ok(done);
+        let is_replay = |replay: Replay| replay.phase != ReplayPhase::Ended || ResetTo::At(replay.from) == to;
+        let note = match to {
+            ResetTo::ReplayEnd | ResetTo::TokensBeyondHead => None,
+            _ if done.changed == Some(0) => None,
+            ResetTo::Beginning => Some(marks),
+            ResetTo::At(_) if processor(engine, &name).is_ok_and(|it| it.replay.is_some_and(is_replay)) => Some(marks),
+            ResetTo::At(_) | ResetTo::Head => Some(SKIPPED),
+        };
+        return Ok(done.noting(note));
     }
     if to == ResetTo::TokensBeyondHead {
         let reported = engine.reported_by_owners(Some(&name)).await.standstills;
@@ -57,7 +76,20 @@ pub(super) async fn reset(
         return Ok(Done { changed: Some(stalled as u64), why: Some(why), ..done });
     }
     let touched = touched(engine, &name, to).await?;
-    Ok(Done { changed: Some(touched.again + touched.skipped), why: Some(touched.describe()), ..done })
+    let skips = touched.skipped > 0 && to != ResetTo::ReplayEnd;
+    let note = if touched.again > 0 { Some(marks) } else { skips.then_some(SKIPPED) };
+    Ok(Done { changed: Some(touched.again + touched.skipped), why: Some(touched.describe()), ..done }.noting(note))
+}
+
+/// Describes what the pending resets of a processor wait for; `None` if it has none.
+pub(in crate::engine) fn reset_waits_for(state: &State, id: ProcessorId) -> Option<String> {
+    Some(match state.resets.get(&id)?.busy_node(state.processors.get(&id)?) {
+        Some(node) => {
+            let node = state.name_of(node);
+            format!("the reset takes effect once the running handlers on {node} end (if one hangs, restart {node})")
+        }
+        None => "the reset takes effect once the processor's program has reported the progress in its database".into(),
+    })
 }
 
 /// The number of events that a reset affects.
@@ -157,11 +189,11 @@ fn count(events: &EventReader, before: &Processor, after: &Processor, head: Posi
     Ok(touched)
 }
 
-/// Returns the processor without its letters, which may be many.
+/// Returns the processor after its pending resets, without its letters, which may be many.
 fn processor(engine: &Engine, name: &str) -> Result<Processor, ApiError> {
     let state = engine.cluster().state();
     let unknown = || ApiError::new(&codes::UNKNOWN_PROCESSOR, format!("there is no processor {name}"));
-    state.processor(name).map(Processor::without_letters).ok_or_else(unknown)
+    state.id_of(name).and_then(|id| state.after_resets(id)).map(|it| it.without_letters()).ok_or_else(unknown)
 }
 
 #[cfg(test)]

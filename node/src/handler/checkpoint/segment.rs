@@ -10,9 +10,10 @@ use std::{
 };
 
 use evener_core::{
-    checkpoint::{Changes, Checkpoint, ClaimError, Origin, Save, beyond_head},
+    checkpoint::{Changes, Checkpoint, ClaimError, Origin, Save, beyond_head, survey},
     id::{Epoch, Position},
     processor::Processor,
+    replay::Committed,
     segment::Segment,
     worker::Report,
 };
@@ -192,6 +193,23 @@ impl SegmentCheckpoint {
         let result = transact(save.clone()).await;
         self.end(&save, &result);
         self.replay_result(result)
+    }
+
+    /// Fences all earlier handlers, and returns what the database has committed beyond the log. Its claim must be on
+    /// all events of the processor.
+    pub(crate) async fn survey(&self, store: &dyn Tables) -> Result<Committed> {
+        let failed = |cause: Cause| Error::retry(self.unusable(&*cause));
+        self.claim(store).await.map_err(failed)?;
+        let found = Mutex::new(Committed::default());
+        let rule: ClaimRule<'_> = &|rows, records| {
+            // Copied, so that nothing is applied late because many letters are compared.
+            let mut seen = None;
+            (self.state)(&mut |processor, _| seen = Some(processor.clone()));
+            *found.lock() = survey(&seen.ok_or("the processor was deleted")?, rows, records);
+            Ok(Changes::default())
+        };
+        patiently(|| store.claim(&self.processor, Segment::ROOT, rule)).await.map_err(failed)?;
+        Ok(found.into_inner())
     }
 
     /// Returns the parts of the segment whose tokens in the database are beyond the head, each with the reason to show;

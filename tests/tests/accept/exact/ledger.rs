@@ -67,7 +67,7 @@ impl Ledger {
     }
 
     /// Checks both databases, after both versions have handled this many events.
-    pub(super) async fn assert_exact(&self, events: u64) {
+    pub(super) async fn assert_exact(&self, events: u64, in_batches: bool) {
         let mut new = BTreeSet::new();
         for (index, url) in self.urls.iter().enumerate() {
             let pool = SqlitePool::connect(url).await.unwrap();
@@ -75,6 +75,7 @@ impl Ledger {
             describe(index, &entries);
             assert_fenced(&entries);
             assert_accounts(&pool, &entries, events).await;
+            assert_new_once(&pool, &entries, in_batches).await;
             self.assert_replayed(index, &entries);
             self.assert_marked(index, &entries);
             new.extend(entries.iter().filter(|entry| !entry.replaying).map(|entry| entry.amount));
@@ -90,7 +91,7 @@ impl Ledger {
         }
     }
 
-    /// Checks that an event is a replay once the log has recorded it as handled. Until then it may be new again.
+    /// Checks that an event is a replay once the log has recorded it as handled.
     fn assert_marked(&self, index: usize, entries: &[Entry]) {
         for progress in &self.progress {
             let mut new = entries[progress.entries[index]..].iter().filter(|entry| !entry.replaying);
@@ -134,6 +135,16 @@ fn assert_fenced(entries: &[Entry]) {
             assert_eq!(*owners.entry(entry.epoch).or_insert(owner), owner, "the epoch has two owners: {entry:?}");
         }
     }
+}
+
+/// Checks that no event took effect as new twice, and that the handler without replays received exactly the new ones.
+async fn assert_new_once(pool: &SqlitePool, entries: &[Entry], in_batches: bool) {
+    let mut new = BTreeSet::new();
+    for entry in entries.iter().filter(|entry| !entry.replaying) {
+        assert!(new.insert(entry.amount), "an event took effect as new again: {entry:?}");
+    }
+    let notices = sqlx::query_scalar::<_, u64>("SELECT amount FROM notices ORDER BY amount");
+    assert!(in_batches || new.into_iter().eq(notices.fetch_all(pool).await.unwrap()), "the notices differ");
 }
 
 async fn assert_accounts(pool: &SqlitePool, entries: &[Entry], events: u64) {

@@ -243,8 +243,8 @@ impl Driver {
 async fn run_hook(program: Arc<Program>, requests: mpsc::UnboundedSender<Request>, hook: Hook) {
     let checkpoint = program.checkpoint(Segment { id: hook.segment.0, mask: hook.mask }, hook.epoch);
     let reset = Reset::new(program.name.clone(), &hook, checkpoint);
-    match program.handlers.run_hook(program.runner.clone(), hook.phase, reset).await {
-        Ok(()) => drop(requests.send(Request::HookDone(hook))),
+    match program.handlers.end_phase(program.runner.clone(), hook.phase, reset).await {
+        Ok(committed) => drop(requests.send(Request::HookDone(hook, committed))),
         Err(error) => {
             let (cause, phase) = (error.to_string(), hook.phase);
             tracing::warn!(processor = %program.name, ?phase, cause, "a hook of a replay failed; retrying");

@@ -15,6 +15,7 @@ use evener_core::{
     worker::Fault,
 };
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 use sqlx::PgPool;
 use tokio::{sync::watch, time::Instant};
 
@@ -29,6 +30,7 @@ use crate::{
     engine::Read,
     event::LogEvent,
     handler::{Emitted, Handlers, Host, LetterHost, NextLetter, Runner, SegmentCheckpoint, Verdict, fault_of},
+    metrics::count_dropped_emits,
     stores::postgres::{connection::number, page, row},
 };
 
@@ -48,6 +50,7 @@ pub(super) struct Program {
     pub known: watch::Receiver<Known>,
     pub messages: Messages,
     pub refused: Arc<RefusedEvents>,
+    pub emits_dropped: Counter,
     pub started: Instant,
     /// Which events were wanted at the last read: those of all programs that run the processor.
     pub wanted: Mutex<Criteria>,
@@ -90,6 +93,7 @@ impl Program {
     fn emit(&self, event: &LogEvent, replaying: bool, verdict: Verdict, emitted: &mut Emitted) -> Verdict {
         let Verdict::Emitted { events } = verdict else { return verdict };
         if replaying && !self.runner.emits_in_replay() {
+            count_dropped_emits(&self.name, &self.emits_dropped, events.len());
             return Verdict::Handled;
         }
         if let Some(cause) = self.refused.take(event.position) {

@@ -8,9 +8,9 @@ use evener_core::{
     balance::plan,
     command::{Advance, Assign, Command, Emission, Emit, HandOver, Handled, Outcome, Progress, RefusalReason, Stale},
     coordinator::{Hook, Input},
-    id::{Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
+    id::{Epoch, FeatureLevel, LogIndex, NodeId, Position, SegmentId, SessionId},
     processor::Definition,
-    replay::HookDone,
+    replay::Committed,
 };
 use sqlx::{Error, PgConnection};
 use tokio::{
@@ -38,8 +38,8 @@ pub(super) enum Request {
     Send { as_of: LogIndex, progress: Progress, emissions: Vec<Emission> },
     /// Pass a claim on.
     HandOver { segment: SegmentId, epoch: Epoch, next: Position, to: Option<NodeId> },
-    /// Record that a hook of a replay has run.
-    HookDone(Hook),
+    /// Record that a hook of a replay has run, with the result if it is a survey.
+    HookDone(Hook, Committed),
     /// End the session: others take the segments over at once.
     Leave(oneshot::Sender<()>),
 }
@@ -51,15 +51,15 @@ pub(super) async fn join(table: &Table, lease: Duration) -> Result<(NodeId, Inst
     let program = change.state.issued.node.next();
     (change.state.issued.node, change.state.issued.session) = (program, SessionId(program.0));
     let registered = sqlx::query(
-        "INSERT INTO evener_programs (processor, program, since, expires, criteria)
-            VALUES ($1, $2, $3, clock_timestamp() + $4 * interval '1 millisecond', $5::json)",
+        "INSERT INTO evener_programs (processor, program, since, expires, criteria, level)
+            VALUES ($1, $2, $3, clock_timestamp() + $4 * interval '1 millisecond', $5::json, $6)",
     );
     let Definition { name, criteria, .. } = table.definition();
     let registered = registered.bind(name).bind(column(program.0)).bind(column(change.index.0));
     let registered = registered.bind(column(lease.as_millis() as u64));
-    let registered = registered.bind(rows::json(criteria)?);
+    let registered = registered.bind(rows::json(criteria)?).bind(i64::from(FeatureLevel::DRAINS.0));
     registered.execute(&mut *change.transaction).await?;
-    change.state.sessions.insert(program, rows::session(&table.definition().name, program.0, change.index));
+    change.state.sessions.insert(program, rows::session(&table.definition().name, program.0, change.index, true));
     balance(change).await?;
     Ok((program, sent))
 }
@@ -76,6 +76,7 @@ async fn balance(mut change: Change<'_>) -> Result<(), Error> {
         let program = program.cast_unsigned();
         change.apply(Command::Expire(NodeId(program), SessionId(program)));
     }
+    change.state.continue_resets(change.index);
     let moves = plan(&change.state.balance_view(change.state.recorded));
     if !moves.is_empty() {
         let generation = change.state.generation;
@@ -136,7 +137,7 @@ impl Sender {
                     Some(Request::HandOver { segment, epoch, next, to }) => {
                         self.hand_over(segment, epoch, next, to).await;
                     }
-                    Some(Request::HookDone(hook)) => self.hook_done(hook).await,
+                    Some(Request::HookDone(hook, committed)) => self.hook_done(hook, &committed).await,
                     Some(Request::Leave(left)) => {
                         self.leave().await;
                         let _ = left.send(());
@@ -258,11 +259,11 @@ impl Sender {
         let _ = self.messages.send(Message::Coordinator(Input::HandOverAnswered(segment, answer)));
     }
 
-    async fn hook_done(&mut self, hook: Hook) {
-        let (node, session, processor) = (self.me, self.session(), self.table.id);
-        let done = HookDone { node, session, processor, generation: hook.generation, phase: hook.phase };
-        while let Err(error) = self.change(Command::HookDone(done)).await {
-            self.failed(&error).await;
+    async fn hook_done(&mut self, hook: Hook, committed: &Committed) {
+        for report in hook.reports(self.me, self.session(), self.table.id, committed) {
+            while let Err(error) = self.change(report.clone()).await {
+                self.failed(&error).await;
+            }
         }
         self.send_state();
         let _ = self.messages.send(Message::Coordinator(Input::HookRan(hook, Ok(()))));

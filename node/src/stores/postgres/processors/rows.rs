@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use evener_core::{
     claim::{Bar, Claim, Motion},
     criteria::Criteria,
-    id::{ComponentId, Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
+    id::{ComponentId, Epoch, FeatureLevel, LogIndex, NodeId, Position, SegmentId, SessionId},
     letter::{Attempt, Letter, Letters, Loan, SequenceKey, SetAside, WaitsFor},
     processor::{Definition, Processor, Reshape, Share, Stall},
-    replay::{Replay, ReplayPhase},
+    replay::{Committed, Replay, ReplayPhase},
     segment::Segment,
     session::Session,
     shared_map::SharedMap,
@@ -23,6 +23,9 @@ use crate::stores::postgres::connection::number;
 
 /// The version that every processor has.
 pub(super) const VERSION: u32 = 1;
+
+/// The capability of a program that supports [`FeatureLevel::DRAINS`]. No processor has a name with a slash.
+pub(super) const DRAINS: &str = "evener/drains";
 
 /// The columns of a segment.
 type SegmentColumns = (
@@ -66,6 +69,10 @@ struct ReplayRow {
     until: Position,
     phase: ReplayPhase,
     dropped: Vec<(SequenceKey, Vec<Letter>)>,
+    #[serde(default)]
+    committed: Committed,
+    #[serde(default)]
+    as_new: bool,
 }
 
 #[derive(Serialize)]
@@ -151,14 +158,14 @@ pub(super) async fn sessions(
     connection: &mut PgConnection,
     family: &str,
 ) -> Result<BTreeMap<NodeId, Session>, sqlx::Error> {
-    let rows = sqlx::query_as::<_, (String, i64, i64)>(
-        "SELECT processor, program, since FROM evener_programs
+    let rows = sqlx::query_as::<_, (String, i64, i64, bool)>(
+        "SELECT processor, program, since, coalesce(level >= $2, FALSE) FROM evener_programs
             WHERE processor IN (SELECT name FROM evener_processors WHERE family = $1)",
     );
-    let rows = rows.bind(family).fetch_all(connection).await?;
-    let session = |(processor, program, since): (String, i64, i64)| {
+    let rows = rows.bind(family).bind(i64::from(FeatureLevel::DRAINS.0)).fetch_all(connection).await?;
+    let session = |(processor, program, since, drains): (String, i64, i64, bool)| {
         let (program, since) = (number(program), LogIndex(number(since)));
-        (NodeId(program), session(&processor, program, since))
+        (NodeId(program), session(&processor, program, since, drains))
     };
     Ok(rows.into_iter().map(session).collect())
 }
@@ -182,9 +189,10 @@ pub(super) async fn wanted(pool: &PgPool, own: &Definition) -> Result<(Position,
 }
 
 /// Returns the session of a program. Each program has one, with the same number.
-pub(super) fn session(processor: &str, program: u64, since: LogIndex) -> Session {
+pub(super) fn session(processor: &str, program: u64, since: LogIndex, drains: bool) -> Session {
     let (node, session) = (NodeId(program), SessionId(program));
-    let capabilities = [(processor.to_owned(), vec![VERSION])].into();
+    let capabilities = [processor].into_iter().chain(drains.then_some(DRAINS));
+    let capabilities = capabilities.map(|name| (name.to_owned(), vec![VERSION])).collect();
     Session { node, session, since, capabilities, weight: 1, nonce: Uuid::nil(), draining: false }
 }
 
@@ -356,17 +364,17 @@ fn set_aside_row<'s>(key: &SequenceKey, aside: &'s SetAside) -> SetAsideRow<'s> 
 
 /// Returns the JSON of a replay.
 pub(super) fn replay_json(replay: &Replay) -> Result<String, sqlx::Error> {
-    let Replay { context, started, from, until, phase, dropped } = replay.clone();
+    let Replay { context, started, from, until, phase, dropped, committed, as_new } = replay.clone();
     let dropped = dropped.into_iter().map(|(sequence, letters)| (sequence, letters.iter().collect())).collect();
-    json(&ReplayRow { context, started, from, until, phase, dropped })
+    json(&ReplayRow { context, started, from, until, phase, dropped, committed, as_new })
 }
 
 /// Reads the JSON of a replay.
 pub(super) fn replay(json: &str) -> Result<Replay, sqlx::Error> {
     let row = serde_json::from_str(json).map_err(|error| sqlx::Error::Decode(error.into()))?;
-    let ReplayRow { context, started, from, until, phase, dropped } = row;
+    let ReplayRow { context, started, from, until, phase, dropped, committed, as_new } = row;
     let dropped = dropped.into_iter().map(|(sequence, letters)| (sequence, letters.into_iter().collect())).collect();
-    Ok(Replay { context, started, from, until, phase, dropped })
+    Ok(Replay { context, started, from, until, phase, dropped, committed, as_new })
 }
 
 /// Reads JSON, if there is any.

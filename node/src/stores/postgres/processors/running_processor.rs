@@ -6,6 +6,7 @@ use evener_core::{
     command::{Change, LetterChange, Selection},
     id::{Position, SegmentId},
     replay::ResetTo,
+    state::State,
 };
 use tokio::time::sleep;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -64,7 +65,10 @@ impl RunningProcessor {
         let (pool, definition) = (&self.store.inner.pool, self.table.definition());
         let head = page::head(pool, definition.context).await.map_err(|error| unavailable(&error))?;
         loop {
-            let next = sqlx::query_scalar("SELECT min(next) FROM evener_segments WHERE processor = $1");
+            let next = sqlx::query_scalar(
+                "SELECT min(CASE WHEN draining->>'resets' IS NULL THEN next ELSE 0 END)
+                    FROM evener_segments JOIN evener_processors ON name = processor WHERE processor = $1",
+            );
             let next = next.bind(&definition.name).fetch_one(pool).await.map_err(|error| unavailable(&error))?;
             if Position(number(next)) >= head {
                 return Ok(());
@@ -74,7 +78,8 @@ impl RunningProcessor {
     }
 
     /// Makes the processor handle events again, or skip some: see [`ResetRequest`]. Returns by how many positions it
-    /// moved. Its hooks run as on a node.
+    /// moves. The reset takes effect once running handlers have ended, which [`caught_up`](Self::caught_up) waits for
+    /// too. Its hooks run as on a node.
     ///
     /// # Errors
     /// If there is no such position, or the database cannot be used.
@@ -84,8 +89,23 @@ impl RunningProcessor {
             Place::Known(to) => to,
             Place::At(time) => ResetTo::At(self.store.position_at(definition.context, time).await?),
         };
-        let context = request.context.map(|context| context.to_string());
-        self.change(|name| Change::Reset(name, to, context)).await
+        let reset = |name, state: &State| {
+            let role = state.processors.get(&self.table.id).map(|processor| processor.role).unwrap_or_default();
+            match request.change(name, role, to)? {
+                Change::ResetAsNew(..) if !state.drains() => {
+                    let message = "a program of an earlier release runs the processor, and would deliver replays";
+                    Err(ApiError::new(&codes::OUTDATED, message).hint("upgrade all its programs first"))
+                }
+                change => Ok(change),
+            }
+        };
+        self.change_by(reset).await
+    }
+
+    /// Returns how many events its handlers in this program have emitted in a replay, and that were dropped.
+    #[must_use]
+    pub fn emits_dropped(&self) -> u64 {
+        self.table.emits_dropped.get()
     }
 
     /// Pauses the processor in all programs, or resumes it.
@@ -157,6 +177,14 @@ impl RunningProcessor {
 
     /// Makes a change of the processor with this name, which may refer to the head; returns how much it changed.
     async fn change(&self, change: impl FnOnce(String) -> Change) -> Result<u64, ApiError> {
+        self.change_by(|name, _| Ok(change(name))).await
+    }
+
+    /// Makes a change that depends on the state.
+    async fn change_by(
+        &self,
+        change: impl FnOnce(String, &State) -> Result<Change, ApiError>,
+    ) -> Result<u64, ApiError> {
         let mut transaction = self.table.begin().await.map_err(|error| unavailable(&error))?;
         // Read once no progress is recorded any more: otherwise the segments might be beyond it, and a reset to the
         // head would be a replay.
@@ -165,7 +193,7 @@ impl RunningProcessor {
         // The plain name means the version in place, which may be another one.
         let processor = transaction.state.processors.get(&self.table.id);
         let name = processor.map(|processor| transaction.state.address(processor)).ok_or_else(deleted)?;
-        let count = transaction.operate(change(name))?;
+        let count = transaction.operate(change(name, &transaction.state)?)?;
         transaction.set_head(BEYOND);
         transaction.commit().await.map_err(|error| unavailable(&error))?;
         Ok(count)

@@ -15,6 +15,7 @@ use evener_core::{
     time::Timestamp,
     version::{Role, split},
 };
+use prometheus_client::metrics::counter::Counter;
 use sqlx::{PgPool, Postgres, Transaction};
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -56,6 +57,8 @@ pub(super) struct Table {
     definition: Definition,
     /// The number of the processor in the state.
     pub id: ProcessorId,
+    /// The events that handlers of this program emitted in a replay and that were dropped.
+    pub emits_dropped: Counter,
     /// The latest state that this program has seen.
     known: watch::Sender<Known>,
 }
@@ -79,7 +82,8 @@ impl Table {
         let cluster = ClusterId(schema::store_id(&pool).await.map_err(failed)?);
         let known = Known { index: LogIndex(0), stamp: 0, state: Arc::default() };
         let id = versions::id_of(&definition.name);
-        let table = Self { pool, cluster, definition, id, known: watch::Sender::new(known) };
+        let table =
+            Self { pool, cluster, definition, id, emits_dropped: Counter::default(), known: watch::Sender::new(known) };
         let insert = sqlx::query("INSERT INTO evener_processors (name, family) VALUES ($1, $1) ON CONFLICT DO NOTHING");
         insert.bind(table.family()).execute(&table.pool).await.map_err(failed)?;
         let head = page::head(&table.pool, table.definition.context).await.map_err(failed)?;
@@ -128,6 +132,7 @@ impl Table {
         };
         let mut state = (*before).clone();
         state.recorded = state.recorded.max(now);
+        state.drains_early = state.sessions.values().all(|session| session.capabilities.contains_key(rows::DRAINS));
         Ok(Change { table: self, transaction, before, index: index.next(), state })
     }
 

@@ -3,19 +3,36 @@
 use evener_core::{
     criteria::Criteria,
     id::{Epoch, Generation, LogIndex, ProcessorId},
+    letter::{Loan, SequenceKey},
     processor::{Definition, Handler, OnError, Processor, Start},
+    replay::PendingResets,
     sequence::Sequencing,
     state::State,
     time::Timestamp,
     version::{Promotion, Role, split},
 };
+use serde::{Deserialize, Serialize};
 use sqlx::{Error, PgConnection};
 
 use super::rows;
 use crate::stores::postgres::connection::{column, number};
 
 /// The columns of a version.
-type Columns = (String, i64, i64, i64, bool, i64, bool, Option<String>, Option<String>, Option<String>);
+type Columns = (String, i64, i64, i64, bool, i64, bool, Option<String>, Option<String>, Option<String>, Option<String>);
+
+/// What waits for running handlers, as JSON.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct Draining {
+    resets: Option<PendingResets>,
+    recalled: Vec<(SequenceKey, Loan)>,
+}
+
+impl Draining {
+    fn of(state: &State, id: ProcessorId) -> Option<Self> {
+        let recalled = state.processors.get(&id)?.recalled.clone().into_iter().collect();
+        Some(Self { resets: state.resets.get(&id).cloned(), recalled }).filter(|draining| *draining != Self::default())
+    }
+}
 
 /// Returns the number of a processor in the state: that of its version.
 pub(super) fn id_of(name: &str) -> ProcessorId {
@@ -27,15 +44,20 @@ pub(super) fn id_of(name: &str) -> ProcessorId {
 pub(super) async fn read(connection: &mut PgConnection, own: &Definition, state: &mut State) -> Result<(), Error> {
     let rows = sqlx::query_as::<_, Columns>(
         "SELECT name, fingerprint, changed, skipped, paused, resets, replaces_rows, replay::text, role::text,
-            promotion::text FROM evener_processors WHERE family = $1 AND fingerprint IS NOT NULL",
+            promotion::text, draining::text FROM evener_processors WHERE family = $1 AND fingerprint IS NOT NULL",
     );
     for row in rows.bind(split(&own.name).0).fetch_all(&mut *connection).await? {
-        let (name, fingerprint, changed, skipped, paused, resets, replaces_rows, replay, role, promotion) = row;
+        let (name, fingerprint, changed, skipped, paused, resets, replaces_rows, replay, role, promotion, draining) =
+            row;
         let segments = rows::segments(connection, &name).await?;
         if segments.is_empty() {
             continue;
         }
         let (id, set_aside) = (id_of(&name), rows::set_aside(connection, &name).await?);
+        let Draining { resets: pending, mut recalled } = rows::parse(draining)?.unwrap_or_default();
+        // A program of an earlier release leaves them behind if it ends the borrower's session.
+        recalled.retain(|(_, loan)| state.sessions.contains_key(&loan.node));
+        state.resets.extend(pending.map(|pending| (id, pending)));
         let processor = Processor {
             id,
             definition: if name == own.name { own.clone() } else { other(&name, own) },
@@ -55,6 +77,7 @@ pub(super) async fn read(connection: &mut PgConnection, own: &Definition, state:
             unlisted: 0,
             segments,
             set_aside,
+            recalled: recalled.into_iter().collect(),
             skipped: number(skipped),
         };
         state.promotions.extend(rows::parse::<Promotion>(promotion)?.map(|promotion| (id, promotion)));
@@ -90,13 +113,16 @@ pub(super) async fn save(
     let Some(processor) = after.processors.get(&id) else { return Ok(false) };
     let known = before.processors.get(&id);
     let has_changed = rows::save(connection, known, processor).await?;
-    let promotion = after.promotions.get(&id);
-    if known.is_some_and(|known| is_same(known, processor)) && before.promotions.get(&id) == promotion {
+    let (promotion, draining) = (after.promotions.get(&id), Draining::of(after, id));
+    if known.is_some_and(|known| is_same(known, processor))
+        && before.promotions.get(&id) == promotion
+        && Draining::of(before, id) == draining
+    {
         return Ok(has_changed);
     }
     let saved = sqlx::query(
         "UPDATE evener_processors SET changed = $2, skipped = $3, paused = $4, resets = $5, replaces_rows = $6,
-            replay = $7::json, role = $8::json, promotion = $9::json WHERE name = $1",
+            replay = $7::json, role = $8::json, promotion = $9::json, draining = $10::json WHERE name = $1",
     );
     saved
         .bind(&processor.definition.name)
@@ -108,6 +134,7 @@ pub(super) async fn save(
         .bind(processor.replay.as_ref().map(rows::replay_json).transpose()?)
         .bind(rows::json(&processor.role)?)
         .bind(promotion.map(rows::json).transpose()?)
+        .bind(draining.as_ref().map(rows::json).transpose()?)
         .execute(connection)
         .await?;
     Ok(true)

@@ -56,6 +56,7 @@ async fn p5_no_new_event_is_taken_for_a_replay_while_a_version_is_promoted() {
         known: table.known(),
         messages,
         refused: Arc::default(),
+        emits_dropped: Default::default(),
         wanted: Default::default(),
         started: Instant::now(),
     };

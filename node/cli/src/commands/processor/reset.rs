@@ -1,0 +1,53 @@
+//! `evener processor reset`
+
+use clap::Args;
+use evener::{
+    codes,
+    engine::{Operation, What},
+    error::ApiError,
+    reset::{ResetAt, ResetRequest},
+};
+
+use crate::commands::args::{DestructiveArgs, name, outcome_line};
+
+/// The arguments of `reset`.
+#[derive(Debug, Args)]
+pub(crate) struct Reset {
+    /// Name of the processor
+    #[arg(value_parser = name())]
+    name: String,
+    /// New position: `beginning`, `head`, `replay-end`, a number, or a time such as 2026-01-31T08:00:00Z
+    #[arg(long, value_name = "POSITION")]
+    to: String,
+    /// Deliver the events as new instead of as replays, and store what handlers emit for them
+    #[arg(long)]
+    as_new: bool,
+    /// Reset only the tokens in your own database that are beyond the head, as after restoring a backup
+    #[arg(long)]
+    tokens_beyond_head: bool,
+    /// Any JSON, passed to the handlers of replayed events and to replay hooks
+    #[arg(long = "replay-context", value_name = "JSON")]
+    context: Option<String>,
+    #[command(flatten)]
+    resetting: DestructiveArgs,
+}
+
+impl Reset {
+    pub(super) fn run(self) -> Result<(), ApiError> {
+        let Self { name, to, as_new, tokens_beyond_head, context, resetting } = self;
+        let to = match (ResetAt::of_word(&to)?, tokens_beyond_head) {
+            (ResetAt::Head, true) => ResetAt::TokensBeyondHead,
+            (_, true) => return Err(ApiError::new(&codes::USAGE, "--tokens-beyond-head needs --to head")),
+            (to, false) => to,
+        };
+        let wrong = |error| ApiError::new(&codes::USAGE, format!("--replay-context is not JSON: {error}"));
+        let context = context.map(|json| serde_json::from_str(&json).map_err(wrong)).transpose()?;
+        let request = ResetRequest { to, context };
+        let request = if as_new { request.as_new() } else { request };
+        let action = format!("reset {name}{}", if as_new { " as new" } else { "" });
+        let more = format!("progress: evener processor show {name}\n");
+        let text =
+            |operation: &Operation| outcome_line(&action, operation) + if operation.dry_run { "" } else { &more };
+        resetting.change_with(&action, What::Reset(name, request), text)
+    }
+}
