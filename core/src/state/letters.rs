@@ -155,17 +155,7 @@ impl State {
                 share.stalled.take_if(|stall| stall.position == *position);
                 Ok(())
             }
-            LetterMove::Return { right, sequence } => {
-                if let Right::Loan { epoch, .. } = *right
-                    && processor.recalled.get(sequence) == Some(&Loan { node, epoch })
-                {
-                    processor.recalled.remove(sequence);
-                    return Ok(());
-                }
-                processor.held_letters(node, *right, sequence)?.loan = None;
-                self.lend(index, id, sequence);
-                Ok(())
-            }
+            LetterMove::Return { right, sequence } => self.returned(index, node, id, *right, sequence),
             LetterMove::List { right, sequence, from, to, found } => {
                 let part = processor.held_letters(node, *right, sequence)?.letters.to_list();
                 part.filter(|part| part.from == *from && from < to).ok_or(RefusalReason::Fenced)?;
@@ -173,6 +163,27 @@ impl State {
                 Ok(())
             }
         }
+    }
+
+    /// Ends a loan that its holder returns, and lends the sequence again unless the loan was recalled.
+    fn returned(
+        &mut self,
+        index: LogIndex,
+        node: NodeId,
+        id: ProcessorId,
+        right: Right,
+        sequence: &SequenceKey,
+    ) -> Result<(), RefusalReason> {
+        let processor = self.processors.get_mut(&id).ok_or(RefusalReason::Fenced)?;
+        if let Right::Loan { epoch, .. } = right
+            && processor.recalled.get(sequence) == Some(&Loan { node, epoch })
+        {
+            processor.recalled.remove(sequence);
+            return Ok(());
+        }
+        processor.held_letters(node, right, sequence)?.loan = None;
+        self.lend(index, id, sequence);
+        Ok(())
     }
 
     /// Applies a try that did not handle the first letter.
