@@ -178,11 +178,12 @@ async fn open_and_continue(cluster: &mut TestCluster, answers: &str, changed: &[
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn p1_a_data_directory_opens_from_its_checkpoint() {
+async fn p1_a_data_directory_replaces_its_checkpoint_at_the_first_start() {
     let mut cluster = with_directory();
     open_and_continue(&mut cluster, "n1.ndjson", &[]).await;
     let log = fs::read_to_string(cluster.log("n1")).unwrap();
-    assert!(!log.contains("a checkpoint cannot be read"), "{log}");
+    let starts = log.lines().filter(|line| line.contains("recovered the log"));
+    assert_eq!(starts.map(|line| line.contains(" checkpoint=")).collect::<Vec<_>>(), [false, true], "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -71,7 +71,7 @@ async fn emits_of_a_replay_are_counted_and_a_reset_as_new_stores_them_once_all_p
     let copy = async |Counted { key, nth }, emit: Emit| emit.append(format!("doubled-{key}"), [Doubled { key, nth }]);
     let store = database.store.clone().lease(LONG);
     let running = store.run(Processor::new("copying").on(copy).segments(1).start(Start::Head)).await.unwrap();
-    // An earlier release registers its programs without a level.
+    // An earlier release registers its programs with a `since` above 0.
     let earlier = "INSERT INTO evener_processors (name, family) VALUES ('copying@2', 'copying');
         INSERT INTO evener_programs (processor, program, since, expires) VALUES ('copying@2', 99, 1, 'infinity');
         UPDATE evener_processors SET stamp = 0";

@@ -8,7 +8,7 @@ use evener_core::{
     balance::plan,
     command::{Advance, Assign, Command, Emission, Emit, HandOver, Handled, Outcome, Progress, RefusalReason, Stale},
     coordinator::{Hook, Input},
-    id::{Epoch, FeatureLevel, LogIndex, NodeId, Position, SegmentId, SessionId},
+    id::{Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
     processor::Definition,
     replay::Committed,
 };
@@ -51,15 +51,17 @@ pub(super) async fn join(table: &Table, lease: Duration) -> Result<(NodeId, Inst
     let program = change.state.issued.node.next();
     (change.state.issued.node, change.state.issued.session) = (program, SessionId(program.0));
     let registered = sqlx::query(
-        "INSERT INTO evener_programs (processor, program, since, expires, criteria, level)
-            VALUES ($1, $2, $3, clock_timestamp() + $4 * interval '1 millisecond', $5::json, $6)",
+        "INSERT INTO evener_programs (processor, program, since, expires, criteria)
+            VALUES ($1, $2, $3, clock_timestamp() + $4 * interval '1 millisecond', $5::json)",
     );
     let Definition { name, criteria, .. } = table.definition();
-    let registered = registered.bind(name).bind(column(program.0)).bind(column(change.index.0));
+    // See `rows::DRAINS`.
+    let since = LogIndex(0);
+    let registered = registered.bind(name).bind(column(program.0)).bind(column(since.0));
     let registered = registered.bind(column(lease.as_millis() as u64));
-    let registered = registered.bind(rows::json(criteria)?).bind(i64::from(FeatureLevel::DRAINS.0));
+    let registered = registered.bind(rows::json(criteria)?);
     registered.execute(&mut *change.transaction).await?;
-    change.state.sessions.insert(program, rows::session(&table.definition().name, program.0, change.index, true));
+    change.state.sessions.insert(program, rows::session(&table.definition().name, program.0, since, true));
     balance(change).await?;
     Ok((program, sent))
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use evener_core::{
     claim::{Bar, Claim, Motion},
     criteria::Criteria,
-    id::{ComponentId, Epoch, FeatureLevel, LogIndex, NodeId, Position, SegmentId, SessionId},
+    id::{ComponentId, Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
     letter::{Attempt, Letter, Letters, Loan, SequenceKey, SetAside, WaitsFor},
     processor::{Definition, Processor, Reshape, Share, Stall},
     replay::{Committed, Replay, ReplayPhase},
@@ -24,7 +24,10 @@ use crate::stores::postgres::connection::number;
 /// The version that every processor has.
 pub(super) const VERSION: u32 = 1;
 
-/// The capability of a program that supports [`FeatureLevel::DRAINS`]. No processor has a name with a slash.
+/// The capability of a program that knows pending resets and recalled loans. No processor has a name with a slash.
+///
+/// Such a program registers with `since` 0, which earlier releases never write. A new column would need privileges that
+/// existing roles lack.
 pub(super) const DRAINS: &str = "evener/drains";
 
 /// The columns of a segment.
@@ -159,10 +162,10 @@ pub(super) async fn sessions(
     family: &str,
 ) -> Result<BTreeMap<NodeId, Session>, sqlx::Error> {
     let rows = sqlx::query_as::<_, (String, i64, i64, bool)>(
-        "SELECT processor, program, since, coalesce(level >= $2, FALSE) FROM evener_programs
+        "SELECT processor, program, since, since = 0 FROM evener_programs
             WHERE processor IN (SELECT name FROM evener_processors WHERE family = $1)",
     );
-    let rows = rows.bind(family).bind(i64::from(FeatureLevel::DRAINS.0)).fetch_all(connection).await?;
+    let rows = rows.bind(family).fetch_all(connection).await?;
     let session = |(processor, program, since, drains): (String, i64, i64, bool)| {
         let (program, since) = (number(program), LogIndex(number(since)));
         (NodeId(program), session(&processor, program, since, drains))

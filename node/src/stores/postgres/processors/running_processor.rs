@@ -66,8 +66,8 @@ impl RunningProcessor {
         let head = page::head(pool, definition.context).await.map_err(|error| unavailable(&error))?;
         loop {
             let next = sqlx::query_scalar(
-                "SELECT min(CASE WHEN draining->>'resets' IS NULL THEN next ELSE 0 END)
-                    FROM evener_segments JOIN evener_processors ON name = processor WHERE processor = $1",
+                "SELECT min(CASE WHEN replay->>'resets' IS NULL THEN next ELSE 0 END) FROM evener_segments
+                    LEFT JOIN evener_processors ON name = processor || '/draining' WHERE processor = $1",
             );
             let next = next.bind(&definition.name).fetch_one(pool).await.map_err(|error| unavailable(&error))?;
             if Position(number(next)) >= head {

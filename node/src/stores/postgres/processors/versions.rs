@@ -20,7 +20,8 @@ use crate::stores::postgres::connection::{column, number};
 /// The columns of a version.
 type Columns = (String, i64, i64, i64, bool, i64, bool, Option<String>, Option<String>, Option<String>, Option<String>);
 
-/// What waits for running handlers, as JSON.
+/// What waits for running handlers, as JSON. While anything does, it is the `replay` of a row `NAME/draining`, which
+/// earlier releases ignore. A new column would need privileges that existing roles lack.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 struct Draining {
     resets: Option<PendingResets>,
@@ -44,7 +45,8 @@ pub(super) fn id_of(name: &str) -> ProcessorId {
 pub(super) async fn read(connection: &mut PgConnection, own: &Definition, state: &mut State) -> Result<(), Error> {
     let rows = sqlx::query_as::<_, Columns>(
         "SELECT name, fingerprint, changed, skipped, paused, resets, replaces_rows, replay::text, role::text,
-            promotion::text, draining::text FROM evener_processors WHERE family = $1 AND fingerprint IS NOT NULL",
+            promotion::text, (SELECT replay::text FROM evener_processors WHERE name = own.name || '/draining')
+            FROM evener_processors AS own WHERE family = $1 AND fingerprint IS NOT NULL",
     );
     for row in rows.bind(split(&own.name).0).fetch_all(&mut *connection).await? {
         let (name, fingerprint, changed, skipped, paused, resets, replaces_rows, replay, role, promotion, draining) =
@@ -120,9 +122,18 @@ pub(super) async fn save(
     {
         return Ok(has_changed);
     }
+    // A deleted processor of this name may have left the row behind.
+    if known.is_none() || Draining::of(before, id) != draining {
+        let name = format!("{}/draining", processor.definition.name);
+        sqlx::query("DELETE FROM evener_processors WHERE name = $1").bind(&name).execute(&mut *connection).await?;
+        if let Some(draining) = &draining {
+            let insert = sqlx::query("INSERT INTO evener_processors (name, family, replay) VALUES ($1, $1, $2::json)");
+            insert.bind(&name).bind(rows::json(draining)?).execute(&mut *connection).await?;
+        }
+    }
     let saved = sqlx::query(
         "UPDATE evener_processors SET changed = $2, skipped = $3, paused = $4, resets = $5, replaces_rows = $6,
-            replay = $7::json, role = $8::json, promotion = $9::json, draining = $10::json WHERE name = $1",
+            replay = $7::json, role = $8::json, promotion = $9::json WHERE name = $1",
     );
     saved
         .bind(&processor.definition.name)
@@ -134,7 +145,6 @@ pub(super) async fn save(
         .bind(processor.replay.as_ref().map(rows::replay_json).transpose()?)
         .bind(rows::json(&processor.role)?)
         .bind(promotion.map(rows::json).transpose()?)
-        .bind(draining.as_ref().map(rows::json).transpose()?)
         .execute(connection)
         .await?;
     Ok(true)
