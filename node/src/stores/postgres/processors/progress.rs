@@ -10,7 +10,7 @@ use evener_core::{
     coordinator::{Hook, Input},
     id::{Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
     processor::Definition,
-    replay::HookDone,
+    replay::Committed,
 };
 use sqlx::{Error, PgConnection};
 use tokio::{
@@ -39,8 +39,8 @@ pub(super) enum Request {
     Send { as_of: LogIndex, progress: Progress, emissions: Vec<Emission> },
     /// Pass a claim on.
     HandOver { segment: SegmentId, epoch: Epoch, next: Position, to: Option<NodeId> },
-    /// Record that a hook of a replay has run.
-    HookDone(Hook),
+    /// Record that a hook of a replay has run, with the result if it is a survey.
+    HookDone(Hook, Committed),
     /// End the session: others take the segments over at once.
     Leave(oneshot::Sender<()>),
 }
@@ -56,11 +56,13 @@ pub(super) async fn join(table: &Table, lease: Duration) -> Result<(NodeId, Inst
             VALUES ($1, $2, $3, clock_timestamp() + $4 * interval '1 millisecond', $5::json)",
     );
     let Definition { name, criteria, .. } = table.definition();
-    let registered = registered.bind(name).bind(column(program.0)).bind(column(change.index.0));
+    // See `rows::DRAINS`.
+    let since = LogIndex(0);
+    let registered = registered.bind(name).bind(column(program.0)).bind(column(since.0));
     let registered = registered.bind(column(lease.as_millis() as u64));
     let registered = registered.bind(rows::json(criteria)?);
     registered.execute(&mut *change.transaction).await?;
-    change.state.sessions.insert(program, rows::session(&table.definition().name, program.0, change.index));
+    change.state.sessions.insert(program, rows::session(&table.definition().name, program.0, since, true));
     balance(change).await?;
     Ok((program, sent))
 }
@@ -77,6 +79,7 @@ async fn balance(mut change: Change<'_>) -> Result<(), Error> {
         let program = program.cast_unsigned();
         change.apply(Command::Expire(NodeId(program), SessionId(program)));
     }
+    change.state.continue_resets(change.index);
     let moves = plan(&change.state.balance_view(change.state.recorded));
     if !moves.is_empty() {
         let generation = change.state.generation;
@@ -137,7 +140,7 @@ impl Sender {
                     Some(Request::HandOver { segment, epoch, next, to }) => {
                         self.hand_over(segment, epoch, next, to).await;
                     }
-                    Some(Request::HookDone(hook)) => self.hook_done(hook).await,
+                    Some(Request::HookDone(hook, committed)) => self.hook_done(hook, &committed).await,
                     Some(Request::Leave(left)) => {
                         self.leave().await;
                         let _ = left.send(());
@@ -263,11 +266,11 @@ impl Sender {
         let _ = self.messages.send(Message::Coordinator(Input::HandOverAnswered(segment, answer)));
     }
 
-    async fn hook_done(&mut self, hook: Hook) {
-        let (node, session, processor) = (self.me, self.session(), self.table.id);
-        let done = HookDone { node, session, processor, generation: hook.generation, phase: hook.phase };
-        while let Err(error) = self.change(Command::HookDone(done)).await {
-            self.failed(&error).await;
+    async fn hook_done(&mut self, hook: Hook, committed: &Committed) {
+        for report in hook.reports(self.me, self.session(), self.table.id, committed) {
+            while let Err(error) = self.change(report.clone()).await {
+                self.failed(&error).await;
+            }
         }
         self.send_state();
         let _ = self.messages.send(Message::Coordinator(Input::HookRan(hook, Ok(()))));
