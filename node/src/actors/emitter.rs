@@ -101,6 +101,7 @@ impl HandlingNode {
     fn emit(&self, event: &LogEvent, replaying: bool, verdict: Verdict, emitted: &mut Emitted) -> Verdict {
         let Verdict::Emitted { events } = verdict else { return verdict };
         if replaying && !self.runner.emits_in_replay() {
+            self.metrics.dropped_emits(events.len());
             return Verdict::Handled;
         }
         let (limits, level) = self.services.look(|state, _| (state.limits, state.level));

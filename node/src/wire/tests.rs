@@ -84,6 +84,7 @@ fn samples() -> Vec<Request> {
         What::Move(name(), SegmentId(3), "node-2".into()),
         What::SkipEvent(name(), SegmentId(3), Position(7)),
         What::Reset(name(), ResetRequest::to(ResetAt::Beginning)),
+        What::Reset(name(), ResetRequest::to(ResetAt::Beginning).as_new()),
         What::Reset(name(), ResetRequest::to(ResetAt::ReplayEnd)),
         What::Reset(name(), ResetRequest::to(ResetAt::TokensBeyondHead)),
         What::Reset(name(), ResetRequest::to(ResetAt::Position(7)).with_context(serde_json::json!({"why": [1]}))),

@@ -2,6 +2,7 @@
 
 mod changes;
 mod connections;
+mod resets;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -80,6 +80,7 @@ impl Sessions {
             known: self.table.known(),
             messages,
             refused,
+            emits_dropped: self.table.emits_dropped.clone(),
             started: Instant::now(),
             wanted: Mutex::default(),
         };
