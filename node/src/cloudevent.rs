@@ -11,19 +11,22 @@
 //! | `data`, `data_base64` | the payload: the JSON text byte for byte, or bytes |
 //!
 //! Events that are read also have their place in the log: `position`, `recorded`, `stream` and `revision`. When events
-//! are appended, these attributes are ignored, so that exported events can be imported again. The exception is
-//! `stream`: it is used if there is no `subject`, and rejected if it differs from it. An attribute that is `null`
-//! counts as absent. Line ends between JSON tokens become spaces, so that an event is always one line.
+//! are appended, a complete place is ignored, so that exported events can be imported again; a producer's own
+//! attribute with such a name is refused. `stream` is used if there is no `subject`, and rejected if it differs from
+//! it. An attribute that is `null` counts as absent. Line ends between JSON tokens become spaces, so that an event is
+//! always one line.
 
 mod identified;
+mod mistakes;
 mod read;
 mod rules;
+mod strict;
 mod strings;
 mod tags;
 #[cfg(test)]
 mod tests;
 
-use std::borrow::Cow;
+use std::{borrow::Cow, convert::identity};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
@@ -39,12 +42,16 @@ use uuid::{Builder, Uuid};
 use self::read::{Identity, read, text};
 pub(crate) use self::{
     identified::Identified,
+    mistakes::misplaced,
     read::{extension, given},
+    rules::check_emitted,
     tags::unique_tags,
 };
 pub use self::{
+    mistakes::{likely_mistake, likely_mistakes},
     read::misspelt,
     rules::check,
+    strict::to_strict_json,
     tags::{join_tags, split_tags},
 };
 use crate::{codes, error::ApiError, event::Stored};
@@ -97,7 +104,8 @@ impl Error {
 /// # Errors
 /// Names the attribute that is missing or wrong.
 pub fn from_json(json: &str) -> Result<Event, Error> {
-    let (event, _) = read(json, Identity::Needed)?;
+    let (event, place) = read(json, Identity::Needed)?;
+    place.check()?;
     check(&event)?;
     Ok(event)
 }
@@ -108,7 +116,9 @@ pub fn from_json(json: &str) -> Result<Event, Error> {
 /// # Errors
 /// Names the attribute that is missing or wrong.
 pub fn emitted_from_json(json: &str) -> Result<Event, Error> {
-    read(json, Identity::Optional).map(|(event, _)| event)
+    let (event, place) = read(json, Identity::Optional)?;
+    place.check()?;
+    Ok(event)
 }
 
 /// Parses an event with its place in the log, as returned by a read.
@@ -118,7 +128,7 @@ pub fn emitted_from_json(json: &str) -> Result<Event, Error> {
 pub fn stored_from_json(json: &str) -> Result<Stored, Error> {
     let (event, place) = read(json, Identity::Needed)?;
     let number = |name: &str, raw: &RawValue| -> Result<u64, Error> {
-        serde_json::from_str(raw.get()).map_err(|_| Error::wrong(name, "must be a non-negative integer"))
+        read::number(raw).ok_or_else(|| Error::wrong(name, "must be a non-negative integer"))
     };
     let position = place.position.ok_or(Error::Missing("position")).and_then(|raw| number("position", raw))?;
     let revision = place.revision.map(|raw| number("revision", raw)).transpose()?;
@@ -133,7 +143,7 @@ pub fn stored_from_json(json: &str) -> Result<Stored, Error> {
 #[must_use]
 pub fn to_json(event: &Event) -> String {
     let mut out = String::with_capacity(event.size() + 256);
-    write(&mut out, event, None);
+    write(&mut out, event, None, identity);
     out
 }
 
@@ -141,7 +151,7 @@ pub fn to_json(event: &Event) -> String {
 #[must_use]
 pub fn stored_to_json(stored: &Stored) -> String {
     let mut out = String::with_capacity(stored.event.size() + 384);
-    write(&mut out, &stored.event, Some(stored));
+    write(&mut out, &stored.event, Some(stored), identity);
     out
 }
 
@@ -257,7 +267,8 @@ fn quoted(text: &str) -> String {
     serde_json::to_string(text).expect("a string is JSON")
 }
 
-fn write(out: &mut String, event: &Event, place: Option<&Stored>) {
+/// Writes an event. `number` makes the JSON of a position or a revision from its digits.
+fn write(out: &mut String, event: &Event, place: Option<&Stored>, number: fn(String) -> String) {
     let mut attribute = |name: &str, json: &str| {
         out.push(if out.is_empty() { '{' } else { ',' });
         out.push('"');
@@ -289,13 +300,13 @@ fn write(out: &mut String, event: &Event, place: Option<&Stored>) {
         attribute(name, &one_line(json));
     }
     if let Some(stored) = place {
-        attribute("position", &stored.position.to_string());
+        attribute("position", &number(stored.position.to_string()));
         attribute("recorded", &quoted(&rfc3339(stored.recorded)));
         if let Some(stream) = &event.stream {
             attribute("stream", &quoted(stream));
         }
         if let Some(revision) = stored.revision {
-            attribute("revision", &revision.to_string());
+            attribute("revision", &number(revision.to_string()));
         }
     }
     match event.data_kind {

@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use super::{ATTRIBUTES_MAX, Error, derived_id, one_line, quoted, split_tags, strings::EMPTY};
 
 /// The attributes that [`read`] takes for something else than an extension.
-const NAMES: [&str; 16] = [
+pub(super) const NAMES: [&str; 16] = [
     "specversion",
     "id",
     "source",
@@ -52,17 +52,30 @@ pub(super) struct Place<'a> {
 impl Place<'_> {
     /// Checks that the attributes are those of an event that was read from a log. Otherwise they are a producer's own,
     /// and would be lost.
-    fn check(&self) -> Result<(), Error> {
-        let given = |raw: &&RawValue| raw.get() != "null";
-        for (name, raw) in [("position", self.position), ("revision", self.revision)] {
-            if let Some(raw) = raw.filter(given)
-                && (raw.get().parse::<u64>().is_err() || self.recorded.is_none())
-            {
+    pub(super) fn check(&self) -> Result<(), Error> {
+        let all = [("position", self.position), ("revision", self.revision), ("recorded", self.recorded)];
+        let [position, revision, recorded] =
+            all.map(|(name, raw)| Some((name, raw.filter(|raw| raw.get() != "null")?)));
+        let is_complete = position.is_some() && recorded.is_some();
+        for (name, raw) in [position, revision, recorded].into_iter().flatten() {
+            let is_valid = if name == "recorded" { is_log_time(raw) } else { number(raw).is_some() };
+            if !is_complete || !is_valid {
                 return Err(Error::wrong(name, "is assigned by the log: give this attribute another name"));
             }
         }
         Ok(())
     }
+}
+
+/// Parses a position or a revision. A webhook delivers one beyond 32 bits as a string, and so does binary mode any.
+pub(super) fn number(raw: &RawValue) -> Option<u64> {
+    raw.get().trim_matches('"').parse().ok()
+}
+
+/// Returns whether a time is written exactly as a log writes it.
+fn is_log_time(raw: &RawValue) -> bool {
+    let text = raw.get().trim_matches('"');
+    text.len() == "2026-01-01T00:00:00.000Z".len() && text.ends_with('Z') && evener_core::rfc3339::check(text).is_ok()
 }
 
 /// Whether an event must have an `id` and a `source`.
@@ -104,7 +117,6 @@ pub(super) fn read(json: &str, identity: Identity) -> Result<(Event, Place<'_>),
             _ => event.extensions.extend(extension(name, raw)?),
         }
     }
-    place.check()?;
     if identity == Identity::Optional {
         (source, id) = (source.or_else(|| Some(String::new())), id.or_else(|| Some(String::new())));
     }
@@ -226,6 +238,7 @@ pub(crate) fn extension(name: &str, raw: &RawValue) -> Result<Option<(String, St
     }
     let value = match raw.get() {
         "null" => return Ok(None),
+        empty @ "\"\"" => empty.to_owned(),
         json if json.starts_with('"') => quoted(&text(name, raw)?.expect("it starts with a quote")),
         json => one_line(json).into_owned(),
     };

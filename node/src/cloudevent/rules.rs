@@ -1,11 +1,14 @@
 //! The rules that an event must satisfy before it is stored, whatever its source.
 
+use std::{collections::BTreeSet, sync::Once};
+
 use evener_core::{
     event::{DataKind, EventContent},
+    id::ContextId,
     rfc3339,
 };
 
-use super::{DATA_DEPTH_MAX, Error, strings};
+use super::{DATA_DEPTH_MAX, Error, misplaced, read::NAMES, strings};
 
 /// Checks an event before it is stored. Stored events are not checked when they are read, since they may have been
 /// stored under other rules.
@@ -22,7 +25,33 @@ pub fn check(event: &impl EventContent) -> Result<(), Error> {
     if let (DataKind::Json, data) = event.data() {
         shallow("data", data)?;
     }
-    event.extensions().try_for_each(|(name, json)| shallow(name, json.as_bytes()))
+    // Readers keep only one of two attributes with the same name.
+    let mut names = BTreeSet::new();
+    event.extensions().try_for_each(|(name, json)| {
+        if NAMES.contains(&name) {
+            return Err(Error::wrong(name, "is reserved and cannot be an extension"));
+        }
+        if !names.insert(name) {
+            return Err(Error::Twice(name.to_owned()));
+        }
+        shallow(name, json.as_bytes())
+    })
+}
+
+/// Checks an event that a processor of this context emits. A handler gets no answer, so a likely mistake is logged,
+/// once per process.
+pub(crate) fn check_emitted(event: &impl EventContent, context: ContextId) -> Result<(), Error> {
+    static WARNED: Once = Once::new();
+    if context == ContextId::SYSTEM && event.kind().starts_with("evener.") {
+        return Err(Error::wrong("type", "begins with `evener.`, which only Evener uses in `system`: choose another"));
+    }
+    if let Some((attribute, _)) = event.extensions().find(|(name, json)| misplaced(name, json).is_some()) {
+        let source = event.source();
+        WARNED.call_once(|| {
+            tracing::warn!(attribute, source, "an attribute of an emitted event has no effect; stored as an extension");
+        });
+    }
+    check(event)
 }
 
 /// Checks that the JSON is not nested too deeply for common parsers.

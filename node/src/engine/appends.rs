@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use evener_core::{
     append::{Appended, Request},
     event::EventContent,
+    id::ContextId,
 };
 use futures::future::join_all;
 use tokio::time::Instant;
@@ -15,6 +16,7 @@ use uuid::Uuid;
 use super::local::Engine;
 use crate::{
     cloudevent::{self, Identified},
+    codes,
     error::ApiError,
 };
 
@@ -32,6 +34,16 @@ impl Engine {
             self.append_identified(&request).await
         });
         identified.await
+    }
+
+    /// Appends events that Evener itself reports, which have their ids.
+    pub(super) async fn append_own(&self, request: &Request) -> Answer {
+        self.answer(Instant::now(), request, self.cluster().append(request).await)
+    }
+
+    /// Returns whether an append needs none of the checks that [`Self::start_append`] leaves out.
+    pub(crate) fn can_start_append(&self, request: &Request) -> bool {
+        request.context != ContextId::SYSTEM && !self.may_have_former_source(request)
     }
 
     /// Answers appends that have arrived together, and whose events have their ids.
@@ -60,6 +72,10 @@ impl Engine {
     }
 
     async fn append_identified(&self, request: &Request<impl EventContent + Clone>) -> Answer {
+        if request.context == ContextId::SYSTEM {
+            self.metrics().refused.inc();
+            return Err(ApiError::new(&codes::SYSTEM_CONTEXT, "only Evener appends to the context `system`"));
+        }
         cloudevent::check_has_events(request)?;
         let begun = Instant::now();
         if self.may_have_former_source(request) {

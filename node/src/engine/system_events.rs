@@ -68,7 +68,7 @@ async fn append_after(engine: &Engine, reported: &mut LogIndex) -> bool {
         let events = vec![event];
         let request = cloudevent::request_id(&events);
         let request = append::Request { context: ContextId::SYSTEM, request, events, ..append::Request::default() };
-        match engine.append(&request).await {
+        match engine.append_own(&request).await {
             Ok(_) => {}
             Err(error) if error.may_repeat() => {
                 tracing::debug!(%error, "failed to append an event to the system context; retrying");

@@ -3,6 +3,7 @@
 use evener_core::{
     append::{Condition, Expect, Expected, Request},
     context,
+    event::Event,
     id::{ContextId, Revision},
     tracking::Tracking,
 };
@@ -10,7 +11,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
-use super::binding::ONE;
+use super::{
+    binding::ONE,
+    query::{self, Query},
+};
 use crate::{cloudevent, codes, error::ApiError};
 
 /// Maximum number of appends in a batch.
@@ -57,8 +61,20 @@ pub fn lines(body: &[u8]) -> impl Iterator<Item = &[u8]> {
     super::without_bom(body).split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty())
 }
 
+/// Returns the context that the query of an append names.
+pub(crate) fn context_of(query: &str) -> Result<Option<ContextId>, ApiError> {
+    let mut query = Query::parse(query)?;
+    let context = query.text("context")?.as_deref().map(context::of);
+    query.finish().map(|()| context)
+}
+
 /// Parses an append.
 pub fn parse(body: &[u8]) -> Result<Request, ApiError> {
+    parse_in(None, body)
+}
+
+/// Parses an append whose query may name a context.
+pub(crate) fn parse_in(of_query: Option<ContextId>, body: &[u8]) -> Result<Request, ApiError> {
     let wrong = |error| {
         let error = ApiError::new(&codes::BAD_BODY, format!("failed to read the append: {error}"));
         error.hint(format!(
@@ -72,7 +88,15 @@ pub fn parse(body: &[u8]) -> Result<Request, ApiError> {
         let wrong = |error| ApiError::new(&codes::BAD_EVENT, format!("event {n} of the append: {error}"));
         events.push(cloudevent::from_json(event.get()).map_err(wrong)?);
     }
-    let context = body.context.as_deref().map_or(ContextId::DEFAULT, context::of);
+    let context = match (of_query, body.context.as_deref().map(context::of)) {
+        (Some(one), Some(other)) if one != other => {
+            return Err(query::bad("context", "differs from `context` in the body: omit one of them"));
+        }
+        (Some(context), _) | (_, Some(context)) => context,
+        // Evener's clients send a request id. They name `default` by omission, also for events that they copy.
+        (None, None) if body.request_id.is_some() => ContextId::DEFAULT,
+        (None, None) => refuse_misplaced(&events).map(|()| ContextId::DEFAULT)?,
+    };
     let request = body.request_id.unwrap_or_else(|| cloudevent::request_id(&events));
     let expect = body.expect.into_iter().map(|expect| Expect { stream: expect.stream, at: expect.revision.into() });
     Ok(Request {
@@ -83,6 +107,21 @@ pub fn parse(body: &[u8]) -> Result<Request, ApiError> {
         events,
         tracking: body.tracking,
     })
+}
+
+/// Refuses an attribute that looks like a field of the append: the event would be stored for good in another context,
+/// or without its condition.
+fn refuse_misplaced(events: &[Event]) -> Result<(), ApiError> {
+    for (n, event) in events.iter().enumerate() {
+        for (name, json) in event.extensions.iter().filter(|(_, json)| json != "\"default\"") {
+            if let Some(why) = cloudevent::misplaced(name, json) {
+                let message = format!("event {n} of the append has the attribute `{name}`, but {why}");
+                return Err(ApiError::new(&codes::BAD_EVENT, message)
+                    .hint("to store it as an extension, name the context of the append, such as ?context=default"));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Encodes an append as one line.

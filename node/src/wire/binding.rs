@@ -12,11 +12,12 @@
 //! then percent-decoded once. In binary mode the data is a JSON value if the content type is JSON (or if there is none
 //! and the body is valid JSON), a string if it is `text/…` in UTF-8, and bytes otherwise.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use axum::http::{HeaderMap, header::CONTENT_TYPE};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use percent_encoding::percent_decode;
+use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use super::without_bom;
@@ -39,8 +40,8 @@ const PREFIX: &str = "ce-";
 pub fn append(headers: &HeaderMap, body: Vec<u8>) -> Result<Vec<u8>, ApiError> {
     let content_type = content_type(headers);
     match content_type.as_deref().map(essence).as_deref() {
-        Some(ONE) => Ok(wrapped(b"[", one_value(&body)?, b"]")),
-        Some(SEVERAL) => Ok(wrapped(b"", one_value(&body)?, b"")),
+        Some(ONE) => with_all_attributes(headers, wrapped(b"[", one_value(&body)?, b"]")),
+        Some(SEVERAL) => with_all_attributes(headers, wrapped(b"", one_value(&body)?, b"")),
         Some(other) if other.starts_with(EVENTS) => {
             let message = format!("the content type is {other}, but CloudEvents are supported only in JSON");
             Err(ApiError::new(&codes::MEDIA_TYPE, message))
@@ -50,6 +51,26 @@ pub fn append(headers: &HeaderMap, body: Vec<u8>) -> Result<Vec<u8>, ApiError> {
             Ok(wrapped(b"[", event.as_bytes(), b"]"))
         }
         _ => Ok(body),
+    }
+}
+
+/// Checks that the events of an append have each attribute that a header names. In structured mode, headers may only
+/// repeat attributes: any other would be lost.
+fn with_all_attributes(headers: &HeaderMap, append: Vec<u8>) -> Result<Vec<u8>, ApiError> {
+    let mut names = headers.keys().filter_map(|header| header.as_str().strip_prefix(PREFIX)).peekable();
+    if names.peek().is_none() {
+        return Ok(append);
+    }
+    // The parser of appends reports what is malformed.
+    let fields: BTreeMap<String, Vec<BTreeMap<String, IgnoredAny>>> =
+        serde_json::from_slice(&append).unwrap_or_default();
+    match names.find(|name| fields.values().flatten().any(|event| !event.contains_key(*name))) {
+        Some(name) => {
+            let message =
+                format!("the header {PREFIX}{name} would be ignored: with this content type, put it in the body");
+            Err(ApiError::new(&codes::BAD_EVENT, message))
+        }
+        None => Ok(append),
     }
 }
 

@@ -264,7 +264,7 @@ impl Import {
     }
 
     async fn take(&mut self, number: u64, event: Event) -> Result<(), ApiError> {
-        self.warn_of_misspelt(number, &event);
+        self.warn_of_mistakes(number, &event);
         let bytes = event.size();
         if !self.pending.is_empty() && self.pending_bytes + bytes > APPEND_BYTES {
             self.send().await?;
@@ -277,19 +277,15 @@ impl Import {
         Ok(())
     }
 
-    /// Warns once of each extension attribute whose name is almost that of another attribute.
-    fn warn_of_misspelt(&mut self, number: u64, event: &Event) {
-        for (name, _) in &event.extensions {
+    /// Warns once of each extension attribute that suggests a mistake.
+    fn warn_of_mistakes(&mut self, number: u64, event: &Event) {
+        for (name, json) in &event.extensions {
             if self.extensions.contains(name) {
                 continue;
             }
-            if let Some(meant) = cloudevent::misspelt(name) {
+            if let Some(warning) = cloudevent::likely_mistake(name, json) {
                 let file = &self.name;
-                self.wait_reporter.bar.suspend(|| {
-                    eprintln!(
-                        "line {number} of {file}: {name:?} is stored as an extension attribute; did you mean {meant:?}?"
-                    );
-                });
+                self.wait_reporter.bar.suspend(|| eprintln!("line {number} of {file}: {warning}"));
             }
             if self.extensions.len() < EXTENSIONS_MAX {
                 self.extensions.insert(name.clone());

@@ -1,0 +1,133 @@
+//! An event is stored where its producer meant it to be and with all its attributes, or the producer is told.
+
+use evener::{Node, RawEvent, cloudevent};
+use evener_tests::test_cluster::TestCluster;
+use serde_json::{Value, json};
+
+use super::webhook_receiver::node_with;
+
+const OWN: (&str, &str) = ("content-type", "application/json");
+const LINES: (&str, &str) = ("content-type", "application/x-ndjson");
+const ONE: (&str, &str) = ("content-type", cloudevent::MEDIA_TYPE);
+const BINARY: [(&str, &str); 4] = [OWN, ("ce-id", "1"), ("ce-source", "/s"), ("ce-type", "t")];
+
+/// Returns a new event with these attributes.
+fn event(mut more: Value) -> Value {
+    (more["id"], more["source"], more["type"]) = (json!(uuid::Uuid::new_v4()), json!("/s"), json!("t"));
+    more
+}
+
+async fn post(cluster: &TestCluster, path: &str, headers: &[(&str, &str)], body: Value) -> Value {
+    let request = reqwest::Client::new().post(cluster.url("n1") + path).body(body.to_string());
+    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+    serde_json::from_str(&request.send().await.unwrap().text().await.unwrap()).unwrap()
+}
+
+/// Posts an event in each mode, and returns the answers.
+async fn post_in_every_mode(cluster: &TestCluster, context: &str) -> [Value; 5] {
+    let (path, new) = (format!("/events?context={context}"), || event(json!({})));
+    [
+        post(cluster, &path, &[OWN], json!({"events": [new()]})).await,
+        post(cluster, &path, &[ONE], new()).await,
+        post(cluster, &path, &[("content-type", cloudevent::BATCH_MEDIA_TYPE)], json!([new()])).await,
+        post(cluster, &path, &BINARY, json!(1)).await,
+        post(cluster, &path.replace('?', "/batch?"), &[LINES], json!({"events": [new()]})).await,
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_query_names_the_context_in_every_mode() {
+    let cluster = node_with("").await;
+    cluster.run_ok(&["context", "create", "orders"]).await;
+    let answers = post_in_every_mode(&cluster, "orders").await;
+    assert_eq!(cluster.run_ok(&["export", "--context", "orders"]).await.lines().count(), 5, "{answers:?}");
+    let body = json!({"context": "default", "events": [event(json!({}))]});
+    assert_eq!(post(&cluster, "/events?context=orders", &[OWN], body).await["code"], "EV0101");
+    assert_eq!(cluster.run_ok(&["export"]).await, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_likely_mistake_is_refused_or_reported() {
+    let cluster = node_with("").await;
+    for mistake in [json!({"context": "orders"}), json!({"expect": [{"stream": "a", "revision": 1}]})] {
+        assert_eq!(post(&cluster, "/events", &[ONE], event(mistake.clone())).await["code"], "EV0105");
+        let answer = post(&cluster, "/events?context=default", &[ONE], event(mistake)).await;
+        assert!(answer["first"].is_u64() && answer["warnings"][0].is_string(), "{answer}");
+    }
+    let binary = [&BINARY[..], &[("ce-context", "orders")]].concat();
+    assert_eq!(post(&cluster, "/events", &binary, json!(1)).await["code"], "EV0105");
+    let answer = post(&cluster, "/events", &[ONE], event(json!({"subjct": "a", "tenant": "b"}))).await;
+    assert_eq!(answer["warnings"], json!([r#""subjct" is stored as an extension attribute; did you mean "subject"?"#]));
+
+    let file = cluster.folder().join("export").display().to_string();
+    cluster.run_ok(&["export", "--file", &file]).await;
+    let import = cluster.run(&["import", &file]).await;
+    assert!(
+        import.status.success() && String::from_utf8_lossy(&import.stderr).contains("--context NAME"),
+        "{import:?}"
+    );
+
+    let emit = r#"read -r _; echo '{"delivery":1,"ok":true,"emit":[{"type":"u","context":"orders"}]}'; cat >/dev/null"#;
+    cluster.run_ok(&["processor", "create", "p", "--type", "t", "--start", "2", "--exec", emit]).await;
+    cluster.wait_logged("n1", "an attribute of an emitted event has no effect").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_attribute_is_kept_or_refused() {
+    let cluster = node_with("").await;
+    for own in [
+        json!({"recorded": "2026-01-01T00:00:00.000Z"}),
+        json!({"recorded": "in the studio", "position": 3}),
+        json!({"recorded": "2026-01-01T00:00:00Z", "position": 3}),
+        json!({"recorded": "2026-01-01T00:00:00.000Z", "revision": 3}),
+        json!({"recorded": null, "position": 3}),
+    ] {
+        assert_eq!(post(&cluster, "/events", &[ONE], event(own.clone())).await["code"], "EV0105", "{own}");
+    }
+    let with_header = |more| post(&cluster, "/events", &[ONE, ("ce-tracestate", "")], event(more));
+    assert_eq!(with_header(json!({})).await["code"], "EV0105");
+    with_header(json!({"tracestate": ""})).await;
+    post(&cluster, "/events", &[&BINARY[..], &[("ce-tracestate", "")]].concat(), json!(1)).await;
+    assert_eq!(cluster.run_ok(&["export"]).await.matches(r#""tracestate":"""#).count(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_cannot_append_to_system_but_can_archive_it() {
+    let cluster = node_with("").await;
+    let (_, stderr) =
+        cluster.run_err(&["append", "--type", "evener.processor-deleted.v1", "--context", "system"]).await;
+    assert!(stderr.contains("EV0705"), "{stderr}");
+    for context in ["system", "1"] {
+        assert_eq!(post_in_every_mode(&cluster, context).await.map(|answer| answer["code"].clone()), ["EV0705"; 5]);
+    }
+    cluster.run_ok(&["processor", "create", "p", "--context", "system", "--remote"]).await;
+    cluster.wait_for("p", "reported", |p| p.head == 1).await;
+    let file = cluster.folder().join("export").display().to_string();
+    cluster.run_ok(&["export", "--context", "system", "--file", &file]).await;
+    assert!(cluster.run_err(&["import", &file, "--context", "system"]).await.1.contains("EV0705"));
+    let other = node_with("").await;
+    let (_, stderr) = cluster.run_err(&["copy", &cluster.url("n1"), &other.url("n1"), "--context", "system"]).await;
+    assert!(stderr.contains("EV0705"), "{stderr}");
+    other.run_ok(&["import", &file]).await;
+    assert!(other.run_ok(&["export"]).await.contains("evener.processor-created.v1"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handler_cannot_emit_an_event_of_evener_into_system() {
+    let cluster = node_with("").await;
+    let emit = r#"read -r _; echo '{"delivery":1,"ok":true,"emit":[{"type":"evener.x.v1"}]}'; cat >/dev/null"#;
+    cluster.run_ok(&["processor", "create", "p", "--context", "system", "--retry-attempts", "1", "--exec", emit]).await;
+    assert_eq!(cluster.wait_for("p", "done", |p| p.set_aside.dead == 1 || p.head > 1).await.head, 1);
+    assert!(cluster.dead_letters("p").await[0].cause.contains("only Evener"));
+}
+
+#[tokio::test]
+async fn an_embedded_node_has_the_same_rules() {
+    let node = Node::ephemeral().start().await.unwrap();
+    let plain = cloudevent::from_json(&event(json!({})).to_string()).unwrap();
+    assert_eq!(node.append_raw([plain.clone()]).context("system").await.unwrap_err().code, "EV0705");
+    for names in [["a", "recorded"], ["a", "subject"], ["a", "a"]] {
+        let extensions = names.map(|name| (name.to_owned(), "1".to_owned())).into();
+        assert_eq!(node.append_raw([RawEvent { extensions, ..plain.clone() }]).await.unwrap_err().code, "EV0105");
+    }
+}
