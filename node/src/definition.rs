@@ -17,9 +17,11 @@ use crate::{
     codes,
     describe::time_text,
     error::ApiError,
+    masking::{masked_url, masked_urls},
     sequencing::Words,
     settings::Value,
     start::{CreateRequest, Start},
+    webhook::{self, Headers},
 };
 
 /// The default number of segments of a processor.
@@ -49,6 +51,9 @@ pub struct Fields {
     /// The most events of one request to the URL, a JSON array of them; 1 if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub webhook_batch: Option<u32>,
+    /// More headers of the requests to the URL. In a value, `{secret:NAME}` refers to a secret of the node.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub webhook_headers: BTreeMap<String, String>,
     /// How many events of a segment the command or the URL gets at the same time, each of another sequence; 1 if there
     /// is none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -103,6 +108,11 @@ pub struct RetryFields {
 }
 
 impl Fields {
+    /// Returns the fields as they are shown: without the secrets of URLs.
+    pub(crate) fn masked(self) -> Self {
+        Self { exec: self.exec.as_deref().map(masked_urls), webhook: self.webhook.as_deref().map(masked_url), ..self }
+    }
+
     /// Returns the request to create the processor that these fields describe.
     pub fn request(self) -> Result<CreateRequest, ApiError> {
         let sequencing = match (&self.sequencing, self.components.is_empty()) {
@@ -116,11 +126,9 @@ impl Fields {
                 Sequencing::Components(self.components.iter().map(component).collect::<Result<_, ApiError>>()?)
             }
         };
-        if self.webhook_batch.is_some() && self.webhook.is_none() {
-            return Err(wrong("`webhook_batch` needs `webhook`, the URL to which the events are posted"));
-        }
-        let handler = match (self.exec, self.webhook, self.remote) {
-            (None, Some(url), false) => Handler::to_webhook(url, self.webhook_batch.unwrap_or(1)),
+        let webhook = webhook_handler(self.webhook, self.webhook_batch, &self.webhook_headers)?;
+        let handler = match (self.exec, webhook, self.remote) {
+            (None, Some(webhook), false) => webhook,
             (None, None, true) => Handler::Remote,
             (Some(command), None, false) if !command.trim().is_empty() => Handler::Exec(command),
             (None, None, false) | (Some(_), None, false) => {
@@ -172,13 +180,18 @@ impl From<&CreateRequest> for Fields {
 
 /// Describes how two definitions differ, as far as that can change: one text per field.
 pub fn differences(before: &Definition, after: &Definition) -> Vec<String> {
-    let fields = |definition| serde_json::to_value(Fields::from(definition)).expect("fields are plain values");
-    let (before, after) = (fields(before), fields(after));
-    let names = ["exec", "webhook", "webhook_batch", "concurrency", "types", "tags", "criteria", "on_error", "retry"]
-        .into_iter();
+    let json = |fields: Fields| serde_json::to_value(fields).expect("fields are plain values");
+    let fields = [before, after].map(Fields::from);
+    let ([before, after], [old, new]) = (fields.clone().map(json), fields.map(Fields::masked).map(json));
+    let handler = ["exec", "webhook", "webhook_batch", "webhook_headers", "concurrency"];
+    let names = handler.into_iter().chain(["types", "tags", "criteria", "on_error", "retry"]);
     let word = |value: &serde_json::Value| if value.is_null() { "none".to_owned() } else { value.to_string() };
     let differs = names.filter(|name| before[name] != after[name]);
-    differs.map(|name| format!("{name} is {}, not {}", word(&after[name]), word(&before[name]))).collect()
+    let describe = |name| match (word(&new[name]), word(&old[name])) {
+        (new, old) if new == old => format!("{name} is {new}, with another secret"),
+        (new, old) => format!("{name} is {new}, not {old}"),
+    };
+    differs.map(describe).collect()
 }
 
 /// The fields that a connected program reads from a definition in an answer. Unlike [`Fields`], which parses requests,
@@ -244,7 +257,7 @@ pub(crate) fn failure_policy_edit(known: &serde_json::Value, own: &Definition) -
 
 impl From<&Definition> for Fields {
     fn from(definition: &Definition) -> Self {
-        let (exec, webhook, webhook_batch) = handler_fields(&definition.handler);
+        let (exec, webhook, webhook_batch, webhook_headers) = handler_fields(&definition.handler);
         let (types, tags, criteria) = match definition.criteria.0.as_slice() {
             [item] => (item.types.clone(), item.tags.clone(), Criteria::ANY),
             _ => (Vec::new(), Vec::new(), definition.criteria.clone()),
@@ -266,6 +279,7 @@ impl From<&Definition> for Fields {
             exec,
             webhook,
             webhook_batch,
+            webhook_headers,
             concurrency: (definition.concurrency != 1).then_some(definition.concurrency),
             remote: definition.handler == Handler::Remote,
             segments: Some(definition.segments),
@@ -281,11 +295,30 @@ impl From<&Definition> for Fields {
     }
 }
 
-/// Returns the fields `exec`, `webhook` and `webhook_batch` of a handler.
-pub(crate) fn handler_fields(handler: &Handler) -> (Option<String>, Option<String>, Option<u32>) {
+/// Returns the fields `exec`, `webhook`, `webhook_batch` and `webhook_headers` of a handler.
+pub(crate) fn handler_fields(handler: &Handler) -> (Option<String>, Option<String>, Option<u32>, Headers) {
     let exec = if let Handler::Exec(command) = handler { Some(command.clone()) } else { None };
     let (url, events) = handler.webhook().unzip();
-    (exec, url.map(str::to_owned), events.filter(|events| *events != 1))
+    let (url, headers) = url.map(webhook::decode).unzip();
+    (exec, url.map(str::to_owned), events.filter(|events| *events != 1), headers.unwrap_or_default())
+}
+
+/// Returns the handler that the fields `webhook`, `webhook_batch` and `webhook_headers` describe, if any.
+pub(crate) fn webhook_handler(
+    url: Option<String>,
+    batch: Option<u32>,
+    headers: &Headers,
+) -> Result<Option<Handler>, ApiError> {
+    let needs_url = |field| Err(wrong(&format!("`{field}` needs `webhook`, the URL to which the events are posted")));
+    match url {
+        Some(url) => {
+            let target = webhook::encode(&url, headers).map_err(|why| wrong(&why))?;
+            Ok(Some(Handler::to_webhook(target, batch.unwrap_or(1))))
+        }
+        None if batch.is_some() => needs_url("webhook_batch"),
+        None if !headers.is_empty() => needs_url("webhook_headers"),
+        None => Ok(None),
+    }
 }
 
 impl RetryFields {
@@ -353,6 +386,7 @@ mod tests {
         assert_eq!(Fields::from(&at_a_time).request().unwrap(), at_a_time);
         for webhook in [
             r#"{"name":"p","webhook":"https://h"}"#,
+            r#"{"name":"p","webhook":"https://h","webhook_headers":{"Authorization":"{secret:A}"}}"#,
             r#"{"name":"p","webhook":"https://h","webhook_batch":9}"#,
             r#"{"name":"p","webhook":"https://h","concurrency":9}"#,
         ] {

@@ -1,5 +1,7 @@
 //! The edit of a processor's definition in JSON: what `POST /processors/NAME/edit` takes.
 
+use std::collections::BTreeMap;
+
 use evener_core::{
     criteria::{Criteria, Criterion},
     processor::{DefinitionEdit, Handler, OnError},
@@ -9,7 +11,7 @@ use serde_json::Value;
 
 use crate::{
     codes,
-    definition::{RetryFields, handler_fields},
+    definition::{RetryFields, handler_fields, webhook_handler},
     error::ApiError,
 };
 
@@ -26,6 +28,9 @@ pub struct EditFields {
     /// The most events of one request to the URL, a JSON array of them; 1 if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub webhook_batch: Option<u32>,
+    /// More headers of the requests to the URL. In a value, `{secret:NAME}` refers to a secret of the node.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub webhook_headers: BTreeMap<String, String>,
     /// How many events of a segment the command or the URL gets at the same time. If only the kind of handler changes,
     /// it is 1 again.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -90,13 +95,9 @@ impl EditFields {
         if let Some((_, (part, why, hint))) = refused.iter().zip(REFUSED).find(|(given, _)| given.is_some()) {
             return Err(wrong(format!("`{part}` of a processor cannot be edited: {why}")).hint(hint));
         }
-        if self.webhook_batch.is_some() && self.webhook.is_none() {
-            return Err(wrong("`webhook_batch` needs `webhook`, the URL to which the events are posted".into()));
-        }
-        let handler = match (self.exec, self.webhook) {
-            (None, None) => None,
+        let handler = match (self.exec, webhook_handler(self.webhook, self.webhook_batch, &self.webhook_headers)?) {
+            (None, webhook) => webhook,
             (Some(command), None) if !command.trim().is_empty() => Some(Handler::Exec(command)),
-            (None, Some(url)) => Some(Handler::to_webhook(url, self.webhook_batch.unwrap_or(1))),
             (Some(_), None) => return Err(wrong("`exec` is empty: it must be a command".into())),
             (Some(_), Some(_)) => return Err(wrong("a processor has `exec` or `webhook`, not both".into())),
         };
@@ -128,14 +129,25 @@ impl EditFields {
 
 impl From<&DefinitionEdit> for EditFields {
     fn from(edit: &DefinitionEdit) -> Self {
-        let (exec, webhook, webhook_batch) = edit.handler.as_ref().map(handler_fields).unwrap_or_default();
+        let (exec, webhook, webhook_batch, webhook_headers) =
+            edit.handler.as_ref().map(handler_fields).unwrap_or_default();
         let DefinitionEdit { first_ms, max_ms, attempts, .. } = *edit;
         let text = |ms: Option<u32>| ms.map(|ms| format!("{ms}ms"));
         let retry = RetryFields { first: text(first_ms), max: text(max_ms), attempts };
         let has_retry = first_ms.or(max_ms).or(attempts).is_some();
         let (concurrency, criteria, on_error) = (edit.concurrency, edit.criteria.clone(), edit.on_error);
         let retry = has_retry.then_some(retry);
-        Self { exec, webhook, webhook_batch, concurrency, criteria, on_error, retry, ..Self::default() }
+        Self {
+            exec,
+            webhook,
+            webhook_batch,
+            webhook_headers,
+            concurrency,
+            criteria,
+            on_error,
+            retry,
+            ..Self::default()
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 //! ```text
 //! POST /hook HTTP/1.1
 //! content-type: application/cloudevents+json
-//! webhook-id: 0b3f…            the same for each attempt at an event; another one after a reset
+//! webhook-id: 0b3f…            the same for each attempt at an event; another one after a reset or an edit
 //! webhook-timestamp: 1767225600
 //! webhook-signature: v1,…      for each of the node's `webhook_secrets`
 //! evener-processor: mail
@@ -27,28 +27,27 @@
 //! specification, so that its libraries verify them. The signature covers the whole event, which is why attributes are
 //! not sent as headers.
 //!
-//! How a response becomes a verdict: [`answer`]. A receiver that cannot be reached or is overloaded is not the event's
-//! fault: the segment waits ([`Verdict::Unable`]). Redirects are not followed and proxies are not used, so that
-//! requests go to the hosts that the node's operator allows, and no others.
+//! How a response becomes a verdict: [`answer`] and [`outage`]. A failure of the endpoint is not the event's fault: the
+//! segment waits ([`Verdict::Unable`]). Redirects are not followed and proxies are not used, so that requests go to the
+//! hosts that the node's operator allows, and no others.
 
 mod answer;
+mod headers;
+mod outage;
 mod request;
 mod target;
 #[cfg(test)]
 mod tests;
 
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
 
-use axum::{
-    body::Bytes,
-    http::{Request, Uri},
-};
+use axum::{body::Bytes, http::Request};
 use evener_core::{
-    id::{ClusterId, ProcessorId},
+    id::{ClusterId, Position, ProcessorId, SegmentId},
     processor::CONCURRENCY_MAX,
 };
 use futures::future::BoxFuture;
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{
     client::legacy::{
@@ -57,12 +56,23 @@ use hyper_util::{
     },
     rt::{TokioExecutor, TokioTimer},
 };
+use parking_lot::Mutex;
 use rustls::{ClientConfig, RootCertStore, crypto::ring};
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout_at},
+};
 
-pub(crate) use target::{host_and_port, is_allowed, parse};
+pub(crate) use headers::Headers;
+pub(crate) use target::{decode, encode, host_and_port, is_allowed, parse};
 
+use self::{
+    answer::{Answer, Failure, RETRY_AFTER_MIN},
+    outage::OutageDetector,
+    target::Target,
+};
 use crate::{
+    event::LogEvent,
     handler::{Delivery, Runner, Verdict},
     settings::Secret,
 };
@@ -75,6 +85,8 @@ const CONNECT_WAIT: Duration = Duration::from_secs(5);
 const IDLE_WAIT: Duration = Duration::from_secs(10);
 /// Bytes of a response that are read: a verdict needs a few hundred.
 const ANSWER_BYTES_MAX: usize = 65_536;
+/// How much earlier than asked a segment may wake: its times are whole milliseconds.
+const TIMER_SLACK: Duration = Duration::from_millis(2);
 
 /// A node's settings of webhooks.
 #[derive(Clone, Debug, Default)]
@@ -87,6 +99,9 @@ pub struct Settings {
     pub answer_wait: Duration,
 }
 
+/// Reads an event as it was appended, without the edits of its letter.
+pub(crate) type ReadOriginal = Box<dyn Fn(Position) -> BoxFuture<'static, Result<Arc<LogEvent>, String>> + Send + Sync>;
+
 /// Posts a processor's events. Clones share its connections.
 #[derive(Clone)]
 pub(crate) struct WebhookRunner(Arc<Shared>);
@@ -95,7 +110,7 @@ struct Shared {
     /// The cluster and the processor: ids of messages derive from them.
     origin: (ClusterId, ProcessorId),
     /// Where events are posted, or why they cannot be.
-    target: Result<Uri, String>,
+    target: Result<Target, String>,
     /// The most events of a request, if the receiver takes batches.
     batch: Option<usize>,
     /// How many events of a segment are posted at the same time.
@@ -103,6 +118,10 @@ struct Shared {
     client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     settings: Arc<Settings>,
     free: Semaphore,
+    original: ReadOriginal,
+    detector: Mutex<OutageDetector>,
+    /// Until when each segment was asked to wait, and why. This also holds back its letters and concurrent events.
+    held: Mutex<BTreeMap<SegmentId, (Instant, String)>>,
 }
 
 impl WebhookRunner {
@@ -114,16 +133,14 @@ impl WebhookRunner {
         (url, events_max): (&str, u32),
         concurrency: u32,
         settings: Arc<Settings>,
+        original: ReadOriginal,
     ) -> Self {
-        let allowed = |target: Uri| match is_allowed(&settings.hosts, &target) {
-            true => Ok(target),
-            false => Err(format!("this node was started without {} in --webhook-hosts", host_and_port(&target))),
-        };
-        let target = parse(url).and_then(allowed);
+        let target = Target::new(url, &settings.hosts, |variable| std::env::var(variable).ok());
         let client = client(CONNECT_WAIT.min(settings.answer_wait / 2));
         let batch = (events_max > 1).then_some(events_max as usize);
         let (concurrency, free) = (concurrency as usize, Semaphore::new(REQUESTS_MAX));
-        Self(Arc::new(Shared { origin, target, batch, concurrency, client, settings, free }))
+        let (detector, held) = Default::default();
+        Self(Arc::new(Shared { origin, target, batch, concurrency, client, settings, free, original, detector, held }))
     }
 }
 
@@ -133,36 +150,54 @@ impl Shared {
             Ok(target) => target,
             Err(why) => return Verdict::unable(why.as_str()),
         };
+        let Some(first) = deliveries.first() else { return Verdict::Handled };
+        let is_edited = match self.is_edited(first).await {
+            Ok(is_edited) => is_edited,
+            Err(why) => return Verdict::unable(why),
+        };
         // It is never closed.
         let _permit = self.free.acquire().await;
-        let mut request = request::of(self.origin, target, deliveries, self.batch.is_some(), &self.settings.secrets);
-        let (connection, answer_wait) = (capture_connection(&mut request), self.settings.answer_wait);
-        timeout(answer_wait, self.post(target, request)).await.unwrap_or_else(|_| {
-            let shown = target::shown(target);
-            match *connection.connection_metadata() {
-                Some(_) => Verdict::retry(format!("{shown} did not answer within {answer_wait:?} (answer_wait)")),
-                // Its name was not found, or its TLS did not answer: the event was never sent.
-                None => Verdict::unable(format!("{shown} cannot be reached within {answer_wait:?} (answer_wait)")),
-            }
-        })
+        let sent = Instant::now();
+        if let Some((until, cause)) = self.held.lock().get(&first.segment).filter(|(until, _)| sent < *until) {
+            return Verdict::Unable { cause: cause.clone(), after: Some(RETRY_AFTER_MIN.max(*until - sent)) };
+        }
+        let (is_batch, secrets) = (self.batch.is_some(), &self.settings.secrets);
+        let answer =
+            self.post(target, request::of(self.origin, target, deliveries, is_batch, is_edited, secrets)).await;
+        let now = Instant::now();
+        let verdict = self.detector.lock().verdict(sent, now, deliveries, answer);
+        if let Verdict::Unable { cause, after: Some(after) } = &verdict {
+            self.held.lock().insert(first.segment, (now + after.saturating_sub(TIMER_SLACK), cause.clone()));
+        }
+        verdict
     }
 
-    async fn post(&self, target: &Uri, request: Request<Full<Bytes>>) -> Verdict {
-        let response = match self.client.request(request).await {
-            Ok(response) => response,
-            Err(error) if error.is_connect() => {
-                return Verdict::unable(format!("{} cannot be reached: {}", target::shown(target), root_cause(&error)));
+    async fn is_edited(&self, delivery: &Delivery) -> Result<bool, String> {
+        if !delivery.is_set_aside {
+            return Ok(false);
+        }
+        Ok((self.original)(delivery.stored.position).await?.event != delivery.stored.event)
+    }
+
+    async fn post(&self, target: &Target, mut request: Request<Full<Bytes>>) -> Answer {
+        let (connection, answer_wait) = (capture_connection(&mut request), self.settings.answer_wait);
+        let deadline = Instant::now() + answer_wait;
+        let (is_sent, why) = match timeout_at(deadline, self.client.request(request)).await {
+            Ok(Ok(response)) => {
+                let (head, body) = response.into_parts();
+                // If the body is too long for a verdict or does not arrive, the status decides.
+                let body = timeout_at(deadline, Limited::new(body, ANSWER_BYTES_MAX).collect()).await;
+                let body = body.ok().and_then(Result::ok).unwrap_or_default().to_bytes();
+                return answer::read(target, head.status, &head.headers, &body);
             }
-            Err(error) => return lost(target, &error),
+            Ok(Err(error)) => (!error.is_connect(), format!(": {}", root_cause(&error))),
+            Err(_) => (connection.connection_metadata().is_some(), format!(" within {answer_wait:?} (answer_wait)")),
         };
-        let (head, body) = response.into_parts();
-        let body = match Limited::new(body, ANSWER_BYTES_MAX).collect().await {
-            Ok(body) => body.to_bytes(),
-            // Verdicts are short: this is something else.
-            Err(error) if error.is::<LengthLimitError>() => Bytes::new(),
-            Err(error) => return lost(target, &*error),
-        };
-        answer::verdict(&target::shown(target), head.status, &head.headers, &body)
+        if is_sent {
+            Answer::Failed { failure: Failure::Other, cause: format!("{target} did not answer{why}"), after: None }
+        } else {
+            Answer::Unavailable { cause: format!("{target} cannot be reached{why}"), after: None }
+        }
     }
 }
 
@@ -184,11 +219,6 @@ impl Runner for WebhookRunner {
         let shared = self.0.clone();
         Box::pin(async move { shared.run(&deliveries).await })
     }
-}
-
-/// Returns the verdict after a connection broke: the event may be the cause.
-fn lost(target: &Uri, error: &(dyn Error + 'static)) -> Verdict {
-    Verdict::retry(format!("{} did not answer: {}", target::shown(target), root_cause(error)))
 }
 
 fn root_cause(error: &(dyn Error + 'static)) -> String {

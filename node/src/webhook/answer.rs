@@ -1,73 +1,93 @@
-//! Converts a response to a verdict.
+//! Reads a response: whether it is about the event, about the endpoint, or could be about either.
 //!
-//! | response | verdict |
-//! |---|---|
-//! | 2xx | handled |
-//! | 400, 404, 410, 413, 422 | set aside until an operator decides: the same request gets the same response |
-//! | 429, 503 | the receiver is overloaded and no event is at fault: the segment waits |
-//! | any other | retry |
-//!
-//! Both wait for `Retry-After` if it is given.
-//!
-//! A JSON object with an `error` says more, whatever the status: why the event failed and, in `verdict`, whether to
-//! `retry`, `set-aside` or `skip` it. Without a `verdict` the status decides, and 2xx means retry.
+//! Frameworks and proxies send bodies with an `error` of their own. So only a `verdict` overrides a failure's status.
 
 use std::time::{Duration, SystemTime};
 
 use axum::http::{HeaderMap, StatusCode, header::RETRY_AFTER};
-use serde::Deserialize;
+use serde::Deserialize as _;
+use serde_json::Value;
 
+use super::target::Target;
 use crate::{
     exec::answer::{VerdictName, failed, shown},
-    handler::{self, Verdict},
+    handler::Verdict,
 };
 
 /// The shortest and the longest wait that a receiver can ask for.
-const RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
+pub(super) const RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 
-/// What the body of a response may say, as a handler program does in its answer.
-#[derive(Deserialize)]
-struct Answer {
-    error: String,
-    verdict: Option<VerdictName>,
+/// The outcome of a request.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// The receiver has decided on the event.
+    Decided(Verdict),
+    /// The endpoint takes no events now.
+    Unavailable { cause: String, after: Option<Duration> },
+    /// Either the event or the endpoint is at fault.
+    Failed { failure: Failure, cause: String, after: Option<Duration> },
 }
 
-/// Returns the verdict that a response of `receiver` means.
-pub(super) fn verdict(receiver: &str, status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Verdict {
-    let answer = serde_json::from_slice::<Answer>(body).ok();
-    let by_status = match status.as_u16() {
-        400 | 404 | 410 | 413 | 422 => VerdictName::SetAside,
-        _ => VerdictName::Retry,
-    };
-    let (cause, name) = match answer {
-        None if status.is_success() => return Verdict::Handled,
-        None if matches!(status.as_u16(), 429 | 503) => {
-            return Verdict::Unable {
-                cause: handler::cause(cause(receiver, status, body)),
-                after: retry_after(headers),
-            };
-        }
-        None => (cause(receiver, status, body), by_status),
-        Some(Answer { error, verdict }) => (error, verdict.unwrap_or(by_status)),
-    };
-    match failed(cause, Some(name)) {
-        Verdict::Retry { cause, .. } => Verdict::Retry { cause, after: retry_after(headers) },
-        other => other,
+/// The kind of a failure that the event may have caused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// The request's content is refused.
+    Invalid,
+    /// The route is missing, or something that the event refers to.
+    NotFound,
+    /// Another attempt may succeed.
+    Other,
+}
+
+/// Returns what a response of `target` means.
+pub(super) fn read(target: &Target, status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Answer {
+    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    let error = json["error"].as_str().filter(|error| !error.trim().is_empty());
+    let verdict = VerdictName::deserialize(&json["verdict"]).ok().filter(|_| json["error"].is_string());
+    let is_ok = json["ok"] == true || json["success"] == true;
+    if status.is_success() && (is_ok || error.is_none() && verdict.is_none() && json["ok"] != false) {
+        return Answer::Decided(Verdict::Handled);
     }
+    let after = retry_after(headers);
+    let cause = describe(target, status, error.map_or(body, str::as_bytes));
+    if status.is_success() || verdict.is_some() {
+        return Answer::Decided(match failed(error.map_or(cause, |error| target.redact(error)), verdict) {
+            Verdict::Retry { cause, .. } => Verdict::Retry { cause, after },
+            other => other,
+        });
+    }
+    let failure = match status.as_u16() {
+        // The address, the credentials, the method or the protocol is wrong.
+        300..=399 | 401 | 405 | 407 | 410 | 414 | 415 | 421 | 426 | 431 | 505 | 511
+        // The receiver is overloaded, or a proxy cannot reach it.
+        | 408 | 425 | 429 | 502..=504 | 507 | 520..=530 => return Answer::Unavailable { cause, after },
+        400 | 413 | 422 => Failure::Invalid,
+        404 => Failure::NotFound,
+        _ => Failure::Other,
+    };
+    let cause = error.map_or(cause, |error| format!("{} ({target} answered {status})", target.redact(error)));
+    Answer::Failed { failure, cause, after }
 }
 
-fn cause(receiver: &str, status: StatusCode, body: &[u8]) -> String {
-    let printed = if body.is_empty() { String::new() } else { format!(": {}", shown(body)) };
-    let hint = if status.is_redirection() { "; redirects are not followed" } else { "" };
-    format!("{receiver} answered {status}{printed}{hint}")
+fn describe(target: &Target, status: StatusCode, body: &[u8]) -> String {
+    let body = target.redact(&String::from_utf8_lossy(body));
+    let printed = if body.is_empty() { String::new() } else { format!(": {}", shown(body.as_bytes())) };
+    let hint = match status.as_u16() {
+        300..=399 => "; redirects are not followed",
+        401 => "; check the processor's --webhook-header and the node's secrets",
+        410 => "; give the processor another --webhook, or delete it",
+        _ => "",
+    };
+    format!("{target} answered {status}{printed}{hint}")
 }
 
 /// Returns the wait that the receiver asks for, in seconds or until a date, within bounds.
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-    let wait = match text.parse() {
-        Ok(seconds) => Duration::from_secs(seconds),
+    // Some rate limiters send fractions of seconds.
+    let wait = match text.parse::<f64>() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds.clamp(0.0, RETRY_AFTER_MAX.as_secs_f64())).ok()?,
         Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).unwrap_or_default(),
     };
     Some(wait.clamp(RETRY_AFTER_MIN, RETRY_AFTER_MAX))
@@ -77,51 +97,68 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    fn of(status: u16, retry_after: &str, body: &str) -> Verdict {
+    fn of(status: u16, retry_after: &str, body: &str) -> Answer {
         let mut headers = HeaderMap::new();
         headers.insert(RETRY_AFTER, retry_after.parse().unwrap());
-        verdict("http://r/", StatusCode::from_u16(status).unwrap(), &headers, body.as_bytes())
+        let target = Target::new("http://r/", &["r".into()], |_| None).unwrap();
+        read(&target, StatusCode::from_u16(status).unwrap(), &headers, body.as_bytes())
     }
 
     #[test]
-    fn a_status_is_a_verdict() {
-        for status in [200, 202, 204] {
-            assert_eq!(of(status, "", r#"{"status":"received"}"#), Verdict::Handled, "{status}");
+    fn the_error_of_a_framework_does_not_change_what_a_status_means() {
+        for body in ["", "<html>", r#"{"error":"Too Many Requests"}"#, r#"{"error":{"code":1}}"#] {
+            let failure = |status| match of(status, "", body) {
+                Answer::Unavailable { .. } => None,
+                Answer::Failed { failure, .. } => Some(failure),
+                other => panic!("{other:?}"),
+            };
+            assert_eq!([301, 307, 401, 405, 408, 410, 415, 429, 502, 503, 504, 522].map(failure), [None; 12]);
+            assert_eq!([400, 413, 422].map(failure), [Some(Failure::Invalid); 3]);
+            assert_eq!([403, 409, 500].map(failure), [Some(Failure::Other); 3]);
+            assert_eq!(failure(404), Some(Failure::NotFound));
         }
-        for status in [400, 404, 410, 413, 422] {
-            assert!(matches!(of(status, "5", "no"), Verdict::SetAside { .. }), "{status}");
-        }
-        for status in [301, 307, 401, 403, 408, 409, 425, 500, 502, 504] {
-            assert!(matches!(of(status, "", ""), Verdict::Retry { after: None, .. }), "{status}");
-        }
-        for status in [429, 503] {
-            assert!(matches!(of(status, "", ""), Verdict::Unable { after: None, .. }), "{status}");
-        }
-        let why = |status| match of(status, "", "try\nlater") {
-            Verdict::Retry { cause, .. } | Verdict::Unable { cause, .. } => cause,
-            other => panic!("{other:?}"),
-        };
-        assert_eq!(why(503), r#"http://r/ answered 503 Service Unavailable: "try\nlater""#);
-        assert!(why(302).ends_with("; redirects are not followed"));
+        let cause = r#"http://r/ answered 503 Service Unavailable: "try\nlater""#.into();
+        assert_eq!(of(503, "", "try\nlater"), Answer::Unavailable { cause, after: None });
     }
 
     #[test]
-    fn a_body_can_say_more_than_the_status() {
-        let cause = || "no such address".to_owned();
-        let retry = Verdict::Retry { cause: cause(), after: None };
-        assert_eq!(of(200, "", r#"{"error":"no such address"}"#), retry);
-        assert_eq!(of(400, "", r#"{"error":"no such address","verdict":"retry"}"#), retry);
-        assert_eq!(of(400, "", r#"{"error":"no such address"}"#), Verdict::SetAside { cause: cause() });
-        assert_eq!(of(500, "", r#"{"error":"no such address","verdict":"skip"}"#), Verdict::Skip { cause: cause() });
+    fn a_2xx_is_a_success_unless_it_clearly_reports_a_failure() {
+        for body in [
+            "",
+            r#"{"ok":true,"error":""}"#,
+            r#"{"ok":true,"error":"none"}"#,
+            r#"{"success":true,"error":"none"}"#,
+            r#"{"error":" "}"#,
+            r#"{"error":null}"#,
+            r#"{"error":false}"#,
+            r#"{"verdict":"skip"}"#,
+            r#"["stored",null]"#,
+        ] {
+            assert_eq!(of(200, "", body), Answer::Decided(Verdict::Handled), "{body}");
+        }
+        for body in [r#"{"error":"no"}"#, r#"{"ok":false}"#, r#"{"error":"no","verdict":"set_aside"}"#] {
+            assert!(matches!(of(200, "", body), Answer::Decided(Verdict::Retry { .. })), "{body}");
+        }
+    }
+
+    #[test]
+    fn a_verdict_overrides_the_status() {
+        for status in [200, 400, 410, 503] {
+            let with = |verdict| of(status, "", &format!(r#"{{"error":"no","verdict":"{verdict}"}}"#));
+            assert_eq!(with("retry"), Answer::Decided(Verdict::retry("no")));
+            assert_eq!(with("set-aside"), Answer::Decided(Verdict::SetAside { cause: "no".into() }));
+            assert_eq!(with("skip"), Answer::Decided(Verdict::Skip { cause: "no".into() }));
+        }
     }
 
     #[test]
     fn the_wait_that_a_receiver_asks_for_is_bounded() {
-        let after = |text: &str| match of(429, text, "") {
-            Verdict::Unable { after, .. } => after.map(|after| after.as_secs()),
+        let after = |text: &str| match of(429, text, r#"{"error":"Too Many Requests"}"#) {
+            Answer::Unavailable { after, .. } => after.map(|after| after.as_secs()),
             other => panic!("{other:?}"),
         };
-        assert_eq!([after("7"), after("0"), after("999999999"), after("soon")], [Some(7), Some(1), Some(3_600), None]);
+        assert_eq!(["7", "0", "2.5", "soon", "NaN"].map(after), [Some(7), Some(1), Some(2), None, None]);
+        assert_eq!(after(&"9".repeat(30)), Some(3_600));
         assert_eq!(after("Fri, 31 Dec 1999 23:59:59 GMT"), Some(1));
         assert_eq!(after("Fri, 31 Dec 9999 23:59:59 GMT"), Some(3_600));
     }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use axum::{
     body::Bytes,
     http::{
-        HeaderName, HeaderValue, Request, Uri,
+        HeaderName, HeaderValue, Request,
         header::{CONTENT_TYPE, USER_AGENT},
     },
 };
@@ -14,41 +14,47 @@ use evener_core::id::{ClusterId, ProcessorId};
 use http_body_util::Full;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
+use super::target::Target;
 use crate::{cloudevent, handler::Delivery, settings::Secret};
 
 /// The characters that are percent-encoded in headers, as in those of CloudEvents.
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
 /// Returns the request that delivers events of this processor to `target`: an array of them if the receiver takes
-/// batches, else the only one. They have the claim, the attempt and the reset in common.
+/// batches, else the only one. They have the claim, the attempt and the reset in common. An edited payload is part of
+/// the id, since a receiver ignores an id that it has seen.
 ///
 /// # Panics
 ///
 /// There is no delivery.
 pub(super) fn of(
     (cluster, processor): (ClusterId, ProcessorId),
-    target: &Uri,
+    target: &Target,
     deliveries: &[Delivery],
     is_batch: bool,
+    is_edited: bool,
     secrets: &[Secret],
 ) -> Request<Full<Bytes>> {
     let delivery = deliveries.first().expect("a request has an event");
     let (body, media_type) = match is_batch {
         true => (array(deliveries), cloudevent::BATCH_MEDIA_TYPE),
-        false => (cloudevent::stored_to_json(&delivery.stored), cloudevent::MEDIA_TYPE),
+        false => (cloudevent::to_strict_json(&delivery.stored), cloudevent::MEDIA_TYPE),
     };
     let (processor, generation) = (processor.0.to_le_bytes(), delivery.generation.0.to_le_bytes());
     let positions = deliveries.iter().flat_map(|delivery| delivery.stored.position.0.to_le_bytes());
     let positions: Vec<u8> = positions.collect();
-    let id = cloudevent::uuid_v5([cluster.0.as_bytes(), &processor[..], &generation, &positions]);
+    let event = &delivery.stored.event;
+    let edit = if is_edited { [&[event.data_kind as u8], &event.data[..]].concat() } else { Vec::new() };
+    let id = cloudevent::uuid_v5([cluster.0.as_bytes(), &processor[..], &generation, &positions, &edit]);
     let (id, timestamp) = (id.to_string(), (SystemClock.wall().0 / 1_000).to_string());
     let signature = signature(&id, &timestamp, &body, secrets);
 
     let mut request = Request::new(Full::new(body.into()));
-    (*request.method_mut(), *request.uri_mut()) = (axum::http::Method::POST, target.clone());
+    (*request.method_mut(), *request.uri_mut()) = (axum::http::Method::POST, target.uri.clone());
     let headers = request.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
     headers.insert(USER_AGENT, HeaderValue::from_static(concat!("evener/", env!("CARGO_PKG_VERSION"))));
+    headers.extend(target.headers.clone());
     let mut add = |name, value: String| {
         let value = HeaderValue::from_str(&value).expect("encoded text, numbers and base64 are visible ASCII");
         headers.insert(HeaderName::from_static(name), value);
@@ -72,7 +78,7 @@ pub(super) fn of(
 }
 
 fn array(deliveries: &[Delivery]) -> String {
-    let events: Vec<String> = deliveries.iter().map(|delivery| cloudevent::stored_to_json(&delivery.stored)).collect();
+    let events: Vec<String> = deliveries.iter().map(|delivery| cloudevent::to_strict_json(&delivery.stored)).collect();
     format!("[{}]", events.join(","))
 }
 

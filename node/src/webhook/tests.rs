@@ -36,13 +36,25 @@ async fn receiver() -> (SocketAddr, mpsc::UnboundedReceiver<(HeaderMap, Bytes)>)
         (StatusCode::INTERNAL_SERVER_ERROR, Body::from_stream(parts)).into_response()
     }
     async fn broken() -> Response {
-        Body::from_stream(futures::stream::iter([Ok("{"), Err(std::io::Error::other("broken"))])).into_response()
+        // The pause lets the server send the status before the body fails.
+        let fails = futures::stream::once(async {
+            tokio::task::yield_now().await;
+            Err::<Bytes, _>(std::io::Error::other("broken"))
+        });
+        Body::from_stream(fails).into_response()
     }
     let (requests, received) = mpsc::unbounded_channel();
     let router = Router::new()
         .route("/", post(record))
         .route("/moved", post(async || Redirect::temporary("/")))
         .route("/skip", post(async || r#"{"error":"no","verdict":"skip"}"#))
+        .route(
+            "/busy",
+            post(async |requests, headers, body| {
+                record(requests, headers, body).await;
+                (StatusCode::TOO_MANY_REQUESTS, [("retry-after", "600")])
+            }),
+        )
         .route("/endless", post(endless))
         .route("/broken", post(broken))
         .route("/hangs", post(async || std::future::pending::<()>().await))
@@ -88,7 +100,11 @@ fn delivery() -> Delivery {
 fn runner(url: &str, answer_wait: Duration) -> WebhookRunner {
     let secrets = vec![Secret::parse("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw").unwrap()];
     let settings = Settings { hosts: vec!["127.0.0.1".into()], secrets, answer_wait };
-    WebhookRunner::new((ClusterId::default(), ProcessorId(1)), (url, 1), 1, Arc::new(settings))
+    WebhookRunner::new((ClusterId::default(), ProcessorId(1)), (url, 1), 1, Arc::new(settings), original())
+}
+
+fn original() -> ReadOriginal {
+    Box::new(|_| Box::pin(async { Ok(delivery().stored) }))
 }
 
 async fn verdict(url: &str) -> Verdict {
@@ -122,13 +138,27 @@ async fn an_event_is_posted_signed_with_its_delivery() {
     };
     assert_eq!(id_of(Delivery { attempt: 3, epoch: Epoch(9), ..delivery() }).await, id, "another attempt");
     assert_ne!(id_of(Delivery { generation: Generation(2), ..delivery() }).await, id, "after another reset");
+    assert_eq!(id_of(Delivery { is_set_aside: true, ..delivery() }).await, id, "as a letter");
+    assert_eq!(id, "ba8be17a-472a-51d4-9998-b79c26a297e4", "as in earlier releases");
+}
+
+#[tokio::test]
+async fn retry_after_holds_back_all_requests_of_the_segment() {
+    let (address, received) = receiver().await;
+    let runner = runner(&format!("http://{address}/busy"), Duration::from_secs(30));
+    for is_set_aside in [false, false, true] {
+        let verdict = runner.run(Delivery { is_set_aside, ..delivery() }).await;
+        assert!(matches!(verdict, Verdict::Unable { after: Some(_), .. }), "{verdict:?}");
+    }
+    assert_eq!(received.len(), 1);
 }
 
 #[tokio::test]
 async fn a_batch_is_posted_as_an_array() {
     let (address, mut received) = receiver().await;
     let settings = Settings { hosts: vec!["127.0.0.1".into()], secrets: vec![], answer_wait: Duration::from_secs(30) };
-    let runner = WebhookRunner::new(Default::default(), (&format!("http://{address}/"), 2), 1, Arc::new(settings));
+    let runner =
+        WebhookRunner::new(Default::default(), (&format!("http://{address}/"), 2), 1, Arc::new(settings), original());
     assert_eq!(runner.batch_events_max(), 2);
     let mut post = async |deliveries: Vec<Delivery>| {
         assert_eq!(runner.run_batch(deliveries).await, Verdict::Handled);
@@ -149,13 +179,15 @@ async fn a_batch_is_posted_as_an_array() {
 async fn a_response_is_read_within_bounds_and_not_followed() {
     let (address, mut received) = receiver().await;
     let cause = async |path: &str| match verdict(&format!("http://{address}{path}?key=secret")).await {
-        Verdict::Retry { cause, after: None } => cause.replace(&format!("http://{address}{path}"), "it"),
+        Verdict::Retry { cause, after: None } | Verdict::Unable { cause, after: None } => {
+            cause.replace(&format!("http://{address}{path}"), "it")
+        }
         other => panic!("{path}: {other:?}"),
     };
     assert_eq!(cause("/moved").await, "it answered 307 Temporary Redirect; redirects are not followed");
     assert!(received.try_recv().is_err(), "the redirect leads here");
     assert_eq!(cause("/endless").await, "it answered 500 Internal Server Error");
-    assert!(cause("/broken").await.starts_with("it did not answer: "));
+    assert_eq!(verdict(&format!("http://{address}/broken")).await, Verdict::Handled);
     assert_eq!(verdict(&format!("http://{address}/skip")).await, Verdict::Skip { cause: "no".into() });
     let hangs = runner(&format!("http://{address}/hangs"), Duration::from_millis(50)).run(delivery()).await;
     assert!(matches!(&hangs, Verdict::Retry { cause, .. } if cause.contains("within 50ms (answer_wait)")), "{hangs:?}");

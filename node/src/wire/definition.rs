@@ -30,6 +30,7 @@ pub(super) fn properties() -> Map<String, Value> {
         "name": {"type": "string"}, "version": {"type": "integer"}, "promote": {"type": "boolean"},
         "exec": {"type": "string"}, "webhook": {"type": "string"},
         "webhook_batch": {"type": "integer"}, "concurrency": {"type": "integer"},
+        "webhook_headers": {"type": "object", "additionalProperties": {"type": "string"}},
         "remote": {"type": "boolean"},
         "segments": {"type": "integer"}, "start": place(&["beginning", "head"]),
         "types": texts(), "tags": texts(), "criteria": {"$ref": "#/components/schemas/Criteria"},

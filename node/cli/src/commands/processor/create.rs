@@ -1,11 +1,13 @@
 //! `evener processor create`
 
+use std::collections::BTreeMap;
+
 use clap::{ArgGroup, Args};
 use evener_core::{processor::OnError, version::full_name};
 
 use crate::commands::args::{ChangeArgs, name, number_from_1, outcome_line};
 use evener::{
-    Start,
+    Start, codes,
     definition::{Fields, RetryFields},
     engine::{Operation, OperationState, What},
     error::ApiError,
@@ -58,10 +60,11 @@ pub(in crate::commands) struct Create {
     exec: Option<String>,
     /// URL that events are posted to, as CloudEvents in JSON: a status of 2xx means that the event is handled
     ///
-    /// Each node must be started with the host in --webhook-hosts. 400, 404, 410, 413 and 422 set the event's sequence
-    /// aside until an operator decides. If the host cannot be reached or answers 429 or 503, the segment waits. After
-    /// any other status the event is retried. Retry-After is respected. A response body such as {"error":"no such
-    /// address"}, optionally with "verdict": "retry", "set-aside" or "skip", gives the details.
+    /// Each node must be started with the host in --webhook-hosts. The segment waits if the host cannot be reached, if
+    /// the status describes the endpoint (such as 401, 410, 429, 502 or 503), or if every event fails. Otherwise a
+    /// failed event is retried, and a repeated 400, 404, 413 or 422 sets its sequence aside until an operator decides.
+    /// Retry-After is respected. A response body such as {"error":"no such address","verdict":"set-aside"}, or with
+    /// "retry" or "skip", overrides the status.
     ///
     /// The headers webhook-id (the same for all attempts at an event, but not in batches), webhook-timestamp and
     /// webhook-signature follow the Standard Webhooks specification; requests are signed with the setting
@@ -71,12 +74,17 @@ pub(in crate::commands) struct Create {
     webhook: Option<String>,
     /// Maximum number of events in one request to --webhook, up to 256, as a JSON array [default: 1, without an array]
     ///
-    /// The media type is application/cloudevents-batch+json. The response applies to all events. After 429 or 503 the
-    /// segment waits. After any other non-2xx status, the first half is posted again at once, and so on, until the
+    /// The media type is application/cloudevents-batch+json. The response applies to all events. If it is a failure
+    /// for which the segment does not wait, the first half is posted again at once, and so on, until the
     /// failing event is isolated. So an event may be posted again after it was handled: recognize it by its `source`
     /// and `id`, since webhook-id differs for each batch.
     #[arg(long, value_name = "N", value_parser = number_from_1::<u32>, requires = "webhook")]
     webhook_batch: Option<u32>,
+    /// Header of the requests to --webhook, such as 'Authorization: Bearer {secret:CRM}' (repeatable)
+    ///
+    /// Each node replaces {secret:CRM} with its environment variable EVENER_SECRET_CRM, so the secret is never stored.
+    #[arg(long, value_name = "NAME: VALUE", requires = "webhook")]
+    webhook_header: Vec<String>,
     /// Number of events of a segment that --webhook or --exec handles at the same time, up to 1,024 [default: 1]
     ///
     /// Concurrent events belong to different sequences: the events of one sequence are still handled one after the
@@ -152,6 +160,7 @@ impl Create {
             exec: self.exec,
             webhook: self.webhook,
             webhook_batch: self.webhook_batch,
+            webhook_headers: headers(&self.webhook_header)?,
             concurrency: self.concurrency,
             remote: self.remote,
             segments: self.segments,
@@ -175,6 +184,19 @@ fn see(name: &str, operation: &Operation) -> String {
         return String::new();
     }
     format!("progress: evener processor show {name}\n")
+}
+
+/// Splits the values of --webhook-header. Unlike an error of clap, its errors do not quote them.
+pub(super) fn headers(lines: &[String]) -> Result<BTreeMap<String, String>, ApiError> {
+    let wrong = |why| ApiError::new(&codes::USAGE, format!("--webhook-header {why}"));
+    let mut headers = BTreeMap::new();
+    for line in lines {
+        let (name, value) = line.split_once(':').ok_or_else(|| wrong("must have the form 'NAME: VALUE'"))?;
+        if headers.insert(name.trim().to_owned(), value.trim().to_owned()).is_some() {
+            return Err(wrong("is given twice with the same name"));
+        }
+    }
+    Ok(headers)
 }
 
 pub(super) fn on_error(word: &str) -> Result<OnError, String> {

@@ -3,7 +3,7 @@
 use clap::Args;
 use evener_core::{criteria::Criteria, processor::OnError};
 
-use super::create::on_error;
+use super::create::{headers, on_error};
 use crate::commands::args::{ChangeArgs, name, number_from_1};
 use evener::{definition::RetryFields, definition_edit::EditFields, engine::What, error::ApiError};
 
@@ -22,6 +22,9 @@ pub(in crate::commands) struct Edit {
     /// Maximum number of events in one request to --webhook [default: 1]
     #[arg(long, value_name = "N", value_parser = number_from_1::<u32>, requires = "webhook")]
     webhook_batch: Option<u32>,
+    /// Header of the requests to --webhook (repeatable); --webhook removes the headers that are not given again
+    #[arg(long, value_name = "NAME: VALUE", requires = "webhook")]
+    webhook_header: Vec<String>,
     /// Number of events of a segment that are handled at the same time: see `evener processor create --help`
     #[arg(long, value_name = "N", value_parser = number_from_1::<u32>)]
     concurrency: Option<u32>,
@@ -66,6 +69,7 @@ impl Edit {
             exec: self.exec,
             webhook: self.webhook,
             webhook_batch: self.webhook_batch,
+            webhook_headers: headers(&self.webhook_header)?,
             concurrency: self.concurrency,
             types: self.types,
             tags: self.tags,
