@@ -494,6 +494,9 @@ codes! {
          authentication yet, so every client could reach services that only the nodes' network can reach, such as a \
          cloud metadata service. A node sends webhooks only to the hosts that it was started with. On other nodes, \
          segments of such a processor wait, show the reason, and move to a node that allows it.";
+    SYSTEM_CONTEXT = "EV0705" Refused 403 "only Evener appends to the context `system`",
+        "use another context, also for an import or a copy of `system`: `evener context create NAME` makes one",
+        "Alerts and audits rely on the events in `system`, so clients cannot add any. Nothing is stored.";
     DATABASE_ACCESS = "EV0706" Unauthorized 403 "the database of an event store denies access",
         "check the user, password and sslmode in the database URL, and the server's pg_hba.conf",
         "The database or its pooler refused the login, or the role lacks a privilege. Nothing was stored, and \

@@ -104,7 +104,7 @@ impl ApiError {
         Self {
             code: Cow::Borrowed(code.id),
             class: code.class,
-            message: message.into(),
+            message: crate::masking::masked_credentials(message.into()),
             hint: code.hint.into(),
             retry_after_ms: None,
             leader: None,

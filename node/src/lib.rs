@@ -191,6 +191,8 @@ mod describe;
 mod log_writer;
 #[doc(hidden)]
 pub mod logs;
+#[doc(hidden)]
+pub mod masking;
 mod once;
 mod open_files;
 #[doc(hidden)]

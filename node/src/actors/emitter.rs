@@ -170,7 +170,7 @@ pub(crate) fn prepare(mut events: Vec<Event>, cause: &Cause<'_>, limits: &Limits
         identify(event, cause, number);
         let refused = |error| format!("event {number} that the handler emitted cannot be appended: {error}");
         cloudevent::without_empty(event);
-        cloudevent::check(event).map_err(refused)?;
+        cloudevent::check_emitted(event, cause.context).map_err(refused)?;
     }
     within(events, limits)
 }

@@ -11,7 +11,7 @@ use super::{NodeServices, Settings};
 use crate::{
     exec::{self, ExecRunner},
     handler::Runner,
-    webhook::WebhookRunner,
+    webhook::{ReadOriginal, WebhookRunner},
 };
 
 /// Makes the runners of this node.
@@ -34,7 +34,7 @@ impl Runners {
     /// Returns the runner of a processor's handler; none if this node does not have the handler.
     pub(super) fn runner(
         &self,
-        services: &NodeServices,
+        services: &Arc<NodeServices>,
         id: ProcessorId,
         definition: &Definition,
     ) -> Option<Arc<dyn Runner>> {
@@ -50,7 +50,12 @@ impl Runners {
                 let cluster = services.look(|state, _| state.cluster);
                 let target = definition.handler.webhook()?;
                 let (concurrency, settings) = (definition.concurrency, self.settings.webhooks.clone());
-                Arc::new(WebhookRunner::new((cluster, id), target, concurrency, settings))
+                let (services, context) = (services.clone(), definition.context);
+                let original: ReadOriginal = Box::new(move |position| {
+                    let services = services.clone();
+                    Box::pin(async move { services.event(context, position).await })
+                });
+                Arc::new(WebhookRunner::new((cluster, id), target, concurrency, settings, original))
             }
             Handler::Remote => {
                 let Settings { remote, programs, .. } = &self.settings;

@@ -156,7 +156,7 @@ pub(super) async fn processor(
 
 /// Returns a definition as people write it: with the name of its context.
 fn definition_shown(engine: &Engine, definition: &Definition) -> Value {
-    let fields = Fields::from(definition);
+    let fields = Fields::from(definition).masked();
     let context = fields.context.is_some().then(|| engine.cluster().state().context_name(definition.context));
     serde_json::to_value(Fields { context, ..fields }).expect("a definition is plain values")
 }

@@ -329,6 +329,7 @@ fn request(number: u64, delivery: &Delivery) -> String {
 }
 
 fn command_shown(command: &str) -> String {
+    let command = crate::masking::masked_urls(command);
     let end = command.floor_char_boundary(COMMAND_SHOWN_MAX);
     if end < command.len() { format!("`{} …`", &command[..end]) } else { format!("`{command}`") }
 }

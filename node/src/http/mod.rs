@@ -4,6 +4,7 @@
 //! is JSON with a code ([`answer`]), and this module decides nothing: it passes requests to an [`Answers`].
 
 mod answer;
+mod append_one;
 mod body;
 mod connections;
 mod event_source;
@@ -163,6 +164,7 @@ async fn answered(
     let held = api.budget.read(verb, &parts.headers, body, || api.answers.limits()).await?;
     call.body = if verb == Verb::Append { binding::append(&parts.headers, held.bytes)? } else { held.bytes };
     match verb {
+        Verb::Append => append_one::answer(&api, &call).await,
         Verb::AppendMany => stream::append_many(&api, &parts.headers, &call).await,
         Verb::Read | Verb::ReadBy => stream::read(&api, verb, &call).await,
         Verb::Tail => {

@@ -124,7 +124,7 @@ fn query(verb: Verb) -> &'static [(&'static str, &'static str)] {
             ("stream", "string"),
             ("history", "string"),
         ],
-        Verb::Tracked => &[("context", "string")],
+        Verb::Append | Verb::AppendMany | Verb::Tracked => &[("context", "string")],
         Verb::DeadLetters => &[("sequence", "string")],
         Verb::Operations => &[
             ("processor", "string"),
@@ -208,7 +208,8 @@ fn schemas() -> Value {
             "tracking": {"type": "object", "required": ["source", "position"],
                 "properties": {"source": {"type": "string"}, "position": {"type": "integer"}}}}},
         "Appended": {"type": "object", "required": ["first", "next"], "properties": {
-            "first": {"type": "integer"}, "next": {"type": "integer"}, "repeated": {"type": "boolean"}}},
+            "first": {"type": "integer"}, "next": {"type": "integer"}, "repeated": {"type": "boolean"},
+            "warnings": list("string")}},
         "Criteria": {"type": "array", "items": {"type": "object", "additionalProperties": false,
             "properties": {"types": list("string"), "tags": list("string")}}},
         "Read": {"type": "object", "additionalProperties": false, "properties": {

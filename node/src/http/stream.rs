@@ -39,7 +39,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(2);
 
 /// Answers each append of a batch with a line, in order; an invalid one with its error.
 pub(super) async fn append_many(api: &SharedApi, headers: &HeaderMap, call: &Call) -> Result<Response, ApiError> {
-    query::Query::parse(&call.query)?.finish()?;
+    let context = append::context_of(&call.query)?;
     let media_type = binding::media_type(headers).unwrap_or_default();
     if media_type.starts_with(binding::EVENTS) {
         let message = format!("the content type is {media_type}: POST /events takes CloudEvents");
@@ -51,7 +51,8 @@ pub(super) async fn append_many(api: &SharedApi, headers: &HeaderMap, call: &Cal
         let message = format!("a batch may have at most {max} appends, but this one has {count}");
         return Err(ApiError::new(&codes::BODY_TOO_LARGE, message));
     }
-    let answers = api.append_each(append::lines(&call.body).map(append::parse).collect()).await?;
+    let answers =
+        api.append_each(append::lines(&call.body).map(|line| append::parse_in(context, line)).collect()).await?;
     Ok(typed(StatusCode::OK, NDJSON, answers.iter().map(appended_line).collect::<String>()))
 }
 

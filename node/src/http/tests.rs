@@ -139,7 +139,7 @@ async fn nothing_is_answered_with_success_unless_it_is_stored_where_it_was_to_be
         ("/events", one, format!("{event},{event}"), "EV0100"),
         ("/events/batch", one, event.to_owned(), "EV0109"),
         ("/events/batch", several, format!("[{event}]"), "EV0109"),
-        ("/events/batch?context=orders", "application/x-ndjson", format!("{{\"events\":[{event}]}}"), "EV0101"),
+        ("/events/batch?contxt=orders", "application/x-ndjson", format!("{{\"events\":[{event}]}}"), "EV0101"),
     ] {
         let request = http.1.post(format!("{}{path}", http.0)).header("content-type", kind).body(body);
         let text = request.send().await.unwrap().text().await.unwrap();

@@ -191,7 +191,7 @@ impl IntoFuture for Append {
             }
             // An append with conditions may have to be checked several times.
             let running = inner.running.as_ref().filter(|_| !is_needed && !request.is_guarded());
-            let Some(running) = running.filter(|running| !running.engine.may_have_former_source(&request)) else {
+            let Some(running) = running.filter(|running| running.engine.can_start_append(&request)) else {
                 cloudevent::identify_append(&mut request);
                 return Box::pin(node.append_prepared(&request, begun, None)).await;
             };

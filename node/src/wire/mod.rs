@@ -50,10 +50,11 @@ impl Call {
         }
         let none = |request| query::Query::parse(&self.query)?.finish().map(|()| request);
         match verb {
-            Verb::Append => none(Request::Append(append::parse(&self.body)?)),
+            Verb::Append => append::parse_in(append::context_of(&self.query)?, &self.body).map(Request::Append),
             Verb::AppendMany => {
-                let lines: Result<Vec<_>, ApiError> = append::lines(&self.body).map(append::parse).collect();
-                none(Request::AppendMany(lines?))
+                let context = append::context_of(&self.query)?;
+                let lines = append::lines(&self.body).map(|line| append::parse_in(context, line));
+                lines.collect::<Result<_, _>>().map(Request::AppendMany)
             }
             Verb::Read => read::from_query(&self.query).map(Request::Read),
             Verb::ReadBy => none(Request::Read(read::from_body(&self.body)?)),

@@ -72,9 +72,7 @@ impl Settling<'_> {
             Writer::new(self.context, 1_000, &rng.derive(&machine.name)).append_at(&machine).await;
         }
         self.wait_until_equal().await;
-        // A full chunk is sealed when an entry is applied after the chunk was synced: one more entry is needed.
-        Writer::new(self.context, 1_001, &rng).append_at(&self.cluster.members()[0].0).await;
-        self.wait_until_equal().await;
+        // A chunk that was applied before it was synced is sealed within a second.
         sleep(Duration::from_secs(1)).await;
     }
 

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic in a test is its report")]
 
 mod appends;
+mod attributes;
 mod backup;
 mod bad_changes;
 mod bad_input;
@@ -51,6 +52,9 @@ mod snapshots;
 mod typescript;
 mod unowned;
 mod versions;
+mod webhook_answers;
+mod webhook_receiver;
+mod webhook_requests;
 mod webhooks;
 mod wrong_handlers;
 mod wrong_starts;

@@ -39,6 +39,7 @@ pub(crate) struct Server {
 pub(crate) struct ServerArgs {
     /// Servers of the cluster, tried in turn until one answers
     #[arg(long, env = "EVENER_SERVER", value_name = "URL[,URL…]", default_value = DEFAULT_SERVER)]
+    #[arg(hide_env_values = true)]
     pub server: String,
     /// Output format
     #[arg(short, long, value_name = "FORMAT")]

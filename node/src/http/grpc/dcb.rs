@@ -75,7 +75,7 @@ impl Dcb for Service {
     async fn subscribe(&self, request: Request<SubscribeRequest>) -> Result<Response<Self::SubscribeStream>, Status> {
         let SubscribeRequest { query, after, batch_size } = request.into_inner();
         let read = Read { from: Position(after.unwrap_or(0)), criteria: criteria(query), ..Read::default() };
-        let pages = Pages::of_tail(&self.0, read).map_err(|error| status(&error))?;
+        let pages = Pages::of_tail(&self.0, read).map_err(|error| status(&error))?.resumed();
         let answers = answers(pages, Wait::ForEvents, None, batch_size);
         Ok(Response::new(answers.map_ok(|answer| SubscribeResponse { events: answer.events }).boxed()))
     }
