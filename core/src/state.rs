@@ -176,6 +176,8 @@ impl State {
         for command in &entry.commands {
             outcomes.push(self.apply_command(index, entry.context, command));
         }
+        // Each may wait for the other.
+        self.continue_resets(index);
         self.continue_promotions(index);
         self.continue_resets(index);
         self.chain = chained(self.chain, index, entry, &outcomes);

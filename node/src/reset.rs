@@ -90,7 +90,7 @@ impl ResetRequest {
         let context = context.map(|context| context.to_string());
         let (message, hint) = match to {
             _ if !as_new => return Ok(Change::Reset(name, to, context)),
-            _ if !role.is_in_place() => (
+            _ if role != Role::Present => (
                 format!("{name} is not the current version, so it cannot handle events as new"),
                 "promote it first, or reset the current version",
             ),

@@ -136,11 +136,10 @@ impl Processor {
         let mut dropped = self.still_dropped();
         let moved = match reset.to {
             ResetTo::Beginning => self.move_tokens(Position(0), &mut dropped),
-            ResetTo::Head => {
-                // Handlers may have passed that head before they learned of the reset, which must not start a replay.
-                let passed = self.high().max(committed.end()).unwrap_or_default();
-                self.move_tokens(passed.min(head).max(reset.head), &mut dropped)
+            ResetTo::Head if self.high().max(committed.end()).min(Some(head)) > Some(reset.head) => {
+                self.skip_to(reset.head, committed, head)
             }
+            ResetTo::Head => self.move_tokens(reset.head, &mut dropped),
             ResetTo::At(position) => self.move_tokens(position, &mut dropped),
             ResetTo::ReplayEnd if level >= FeatureLevel::MANY_SEQUENCES && self.inherits_unlisted(&dropped) => {
                 return None;
@@ -219,6 +218,18 @@ impl Processor {
         });
         self.count_letters();
         moved
+    }
+
+    /// Moves tokens forward to `next`, which some handlers passed before they learned of the reset. Their segments do
+    /// not go back, which would start a replay, and the others skip no later event. Returns the positions skipped.
+    fn skip_to(&mut self, next: Position, committed: &Committed, head: Position) -> u64 {
+        let skipped = next.0.saturating_sub(self.low().unwrap_or_default().0);
+        for share in self.segments.values_mut() {
+            let own = committed.0.iter().filter(|span| span.part.overlaps(share.segment));
+            share.token.advance(own.map(|span| span.until.min(head)).fold(next, Position::max));
+            share.stalled = None;
+        }
+        skipped
     }
 
     /// Returns whether it catches up after a promotion, not a reset, and has inherited letters that are not listed. Its

@@ -195,6 +195,10 @@ impl State {
         let (Some(next), Some(present)) = (self.processors.get(&id), self.processors.get(&present)) else {
             return false;
         };
+        // The other version must inherit the tokens that the reset leaves.
+        if self.is_resetting(present.id) {
+            return false;
+        }
         let (low, high, passed) = (next.low(), next.high(), present.low());
         if next.role == Role::Previous {
             return true;

@@ -112,7 +112,7 @@ impl HandlingNode {
             ));
         }
         let Self { processor, version, component, .. } = self;
-        let cause = Cause { processor, version: *version, component, event };
+        let cause = Cause { processor, version: *version, component, context: self.context, event };
         let events = match prepare(events, &cause, &limits) {
             Ok(events) => events,
             Err(cause) => return Verdict::retry(cause),
@@ -160,6 +160,8 @@ pub(crate) struct Cause<'a> {
     pub version: u32,
     /// The name of the component that handled the event; empty if the processor has no others.
     pub component: &'a str,
+    /// The context that the processor reads.
+    pub context: ContextId,
     /// The event that was handled.
     pub event: &'a LogEvent,
 }
@@ -188,7 +190,7 @@ fn within(events: Vec<Event>, limits: &Limits) -> Result<Vec<Event>, String> {
 /// The source is part of the id, so the default one is the same on every node. All versions of a processor give the
 /// same id: what the previous version has emitted is not emitted again.
 fn identify(event: &mut Event, cause: &Cause<'_>, number: usize) {
-    let Cause { processor, version, component, event: handled } = *cause;
+    let Cause { processor, version, component, context, event: handled } = *cause;
     let processor = split(processor).0;
     if event.source.is_empty() {
         event.source = format!("/evener/processors/{processor}");
@@ -196,6 +198,8 @@ fn identify(event: &mut Event, cause: &Cause<'_>, number: usize) {
     let component = if component.is_empty() { "0" } else { component };
     let handled = match &handled.event {
         Event { id, given_id: Some(_), .. } => *id,
+        // Positional ids contain it as it is.
+        Event { id, .. } if context != ContextId::DEFAULT => *id,
         // A copy of the event in another store has this id.
         Event { id, source, .. } => cloudevent::derived_id(source, &id.to_string()),
     };
@@ -215,7 +219,11 @@ mod tests {
         let (position, event) = (Position(position), event.clone());
         let event = &LogEvent::from(Stored { position, revision: None, recorded: Timestamp(0), event });
         let mut emitted = Event::default();
-        identify(&mut emitted, &Cause { processor, version: 1, component, event }, number);
+        identify(
+            &mut emitted,
+            &Cause { processor, version: 1, component, context: ContextId::default(), event },
+            number,
+        );
         emitted.given_id.unwrap()
     }
 

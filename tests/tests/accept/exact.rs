@@ -206,6 +206,8 @@ impl Run {
     async fn lend_poison(&self) {
         self.wait_until("billing", |processor| processor.version == self.versions["billing"]).await;
         letters::append(&self.cluster, "poison").await;
+        let head = self.cluster.processor("billing").await.head;
+        self.wait_until("billing", |processor| processor.segments.iter().all(|segment| segment.token >= head)).await;
         letters::wait_lent(&self.cluster, "billing").await;
     }
 

@@ -84,3 +84,15 @@ fn an_operator_waits_for_running_handlers_but_not_for_a_program_to_start() {
     log.change(Change::Delete("p".into()));
     assert!(log.state.resets.is_empty());
 }
+
+#[test]
+fn p5_a_reset_to_the_head_skips_no_event_that_was_appended_after_it() {
+    let mut log = set_up(OnError::SetAside, 9);
+    request(&mut log, ResetTo::Head);
+    // Four of the events arrive after the request, and one segment passes them.
+    log.state.resets.values_mut().for_each(|pending| pending.resets[0].head = Position(5));
+    let first = tokens(&log, 9).into_iter().take(1).collect();
+    send(&mut log, 1, vec![], first);
+    log.drain();
+    assert_eq!((lows(&log), phase(&log)), (vec![9, 5, 5, 5], None));
+}

@@ -66,6 +66,7 @@ fn epochs_rise_with_each_restore_whichever_backup_it_uses() {
         log.state
     };
     let mut states = alloc::vec![Log::of(1).state];
+    assert_eq!(restore(&states[0], NOW_MS).issued.epoch.0, NOW_MS * 1024, "stored logs depend on it");
     for (backup, second) in [0, 0, 2, 2, 0, 3].into_iter().zip(0..) {
         let restored = restore(&states[backup], NOW_MS + second * 1_000);
         assert!(restored.issued.epoch.0 > states.last().unwrap().issued.epoch.0 + 1_000_000);

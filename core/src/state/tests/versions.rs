@@ -361,3 +361,13 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_promotion_waits_for_a_pending_reset_of_the_present_version() {
+    let mut log = set_up(OnError::SetAside, 8);
+    create(&mut log, 2);
+    assign(&mut log);
+    log.change(Change::Reset("p".into(), crate::replay::ResetTo::Head, None));
+    promote(&mut log, None);
+    assert_eq!(meant(&log, "p"), Some(("p".into(), Role::Present)));
+}

@@ -98,7 +98,7 @@ impl Program {
         if let Some(cause) = self.refused.take(event.position) {
             return Verdict::retry(cause);
         }
-        let cause = Cause { processor: &self.name, version: 1, component: "", event };
+        let cause = Cause { processor: &self.name, version: 1, component: "", context: self.definition.context, event };
         let prepared = prepare_emitted(events, &cause, &LIMITS);
         match prepared.and_then(|events| events.iter().try_for_each(row::check).map(|()| events)) {
             Ok(events) => {

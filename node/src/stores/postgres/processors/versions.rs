@@ -26,12 +26,19 @@ type Columns = (String, i64, i64, i64, bool, i64, bool, Option<String>, Option<S
 struct Draining {
     resets: Option<PendingResets>,
     recalled: Vec<(SequenceKey, Loan)>,
+    /// That of the processor. If a program of an earlier release has reset it since, these resets are outdated.
+    generation: u64,
 }
 
 impl Draining {
     fn of(state: &State, id: ProcessorId) -> Option<Self> {
-        let recalled = state.processors.get(&id)?.recalled.clone().into_iter().collect();
-        Some(Self { resets: state.resets.get(&id).cloned(), recalled }).filter(|draining| *draining != Self::default())
+        let (processor, resets) = (state.processors.get(&id)?, state.resets.get(&id).cloned());
+        let recalled: Vec<_> = processor.recalled.clone().into_iter().collect();
+        (resets.is_some() || !recalled.is_empty()).then_some(Self {
+            resets,
+            recalled,
+            generation: processor.generation.0,
+        })
     }
 }
 
@@ -56,10 +63,10 @@ pub(super) async fn read(connection: &mut PgConnection, own: &Definition, state:
             continue;
         }
         let (id, set_aside) = (id_of(&name), rows::set_aside(connection, &name).await?);
-        let Draining { resets: pending, mut recalled } = rows::parse(draining)?.unwrap_or_default();
+        let Draining { resets: pending, mut recalled, generation } = rows::parse(draining)?.unwrap_or_default();
         // A program of an earlier release leaves them behind if it ends the borrower's session.
         recalled.retain(|(_, loan)| state.sessions.contains_key(&loan.node));
-        state.resets.extend(pending.map(|pending| (id, pending)));
+        state.resets.extend(pending.filter(|_| generation == number(resets)).map(|pending| (id, pending)));
         let processor = Processor {
             id,
             definition: if name == own.name { own.clone() } else { other(&name, own) },
