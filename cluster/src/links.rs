@@ -369,7 +369,7 @@ impl Links {
     pub(crate) async fn removal_notice_from_peers(&self) -> Option<String> {
         let others: FuturesUnordered<_> =
             self.others().into_iter().map(|node| self.link(node, ConnectionClass::Urgent)).collect();
-        let removed = others.filter_map(async |link| link.err()?.removed);
+        let removed = others.filter_map(|link| std::future::ready(link.err().and_then(|error| error.removed)));
         timeout(CONNECT_WAIT, pin!(removed).next()).await.ok().flatten()
     }
 

@@ -17,7 +17,7 @@ use crate::{
     codes,
     describe::time_text,
     error::ApiError,
-    masking::{masked_url, masked_urls},
+    masking::{MASK, masked_url, masked_urls},
     sequencing::Words,
     settings::Value,
     start::{CreateRequest, Start},
@@ -130,7 +130,7 @@ impl Fields {
         let handler = match (self.exec, webhook, self.remote) {
             (None, Some(webhook), false) => webhook,
             (None, None, true) => Handler::Remote,
-            (Some(command), None, false) if !command.trim().is_empty() => Handler::Exec(command),
+            (Some(command), None, false) if !command.trim().is_empty() => exec_handler(command)?,
             (None, None, false) | (Some(_), None, false) => {
                 let message = "a processor needs `exec`, `webhook` or `remote`: the command or the URL that handles \
                                its events, or programs that connect";
@@ -301,6 +301,14 @@ pub(crate) fn handler_fields(handler: &Handler) -> (Option<String>, Option<Strin
     let (url, events) = handler.webhook().unzip();
     let (url, headers) = url.map(webhook::decode).unzip();
     (exec, url.map(str::to_owned), events.filter(|events| *events != 1), headers.unwrap_or_default())
+}
+
+/// Returns the handler that runs a command, unless the command was copied from a definition as it is shown.
+pub(crate) fn exec_handler(command: String) -> Result<Handler, ApiError> {
+    if command.split_whitespace().any(|word| word.contains("://") && word.contains(MASK)) {
+        return Err(wrong(&format!("a URL in `exec` contains {MASK}, which hides a secret: give the whole URL")));
+    }
+    Ok(Handler::Exec(command))
 }
 
 /// Returns the handler that the fields `webhook`, `webhook_batch` and `webhook_headers` describe, if any.

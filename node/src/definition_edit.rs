@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::{
     codes,
-    definition::{RetryFields, handler_fields, webhook_handler},
+    definition::{RetryFields, exec_handler, handler_fields, webhook_handler},
     error::ApiError,
 };
 
@@ -97,7 +97,7 @@ impl EditFields {
         }
         let handler = match (self.exec, webhook_handler(self.webhook, self.webhook_batch, &self.webhook_headers)?) {
             (None, webhook) => webhook,
-            (Some(command), None) if !command.trim().is_empty() => Some(Handler::Exec(command)),
+            (Some(command), None) if !command.trim().is_empty() => Some(exec_handler(command)?),
             (Some(_), None) => return Err(wrong("`exec` is empty: it must be a command".into())),
             (Some(_), Some(_)) => return Err(wrong("a processor has `exec` or `webhook`, not both".into())),
         };

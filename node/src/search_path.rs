@@ -10,6 +10,8 @@
 
 use sqlx::{AssertSqlSafe, Error, PgConnection};
 
+use crate::once::OnceEach;
+
 /// Makes programs that start together create tables one after the other.
 pub(crate) const LOCK: &str = "SELECT pg_advisory_xact_lock(hashtextextended('evener/tables', 0))";
 
@@ -91,12 +93,13 @@ pub(crate) async fn set_guests(transaction: &mut PgConnection, table: &str, gues
 
 /// Creates `table` and its companions with these statements, unless the program has them already.
 pub(crate) async fn ensure(transaction: &mut PgConnection, table: &str, create: &[&'static str]) -> Result<(), Error> {
+    static WARNED: OnceEach<String> = OnceEach::new();
     let place = locate(transaction, table).await?;
+    if let Some(warning) = place.warning.filter(|warning| WARNED.is_first(warning.clone())) {
+        tracing::warn!("{warning}");
+    }
     if place.exists {
         return Ok(());
-    }
-    if let Some(warning) = place.warning {
-        tracing::warn!("{warning}");
     }
     for statement in [&[LOCK], create].concat() {
         sqlx::query(statement).execute(&mut *transaction).await?;

@@ -1,7 +1,16 @@
 /** The check of options, whose types JavaScript does not enforce. */
 
-/** Throws if an object has a property that would be ignored. `what` names such a property in the error. */
+/** The most warnings that a process prints. */
+const WARNINGS_MAX = 100;
+const warned = new Set<string>();
+
+/** Warns, once for each, about the properties that are ignored. `what` names such a property in the warning. */
 export function checkKnown(what: string, given: object, known: readonly string[]): void {
-  const unknown = Object.entries(given).find(([name, value]) => value !== undefined && !known.includes(name));
-  if (unknown) throw new TypeError(`\`${unknown[0]}\` is not ${what}: use ${known.join(", ")}`);
+  for (const [name, value] of Object.entries(given)) {
+    if (value === undefined || known.includes(name)) continue;
+    const warning = `\`${name}\` is not ${what}, and is ignored: use ${known.join(", ")}`;
+    if (warned.has(warning) || warned.size >= WARNINGS_MAX) continue;
+    warned.add(warning);
+    process.emitWarning(warning, "EvenerWarning");
+  }
 }

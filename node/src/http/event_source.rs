@@ -22,6 +22,13 @@ pub(super) const ENDED: char = '!';
 /// The time until a browser reconnects. It applies to all later reconnections, so it does not depend on the error.
 const RETRY_MS: u32 = 1_000;
 
+/// Returns whether a request has the headers of a browser's `EventSource`.
+pub(super) fn is_of_browser(headers: &HeaderMap) -> bool {
+    let has =
+        |name, start: &str| headers.get::<&str>(name).is_some_and(|it| it.as_bytes().starts_with(start.as_bytes()));
+    has("accept", SERVER_SENT_EVENTS) && has("cache-control", "no-cache") && has("user-agent", "Mozilla/")
+}
+
 /// Returns the response with an error: a stream if the request is that of an `EventSource` and has to be repeated.
 pub(super) fn failed(headers: &HeaderMap, error: &ApiError) -> Response {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();

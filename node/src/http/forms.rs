@@ -30,7 +30,7 @@ pub(super) static LINES: Form =
 pub(super) static EVENTS: Form = Form {
     media_type: SERVER_SENT_EVENTS,
     begin: b": events follow\n\n",
-    page: |page, _, history| server_sent_events(&page, history, None),
+    page: |page, _, _| server_sent_events(&page, None),
     error: |error| format!("event: error\ndata: {}\n\n", json(error)).into(),
     // A comment, which readers of server-sent events ignore.
     keep_alive: b": nothing yet\n\n",
@@ -38,7 +38,16 @@ pub(super) static EVENTS: Form = Form {
 
 /// The form of a tail that has the parameter `history`: every id includes the history.
 pub(super) static EVENTS_WITH_HISTORY: Form =
-    Form { page: |page, _, history| server_sent_events(&page, history, history), ..EVENTS };
+    Form { page: |page, _, history| server_sent_events(&page, history), ..EVENTS };
+
+/// The form of a browser's tail. Each page ends with an id that includes the history but belongs to no event: an
+/// `EventSource` returns it when it reconnects, and scripts see only plain positions.
+pub(super) static EVENTS_FOR_BROWSER: Form = Form {
+    page: |page, _, history| {
+        [server_sent_events(&page, None), format!("id: {}\n\n", event_id(page.next, history)).into_bytes()].concat()
+    },
+    ..EVENTS
+};
 
 fn lines(page: Page, last: bool, history: Option<History>) -> Vec<u8> {
     let mut lines = String::with_capacity(page.events.len() * 512 + 64);
@@ -61,13 +70,13 @@ fn lines(page: Page, last: bool, history: Option<History>) -> Vec<u8> {
 }
 
 /// Writes events, each with the position to continue from as its `id`, and then a `progress` event.
-fn server_sent_events(page: &Page, history: Option<History>, requested: Option<History>) -> Vec<u8> {
+fn server_sent_events(page: &Page, requested: Option<History>) -> Vec<u8> {
     let mut text = String::with_capacity(page.events.len() * 512 + 64);
     for stored in &page.events {
         let id = event_id(stored.position.next(), requested);
         text.push_str(&format!("id: {id}\ndata: {}\n\n", cloudevent::stored_to_json(stored)));
     }
-    let id = event_id(page.next, history);
+    let id = event_id(page.next, requested);
     text.push_str(&format!("id: {id}\nevent: progress\ndata: {}\n\n", progress(page, requested)));
     text.into()
 }

@@ -17,11 +17,12 @@ use tokio::time::timeout;
 use super::{
     SharedApi,
     answer::typed,
-    event_source::{ENDED, LAST_EVENT_ID},
-    forms::{EVENTS, EVENTS_WITH_HISTORY, Form, LINES, NDJSON},
+    event_source::{ENDED, LAST_EVENT_ID, is_of_browser},
+    forms::{EVENTS, EVENTS_FOR_BROWSER, EVENTS_WITH_HISTORY, Form, LINES, NDJSON},
     pages::{Pages, Wait, Written, odd},
 };
 use crate::{
+    cloudevent::likely_mistakes,
     codes,
     engine::{Page, Request, Verb},
     error::ApiError,
@@ -51,9 +52,20 @@ pub(super) async fn append_many(api: &SharedApi, headers: &HeaderMap, call: &Cal
         let message = format!("a batch may have at most {max} appends, but this one has {count}");
         return Err(ApiError::new(&codes::BODY_TOO_LARGE, message));
     }
-    let answers =
-        api.append_each(append::lines(&call.body).map(|line| append::parse_in(context, line)).collect()).await?;
-    Ok(typed(StatusCode::OK, NDJSON, answers.iter().map(appended_line).collect::<String>()))
+    let appends: Vec<_> = append::lines(&call.body).map(|line| append::parse_in(context, line)).collect();
+    let warnings: Vec<_> = appends
+        .iter()
+        .map(|append| append.as_ref().map_or_else(|_| Vec::new(), |it| likely_mistakes(&it.events)))
+        .collect();
+    let answers = api.append_each(appends).await?;
+    let lines = answers.iter().zip(warnings).map(|(answer, warnings)| {
+        let line = appended_line(answer);
+        match line.strip_suffix("}\n").filter(|_| answer.is_ok() && !warnings.is_empty()) {
+            Some(fields) => format!("{fields},\"warnings\":{}}}\n", serde_json::Value::from(warnings)),
+            None => line,
+        }
+    });
+    Ok(typed(StatusCode::OK, NDJSON, lines.collect::<String>()))
 }
 
 /// Streams the events of a read; the last page has the position to continue from. An error ends the stream.
@@ -84,7 +96,11 @@ pub(super) async fn tail(api: &SharedApi, call: &Call, headers: &HeaderMap) -> R
         return Err(query::bad("snapshot", "is not supported when following new events"));
     }
     let mut history = history_of_query(&call.query)?;
-    let form = if history.is_some() { &EVENTS_WITH_HISTORY } else { &EVENTS };
+    let form = match history {
+        Some(_) => &EVENTS_WITH_HISTORY,
+        None if is_of_browser(headers) => &EVENTS_FOR_BROWSER,
+        None => &EVENTS,
+    };
     if let Some((next, seen)) = last_event_id(headers)? {
         // A tail may begin beyond the head, but it advances only over events that exist.
         let length = (next > read.from).then_some(History::of_length(next));

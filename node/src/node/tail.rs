@@ -10,6 +10,8 @@ use std::{
 use evener_core::{criteria::Criteria, id::Position};
 use futures::{FutureExt, Stream, future::BoxFuture};
 use parking_lot::Mutex;
+use tokio::task::JoinError;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Node,
@@ -35,7 +37,7 @@ type Fetch = BoxFuture<'static, (Cursor, Result<Vec<Stored>, ApiError>)>;
 /// Follows new events.
 ///
 /// It is also a [`Stream`], which continues after a [temporary](ApiError::may_repeat) error and ends after any other.
-/// `tail.next()` is always the method below, which returns no `Option`; use `try_next` for the stream's item.
+/// `tail.next()` is the method below, which returns no `Option`; use `try_next` for the stream's item.
 ///
 /// ```no_run
 /// use evener::prelude::*;
@@ -149,9 +151,18 @@ impl Cursor {
     fn fetch(&mut self) -> Fetch {
         let (node, read) = (self.node.clone(), self.read.clone());
         let mut copy = Self { node, read, history: self.history, remote: self.remote.take() };
-        Box::pin(async move {
+        // In a task, since a stream that is not polled must not keep a transaction of a database open.
+        let task = AbortOnDropHandle::new(tokio::spawn(async move {
             let events = copy.advance().await;
             (copy, events)
+        }));
+        Box::pin(async move {
+            match task.await.map_err(JoinError::try_into_panic) {
+                Ok(fetched) => fetched,
+                Err(Ok(panic)) => std::panic::resume_unwind(panic),
+                // The runtime is shutting down.
+                Err(Err(_)) => std::future::pending().await,
+            }
         })
     }
 

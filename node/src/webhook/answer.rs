@@ -45,7 +45,7 @@ pub(super) fn read(target: &Target, status: StatusCode, headers: &HeaderMap, bod
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let error = json["error"].as_str().filter(|error| !error.trim().is_empty());
     let verdict = VerdictName::deserialize(&json["verdict"]).ok().filter(|_| json["error"].is_string());
-    let is_ok = json["ok"] == true || json["success"] == true;
+    let is_ok = verdict.is_none() && (json["ok"] == true || json["success"] == true);
     if status.is_success() && (is_ok || error.is_none() && verdict.is_none() && json["ok"] != false) {
         return Answer::Decided(Verdict::Handled);
     }
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn a_verdict_overrides_the_status() {
         for status in [200, 400, 410, 503] {
-            let with = |verdict| of(status, "", &format!(r#"{{"error":"no","verdict":"{verdict}"}}"#));
+            let with = |verdict| of(status, "", &format!(r#"{{"ok":true,"error":"no","verdict":"{verdict}"}}"#));
             assert_eq!(with("retry"), Answer::Decided(Verdict::retry("no")));
             assert_eq!(with("set-aside"), Answer::Decided(Verdict::SetAside { cause: "no".into() }));
             assert_eq!(with("skip"), Answer::Decided(Verdict::Skip { cause: "no".into() }));

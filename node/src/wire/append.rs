@@ -3,7 +3,6 @@
 use evener_core::{
     append::{Condition, Expect, Expected, Request},
     context,
-    event::Event,
     id::{ContextId, Revision},
     tracking::Tracking,
 };
@@ -93,9 +92,7 @@ pub(crate) fn parse_in(of_query: Option<ContextId>, body: &[u8]) -> Result<Reque
             return Err(query::bad("context", "differs from `context` in the body: omit one of them"));
         }
         (Some(context), _) | (_, Some(context)) => context,
-        // Evener's clients send a request id. They name `default` by omission, also for events that they copy.
-        (None, None) if body.request_id.is_some() => ContextId::DEFAULT,
-        (None, None) => refuse_misplaced(&events).map(|()| ContextId::DEFAULT)?,
+        (None, None) => ContextId::DEFAULT,
     };
     let request = body.request_id.unwrap_or_else(|| cloudevent::request_id(&events));
     let expect = body.expect.into_iter().map(|expect| Expect { stream: expect.stream, at: expect.revision.into() });
@@ -107,21 +104,6 @@ pub(crate) fn parse_in(of_query: Option<ContextId>, body: &[u8]) -> Result<Reque
         events,
         tracking: body.tracking,
     })
-}
-
-/// Refuses an attribute that looks like a field of the append: the event would be stored for good in another context,
-/// or without its condition.
-fn refuse_misplaced(events: &[Event]) -> Result<(), ApiError> {
-    for (n, event) in events.iter().enumerate() {
-        for (name, json) in event.extensions.iter().filter(|(_, json)| json != "\"default\"") {
-            if let Some(why) = cloudevent::misplaced(name, json) {
-                let message = format!("event {n} of the append has the attribute `{name}`, but {why}");
-                return Err(ApiError::new(&codes::BAD_EVENT, message)
-                    .hint("to store it as an extension, name the context of the append, such as ?context=default"));
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Encodes an append as one line.

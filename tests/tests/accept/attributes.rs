@@ -47,15 +47,15 @@ async fn the_query_names_the_context_in_every_mode() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_likely_mistake_is_refused_or_reported() {
+async fn a_likely_mistake_is_reported() {
     let cluster = node_with("").await;
     for mistake in [json!({"context": "orders"}), json!({"expect": [{"stream": "a", "revision": 1}]})] {
-        assert_eq!(post(&cluster, "/events", &[ONE], event(mistake.clone())).await["code"], "EV0105");
-        let answer = post(&cluster, "/events?context=default", &[ONE], event(mistake)).await;
-        assert!(answer["first"].is_u64() && answer["warnings"][0].is_string(), "{answer}");
+        let one = post(&cluster, "/events", &[ONE], event(mistake.clone())).await;
+        let line = post(&cluster, "/events/batch", &[LINES], json!({"events": [event(mistake)]})).await;
+        assert!([&one, &line].iter().all(|it| it["first"].is_u64() && it["warnings"][0].is_string()), "{one} {line}");
     }
     let binary = [&BINARY[..], &[("ce-context", "orders")]].concat();
-    assert_eq!(post(&cluster, "/events", &binary, json!(1)).await["code"], "EV0105");
+    assert!(post(&cluster, "/events", &binary, json!(1)).await["warnings"][0].is_string());
     let answer = post(&cluster, "/events", &[ONE], event(json!({"subjct": "a", "tenant": "b"}))).await;
     assert_eq!(answer["warnings"], json!([r#""subjct" is stored as an extension attribute; did you mean "subject"?"#]));
 
@@ -68,7 +68,7 @@ async fn a_likely_mistake_is_refused_or_reported() {
     );
 
     let emit = r#"read -r _; echo '{"delivery":1,"ok":true,"emit":[{"type":"u","context":"orders"}]}'; cat >/dev/null"#;
-    cluster.run_ok(&["processor", "create", "p", "--type", "t", "--start", "2", "--exec", emit]).await;
+    cluster.run_ok(&["processor", "create", "p", "--type", "t", "--start", "5", "--exec", emit]).await;
     cluster.wait_logged("n1", "an attribute of an emitted event has no effect").await;
 }
 

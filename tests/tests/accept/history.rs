@@ -178,13 +178,13 @@ async fn server_sent_events_do_not_resume_in_another_history() {
         text.lines().filter_map(|line| line.strip_prefix("id: ")).map(String::from).collect()
     };
     let plain = ids(resume("6").await.text().await.unwrap());
-    assert_eq!(plain[..2], ["7", "8"]);
+    assert_eq!(plain, ["7", "8", "8"], "programs parse them as numbers");
     assert_eq!(resume(&plain[2]).await.status(), 200);
     let requested = ids(reqwest::get(format!("{url}&history=0")).await.unwrap().text().await.unwrap());
     restore(&mut cluster).await;
     assert_eq!(resume("8").await.status(), 409, "it is beyond the head");
     append(&cluster, 10..15).await;
-    for id in [&plain[2], &requested[6]] {
+    for id in [&requested[6], &requested[8]] {
         assert_eq!(resume(id).await.status(), 409, "{id}");
     }
 }

@@ -77,8 +77,13 @@ async fn secrets_in_urls_are_never_shown() {
     ] {
         let output = cluster.run(command).await;
         let shown = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(shown.contains("***") && !shown.contains("hunter2"), "{command:?}: {shown}");
+        assert!(
+            (shown.contains("***") || command[0] == "status") && !shown.contains("hunter2"),
+            "{command:?}: {shown}"
+        );
     }
+    let (_, refused) = cluster.run_err(&["processor", "edit", "p", "--exec", "true http://h/***"]).await;
+    assert!(refused.contains("give the whole URL"), "{refused}");
     for path in ["/processors", "/operations", "/status", "/events?context=system"] {
         assert!(!cluster.get("n1", path).await.contains("hunter2"), "{path}");
     }

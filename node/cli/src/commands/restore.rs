@@ -60,6 +60,10 @@ impl Args {
             (None, None) => RestorePoint::End,
         };
         let done = restore(&self.backup, &self.data, to, self.paused)?;
+        if matches!(to, RestorePoint::Time(_)) && done.left_out.is_empty() {
+            let end = &done.cut.recorded;
+            eprintln!("warning: the backup has no event after {end}; if the cluster had any, use a later backup");
+        }
         self.output.show_done(&done, || words(&done))
     }
 }
