@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use evener_core::{
     criteria::{Criteria, Criterion},
-    processor::{DefinitionEdit, Handler, OnError},
+    processor::{DefinitionEdit, OnError},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -169,7 +169,7 @@ mod tests {
         let json =
             r#"{"exec":"cat","concurrency":1,"types":["a"],"on_error":"stop","retry":{"max":"2s","attempts":3}}"#;
         let expected = DefinitionEdit {
-            handler: Some(Handler::Exec("cat".into())),
+            handler: exec_handler("cat".into()).ok(),
             concurrency: Some(1),
             criteria: Some(Criteria(vec![Criterion { types: vec!["a".into()], tags: vec![] }])),
             on_error: Some(OnError::Stop),

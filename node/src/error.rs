@@ -305,6 +305,10 @@ impl From<evener_cluster::Error> for ApiError {
             }
             (None, Theirs::Invalid) => Self::new(&codes::INVALID_CHANGE, message),
             (None, Theirs::Conflict) => Self::new(&codes::EXISTS, message),
+            // The level rises a moment after the last member is upgraded, so a client may still repeat the request.
+            (None, Theirs::Refused) if message.ends_with("upgrade all members first") => {
+                Self::new(&codes::STOPPING, message).hint("`evener cluster status` shows the version of each member")
+            }
             // Another node may accept what this one refuses because it is not the leader or has stopped.
             (None, Theirs::Refused) => Self::new(&codes::STOPPING, message),
             (None, Theirs::Unknown) => Self::new(&codes::OUTCOME_UNKNOWN, message),

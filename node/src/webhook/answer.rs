@@ -45,7 +45,8 @@ pub(super) fn read(target: &Target, status: StatusCode, headers: &HeaderMap, bod
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let error = json["error"].as_str().filter(|error| !error.trim().is_empty());
     let verdict = VerdictName::deserialize(&json["verdict"]).ok().filter(|_| json["error"].is_string());
-    let is_ok = verdict.is_none() && (json["ok"] == true || json["success"] == true);
+    let says_success = matches!(json["status"].as_str(), Some("ok" | "OK" | "success"));
+    let is_ok = verdict.is_none() && (json["ok"] == true || json["success"] == true || says_success);
     if status.is_success() && (is_ok || error.is_none() && verdict.is_none() && json["ok"] != false) {
         return Answer::Decided(Verdict::Handled);
     }
@@ -128,6 +129,7 @@ mod tests {
             r#"{"ok":true,"error":""}"#,
             r#"{"ok":true,"error":"none"}"#,
             r#"{"success":true,"error":"none"}"#,
+            r#"{"status":"success","error":"none"}"#,
             r#"{"error":" "}"#,
             r#"{"error":null}"#,
             r#"{"error":false}"#,

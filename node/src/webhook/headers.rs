@@ -41,6 +41,9 @@ pub(super) fn check(headers: &Headers) -> Result<(), String> {
         if RESERVED.contains(&lower.as_str()) || RESERVED_PREFIXES.iter().any(|prefix| lower.starts_with(prefix)) {
             return Err(format!("the header {name} is reserved: choose another name"));
         }
+        if ["${secret", "{secrets:", "{{secret"].iter().any(|mistake| value.contains(mistake)) {
+            return Err(format!("the header {name} has an invalid reference: write one like {REFERENCE}API_TOKEN}}"));
+        }
         if CREDENTIALS.iter().any(|ending| lower.ends_with(ending)) && !value.contains(REFERENCE) {
             return Err(format!(
                 "the header {name} would put a credential in the log: write {REFERENCE}NAME}} in its place, and start \
@@ -89,6 +92,13 @@ fn is_name(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reference_in_the_syntax_of_another_tool_is_refused() {
+        for value in ["${secret:A}", "{secrets:A}", "{{secret:A}}"] {
+            assert!(check(&Headers::from([("X-A".into(), value.into())])).unwrap_err().contains("invalid reference"));
+        }
+    }
 
     #[test]
     fn references_are_replaced_once() {

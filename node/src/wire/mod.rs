@@ -57,7 +57,7 @@ impl Call {
                 lines.collect::<Result<_, _>>().map(Request::AppendMany)
             }
             Verb::Read => read::from_query(&self.query).map(Request::Read),
-            Verb::ReadBy => none(Request::Read(read::from_body(&self.body)?)),
+            Verb::ReadBy => read::from_body_in(append::context_of(&self.query)?, &self.body).map(Request::Read),
             Verb::Tail => read::from_query(&self.query).map(Request::Tail),
             Verb::SaveSnapshot => none(Request::SaveSnapshot(snapshot::parse(&self.body)?)),
             Verb::Tracked => {

@@ -158,6 +158,16 @@ pub fn from_body(body: &[u8]) -> Result<Read, ApiError> {
     })
 }
 
+/// Parses the body of a request whose query may name the context.
+pub(super) fn from_body_in(of_query: Option<ContextId>, body: &[u8]) -> Result<Read, ApiError> {
+    let read = from_body(body)?;
+    let Some(context) = of_query else { return Ok(read) };
+    if context != read.context && super::json::<Body>(body)?.context.is_some() {
+        return Err(bad("context", "differs from `context` in the body: omit one of them"));
+    }
+    Ok(Read { context, ..read })
+}
+
 /// Encodes a body.
 #[must_use]
 pub fn to_body(read: &Read) -> Vec<u8> {

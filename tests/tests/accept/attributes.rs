@@ -41,6 +41,8 @@ async fn the_query_names_the_context_in_every_mode() {
     cluster.run_ok(&["context", "create", "orders"]).await;
     let answers = post_in_every_mode(&cluster, "orders").await;
     assert_eq!(cluster.run_ok(&["export", "--context", "orders"]).await.lines().count(), 5, "{answers:?}");
+    let none = json!({"from": 5});
+    assert_eq!(post(&cluster, "/events/read?context=orders", &[OWN], none).await["marker"], 5);
     let body = json!({"context": "default", "events": [event(json!({}))]});
     assert_eq!(post(&cluster, "/events?context=orders", &[OWN], body).await["code"], "EV0101");
     assert_eq!(cluster.run_ok(&["export"]).await, "");
@@ -129,5 +131,17 @@ async fn an_embedded_node_has_the_same_rules() {
     for names in [["a", "recorded"], ["a", "subject"], ["a", "a"]] {
         let extensions = names.map(|name| (name.to_owned(), "1".to_owned())).into();
         assert_eq!(node.append_raw([RawEvent { extensions, ..plain.clone() }]).await.unwrap_err().code, "EV0105");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_warns_of_emitted_ids_that_depend_on_positions() {
+    let cluster = node_with("").await;
+    let file = cluster.folder().join("old.ndjson");
+    let line = |id| json!({"specversion": "1.0", "id": id, "source": "/s", "type": "t"}).to_string() + "\n";
+    for (ids, warnings) in [(["2026/1/31/7/0", "b/1/0/x/0"], 0), (["b/1/0/40/0", "b/1/0/41/0"], 1)] {
+        std::fs::write(&file, ids.map(line).concat()).unwrap();
+        let output = cluster.run(&["import", file.to_str().unwrap()]).await;
+        assert_eq!(String::from_utf8_lossy(&output.stderr).matches("0.1.0 emitted").count(), warnings, "{output:?}");
     }
 }

@@ -52,7 +52,19 @@ async fn a_parent_that_cannot_be_listed_holds_nodes_and_backups() {
         assert!(output.status.success(), "{output:?}");
     }
     let mut serve = unprivileged(&parent);
-    serve.args(["serve", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--data"]).arg(parent.join("data"));
+    serve
+        .args([
+            "serve",
+            "--bootstrap",
+            "--name",
+            "p",
+            "--listen",
+            "127.0.0.1:0",
+            "--peer-listen",
+            "127.0.0.1:0",
+            "--data",
+        ])
+        .arg(parent.join("data"));
     let mut node = serve.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     until_line(node.stderr.as_mut().unwrap(), "this node is the leader").await;
     node.kill().await.unwrap();

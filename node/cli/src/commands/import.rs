@@ -277,8 +277,13 @@ impl Import {
         Ok(())
     }
 
-    /// Warns once of each extension attribute that suggests a mistake.
+    /// Warns once of each attribute that suggests a mistake.
     fn warn_of_mistakes(&mut self, number: u64, event: &Event) {
+        // No extension is named `id`.
+        if event.given_id.as_deref().is_some_and(is_positional) && self.extensions.insert("id".into()) {
+            let file = &self.name;
+            self.wait_reporter.bar.suspend(|| eprintln!("line {number} of {file}: {POSITIONAL_ID}"));
+        }
         for (name, json) in &event.extensions {
             if self.extensions.contains(name) {
                 continue;
@@ -375,6 +380,16 @@ impl Import {
     fn at_line(&self, error: ApiError, number: u64) -> ApiError {
         error.doing(format!("failed to store line {number} of {}", self.name))
     }
+}
+
+/// The warning about an id for which [`is_positional`] holds.
+const POSITIONAL_ID: &str = "version 0.1.0 emitted this event, and its id contains the position of its cause; if this \
+    import changes positions, start the processor after the imported events, and do not reset it with --as-new";
+
+/// Returns whether an id has the form `processor/version/component/position/number`.
+fn is_positional(id: &str) -> bool {
+    let is_number = id.split('/').map(|part| part.parse::<u64>().is_ok());
+    is_number.enumerate().map(|(nth, is_number)| is_number || nth == 2).eq([false, true, true, true, true])
 }
 
 #[cfg(test)]

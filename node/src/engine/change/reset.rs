@@ -8,6 +8,7 @@ use evener_core::{
     processor::{Processor, Share},
     replay::{Replay, ReplayPhase, ResetTo},
     state::State,
+    version::Role,
 };
 use evener_store::{
     EventReader,
@@ -32,6 +33,7 @@ const AS_REPLAYS: &str = "every event that the processor had passed counts as a 
     evener_emits_dropped_total; --as-new delivers the events as new";
 const AS_NEW: &str = "the events count as new, not as replays, even if they were handled before; their emits are \
     stored unless they already are";
+const IN_FLIGHT: &str = "no later progress was recorded, so only events that were in flight are delivered again";
 const SKIPPED: &str =
     "after a reset back, skipped events count as replays and their emits are dropped, unless that reset has --as-new";
 
@@ -54,10 +56,14 @@ pub(super) async fn reset(
     let role = engine.cluster().state().processor(&name).map(|processor| processor.role).unwrap_or_default();
     let command = request.clone().change(name.clone(), role, to)?;
     let marks = if matches!(command, command::Change::ResetAsNew(..)) { AS_NEW } else { AS_REPLAYS };
-    let done = perform(engine, command, change).await?;
+    let mut done = perform(engine, command, change).await?;
     if !change.dry_run {
+        if done.changed == Some(0) && matches!(to, ResetTo::Beginning | ResetTo::At(_)) {
+            done.why = Some(IN_FLIGHT.into());
+        }
         let is_replay = |replay: Replay| replay.phase != ReplayPhase::Ended || ResetTo::At(replay.from) == to;
         let note = match to {
+            _ if role == Role::Previous => Some("this version is replaced, and handles nothing unless it is promoted"),
             ResetTo::ReplayEnd | ResetTo::TokensBeyondHead => None,
             _ if done.changed == Some(0) => None,
             ResetTo::Beginning => Some(marks),
