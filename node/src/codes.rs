@@ -174,7 +174,7 @@ codes! {
          and binary (the attributes in `ce-…` headers, the data as the body, in any format). Events themselves are \
          accepted in JSON only, not in Avro, Protobuf or XML.";
     HISTORY_CHANGED = "EV0110" Refused 409 "a position belongs to another history",
-        "the store was restored or replaced: read anew from position 0, or from the head that `evener restore` printed",
+        "the store was restored or replaced: read again from position 0 or from the head that `evener restore` printed",
         "The store has lost events that it had when this reader last read, and new events get their positions. To \
          continue would skip those. Only the events before the restored head are unchanged: discard what you derived \
          from later ones, and read on with history 0. The error also occurs if the address now leads to another \

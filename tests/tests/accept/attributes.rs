@@ -1,4 +1,4 @@
-//! An event is stored where its producer meant it to be and with all its attributes, or the producer is told.
+//! An append keeps the context and all attributes of its events, or gets an error or a warning.
 
 use evener::{Node, RawEvent, cloudevent};
 use evener_tests::test_cluster::TestCluster;
