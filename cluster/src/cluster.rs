@@ -33,27 +33,26 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::{backup::LogCut, member_status::StatusProvider};
 use crate::{
+    applied::{log_clock::LogClock, recovery::AppliedState, view::Applied},
     config::Config,
-    disk_reserve::DiskStatus,
     error::Error,
-    file_requests::FileRequests,
-    heartbeat::{Heartbeat, Heartbeats, Replica},
-    isolation::{Isolation, Promise},
-    leadership::Leadership,
-    link::Server,
-    links::Links,
-    log_clock::LogClock,
-    membership::{CAUGHT_UP_ENTRIES, non_voter_reason},
-    proposer::Proposer,
+    liveness::{
+        disk_reserve::DiskStatus,
+        heartbeat::{Heartbeat, Heartbeats, Replica},
+        isolation::{Isolation, Promise},
+        leadership::Leadership,
+        membership::{CAUGHT_UP_ENTRIES, non_voter_reason},
+        sessions::{Lease, Leases, SuspendDetector},
+    },
+    net::{link::Server, transport::Clock},
+    peers::member_links::Links,
+    propose::{proposer::Proposer, refusal::Unrepaired, short_appends::ShortAppends},
+    queues::{
+        file_requests::FileRequests,
+        searches::{SearchPhase, Searches},
+    },
     raft::{Consensus, RaftStatus, Role},
-    recovery::AppliedState,
-    refusal::Unrepaired,
-    searches::{SearchPhase, Searches},
-    sessions::{Lease, Leases, SuspendDetector},
-    short_appends::ShortAppends,
     status::Status,
-    transport::Clock,
-    view::Applied,
 };
 
 /// One node's membership in the cluster. Clones refer to the same node.
@@ -78,7 +77,7 @@ pub struct Inner {
     pub(crate) file_requests: FileRequests,
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) short_appends: Arc<ShortAppends>,
-    /// Written by one task, see [`crate::leadership_task`].
+    /// Written by one task, see [`crate::tasks::leadership_task`].
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) session: watch::Sender<Option<SessionId>>,
     /// Whether this node is being stopped.
@@ -94,9 +93,9 @@ pub struct Inner {
     pub(crate) server: Arc<Server>,
     pub(crate) links: Arc<Links>,
     pub(crate) heartbeats: Heartbeats,
-    /// The members that have not found this node's directory to be an older copy, see [`crate::rollback`].
+    /// The members that have not found this node's directory to be an older copy, see [`crate::catch_up::rollback`].
     pub(crate) responders: Mutex<BTreeSet<NodeId>>,
-    /// The members that have applied other entries than this node, see [`crate::divergence`].
+    /// The members that have applied other entries than this node, see [`crate::catch_up::divergence`].
     pub(crate) differences: Mutex<BTreeMap<NodeId, LogIndex>>,
     pub(crate) isolation: Mutex<Isolation>,
     /// The free space on this node's disk.

@@ -161,7 +161,7 @@ impl Default for Checkpoint {
 
 impl Config {
     /// Returns after how long the session of a node ends that reaches no majority of the voters: see
-    /// `crate::isolation`. A quarter of this time has to be longer than the interval between heartbeats.
+    /// `crate::liveness::isolation`. A quarter of this time has to be longer than the interval between heartbeats.
     #[must_use]
     pub fn isolation_timeout(&self) -> Duration {
         (self.lease / 3).max(self.raft.heartbeat * 6)

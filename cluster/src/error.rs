@@ -5,7 +5,7 @@ use std::{error::Error as _, time::Duration};
 use evener_core::{append::Refusal, command::RefusalReason, id::NodeId};
 use evener_store::events::ReadError;
 
-use crate::leadership::NoDecision;
+use crate::liveness::leadership::NoDecision;
 
 /// The shortest delay before a request to a leader without a majority is retried.
 const RETRY_AFTER_MIN: Duration = Duration::from_secs(1);

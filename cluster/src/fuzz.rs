@@ -16,16 +16,23 @@ use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
 use crate::{
+    catch_up::log_copy::LogPart,
     error::StartRefusal,
-    handshake::{self, Admission, Identity, PeerIdentity, Purpose, Refused},
-    heartbeat::Heartbeat,
-    log_copy::LogPart,
-    message::{Kind, Message, Role},
-    messages::{Join, Joined, NodeInfo, ReadAt, ReadDerived, ReadLog, Renew, Renewed, TransferLeadership},
-    peer_report::PeerReport,
-    proposal::{self, Group, ProposalResult},
+    liveness::{
+        heartbeat::Heartbeat,
+        sessions::{Renew, Renewed},
+    },
+    net::{
+        handshake::{self, Admission, Identity, PeerIdentity, Purpose, Refused},
+        message::{Kind, Message, Role},
+        transport::BoxedStream,
+    },
+    peers::{
+        peer_report::PeerReport,
+        requests::{Join, Joined, NodeInfo, ReadAt, ReadDerived, ReadLog, TransferLeadership},
+    },
+    propose::proposal::{self, Group, ProposalResult},
     raft,
-    transport::BoxedStream,
 };
 
 /// Returns every decoder of bytes that peers send.

@@ -1,111 +1,50 @@
 //! A cluster of nodes with one replicated log.
 //!
-//! Read the modules in this order; each depends only on those before it. The interfaces to the outside and the
-//! configuration (`transport`, `config`); communication between two nodes (`message`, `handshake`, `link`); the applied
-//! state and its recovery (`view`, `recovery`, `log_clock`); consensus (`raft`, the only module that uses openraft);
-//! what a node knows about leadership, members, sessions, disks and the other nodes (`leadership` to `isolation`); its
-//! connections to them (`links`); proposals (`proposal`, `proposer`). A [`Cluster`] combines all of these for one node.
-//! On top of it: the services for peers (`peer_service`), becoming a member (`join`), the tasks that run until the node
-//! stops (`session_task` to `scrub_task`), and `start`, which starts them.
-//!
-//! Apart from all that: verification of the directory of a stopped node ([`verify`]) and the restore of a copied log
-//! ([`restore`]), which apply the log without a node (`replay`); and [`accept_loss`].
+//! Read the modules in the order in which they are declared. Each imports only those before it, which `tidy` checks.
+//! A [`Cluster`] combines the modules before `cluster` for one node; those after it start and run that node.
 
-pub mod transport;
-
-#[cfg(any(test, feature = "testing"))]
-pub mod sim_wire;
-
+mod blocking;
 pub mod config;
 mod unique_id;
 
-pub mod message;
+mod background;
+mod net;
 
-pub mod handshake;
-
-pub mod link;
-
-mod view;
-
-mod admission;
-mod log_clock;
-mod recovery;
-mod refusal;
-
+mod applied;
 mod raft;
 
-pub mod accept_loss;
-mod replay;
-pub mod restore;
-pub mod verify;
-
-mod leadership;
-mod membership;
+mod liveness;
+mod offline;
 
 pub mod error;
-mod file_requests;
-mod messages;
-mod peer_report;
-mod searches;
-mod sessions;
-mod work_queue;
-
-mod disk_reserve;
-mod heartbeat;
-mod isolation;
 pub mod status;
 
-mod links;
-
-mod founding;
-mod gathering;
-mod proposal;
-mod proposer;
-mod short_appends;
+mod peers;
+mod propose;
+mod queues;
 
 mod cluster;
 
-mod answers;
-mod background;
-mod blocking;
-mod capacity;
-mod damage_survey;
-mod divergence;
-mod join;
-mod log_copy;
-mod peer_service;
-mod rollback;
-mod succession;
-
-mod disk_task;
-mod guard_task;
-mod heartbeat_task;
-mod leader_duties;
-mod leadership_task;
-mod members_task;
-mod new_node;
-mod peer_events;
-mod session_task;
-
-mod clock_watch;
-mod repair;
-mod repair_task;
-mod scrub_task;
+mod catch_up;
+mod tasks;
 
 mod start;
 
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 
+#[cfg(any(test, feature = "testing"))]
+pub use self::net::sim_wire;
 pub use self::{
+    applied::view::Applied,
     cluster::{Cluster, LogCut, StatusProvider},
     config::Config,
-    disk_reserve::DiskStatus,
     error::{Class, Error, ErrorReason, StartError},
-    leadership::Leadership,
+    liveness::{disk_reserve::DiskStatus, leadership::Leadership},
+    net::{handshake, link, message, transport},
+    offline::{accept_loss, restore, verify},
+    propose::short_appends::UnfinishedAppend,
+    queues::searches::SearchPhase,
     raft::Role,
-    searches::SearchPhase,
-    short_appends::UnfinishedAppend,
     status::{NonVoterReason, Status},
-    view::Applied,
 };

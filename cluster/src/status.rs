@@ -5,9 +5,11 @@ use std::{collections::BTreeMap, time::Duration};
 use evener_core::id::{ClusterId, LogIndex, NodeId, Position, SessionId};
 
 pub use crate::{
-    disk_reserve::DiskStatus,
-    leadership::{Leadership, NoDecision, NoDecisionReason},
-    membership::NonVoterReason,
+    liveness::{
+        disk_reserve::DiskStatus,
+        leadership::{Leadership, NoDecision, NoDecisionReason},
+        membership::NonVoterReason,
+    },
     raft::Role,
 };
 

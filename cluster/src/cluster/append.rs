@@ -18,11 +18,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Cluster, propose::RETRY_DELAY};
 use crate::{
-    disk_reserve,
     error::{Class, Error, ErrorReason},
-    proposal::Group,
-    refusal::{AppendRefusal, Unrepaired},
-    searches::SearchPhase,
+    liveness::disk_reserve,
+    propose::{
+        proposal::Group,
+        refusal::{AppendRefusal, Unrepaired},
+    },
+    queues::searches::SearchPhase,
 };
 
 /// What makes a condition cheaper.

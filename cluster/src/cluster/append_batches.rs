@@ -1,4 +1,4 @@
-//! Appends whose callers do not keep the request, and the batches of [short ones](crate::short_appends).
+//! Appends whose callers do not keep the request, and the batches of [short ones](crate::propose::short_appends).
 //!
 //! A batch is checked from memory alone, on the threads of the cluster. An append that this does not decide is returned
 //! to its caller, who makes it on its own: so all refusals come from one place.
@@ -16,11 +16,13 @@ use tokio::time::{Instant, timeout};
 
 use super::{Cluster, append::answer_of};
 use crate::{
-    answers::drop_on,
     error::Error,
-    proposal::Group,
-    proposer::Proposer,
-    short_appends::{Batch, InFlight, Progress, QueuedAppend, UnfinishedAppend},
+    propose::{
+        answers::drop_on,
+        proposal::Group,
+        proposer::Proposer,
+        short_appends::{Batch, InFlight, Progress, QueuedAppend, UnfinishedAppend},
+    },
 };
 
 /// The time after which a batch delays the next one no longer, so that each append has about its whole deadline.

@@ -11,7 +11,7 @@ use evener_store::history::{HistorySearch, SHORT_CHECK_PROBES_MAX};
 use futures::future::try_join_all;
 
 use super::Cluster;
-use crate::{error::Error, proposal::Group};
+use crate::{error::Error, propose::proposal::Group};
 
 impl Cluster {
     /// Stores events that handlers emitted in `context`, and waits until that is applied here. The commands enter the

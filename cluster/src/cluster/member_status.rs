@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use super::Cluster;
 use crate::{
     error::{Class, Error},
-    message::Kind,
+    net::message::Kind,
     status::{STATUS_BYTES_MAX, too_long},
 };
 

@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::Cluster;
 use crate::{
     error::{Class, Error},
-    message::Kind,
-    messages::ReadAt,
-    proposal::Group,
+    net::message::Kind,
+    peers::requests::ReadAt,
+    propose::proposal::Group,
     raft::WriteError,
 };
 

@@ -15,12 +15,12 @@ use tokio::time::Instant;
 use super::Cluster;
 use crate::{
     error::Error,
-    isolation::Time,
-    message::Kind,
-    messages::{Renew, Renewed},
-    proposal::Group,
-    sessions::Lease,
-    transport::Clock,
+    liveness::{
+        isolation::Time,
+        sessions::{Lease, Renew, Renewed},
+    },
+    net::{message::Kind, transport::Clock},
+    propose::proposal::Group,
 };
 
 impl Cluster {

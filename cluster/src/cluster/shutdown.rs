@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::Cluster;
 use crate::{
-    admission,
+    applied::admission,
     error::Error,
     raft::{RaftStatus, Role},
 };

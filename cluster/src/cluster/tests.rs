@@ -44,11 +44,13 @@ use self::host::{BrokenConnections, Host};
 use super::*;
 use crate::{
     error::{Class, StartError},
-    handshake::HANDSHAKE_WAIT,
-    link::HANDSHAKES_MAX,
-    sim_wire::{Settings, SimClock, SimNet},
+    net::{
+        handshake::HANDSHAKE_WAIT,
+        link::HANDSHAKES_MAX,
+        sim_wire::{Settings, SimClock, SimNet},
+        transport::Transport,
+    },
     status::NonVoterReason,
-    transport::Transport,
 };
 
 /// The longest wait of a test, in virtual time; a longer wait would never end.

@@ -8,8 +8,8 @@ use evener_store::codec;
 use super::Cluster;
 use crate::{
     error::{Class, Error},
-    message::Kind,
-    messages::TransferLeadership,
+    net::message::Kind,
+    peers::requests::TransferLeadership,
 };
 
 impl Cluster {

@@ -36,7 +36,7 @@ use super::{
     polling::Polling,
     types::{Payload, RaftMember, Types, Vote, seeded},
 };
-use crate::{config::Raft as Settings, recovery::AppliedState};
+use crate::{applied::recovery::AppliedState, config::Raft as Settings};
 
 type Raft = openraft::Raft<Types, Machine>;
 

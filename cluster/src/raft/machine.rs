@@ -25,7 +25,7 @@ use super::{
     layout::{Layout, check_membership},
     types::{LogId, Membership, Payload, StoredMembership, Types, log_id},
 };
-use crate::recovery::AppliedState;
+use crate::applied::recovery::AppliedState;
 
 /// The maximum entries that are applied before the mark moves and their proposers are answered.
 const BATCH_ENTRIES_MAX: usize = 64;

@@ -30,7 +30,7 @@ use super::{
     machine::SnapshotData,
     types::{RaftMember, Types, Vote},
 };
-use crate::message::Kind;
+use crate::net::message::Kind;
 
 /// A request to a peer's Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use openraft::{
 use tokio::sync::mpsc;
 
 use super::{layout::check_membership, log::Log, machine::Machine, types::*};
-use crate::{config::Checkpoint, recovery::AppliedState};
+use crate::{applied::recovery::AppliedState, config::Checkpoint};
 
 struct Builder;
 

@@ -44,9 +44,9 @@ const CRATES: &[&str] = &["core/", "store/", "cluster/", "node/"];
 /// than any in a simulation.
 const OUTER_INTERFACES: &[&str] = &[
     "store/src/disk/",
-    "cluster/src/transport.rs",
+    "cluster/src/net/transport.rs",
     "cluster/src/blocking.rs",
-    "cluster/src/searches.rs",
+    "cluster/src/queues/searches.rs",
     "store/examples/",
     "cluster/examples/",
     "node/",
@@ -120,7 +120,7 @@ pub(crate) const BANS: &[Ban] = &[
     Ban {
         names: &["std::fs", "tokio::fs", "std::net", "tokio::net"],
         within: &["core/", "store/", "cluster/"],
-        except: &["store/src/disk/", "cluster/src/transport/", "cluster/src/transport.rs"],
+        except: &["store/src/disk/", "cluster/src/transport/", "cluster/src/net/transport.rs"],
         kinds: SHIPPED,
         why: "files are reached through store::Disk and sockets through cluster::Transport",
     },

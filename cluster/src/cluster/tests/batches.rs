@@ -8,7 +8,7 @@ use evener_core::{
 use uuid::Builder;
 
 use super::*;
-use crate::short_appends::QueuedAppend;
+use crate::propose::short_appends::QueuedAppend;
 
 /// Returns an append of events as a node makes them: their ids are derived from given ones.
 fn short(ids: impl IntoIterator<Item = u128>) -> Request {

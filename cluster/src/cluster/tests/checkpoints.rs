@@ -128,6 +128,6 @@ async fn p1_a_position_without_events_is_replicated_sealed_and_recovered() {
     for nth in [2, 4] {
         assert_eq!(cluster.nodes[&nth].state().contexts[&ContextId::DEFAULT].tracked.position("queue"), Some(199));
         cluster.assert_whole(nth, 3).await;
-        assert_eq!(crate::verify::verify_directory(&cluster.disks[&nth]).unwrap().unwrap().log.damage, []);
+        assert_eq!(crate::offline::verify::verify_directory(&cluster.disks[&nth]).unwrap().unwrap().log.damage, []);
     }
 }

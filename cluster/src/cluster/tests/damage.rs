@@ -4,7 +4,7 @@ use evener_core::criteria::{Criteria, Criterion};
 use evener_store::{ChunkInfo, chunk::chunk_file, disk::Op, events::Query};
 
 use super::*;
-use crate::{error::ErrorReason, proposal::Group, verify::verify_directory};
+use crate::{error::ErrorReason, offline::verify::verify_directory, propose::proposal::Group};
 
 /// An offset in the first frame of a chunk.
 const FIRST_FRAME: u64 = 50;

@@ -4,7 +4,7 @@ use evener_core::{append::Append, command::Entry};
 use evener_store::{chunk::chunk_file, disk::Op, payload::encode_entry, recovery::adopt_chunks};
 
 use super::*;
-use crate::{raft::Payload, verify::verify_directory};
+use crate::{offline::verify::verify_directory, raft::Payload};
 
 /// Returns an append that fills a chunk.
 fn filling(id: u128) -> Request {

@@ -4,10 +4,12 @@ use futures::{FutureExt, future::LocalBoxFuture, poll};
 
 use super::*;
 use crate::{
-    damage_survey::{self, Question},
-    log_copy,
-    messages::{ReadDerived, ReadLog},
-    work_queue::WorkQueue,
+    catch_up::{
+        damage_survey::{self, Question},
+        log_copy,
+    },
+    peers::requests::{ReadDerived, ReadLog},
+    queues::work_queue::WorkQueue,
 };
 
 /// A request that reads files.

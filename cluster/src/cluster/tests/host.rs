@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io, sync::Arc};
 
 use parking_lot::Mutex;
 
-use crate::{
+use crate::net::{
     sim_wire::SimHost,
     transport::{BoxFuture, BoxedStream, Listener, Transport},
 };

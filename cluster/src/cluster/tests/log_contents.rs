@@ -15,7 +15,7 @@ use evener_store::{
 
 use super::*;
 use crate::{
-    proposal::{self, Group, ProposalResult},
+    propose::proposal::{self, Group, ProposalResult},
     raft::Payload,
 };
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::future::pending;
 
 use super::*;
-use crate::{message::Kind, status::STATUS_BYTES_MAX};
+use crate::{net::message::Kind, status::STATUS_BYTES_MAX};
 
 /// How long the tests wait for a status.
 const WITHIN: Duration = Duration::from_millis(500);

@@ -4,7 +4,7 @@ use evener_core::id::{FeatureLevel, NodeId};
 use evener_store::disk::Op;
 
 use super::*;
-use crate::join;
+use crate::catch_up::join;
 
 #[tokio::test(start_paused = true)]
 async fn a_refused_join_reports_the_reason() {

@@ -3,7 +3,7 @@
 use evener_store::{chunk::chunk_file, disk::Op, lost_tail::LostTail};
 
 use super::*;
-use crate::accept_loss;
+use crate::offline::accept_loss;
 
 const EVENTS: u64 = 5;
 

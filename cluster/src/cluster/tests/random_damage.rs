@@ -4,7 +4,7 @@ use bytes::Bytes;
 use evener_store::disk::Op;
 
 use super::*;
-use crate::sim_wire::rng::Rng;
+use crate::net::sim_wire::rng::Rng;
 
 /// The faults of a usual run, and the seed with which they are drawn. `EVENER_FAULTS` and `EVENER_SEED` set others.
 const FAULTS: u64 = 400;

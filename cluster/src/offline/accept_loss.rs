@@ -1,0 +1,78 @@
+//! An operator's decision that a stopped node votes with the log that it has, although a crash has destroyed entries
+//! that it may have acknowledged.
+
+use std::sync::Arc;
+
+use evener_core::id::LogIndex;
+use evener_store::{
+    Disk, Identity, Journal, JournalSettings, OpenError, garbled_tail::GarbledTail, lost_tail::LostTail,
+    patch::last_committed, recovery, repair,
+};
+
+use crate::{applied::recovery::state_of, raft::check_membership};
+
+/// What a node has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Loss {
+    /// The last entry that the node knew to be committed.
+    pub committed: Option<LogIndex>,
+    /// The last entry up to which its log is intact. All later ones are given up.
+    pub last: Option<LogIndex>,
+}
+
+/// Returns what the node with this identity has lost, without changing anything; `None` if it has lost nothing.
+///
+/// # Errors
+///
+/// The disk fails, or the log has damage that no power cut explains.
+pub fn find(disk: &dyn Disk, identity: &Identity) -> Result<Option<Loss>, OpenError> {
+    let marked = LostTail::read(disk)?;
+    let (committed, cut) = match examine(disk, identity)? {
+        Tail::Garbled(tail) => (tail.committed, tail.has_frames().then_some(tail.next)),
+        Tail::Torn => (marked.and_then(|mark| mark.committed).max(last_committed(disk)), None),
+        Tail::Whole if marked.is_none() => return Ok(None),
+        Tail::Whole => (marked.and_then(|mark| mark.committed), None),
+    };
+    let end = repair::end_of_frames(disk, repair::chunk_at(disk, LogIndex(u64::MAX))?);
+    let next = cut.map_or(end, Ok).map_err(OpenError::io(format!("read the log in {}", disk.name())))?;
+    Ok(Some(Loss { committed, last: next.0.checked_sub(1).map(LogIndex) }))
+}
+
+/// Cuts off what is destroyed, and removes the mark that restricts the node's votes.
+///
+/// # Errors
+///
+/// Those of [`find`].
+pub fn accept(disk: &Arc<dyn Disk>, identity: &Identity) -> Result<(), OpenError> {
+    if let Tail::Garbled(tail) = examine(&**disk, identity)? {
+        tail.cut(&**disk)?;
+    }
+    // This cuts off a torn write, and forgets that lost entries were committed.
+    Journal::open_with(disk.clone(), settings(identity), &mut |checkpoint| {
+        state_of(identity.cluster, checkpoint, check_membership).map(drop)
+    })?;
+    LostTail::remove(&**disk)
+}
+
+enum Tail {
+    Whole,
+    Torn,
+    Garbled(GarbledTail),
+}
+
+fn examine(disk: &dyn Disk, identity: &Identity) -> Result<Tail, OpenError> {
+    let examined = recovery::examine(disk, settings(identity), &mut |checkpoint| {
+        state_of(identity.cluster, checkpoint, check_membership).map(drop)
+    });
+    match examined {
+        Ok(recovered) => Ok(if recovered.is_some_and(|found| found.torn.is_some()) { Tail::Torn } else { Tail::Whole }),
+        Err(OpenError::Damaged(damage)) => {
+            GarbledTail::find(disk, identity.chunk_bytes, &damage)?.map(Tail::Garbled).ok_or_else(|| damage.into())
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn settings(identity: &Identity) -> JournalSettings {
+    JournalSettings { chunk_bytes: identity.chunk_bytes, ..JournalSettings::default() }
+}

@@ -1,0 +1,6 @@
+//! Work on the data directory of a node that is not running.
+
+pub mod accept_loss;
+pub(crate) mod replay;
+pub mod restore;
+pub mod verify;

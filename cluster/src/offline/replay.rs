@@ -1,0 +1,73 @@
+//! Applying a log at rest: the replicated state as of one of its entries, without a node.
+
+use std::ops::Deref;
+
+use evener_core::{
+    command::{Entry, Outcome},
+    state::State,
+};
+use evener_store::{Checkpoint, Frame, FrameKind, Verdict, codec::EncodedEvent, payload};
+
+use crate::{applied::view::StateView, raft::check_membership};
+
+/// The state after the entries applied so far, as every node has it.
+#[derive(Default)]
+pub(crate) struct Replay {
+    view: StateView,
+}
+
+impl Replay {
+    /// Applies the next frame.
+    ///
+    /// # Errors
+    ///
+    /// Why this build cannot apply it; the state is unchanged then.
+    pub(crate) fn apply(&self, frame: &Frame) -> Result<Verdict, String> {
+        self.apply_with_outcomes(frame).map(|(_, verdict)| verdict)
+    }
+
+    /// Applies the next frame as [`apply`](Self::apply) does, and also returns the outcomes of its commands.
+    pub(crate) fn apply_with_outcomes(&self, frame: &Frame) -> Result<(Vec<Outcome>, Verdict), String> {
+        let Frame { index, term, payload, .. } = frame;
+        match frame.kind {
+            FrameKind::Blank => Ok((Vec::new(), self.view.apply_without_commands(*term, *index, None))),
+            FrameKind::Membership => {
+                check_membership(payload).map_err(|error| error.to_string())?;
+                Ok((Vec::new(), self.view.apply_without_commands(*term, *index, Some(payload.clone()))))
+            }
+            FrameKind::Commands => {
+                let entry: Entry<EncodedEvent<'_>> = payload::read_entry(payload).map_err(|error| error.to_string())?;
+                Ok(self.view.apply(*term, *index, &entry))
+            }
+        }
+    }
+
+    /// Returns a copy, which can be applied to without an effect on this one.
+    pub(crate) fn fork(&self) -> Self {
+        Self { view: self.view.fork() }
+    }
+
+    /// Returns a checkpoint of the state.
+    ///
+    /// # Panics
+    ///
+    /// If nothing was applied.
+    pub(crate) fn checkpoint(&self) -> Checkpoint {
+        let (_, encode) = self.view.image().expect("the caller has applied an entry");
+        encode()
+    }
+
+    /// Returns the replicated state.
+    pub(crate) fn state(&self) -> impl Deref<Target = State> {
+        self.view.state()
+    }
+
+    /// Returns whether a checkpoint of the last applied frame has this state.
+    pub(crate) fn matches(&self, checkpoint: &Checkpoint) -> bool {
+        StateView::recover(checkpoint, check_membership).is_ok_and(|recorded| {
+            recorded.last() == self.view.last()
+                && recorded.membership() == self.view.membership()
+                && *recorded.state() == *self.view.state()
+        })
+    }
+}

@@ -1,0 +1,71 @@
+//! Replaces a leader that has exited or does not answer, by the rule of [`evener_core::election::succession`].
+
+use evener_core::{
+    election::{
+        is_quorum,
+        succession::{Step, Succession, Survey},
+    },
+    id::NodeId,
+};
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::{catch_up::rollback, cluster::Cluster, raft::RaftStatus};
+
+/// Takes part in replacing `former`, if that is the leader and this node votes. Returns when there is another leader,
+/// or when Raft's own timeouts take over.
+pub(crate) async fn replace_leader(node: &Cluster, former: NodeId) {
+    let (RaftStatus { term, leader, voters, .. }, raft) = (node.consensus.status(), node.config.raft);
+    if leader != Some(former) || !voters.contains(&node.me()) {
+        return;
+    }
+    let (mut succession, begun) = (Succession::new(node.me(), (term, former), raft.heartbeat), Instant::now());
+    let (mut leadership, mut last_campaign) = (node.leadership(), None);
+    let has_successor = || {
+        let now = node.consensus.status();
+        now.term > term && now.leader.is_some()
+    };
+    while begun.elapsed() < raft.election_max * 2 {
+        let mut survey = survey(node, former).await;
+        succession.complete(&mut survey, &node.consensus.candidacies());
+        let own = node.consensus.standing();
+        // A vote that was cast after the survey began makes it stale.
+        let is_current = survey[&node.me()].as_ref().is_some_and(|surveyed| surveyed.vote == own.vote);
+        match succession.step(begun.elapsed(), &survey) {
+            _ if has_successor() => return,
+            Step::GiveUp => return,
+            Step::Campaign if is_current => {
+                debug_assert!(own.vote.0 >= term, "a vote never goes back");
+                if last_campaign.replace(own.vote.0) != Some(own.vote.0) {
+                    tracing::info!(
+                        "the leader {} has exited or does not answer; asking for votes",
+                        node.name_of(former)
+                    );
+                }
+                node.consensus.campaign(own.vote.0).await;
+            }
+            Step::Campaign | Step::Wait => {}
+        }
+        let elected = leadership.wait_for(|now| now.term > term && now.leader.is_some());
+        if timeout(raft.heartbeat / 10, elected).await.is_ok() {
+            return;
+        }
+    }
+}
+
+/// Asks the voters but the former leader for their standings. Once a majority has answered, the rest has little time.
+async fn survey(node: &Cluster, former: NodeId) -> Survey {
+    let (own, raft) = (node.consensus.standing(), node.config.raft);
+    let others = node.consensus.status().voters.into_iter().filter(|voter| ![former, node.me()].contains(voter));
+    let mut answers: FuturesUnordered<_> =
+        others.map(async |voter| (voter, rollback::ask(node, voter).await)).collect();
+    let (quorums, mut survey) = (own.quorums.clone(), Survey::from([(node.me(), Some(own))]));
+    let mut deadline = Instant::now() + raft.election_min;
+    while let Ok(Some((voter, answer))) = timeout_at(deadline, answers.next()).await {
+        survey.extend(answer.map(|answer| (voter, answer.responder.map(|responder| responder.standing))));
+        if is_quorum(&quorums, |voter| survey.contains_key(&voter)) {
+            deadline = deadline.min(Instant::now() + raft.heartbeat / 10);
+        }
+    }
+    survey
+}
