@@ -5,7 +5,7 @@ import { defineConfig } from "eslint/config";
 import globals from "globals";
 import typescript from "typescript-eslint";
 
-const PAGE = ["node/src/page/**"];
+const PAGE = ["node/src/server/page/**"];
 
 export default defineConfig(
   js.configs.recommended,

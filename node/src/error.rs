@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use crate::{
     codes::{self, Code},
-    describe,
+    text::describe,
 };
 
 pub use crate::codes::Class;
@@ -104,7 +104,7 @@ impl ApiError {
         Self {
             code: Cow::Borrowed(code.id),
             class: code.class,
-            message: crate::masking::masked_credentials(message.into()),
+            message: crate::text::masking::masked_credentials(message.into()),
             hint: code.hint.into(),
             retry_after_ms: None,
             leader: None,

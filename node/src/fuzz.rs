@@ -5,10 +5,11 @@ use axum::http::{HeaderMap, HeaderValue, header::CONTENT_TYPE};
 use evener_core::{fuzz::Decoder, id::Position, time::Timestamp};
 
 use crate::{
+    api::{TABLE, Verb},
     cloudevent,
-    engine::{TABLE, Verb, peers},
+    engine::peers,
     event::{PackedEvents, Stored},
-    exec,
+    runners::exec,
     settings::Sources,
     wire::{Call, append, binding, decode},
 };

@@ -32,6 +32,8 @@ mod reset;
 mod letters;
 mod pool;
 mod run;
+#[cfg(feature = "postgres")]
+pub(crate) mod search_path;
 mod sequence_lock;
 mod watch;
 

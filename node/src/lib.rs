@@ -128,25 +128,61 @@
 // `#[derive(Event)]` refers to this crate by name, also inside the crate.
 extern crate self as evener;
 
-pub mod prelude;
-
-pub mod event;
-pub mod node;
-
-pub mod aggregate;
-
-pub mod handler;
+// Each module imports only those before it, which `tidy` checks. The hidden ones serve the command line and the tests.
 
 pub mod codes;
-pub mod engine;
-pub mod error;
-pub mod settings;
+pub mod event;
 pub mod status;
+pub(crate) mod text;
+
+pub mod error;
+
+#[doc(hidden)]
+pub mod cloudevent;
+pub mod settings;
+
+pub(crate) mod model;
+pub(crate) mod process;
+
+pub(crate) mod api;
+pub mod handler;
+#[doc(hidden)]
+pub mod metrics;
+
+pub mod aggregate;
+pub(crate) mod runners;
+
+#[doc(hidden)]
+pub mod actors;
+#[doc(hidden)]
+pub mod backup;
+pub mod engine;
+#[doc(hidden)]
+pub mod wire;
+
+#[doc(hidden)]
+pub mod client;
+pub(crate) mod server;
+
+pub mod node;
+pub mod prelude;
 pub mod stores;
+
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod fuzz;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
+#[doc(hidden)]
+pub use self::{
+    backup as storage,
+    model::{definition, definition_edit, promotion, reset, sequencing, start},
+    process::logs,
+    text::{json_text, masking, printable},
+};
 pub use aggregate::{Aggregate, Decision, DecisionError, Snapshots};
+pub use api::history::History;
 pub use evener_core::{
     criteria::{Criteria, Criterion},
     event::Event as RawEvent,
@@ -165,77 +201,13 @@ pub use handler::{
 };
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use handler::{Checkpoint, CheckpointDatabase, HasPool};
-pub use history::History;
+pub use model::promotion::Promotion;
+pub use model::reset::{ResetAt, ResetRequest};
+pub use model::snapshot::Snapshot;
+pub use model::start::Start;
 pub use node::Node;
-pub use promotion::Promotion;
-pub use reset::{ResetAt, ResetRequest};
-pub use snapshot::Snapshot;
-pub use start::Start;
 
 /// The version of Evener and, if it is known, the commit that it was built from: `0.2.0+1a2b3c4d`.
 ///
 /// A build without the repository can name the commit in the environment variable `EVENER_COMMIT`.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("EVENER_VERSION_SUFFIX"));
-
-// The modules below implement the node. The public ones are used by the command line and the system tests, and may
-// change at any time.
-
-#[doc(hidden)]
-pub mod actors;
-mod exec;
-mod remote;
-mod threads;
-mod webhook;
-
-mod describe;
-mod log_writer;
-#[doc(hidden)]
-pub mod logs;
-#[doc(hidden)]
-pub mod masking;
-mod once;
-mod open_files;
-#[doc(hidden)]
-pub mod printable;
-#[cfg(feature = "postgres")]
-mod search_path;
-mod thread_progress;
-mod unknown_outcome;
-
-#[doc(hidden)]
-pub mod cloudevent;
-#[doc(hidden)]
-pub mod definition;
-#[doc(hidden)]
-pub mod definition_edit;
-#[doc(hidden)]
-pub mod promotion;
-#[doc(hidden)]
-pub mod reset;
-#[doc(hidden)]
-pub mod sequencing;
-mod snapshot;
-#[doc(hidden)]
-pub mod start;
-#[doc(hidden)]
-pub mod wire;
-
-mod health;
-mod history;
-
-#[doc(hidden)]
-pub mod json_text;
-
-mod http;
-#[doc(hidden)]
-pub mod metrics;
-
-#[doc(hidden)]
-pub mod client;
-
-#[doc(hidden)]
-pub mod storage;
-
-#[cfg(any(test, feature = "testing"))]
-#[doc(hidden)]
-pub mod fuzz;

@@ -21,7 +21,7 @@ use prometheus_client::{
     registry::{Registry, Unit},
 };
 
-use crate::log_writer;
+use crate::process::log_writer;
 
 pub use exposition::Form;
 

@@ -34,14 +34,13 @@ use tokio::time::Instant;
 use crate::{
     RawEvent,
     aggregate::{Aggregate, Decide, Decision, DecisionError},
+    api::{Answers, Context, Operation, OperationFilter, Reply, Request, unknown_outcome::UnknownOutcome},
+    backup::{self, Backup},
     client::Client,
     codes,
-    engine::{Answers, Context, Operation, OperationFilter, Reply, Request},
     error::ApiError,
     handler::{self, Event},
-    logs::Log,
-    storage::{self, Backup},
-    unknown_outcome::UnknownOutcome,
+    process::logs::Log,
 };
 
 pub use append::{Any, Append, Expecting, NoStream};
@@ -435,7 +434,7 @@ impl Node {
     }
 
     /// Lists the recorded operations, newest first, with outcomes and reasons. The cluster keeps the latest 1,024
-    /// (`operations_max`); one call returns at most [`OPERATIONS_PAGE_MAX`](crate::engine::OPERATIONS_PAGE_MAX) at
+    /// (`operations_max`); one call returns at most [`OPERATIONS_PAGE_MAX`](crate::api::OPERATIONS_PAGE_MAX) at
     /// once.
     ///
     /// # Errors
@@ -454,7 +453,7 @@ impl Node {
     /// # Errors
     /// If the directory contains other data, the file exists, the destination cannot be written, or no node answers.
     pub async fn backup(&self, target: impl AsRef<Path>) -> Result<Backup, ApiError> {
-        storage::backup(&*self.0.answers, target.as_ref(), storage::BACKUP_RATE).await
+        backup::backup(&*self.0.answers, target.as_ref(), backup::BACKUP_RATE).await
     }
 
     /// Waits until a processor has passed every event that is in the log now (read your writes). Events that are set

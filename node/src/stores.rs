@@ -69,4 +69,4 @@ pub use in_context::InContext;
 pub use postgres::{PostgresStore, RunningProcessor};
 pub use sequence::SequenceStore;
 
-pub use crate::engine::{Page, Read};
+pub use crate::api::{Page, Read};

@@ -35,10 +35,10 @@ use super::{
     worker::WorkerActor,
 };
 use crate::{
-    describe,
     event::LogEvent,
     handler::{Reset, Runner},
     status::Standstill,
+    text::describe,
 };
 use evener_store::events::BLOCK_BYTES_MAX;
 
@@ -570,7 +570,7 @@ mod tests {
     fn a_hook_without_a_program_is_passed_on_ever_more_rarely() {
         let (mut age, mut times) = (Duration::ZERO, 0);
         while age < Duration::from_secs(86_400) {
-            age += crate::remote::CONNECT_WAIT + hook_wait(age);
+            age += crate::runners::remote::CONNECT_WAIT + hook_wait(age);
             times += 1;
         }
         assert!((280..320).contains(&times), "{times} times in a day");

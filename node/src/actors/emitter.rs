@@ -23,10 +23,11 @@ use evener_store::{
 pub(crate) use self::positional_id::PositionalId;
 use super::NodeServices;
 use crate::{
-    cloudevent, describe,
+    cloudevent,
     event::LogEvent,
     handler::{Emitted, Host, LetterHost, NextLetter, Runner, Verdict, fault_of},
     metrics::HandlerMetrics,
+    text::describe,
 };
 
 /// From this level on, all members recognize an emitted event by the id of its cause.

@@ -43,7 +43,7 @@ pub(crate) use emitter::{Cause, PositionalId, prepare as prepare_emitted};
 use runners::Runners;
 pub use services::NodeServices;
 
-use crate::{handler::Runner, remote::RemotePrograms};
+use crate::{handler::Runner, runners::remote::RemotePrograms};
 
 /// How long progress is collected before it is sent.
 pub const TICK: Duration = Duration::from_millis(10);
@@ -59,9 +59,9 @@ pub struct Settings {
     /// The bounds of every coordinator.
     pub bounds: Bounds,
     /// The settings of handler programs.
-    pub programs: crate::exec::Settings,
+    pub programs: crate::runners::exec::Settings,
     /// The settings of webhooks.
-    pub webhooks: Arc<crate::webhook::Settings>,
+    pub webhooks: Arc<crate::runners::webhook::Settings>,
     /// The programs that are connected to this node.
     pub remote: RemotePrograms,
 }

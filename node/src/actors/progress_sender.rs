@@ -20,7 +20,7 @@ use super::{
     coordinator_message::{CoordinatorMessage, SendError, SendResult},
     status_row::StatusRow,
 };
-use crate::describe;
+use crate::text::describe;
 
 /// The maximum bytes of a command with the progress of several processors: as many as the proposer batches into an
 /// entry. The progress of a single processor may be larger and still fits an entry.

@@ -9,9 +9,11 @@ use evener_core::{
 
 use super::{NodeServices, Settings};
 use crate::{
-    exec::{self, ExecRunner},
     handler::Runner,
-    webhook::{ReadOriginal, WebhookRunner},
+    runners::{
+        exec::{self, ExecRunner},
+        webhook::{ReadOriginal, WebhookRunner},
+    },
 };
 
 /// Makes the runners of this node.

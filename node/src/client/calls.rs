@@ -5,14 +5,16 @@ use evener_core::append::Appended;
 use tokio::time::{Instant, error::Elapsed, timeout, timeout_at};
 
 use super::{
-    ATTEMPT_TIMEOUT, CONNECT_TIMEOUT, Client, foreign_answer, liveness::NoAnswer, lost_answer, not_evener, root_cause,
+    ATTEMPT_TIMEOUT, CONNECT_TIMEOUT, Client,
+    connection::{CallError, Connection, PageStream},
+    foreign_answer,
+    liveness::NoAnswer,
+    lost_answer, not_evener, root_cause,
 };
 use crate::{
+    api::{Read, Verb, history::History},
     codes,
-    engine::{Read, Verb},
     error::ApiError,
-    history::History,
-    http::grpc::connection::{CallError, Connection, PageStream},
 };
 
 /// The answer to each append of a batch.

@@ -7,7 +7,7 @@ use std::{pin::pin, time::Duration};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Client;
-use crate::engine::{Effect, Verb};
+use crate::api::{Effect, Verb};
 
 /// The liveness of a server is checked after this time without an answer.
 pub(super) const CHECK_AFTER: Duration = Duration::from_secs(2);

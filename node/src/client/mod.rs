@@ -5,9 +5,11 @@
 //! *unknown* with the same ids, so that its caller sees an error only when it has to decide something.
 
 mod address;
+mod connection;
 mod liveness;
 mod not_evener;
 mod pool;
+pub(crate) mod program;
 mod servers;
 
 mod calls;
@@ -34,11 +36,10 @@ use tokio::{
 };
 
 use crate::{
+    api::{Answers, ClusterReport, Consistency, Effect, Read, Reply, Request, Verb},
     codes,
-    engine::{Answers, ClusterReport, Consistency, Effect, Read, Reply, Request, Verb},
     error::ApiError,
-    http::grpc::requests,
-    wire::{Call, decode, read_answer},
+    wire::{Call, decode, protobuf::requests, read_answer},
 };
 
 pub use address::without_secrets;

@@ -50,7 +50,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::{client::Client, engine::Request};
+    use crate::{api::Request, client::Client};
 
     /// Accepts connections and closes them at once.
     async fn peer_port() -> String {

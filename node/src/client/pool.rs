@@ -11,7 +11,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::http::grpc::connection::Connection;
+use super::connection::Connection;
 
 /// An unused connection is closed after this time: a server has a limited number for all clients.
 const IDLE_TIME: Duration = Duration::from_secs(10);

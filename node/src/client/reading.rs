@@ -7,16 +7,15 @@ use tokio::time::timeout;
 
 use super::{
     ATTEMPT_TIMEOUT, Client,
+    connection::{Connection, PageStream},
     liveness::{CHECK_AFTER, TAIL_CHECK_AFTER},
     retries::Retries,
 };
 use crate::{
+    api::{Page, Read, Verb, history::History},
     cloudevent, codes,
-    engine::{Page, Read, Verb},
     error::ApiError,
     event::PackedEvents,
-    history::History,
-    http::grpc::connection::{Connection, PageStream},
     wire::snapshot,
 };
 

@@ -6,9 +6,9 @@ use tokio::time::Instant;
 
 use super::servers::Servers;
 use crate::{
+    api::unknown_outcome::UnknownOutcome,
     codes,
     error::{ApiError, Class},
-    unknown_outcome::UnknownOutcome,
 };
 
 /// If no server ever answered, a request fails after this time, once all were tried: usually the address is wrong.

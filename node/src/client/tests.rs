@@ -12,8 +12,8 @@ use tokio::{
 
 use super::*;
 use crate::{
-    engine::{Change, Processor, What},
-    http::tests::{Small, serve_small},
+    api::{Change, Processor, What},
+    server::tests::{Small, serve_small},
 };
 
 /// The longest time of a request with one unresponsive server: far less than [`ATTEMPT_TIMEOUT`].

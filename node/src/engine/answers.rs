@@ -12,12 +12,12 @@ use futures::future::{BoxFuture, FutureExt, join_all};
 use tokio::{runtime::Handle, time::timeout};
 
 use super::{
-    Answers, BorrowedEvent, ClusterReport, Page, PageSize, Reply, Request, Status, backup, busiest, change, lag,
-    letters,
+    backup, busiest, change, lag, letters,
     local::{ANSWER_WAIT, Engine, OfProcessors},
-    no_read, node_status, operations, peers, read, snapshots,
+    node_status, operations, peers, read, snapshots,
 };
 use crate::{
+    api::{Answers, BorrowedEvent, ClusterReport, Page, PageSize, Reply, Request, Status, no_read},
     error::{ApiError, Class},
     event::PackedEvents,
 };

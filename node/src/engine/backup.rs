@@ -6,8 +6,13 @@ use std::io;
 use evener_core::id::LogIndex;
 use evener_store::journal::ChunkPart;
 
-use super::{BackupPart, BackupRequest, Cut, VerifiedChunk, VerifiedFiles, local::Engine};
-use crate::{codes, describe::time_text, error::ApiError};
+use super::local::Engine;
+use crate::{
+    api::{BackupPart, BackupRequest, Cut, VerifiedChunk, VerifiedFiles},
+    codes,
+    error::ApiError,
+    text::describe::time_text,
+};
 
 /// Bytes of one part: `backup_part_bytes_max`. Enough that requests cost little, and little enough that a read delays
 /// no append.

@@ -16,8 +16,8 @@ use evener_store::{
     events::{Query, ReadError},
 };
 
-use super::{BusySequence, letters::unnamed, local::Engine, read::unread};
-use crate::{codes, error::ApiError};
+use super::{letters::unnamed, local::Engine, read::unread};
+use crate::{api::BusySequence, codes, error::ApiError};
 
 /// The most events that are counted, the latest ones.
 const EVENTS_MAX: usize = 16_384;

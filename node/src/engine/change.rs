@@ -24,11 +24,17 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::{
-    Change, Operation, OperationState, What, letters,
+    letters,
     local::{ANSWER_WAIT, Engine},
     versions,
 };
-use crate::{codes, error::ApiError, start::CreateRequest, webhook};
+use crate::{
+    api::{Change, Operation, OperationState, What},
+    codes,
+    error::ApiError,
+    model::start::CreateRequest,
+    model::webhook_target,
+};
 
 #[cfg(test)]
 pub(in crate::engine) use change_log::passes_over;
@@ -345,9 +351,9 @@ fn may_run(engine: &Engine, processor: &str, handler: &Handler) -> Result<(), Ap
             return Err(ApiError::new(&codes::EXEC_NOT_ALLOWED, message));
         }
         Handler::Webhook(url) | Handler::WebhookBatch(url, _) => {
-            let target = webhook::parse(url).map_err(|why| ApiError::new(&codes::INVALID_CHANGE, why))?;
-            if !webhook::is_allowed(&engine.permissions().webhook_hosts, &target) {
-                let host = webhook::host_and_port(&target);
+            let target = webhook_target::parse(url).map_err(|why| ApiError::new(&codes::INVALID_CHANGE, why))?;
+            if !webhook_target::is_allowed(&engine.permissions().webhook_hosts, &target) {
+                let host = webhook_target::host_and_port(&target);
                 let message = format!("this node does not allow webhooks to {host}, which processor {processor} uses");
                 return Err(ApiError::new(&codes::WEBHOOK_NOT_ALLOWED, message));
             }

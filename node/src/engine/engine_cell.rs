@@ -10,12 +10,13 @@ use evener_core::{
 };
 use futures::future::BoxFuture;
 
-use super::{Answers, BorrowedEvent, ClusterReport, Engine, Page, PageSize, Reply, Request};
+use super::Engine;
 use crate::{
+    api::{Answers, BorrowedEvent, ClusterReport, Page, PageSize, Reply, Request},
     codes,
     error::ApiError,
     event::PackedEvents,
-    health::{Check, Health},
+    process::health::{Check, Health},
 };
 
 /// A cell for the engine of a node that is starting. Clones share it.

@@ -2,8 +2,12 @@
 
 use evener_core::{coordinator::STALLED, id::SegmentId, state::State};
 
-use super::{Unowned, leader, local::Engine, node_status::unowned, votes};
-use crate::{health::Check, log_writer, status::Standstill};
+use super::{leader, local::Engine, node_status::unowned, votes};
+use crate::{
+    api::Unowned,
+    process::{health::Check, log_writer},
+    status::Standstill,
+};
 
 /// The check of processors.
 const PROCESSORS: &str = "processors";

@@ -17,7 +17,6 @@ use evener_core::{
 use serde_json::Value;
 
 use super::{
-    Processor, Room, Segment, SetAside, Used, WantedBy,
     change::reset_waits_for,
     letters,
     local::{Engine, Now, OfProcessors},
@@ -26,11 +25,12 @@ use super::{
     replay, versions,
 };
 use crate::{
+    api::{Processor, Room, Segment, SetAside, Used, WantedBy},
     codes,
-    definition::Fields,
-    describe::time_text,
     error::ApiError,
+    model::definition::Fields,
     status::{SegmentsWanted, Standstill},
+    text::describe::time_text,
 };
 
 /// Measures the processors until the node stops.

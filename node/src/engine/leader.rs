@@ -4,7 +4,7 @@
 use evener_cluster::{Cluster, Leadership, status::NoDecision};
 use evener_core::{clocks, state::State};
 
-use crate::health::Check;
+use crate::process::health::Check;
 
 /// Returns why the cluster cannot commit anything, or `None` if a leader answers.
 pub(super) fn trouble(cluster: &Cluster) -> Option<String> {

@@ -12,15 +12,15 @@ use evener_core::{
     time::Timestamp,
 };
 
-use super::{
-    Attempt, ComponentName, DeadLetter, EditedPayload, Letter, What,
-    local::{Engine, Now},
-};
+use super::local::{Engine, Now};
 use crate::{
+    api::{Attempt, ComponentName, DeadLetter, EditedPayload, Letter, What},
     codes,
-    describe::{sequencing_words, time_text},
     error::ApiError,
-    json_text::JsonText,
+    text::{
+        describe::{sequencing_words, time_text},
+        json_text::JsonText,
+    },
 };
 
 /// The most letters of a sequence that an answer has, the first ones.

@@ -11,12 +11,13 @@ use evener_cluster::Cluster;
 use evener_core::{id::NodeId, state::State, time::Timestamp};
 use tokio::time::Instant;
 
-use super::{Status, lag_counter::LagCounter, pace::Paces, peers::Peers};
+use super::{lag_counter::LagCounter, pace::Paces, peers::Peers};
 use crate::{
-    describe::time_text,
+    api::Status,
     error::ApiError,
     metrics::Metrics,
     status::{SegmentsWanted, Standstill, StatusBoard},
+    text::describe::time_text,
 };
 
 /// Changes answer within this time: with their outcome, or with what they wait for.

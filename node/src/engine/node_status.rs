@@ -12,10 +12,11 @@ use evener_core::{
     version,
 };
 
-use super::{Cluster, ClusterReport, Context, Disk, Member, StateHash, Status, Unowned, leader, local::Engine, votes};
+use super::{leader, local::Engine, votes};
 use crate::{
-    describe::time_text,
+    api::{Cluster, ClusterReport, Context, Disk, Member, StateHash, Status, Unowned},
     status::{SegmentsWanted, StatusBoard},
+    text::describe::time_text,
 };
 
 /// Returns the status of this node.

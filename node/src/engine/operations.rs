@@ -9,18 +9,15 @@ use evener_core::{
 };
 use uuid::Uuid;
 
-use super::{Note, Operation, OperationFilter, OperationState, Subject, TABLE, change::waits_for, local::Engine};
+use super::{change::waits_for, local::Engine};
 use crate::{
+    api::{Note, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, Operation, OperationFilter, OperationState, Subject, TABLE},
     codes,
-    describe::{kind_word, time_text},
     error::ApiError,
     settings,
+    text::describe::{kind_word, time_text},
 };
 
-/// Maximum number of operations in a page: `operations_page_max`.
-pub const OPERATIONS_PAGE_MAX: u64 = 1_000;
-/// Number of operations in a page, unless the request sets a limit.
-pub const OPERATIONS_PAGE: u64 = 100;
 /// Maximum number of operations that are shown with a processor.
 pub(crate) const HISTORY_OPERATIONS_MAX: usize = 5;
 

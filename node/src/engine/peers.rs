@@ -10,7 +10,7 @@ use evener_core::id::NodeId;
 use futures::future::join_all;
 use tokio::{sync::Mutex, time::Instant};
 
-use super::Status;
+use crate::api::Status;
 
 /// Time for which a status is cached: the page's refresh interval.
 const REMEMBERED: Duration = Duration::from_secs(1);

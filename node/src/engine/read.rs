@@ -21,24 +21,13 @@ use evener_store::{
 use tokio::time::timeout;
 
 pub(super) use self::first_at::first_at;
-use super::{Consistency, Page, Read, Tracked, leader, local::Engine};
-use crate::{codes, error::ApiError, snapshot::Snapshot};
-
-/// The most that a page has; one event always fits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PageSize {
-    /// Events.
-    pub events: u64,
-    /// Bytes of these.
-    pub bytes: usize,
-}
-
-impl PageSize {
-    /// The usual size. A page stays in memory until its reader has received it, and there may be many readers.
-    pub const SMALL: Self = Self { events: 512, bytes: 128 << 10 };
-    /// The size for a reader in this process that does not copy events: changing threads would take half of its time.
-    pub const LARGE: Self = Self { events: 2_048, bytes: 512 << 10 };
-}
+use super::{leader, local::Engine};
+use crate::{
+    api::{Consistency, Page, PageSize, Read, Tracked},
+    codes,
+    error::ApiError,
+    model::snapshot::Snapshot,
+};
 
 /// Reads of at most this many of the latest events are answered immediately: the events are in memory.
 const NEAR_EVENTS: u64 = 64;

@@ -6,8 +6,8 @@ use evener_core::{
     time::Timestamp,
 };
 
-use super::{Replay, pace::Pace};
-use crate::describe::time_text;
+use super::pace::Pace;
+use crate::{api::Replay, text::describe::time_text};
 
 /// Returns the status of a processor's latest replay, if it ever had one.
 pub(super) fn status(processor: &Processor, now: Timestamp, pace: Option<Pace>) -> Option<Replay> {

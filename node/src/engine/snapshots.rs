@@ -9,8 +9,14 @@ use evener_core::{
     reason::NotFound,
 };
 
-use super::{Change, SaveSnapshot, SavedSnapshot, What, change, local::Engine, read};
-use crate::{cloudevent, codes, error::ApiError, event::Stored, snapshot};
+use super::{change, local::Engine, read};
+use crate::{
+    api::{Change, SaveSnapshot, SavedSnapshot, What},
+    cloudevent, codes,
+    error::ApiError,
+    event::Stored,
+    model::snapshot,
+};
 
 /// Saves a snapshot, after checking that the last event that it includes belongs to its stream.
 pub(super) async fn save(engine: &Engine, request: SaveSnapshot) -> Result<SavedSnapshot, ApiError> {

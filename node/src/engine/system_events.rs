@@ -170,7 +170,7 @@ mod tests {
     async fn what_another_leader_has_reported_is_stored_once() {
         let engine = alone().await;
         let definition =
-            crate::definition::Fields { name: "p".into(), exec: Some("true".into()), ..Default::default() };
+            crate::model::definition::Fields { name: "p".into(), exec: Some("true".into()), ..Default::default() };
         let changes =
             [Change::Create(Box::new(definition.request().unwrap().definition)), Change::Pause("p".into(), true)];
         for (nth, change) in (1..).zip(changes) {

@@ -28,10 +28,12 @@ use uuid::Uuid;
 
 use super::*;
 use crate::{
-    definition::Fields,
+    error::ApiError,
     metrics::Metrics,
+    model::definition::Fields,
     status::{Standstill, StatusBoard},
 };
+use evener_core::limits::Limits;
 
 pub(crate) async fn alone() -> Engine {
     alone_with(Limits::DEFAULT).await
@@ -149,7 +151,7 @@ async fn a_processor_that_starts_at_a_time_starts_with_the_first_event_recorded_
     let position = times.iter().position(|time| *time == later).unwrap() as u64;
     let with_start =
         |name: &str, time: &str| create(&format!(r#"{{"name":"{name}","exec":"true","start":{{"time":"{time}"}}}}"#));
-    let what = with_start("p", &crate::describe::time_text(later));
+    let what = with_start("p", &crate::text::describe::time_text(later));
     change(&engine, what.clone()).await.unwrap();
     let shown = processor(&engine, "p").await;
     assert!(shown.segments.iter().all(|segment| segment.token == position), "{:?}", shown.segments);

@@ -6,7 +6,7 @@
 use evener_cluster::{Cluster, NonVoterReason, Status};
 use evener_core::{id::NodeId, state::State};
 
-use crate::health::Check;
+use crate::process::health::Check;
 
 /// Checks whether this node has a vote. A learner that waits for a second one is healthy; one that is about to be
 /// promoted is not ready yet.

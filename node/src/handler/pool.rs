@@ -22,7 +22,7 @@ use super::{
     Delivery, Error, HandlerTimer, HandlerWatch, Reset, Result, Row, Runner, SequenceLocks, Verdict,
     function_runner::message,
 };
-use crate::threads::Threads;
+use crate::process::threads::Threads;
 
 /// How long a node that stops waits for segments to be closed. A handler program is killed sooner.
 const CLOSE_WAIT: Duration = Duration::from_secs(10);

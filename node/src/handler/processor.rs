@@ -28,7 +28,7 @@ use super::{
     inline,
     reset::{HookCall, Hooks},
 };
-use crate::{event::LogEvent, start::Start};
+use crate::{event::LogEvent, model::start::Start};
 
 /// The default number of segments: enough to distribute evenly over a few nodes, few enough to inspect.
 pub const SEGMENTS: u32 = 16;

@@ -359,7 +359,7 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
-    use crate::{handler::Handlers, remote::tests::delivery};
+    use crate::{handler::Handlers, runners::remote::tests::delivery};
 
     struct Nowhere;
 

@@ -19,8 +19,8 @@ use crate::{
     Revision,
     event::{LogEvent, Stored},
     prelude::*,
+    process::threads::Threads,
     status::StatusBoard,
-    threads::Threads,
 };
 
 #[derive(Debug, PartialEq, Event, Serialize, Deserialize)]

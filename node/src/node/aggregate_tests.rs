@@ -9,7 +9,7 @@ use futures::future::{BoxFuture, join_all};
 
 use super::*;
 use crate::{
-    engine::Page,
+    api::Page,
     prelude::{Deserialize, Revision, Serialize, Snapshots},
 };
 

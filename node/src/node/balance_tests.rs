@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Node, NodeBuilder};
 use crate::{
-    engine::{Cluster, Reply, Request},
+    api::{Cluster, Reply, Request},
     prelude::*,
     settings::Settings,
     testing::TestCluster,
@@ -73,7 +73,7 @@ async fn a_change_is_done_only_once_the_node_that_answers_shows_it() {
     let cluster = TestCluster::start(3, started).await.unwrap();
     for nth in 1..30 {
         let processor = cluster.node(1 + nth % 3).processor("p");
-        assert_eq!(processor.split(None).await.unwrap().state, crate::engine::OperationState::Done);
+        assert_eq!(processor.split(None).await.unwrap().state, crate::api::OperationState::Done);
         assert_eq!(processor.status().await.unwrap().segments.len() as u32, nth + 1);
     }
 }

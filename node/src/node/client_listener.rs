@@ -11,12 +11,11 @@ use crate::{
     codes,
     engine::EngineCell,
     error::ApiError,
-    health::Health,
-    http::{self, Api, Hosts},
     metrics::Metrics,
-    remote::RemotePrograms,
+    process::{health::Health, threads::Threads},
+    runners::remote::RemotePrograms,
+    server::{self, Api, Hosts},
     settings::Settings,
-    threads::Threads,
 };
 
 /// How long open requests may take when the node stops. Then they are aborted, since those that follow events never
@@ -54,7 +53,7 @@ impl ClientListener {
         let api = Api::new(Arc::new(cell), metrics.clone(), health, Hosts::of(settings));
         let stop = api.stop.clone();
         let router = api.with_remote(remote).router();
-        let serving = threads.spawn(http::serve(listener, router, http::connections_max(), metrics, stop.clone()));
+        let serving = threads.spawn(server::serve(listener, router, server::connections_max(), metrics, stop.clone()));
         Ok(Self { url, serving: Mutex::new(Some(serving)), stop })
     }
 

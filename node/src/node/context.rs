@@ -10,7 +10,7 @@ use super::{
 use crate::{
     RawEvent,
     aggregate::{Aggregate, Decide, Decision, DecisionError},
-    engine::{Operation, What},
+    api::{Operation, What},
     error::ApiError,
     handler::Event,
 };

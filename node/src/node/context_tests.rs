@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use super::Node;
-use crate::{codes, engine::OperationState, prelude::*};
+use crate::{api::OperationState, codes, prelude::*};
 
 #[derive(Debug, Event, Serialize, Deserialize)]
 #[event(name = "order.paid.v1", key = order)]
@@ -39,7 +39,7 @@ async fn a_context_is_an_event_store_of_its_own() {
     assert_eq!(orders.append("order-2", [Paid { order: 2 }]).expecting(NoStream).await.unwrap().first, Position(0));
     node.caught_up("payments").await.unwrap();
     assert_eq!(*seen.lock().unwrap(), ["paid 2"]);
-    let subjects = |page: crate::engine::Page| page.events.into_iter().filter_map(|stored| stored.event.stream);
+    let subjects = |page: crate::api::Page| page.events.into_iter().filter_map(|stored| stored.event.stream);
     assert!(subjects(node.read(Criteria::ANY).await.unwrap()).eq(["order-1"]));
     assert!(subjects(orders.read(Criteria::ANY).await.unwrap()).eq(["order-2"]));
     let shown = node.processor("payments").status().await.unwrap();

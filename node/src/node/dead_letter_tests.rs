@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{Node, caused_by, failed_before, of_type, sequence};
-use crate::{LetterEdit, ResetAt, ResetRequest, codes, engine::DeadLetter, prelude::*};
+use crate::{LetterEdit, ResetAt, ResetRequest, api::DeadLetter, codes, prelude::*};
 
 #[derive(Debug, Event, Serialize, Deserialize)]
 #[event(name = "order.paid.v1", key = order)]

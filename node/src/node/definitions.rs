@@ -9,11 +9,10 @@ use uuid::Uuid;
 
 use super::Node;
 use crate::{
+    api::{Change, OperationState, Reply, Request, What},
     codes,
-    definition::differences,
-    engine::{Change, OperationState, Reply, Request, What},
     error::ApiError,
-    start::CreateRequest,
+    model::{definition::differences, start::CreateRequest},
 };
 
 /// How often a node looks whether the events that its processors get have to change.

@@ -17,8 +17,13 @@ use evener_store::{Disk, disk::FileDisk, error::OpenError};
 use uuid::Uuid;
 
 use crate::{
-    actors, codes, error::ApiError, exec, remote::RemotePrograms, settings::Settings, storage::is_unused,
-    threads::Threads, webhook,
+    actors,
+    backup::is_unused,
+    codes,
+    error::ApiError,
+    process::threads::Threads,
+    runners::{exec, remote::RemotePrograms, webhook},
+    settings::Settings,
 };
 
 /// The interfaces of a node to the outside (disk, network, clock) and its random seed.
@@ -91,7 +96,7 @@ pub(super) fn config(
     config.random_id = Uuid::from_u64_pair(seed, seed.rotate_left(32) ^ INCARNATION_SALT);
     config.raft = Raft { poll_time: settings.poll_time, ..Raft::new(settings.heartbeat, settings.election) };
     config.lease = settings.lease;
-    config.describe = crate::describe::refusal_reason;
+    config.describe = crate::text::describe::refusal_reason;
     if let Some(size) = settings.chunk_bytes {
         config.journal.chunk_bytes = size.0;
     }

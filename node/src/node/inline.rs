@@ -24,8 +24,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Node, unexpected_reply, wait};
 use crate::{
+    api::{Page, Read, Reply, Request},
     codes,
-    engine::{Page, Read, Reply, Request},
     error::ApiError,
     event::LogEvent,
     handler::{Delivery, EmittedEvents, OpenTransaction, Ready, Runner, SequenceGuard, Verdict, inline},

@@ -12,10 +12,9 @@ use evener_core::{
 
 use super::{Node, unexpected_reply};
 use crate::{
-    engine::{BusySequence, Change, DeadLetter, Operation, Processor, Reply, Request, What, verbs},
+    api::{BusySequence, Change, DeadLetter, Operation, Processor, Reply, Request, What, verbs},
     error::ApiError,
-    promotion::Promotion,
-    reset::ResetRequest,
+    model::{promotion::Promotion, reset::ResetRequest},
 };
 
 /// A handle on a processor of the cluster.

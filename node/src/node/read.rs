@@ -14,12 +14,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Node, operate::timestamp, unexpected_reply};
 use crate::{
+    api::{Consistency, Page, PageSize, Read, Reply, Request, history::History},
     client,
-    engine::{Consistency, Page, PageSize, Read, Reply, Request},
     error::ApiError,
     event::PackedEvents,
     handler::ContextRef,
-    history::History,
 };
 
 /// A task that fetches a page.

@@ -143,9 +143,9 @@ async fn a_hook_that_panics_is_run_again() {
 #[tokio::test(start_paused = true)]
 async fn a_dry_run_of_a_reset_counts_events_and_changes_nothing() {
     let (node, story) = set_up().await;
-    let what = crate::engine::What::Reset("totals".into(), ResetRequest::to(ResetAt::Position(1)));
-    let change = crate::engine::Change { dry_run: true, ..crate::engine::Change::new(what) };
-    let crate::engine::Reply::Operation(trial) = node.ask(crate::engine::Request::Change(change)).await.unwrap() else {
+    let what = crate::api::What::Reset("totals".into(), ResetRequest::to(ResetAt::Position(1)));
+    let change = crate::api::Change { dry_run: true, ..crate::api::Change::new(what) };
+    let crate::api::Reply::Operation(trial) = node.ask(crate::api::Request::Change(change)).await.unwrap() else {
         panic!("a change is answered with an operation");
     };
     assert!(trial.why.unwrap().starts_with("it would handle 1 event again; nothing was changed; every event"));
@@ -239,7 +239,7 @@ async fn a_processor_that_starts_at_a_time_handles_the_later_events_and_none_as_
         cluster.node(1).append("orders", [Paid { order }]).await.unwrap();
     }
     let second = cluster.node(1).read(Criteria::ANY).await.unwrap().events[1].recorded;
-    *time.lock().unwrap() = Some(crate::describe::time_text(second));
+    *time.lock().unwrap() = Some(crate::text::describe::time_text(second));
     cluster.crash(1).await;
     cluster.restart(1).await.unwrap();
     cluster.node(1).caught_up("p").await.unwrap();

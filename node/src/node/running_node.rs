@@ -18,15 +18,12 @@ use crate::{
     engine::{Engine, EngineCell, Permissions, measure_paces, report_system_events, segments_wanted, watch_unowned},
     error::ApiError,
     handler::{Handlers, Runner},
-    logs::Log,
     metrics::Metrics,
-    open_files,
-    remote::RemotePrograms,
+    model::start::CreateRequest,
+    process::{logs::Log, open_files, thread_progress::ThreadProgress, threads::Threads},
+    runners::remote::RemotePrograms,
     settings::{Settings, Size, Value},
-    start::CreateRequest,
     status::StatusBoard,
-    thread_progress::ThreadProgress,
-    threads::Threads,
 };
 
 /// Threads for Raft, links and sessions: one can respond while another computes. With one or two processors there is

@@ -9,8 +9,8 @@ use evener_core::{id::SegmentId, processor::OnError};
 
 use super::{Node, sequence};
 use crate::{
+    api::{Reply, Request},
     codes,
-    engine::{Reply, Request},
     node::Any,
     prelude::*,
 };

@@ -10,8 +10,8 @@ use serde::Serialize;
 
 use super::{Node, Reading, unexpected_reply};
 use crate::{
+    api::{Reply, Request, SaveSnapshot, SavedSnapshot},
     codes,
-    engine::{Reply, Request, SaveSnapshot, SavedSnapshot},
     error::ApiError,
 };
 

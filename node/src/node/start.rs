@@ -14,7 +14,7 @@ use crate::{
     codes,
     error::ApiError,
     handler::{Processor, Ready},
-    logs::{self, Log},
+    process::logs::{self, Log},
     settings::{Settings, Sources},
 };
 
@@ -210,7 +210,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        engine::{Reply, Request, WantedBy},
+        api::{Reply, Request, WantedBy},
         prelude::{Claim, Event, Raw, State},
         status::SegmentsWanted,
     };

@@ -18,12 +18,11 @@ use super::{
     read::{continued, initial_history, page},
 };
 use crate::{
+    api::{Page, Read, Request, history::History},
     client,
-    engine::{Page, Read, Request},
     error::ApiError,
     event::Stored,
     handler::ContextRef,
-    history::History,
 };
 
 /// The most events that a client reads at once.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::{
-    engine::{Change, Consistency, Operation, OperationState, Page, Processor, Read, Segment, SetAside, What},
+    api::{Change, Consistency, Operation, OperationState, Page, Processor, Read, Segment, SetAside, What},
     event::Stored,
     prelude::{Criterion, Deserialize, NoStream, Revision, Serialize},
 };
@@ -197,7 +197,7 @@ async fn caught_up_waits_for_every_segment() {
             definition: serde_json::Value::Null,
             skipped: 0,
             replay: None,
-            room: crate::engine::Room::default(),
+            room: crate::api::Room::default(),
             note: None,
             segments_wanted: Vec::new(),
             lag_is_estimated: false,

@@ -6,7 +6,7 @@ use evener_core::id::{ContextId, Position};
 
 use super::{Node, unexpected_reply};
 use crate::{
-    engine::{Read, Reply, Request},
+    api::{Read, Reply, Request},
     error::ApiError,
 };
 

@@ -13,13 +13,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Node, operate::Manner, stop_signal};
 use crate::{
-    codes,
-    definition::{differs_for_programs, failure_policy_edit},
-    engine::{self, Reply, Request, What},
+    api::{Reply, Request, What},
+    client::program::{Work, batches, handle_events},
+    codes, engine,
     error::ApiError,
     handler::{self, Processor, Ready},
-    http::grpc::program::{Work, batches, handle_events},
-    sequencing::functions,
+    model::{
+        definition::{differs_for_programs, failure_policy_edit},
+        sequencing::functions,
+    },
 };
 
 /// The wait between attempts to reach the first node.

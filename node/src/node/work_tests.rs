@@ -25,10 +25,10 @@ use tokio_util::sync::CancellationToken;
 use super::{Node, sequence};
 use crate::{
     HasPool, ResetAt, ResetRequest,
+    client::program::{Work, handle_events},
     error::ApiError,
-    http::grpc::program::{Work, handle_events},
     prelude::*,
-    remote::CONNECT_WAIT,
+    runners::remote::CONNECT_WAIT,
     settings::Settings,
 };
 

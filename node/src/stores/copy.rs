@@ -8,11 +8,11 @@ use evener_core::{
 
 use super::EventStore;
 use crate::{
-    RawEvent, cloudevent, codes,
-    engine::{Consistency, Read},
+    RawEvent,
+    api::{Consistency, Read, history::History},
+    cloudevent, codes,
     error::ApiError,
     event::Stored,
-    history::History,
 };
 
 /// Events per append.

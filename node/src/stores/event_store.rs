@@ -9,7 +9,7 @@ use evener_core::{
 use futures::future::BoxFuture;
 
 use crate::{
-    engine::{Page, Read},
+    api::{Page, Read},
     error::ApiError,
 };
 

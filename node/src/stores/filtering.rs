@@ -13,8 +13,9 @@ use super::{
     lookup::{self, refused},
 };
 use crate::{
-    RawEvent, cloudevent,
-    engine::{Page, Read},
+    RawEvent,
+    api::{Page, Read},
+    cloudevent,
     error::ApiError,
 };
 

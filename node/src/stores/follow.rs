@@ -23,11 +23,10 @@ use super::{
     copy::{Destination, EVENTS_MAX, Presence, presence, unread, with_hint},
 };
 use crate::{
+    api::{Read, history::History},
     codes,
-    engine::Read,
     error::{ApiError, Class},
     event::Stored,
-    history::History,
 };
 
 /// The wait after an error that may be temporary.

@@ -6,8 +6,8 @@ use futures::future::{BoxFuture, join_all};
 
 use super::EventStore;
 use crate::{
+    api::{Answers, Reply, Request, Tracked},
     codes,
-    engine::{Answers, Reply, Request, Tracked},
     error::ApiError,
     node::{Node, RETRY_TIME},
 };

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 
 use super::EventStore;
 use crate::{
-    engine::{Page, Read},
+    api::{Page, Read},
     error::ApiError,
 };
 

@@ -8,7 +8,8 @@ use evener_core::{
 use super::EventStore;
 use crate::{
     RawEvent,
-    engine::{Page, Read, given_ids},
+    api::{Page, Read},
+    engine::given_ids,
     error::ApiError,
     event::Stored,
 };

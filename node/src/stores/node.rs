@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 
 use super::EventStore;
 use crate::{
+    api::{Page, Read, Reply, Request},
     cloudevent, codes,
-    engine::{Page, Read, Reply, Request},
     error::ApiError,
     node::{Node, limited_page},
 };

@@ -38,8 +38,8 @@ use super::{
     lookup::{has_ended, refused},
 };
 use crate::{
+    api::{Page, Read},
     cloudevent, codes,
-    engine::{Page, Read},
     error::ApiError,
 };
 

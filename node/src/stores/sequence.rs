@@ -26,8 +26,8 @@ use super::{
     lookup::{self, has_ended, refused},
 };
 use crate::{
+    api::{Page, Read},
     cloudevent, codes,
-    engine::{Page, Read},
     error::{ApiError, Conflict, StoredId},
 };
 

@@ -7,8 +7,9 @@ use futures::future::BoxFuture;
 use uuid::Uuid;
 
 use crate::{
-    Processor, RawEvent, codes,
-    engine::{self, DeadLetter},
+    Processor, RawEvent,
+    api::DeadLetter,
+    codes, engine,
     error::ApiError,
     event::Stored,
     handler::{Encoded, Event, encode},

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::engine::{BackupPart, BackupRequest};
+use crate::api::{BackupPart, BackupRequest};
 
 /// Writes the body of a request.
 pub(super) fn write(request: &BackupRequest) -> Vec<u8> {

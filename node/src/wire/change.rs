@@ -14,8 +14,8 @@ use super::{
     reset, selection,
 };
 use crate::{
+    api::{Change, Verb, What, verbs},
     codes,
-    engine::{Change, Verb, What, verbs},
     error::ApiError,
 };
 

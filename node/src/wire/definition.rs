@@ -6,7 +6,10 @@ use super::{
     fields::{rest, value},
     reset::place,
 };
-use crate::{definition::Fields, error::ApiError, start::CreateRequest};
+use crate::{
+    error::ApiError,
+    model::{definition::Fields, start::CreateRequest},
+};
 
 /// Reads the definition of a processor.
 ///

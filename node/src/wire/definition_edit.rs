@@ -7,7 +7,7 @@ use super::{
     definition,
     fields::{rest, value},
 };
-use crate::{definition_edit::EditFields, error::ApiError};
+use crate::{error::ApiError, model::definition_edit::EditFields};
 
 /// Reads an edit.
 ///

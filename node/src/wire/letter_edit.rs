@@ -106,7 +106,7 @@ pub(super) fn with_data(mut fields: Map<String, Value>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::{Change, Request, Verb, What};
+    use crate::api::{Change, Request, Verb, What};
     use crate::wire::Call;
 
     fn parse(body: &str) -> Result<LetterEdit, ApiError> {

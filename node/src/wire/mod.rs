@@ -11,6 +11,7 @@ mod fields;
 mod letter_edit;
 mod operations;
 mod promotion;
+pub(crate) mod protobuf;
 pub mod query;
 pub mod read;
 mod reply;
@@ -22,13 +23,16 @@ use evener_core::{context, id::ContextId};
 use serde::Deserialize;
 
 use crate::{
+    api::{Change, Request, Verb},
     codes,
-    engine::{Change, Request, Verb},
     error::ApiError,
 };
 
 pub(crate) use reply::read as read_answer;
 pub use reply::{appended_line, decode, encode};
+
+/// Maximum body of an append: 1,000,000 bytes of events, whose JSON may be several times as long.
+pub(crate) const APPEND_BYTES_MAX: usize = 4 << 20;
 
 /// A request in its HTTP encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use super::{
     change::operation_id,
     query::{Query, push},
 };
-use crate::{engine::OperationFilter, error::ApiError};
+use crate::{api::OperationFilter, error::ApiError};
 
 /// Parses a query.
 pub(super) fn parse(text: &str) -> Result<OperationFilter, ApiError> {

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::fields::{rest, value};
-use crate::{error::ApiError, promotion::Promotion};
+use crate::{error::ApiError, model::promotion::Promotion};
 
 /// Reads a promotion.
 ///

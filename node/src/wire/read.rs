@@ -10,12 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::query::{Query, bad, push, push_list};
 use crate::{
+    api::{Consistency, Read, history::History},
     codes,
-    describe::time_text,
-    engine::{Consistency, Read},
     error::ApiError,
-    history::History,
-    reset::time,
+    model::reset::time,
+    text::describe::time_text,
 };
 
 #[derive(Default, Deserialize, Serialize)]

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::backup;
 use crate::{
+    api::{Reply, Verb},
     codes,
-    engine::{Reply, Verb},
     error::ApiError,
 };
 

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::fields::{rest, value, wrong};
-use crate::{error::ApiError, reset::ResetRequest};
+use crate::{error::ApiError, model::reset::ResetRequest};
 
 /// Reads a reset.
 ///

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::fields::{rest, value, wrong};
-use crate::{describe::time_text, error::ApiError, reset::time};
+use crate::{error::ApiError, model::reset::time, text::describe::time_text};
 
 #[derive(Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]

@@ -9,7 +9,7 @@ use evener_core::{
 use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 
-use crate::{cloudevent, codes, engine::SaveSnapshot, error::ApiError, snapshot::Snapshot};
+use crate::{api::SaveSnapshot, cloudevent, codes, error::ApiError, model::snapshot::Snapshot};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -14,10 +14,12 @@ use uuid::Uuid;
 
 use super::*;
 use crate::{
+    api::{BackupRequest, Consistency, OperationFilter, Read, SaveSnapshot, TABLE, What},
     cloudevent,
-    engine::{BackupRequest, Consistency, OperationFilter, Read, SaveSnapshot, TABLE, What},
-    promotion::Promotion,
-    reset::{ResetAt, ResetRequest},
+    model::{
+        promotion::Promotion,
+        reset::{ResetAt, ResetRequest},
+    },
 };
 
 fn append() -> append::Request {
@@ -46,9 +48,10 @@ fn snapshot(data_kind: DataKind, data: &[u8]) -> SaveSnapshot {
 
 fn samples() -> Vec<Request> {
     let name = || "a processor/ü".to_owned();
-    let definition = crate::definition::Fields { name: "p".into(), exec: Some("cat".into()), ..Default::default() };
+    let definition =
+        crate::model::definition::Fields { name: "p".into(), exec: Some("cat".into()), ..Default::default() };
     let start = Some(crate::Start::Time("2026-01-31T08:00:00Z".into()));
-    let at_a_time = crate::definition::Fields { start, ..definition.clone() };
+    let at_a_time = crate::model::definition::Fields { start, ..definition.clone() };
     let sequence = Selection::Sequence(ComponentId(2), "case 1".into());
     let read = Read { from: Position(3), limit: Some(4), consistency: Consistency::Local, ..Read::default() };
     let bytes = Payload { kind: DataKind::Binary, data: vec![0, 255] };

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 use crate::top;
 
 pub(crate) const PROTOS: &[&str] = &["evener/v1/evener.proto", "grpc/health/v1/health.proto", "umadb/v1/umadb.proto"];
-pub(crate) const PLACE: &str = "node/src/http/grpc/generated";
+pub(crate) const PLACE: &str = "node/src/wire/protobuf/generated";
 
 /// The services whose clients are compiled for tests only.
 const SERVED: [&str; 2] = ["grpc.health.v1", "umadb.v1"];
@@ -24,7 +24,7 @@ pub(crate) fn generate(protos: &Path) -> BTreeMap<String, String> {
     let events = append.field.iter_mut().find(|field| field.name() == "events").unwrap();
     (events.r#type, events.type_name) = (Some(TYPE_BYTES), None);
     let builder = tonic_prost_build::configure().build_transport(false).btree_map(".").emit_rerun_if_changed(false);
-    let builder = builder.codec_path("crate::http::grpc::codec::Codec").bytes("packed_events");
+    let builder = builder.codec_path("crate::wire::protobuf::codec::Codec").bytes("packed_events");
     let builder = builder.bytes(".evener.v1.AppendRequest.events");
     let builder = SERVED.iter().fold(builder, |builder, path| builder.client_mod_attribute(path, "#[cfg(test)]"));
     builder.out_dir(out.path()).compile_fds(files).unwrap();

@@ -13,7 +13,7 @@ use evener_core::{
 };
 use uuid::Uuid;
 
-use crate::{cloudevent, once::OnceEach};
+use crate::{cloudevent, process::once::OnceEach};
 
 /// See the [module](self).
 pub(crate) struct PositionalId {

@@ -9,7 +9,10 @@ use std::{
 use evener_core::{command::Selection, id::Position, letter::SequenceKey, state::State};
 
 use super::Done;
-use crate::engine::{Change, OperationState, What, local::Engine, node_status::unowned};
+use crate::{
+    api::{Change, OperationState, What},
+    engine::{local::Engine, node_status::unowned},
+};
 
 /// How often the leader looks for segments without an owner. One without an owner for less than this time is only being
 /// moved.

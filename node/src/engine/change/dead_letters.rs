@@ -6,8 +6,8 @@ use evener_core::{
 };
 
 use crate::{
+    api::{Change, What},
     codes,
-    engine::{Change, What},
     error::ApiError,
 };
 

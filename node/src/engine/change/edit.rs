@@ -10,10 +10,11 @@ use serde_json::value::RawValue;
 
 use super::{Done, may_run, perform};
 use crate::{
+    api::Change,
     cloudevent, codes,
-    definition::{check_waits, differences},
-    engine::{Change, local::Engine},
+    engine::local::Engine,
     error::ApiError,
+    model::definition::{check_waits, differences},
 };
 
 /// Edits the definition of a processor, and says what is different then.

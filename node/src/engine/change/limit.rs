@@ -6,12 +6,7 @@ use evener_core::{
 };
 
 use super::{Done, perform};
-use crate::{
-    codes,
-    engine::{Change, local::Engine},
-    error::ApiError,
-    settings::nearest,
-};
+use crate::{api::Change, codes, engine::local::Engine, error::ApiError, settings::nearest};
 
 /// Changes one limit. The command has all limits, so of two changes at the same moment the later one undoes the other.
 pub(super) async fn set_limit(engine: &Engine, name: &str, value: u32, change: &Change) -> Result<Done, ApiError> {

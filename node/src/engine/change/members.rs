@@ -6,8 +6,12 @@ use evener_core::{
 };
 
 use super::{Done, decide, first_node, goal_of, member, perform, reached, repeated};
-use crate::engine::{Change, local::Engine, votes};
-use crate::{codes, error::ApiError};
+use crate::{
+    api::Change,
+    codes,
+    engine::{local::Engine, votes},
+    error::ApiError,
+};
 
 /// Describes how to start a node so that it joins. It must do so itself, since it has to prove its identity.
 pub(super) fn how_to_join(engine: &Engine, peer: &str) -> String {

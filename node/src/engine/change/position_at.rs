@@ -8,12 +8,12 @@ use evener_core::{
 
 use crate::{
     codes,
-    describe::time_text,
     engine::{
         local::Engine,
         read::{first_at, unread},
     },
     error::ApiError,
+    text::describe::time_text,
 };
 
 /// Returns the position of the first event that was recorded at `time` or later; the head if all were recorded before.

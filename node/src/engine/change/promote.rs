@@ -11,9 +11,10 @@ use uuid::Uuid;
 
 use super::{Done, decide, perform};
 use crate::{
-    engine::{Change, OperationState, What, local::Engine},
+    api::{Change, OperationState, What},
+    engine::local::Engine,
     error::ApiError,
-    promotion::Promotion,
+    model::promotion::Promotion,
 };
 
 /// Promotes a version of a processor, and says what the previous one keeps.

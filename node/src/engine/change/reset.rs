@@ -16,11 +16,12 @@ use evener_store::{
 };
 
 use super::{Done, perform, position_at};
-use crate::engine::{Change, local::Engine, read::unread};
 use crate::{
+    api::Change,
     codes,
+    engine::{local::Engine, read::unread},
     error::ApiError,
-    reset::{Place, ResetRequest},
+    model::reset::{Place, ResetRequest},
 };
 
 /// Maximum number of events that a dry run counts: a few seconds of reading.

@@ -11,9 +11,9 @@ use evener_store::{
 
 use super::unread;
 use crate::{
-    engine::Read,
+    api::Read,
     event::Stored,
-    snapshot::{self, Snapshot},
+    model::snapshot::{self, Snapshot},
 };
 
 /// The snapshots that one read examines at most.

@@ -10,7 +10,7 @@ use evener_core::{
 };
 
 use super::*;
-use crate::engine::operations::{OPERATIONS_PAGE_MAX, list};
+use crate::engine::operations::list;
 
 async fn because(engine: &Engine, what: What, reason: &str) -> Uuid {
     let change = Change { reason: Some(reason.into()), ..Change::new(what) };

@@ -525,5 +525,5 @@ database! {
     // It waits for claims, and not for transactions that move `next`.
     for_key_share: " FOR KEY SHARE",
     lacks_table: |error| error.code().is_some_and(|code| code == "42P01"),
-    ensure_tables: crate::search_path::ensure,
+    ensure_tables: crate::handler::search_path::ensure,
 }

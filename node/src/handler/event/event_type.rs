@@ -9,7 +9,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use crate::once::OnceEach;
+use crate::process::once::OnceEach;
 
 /// A Rust type of events.
 #[derive(Clone, Copy)]

@@ -14,7 +14,7 @@ use crate::{
         Runner, checkpoint::Store, event::EventType, function_runner::FunctionRunner, incomplete::Incomplete,
         tags::is_declared,
     },
-    start::CreateRequest,
+    model::start::CreateRequest,
 };
 
 impl Processor {

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Basis;
 use crate::{
     aggregate::{self, Aggregate, Format, Unsaved},
-    engine::{Request, SaveSnapshot},
+    api::{Request, SaveSnapshot},
     error::ApiError,
     handler::Event,
     node::{Append, Node},

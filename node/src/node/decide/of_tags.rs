@@ -20,7 +20,7 @@ use crate::{
         tags::{is_declared, is_misspelling},
     },
     node::{Append, Node},
-    once::OnceEach,
+    process::once::OnceEach,
 };
 
 /// See the [module](self).

@@ -13,7 +13,7 @@ use super::{
     search::Search,
 };
 use crate::{
-    engine::{Page, Read},
+    api::{Page, Read},
     event::Stored,
 };
 

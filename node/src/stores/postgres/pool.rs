@@ -12,7 +12,7 @@ use sqlx::{
     query::{Query, QueryAs, QueryScalar},
 };
 
-use crate::search_path::literal;
+use crate::handler::search_path::literal;
 
 /// Begins a transaction in which each statement sees what others have committed before it. If the program is frozen,
 /// the database ends the transaction, so that others can take its locks.

@@ -3,7 +3,7 @@
 use uuid::Uuid;
 
 use super::{connection::unavailable, pool::Pool};
-use crate::{codes, error::ApiError, search_path};
+use crate::{codes, error::ApiError, handler::search_path};
 
 /// The statements that lead from each version of the tables to the next one, beginning with none. Those that were
 /// released never change.

@@ -5,7 +5,7 @@ use evener_core::{
     id::{Position, Revision},
 };
 
-use crate::engine::Read;
+use crate::api::Read;
 
 /// Returns the position in the sequence of an event of the new store, which begins at `end`.
 pub(super) const fn after(end: Position, position: Position) -> Position {

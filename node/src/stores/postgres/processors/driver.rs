@@ -34,7 +34,7 @@ use super::{
 };
 use crate::{
     actors::TICK,
-    engine::Read,
+    api::Read,
     event::LogEvent,
     handler::{Reset, sequence_of},
     stores::postgres::page,

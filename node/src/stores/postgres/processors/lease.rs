@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use crate::{search_path::literal, stores::postgres::pool::Pool};
+use crate::{handler::search_path::literal, stores::postgres::pool::Pool};
 
 /// Until when this program may handle events. Clones share it.
 #[derive(Clone)]

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     actors::{Cause, prepare_emitted},
-    engine::Read,
+    api::Read,
     event::LogEvent,
     handler::{Emitted, Handlers, Host, LetterHost, NextLetter, Runner, SegmentCheckpoint, Verdict, fault_of},
     metrics::count_dropped_emits,

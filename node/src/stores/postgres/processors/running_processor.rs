@@ -16,12 +16,15 @@ use super::{
     table::{BEYOND, Table},
 };
 use crate::{
+    api::DeadLetter,
     cloudevent::rfc3339,
     codes,
-    engine::{DeadLetter, dead_letters_of},
+    engine::dead_letters_of,
     error::ApiError,
-    promotion::Promotion,
-    reset::{Place, ResetRequest},
+    model::{
+        promotion::Promotion,
+        reset::{Place, ResetRequest},
+    },
     stores::postgres::{
         PostgresStore,
         connection::{number, unavailable},

@@ -24,7 +24,7 @@ use super::{rows, versions};
 use crate::{
     codes,
     error::ApiError,
-    promotion::Promotion,
+    model::promotion::Promotion,
     stores::postgres::{
         connection::{column, number, unavailable},
         page,

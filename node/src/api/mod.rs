@@ -1,0 +1,30 @@
+//! The verbs with their requests and replies, which clients and nodes share. Programs find them in `engine`.
+
+mod answers;
+mod borrowed_event;
+pub(crate) mod history;
+pub(crate) mod reply;
+mod request;
+pub(crate) mod unknown_outcome;
+pub(crate) mod verbs;
+
+pub use crate::model::snapshot::SaveSnapshot;
+pub use answers::Answers;
+pub(crate) use answers::no_read;
+#[doc(hidden)]
+pub use borrowed_event::BorrowedEvent;
+pub use reply::{
+    Attempt, BackupPart, BusySequence, Cluster, ClusterReport, ComponentName, Context, Cut, DeadLetter, Disk,
+    EditedPayload, Letter, Member, Note, Operation, OperationState, Page, Processor, Replay, Reply, Room,
+    SavedSnapshot, Segment, SetAside, StateHash, Status, Subject, Tracked, Unowned, Used, VerifiedChunk, VerifiedFiles,
+    WantedBy,
+};
+#[doc(hidden)]
+pub use request::PageSize;
+pub use request::{
+    BackupRequest, Change, Consistency, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, OperationFilter, Read, Request,
+};
+pub use verbs::What;
+pub(crate) use verbs::verbs;
+#[doc(hidden)]
+pub use verbs::{Effect, TABLE, Verb, VerbEntry};

@@ -1,0 +1,180 @@
+//! The requests to a node. The HTTP API, the command line and the library all use these.
+
+use evener_core::{
+    append,
+    criteria::Criteria,
+    id::{ContextId, Position},
+    principal::Principal,
+    time::Timestamp,
+};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{SaveSnapshot, verbs::What};
+
+/// A request to a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// Append events atomically.
+    Append(append::Request),
+    /// Run many appends, each of which succeeds or fails on its own.
+    AppendMany(Vec<append::Request>),
+    /// Read a page of events.
+    Read(Read),
+    /// Read a page of events; if there are none yet, wait briefly for new ones.
+    Tail(Read),
+    /// Save a snapshot of a stream.
+    SaveSnapshot(SaveSnapshot),
+    /// Show the latest position that appends to the context have recorded for this source.
+    Tracked(ContextId, String),
+    /// List all processors.
+    Processors,
+    /// Show one processor.
+    Processor(String),
+    /// List the events that a processor has set aside; only those of the sequence with this name, if one is given.
+    DeadLetters(String, Option<String>),
+    /// List the sequences with the largest share of a processor's recent events.
+    Busiest(String),
+    /// List all contexts.
+    Contexts,
+    /// Show the status of this node.
+    Status,
+    /// Show the cluster as this node sees it.
+    ClusterStatus,
+    /// List recent changes.
+    Operations(OperationFilter),
+    /// Show the outcome of a change.
+    Operation(Uuid),
+    /// A part of the log, for a backup.
+    Backup(BackupRequest),
+    /// Change something.
+    Change(Change),
+}
+
+/// The part of the log that a backup copies next.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct BackupRequest {
+    /// The last entry of the backup. `None` begins a backup: it has everything that is acknowledged now.
+    pub last: Option<u64>,
+    /// The first entry of the chunk; `None` is the first chunk.
+    pub chunk: Option<u64>,
+    /// The offset of the first byte in the chunk's file.
+    pub offset: u64,
+    /// Whether the node verifies the whole chunk and returns its hash in place of its bytes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub verify: bool,
+    /// Makes the node verify and repair its other files, from this offset on: 0, then the `next` of each answer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub others: Option<u64>,
+}
+
+/// Which events to read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Read {
+    /// The context.
+    pub context: ContextId,
+    /// Start at this position (inclusive).
+    pub from: Position,
+    /// End before this position; by default at the head.
+    pub to: Option<Position>,
+    /// Start with the first event that was recorded at this time or later, unless `from` is after it.
+    pub since: Option<Timestamp>,
+    /// End before the first event that was recorded at this time or later, unless `to` is before it.
+    pub until: Option<Timestamp>,
+    /// The maximum number of events.
+    pub limit: Option<u64>,
+    /// Return only events that match these criteria.
+    pub criteria: Criteria,
+    /// Return only events of this stream.
+    pub stream: Option<String>,
+    /// Begin with the newest snapshot of the stream that has this name, and return only the events after it.
+    pub snapshot: Option<String>,
+    /// Return the latest events first.
+    pub backwards: bool,
+    /// How fresh the answer must be.
+    pub consistency: Consistency,
+    /// Whether this continues a read whose first page was already returned.
+    pub continues: bool,
+}
+
+/// How fresh the answer of a read must be.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Consistency {
+    /// The read sees everything that was acknowledged before it began. Needs a majority.
+    #[default]
+    Linearizable,
+    /// The read sees what this node has applied. Works without a majority.
+    Local,
+}
+
+/// The most that a page has; one event always fits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageSize {
+    /// Events.
+    pub events: u64,
+    /// Bytes of these.
+    pub bytes: usize,
+}
+
+impl PageSize {
+    /// The usual size. A page stays in memory until its reader has received it, and there may be many readers.
+    pub const SMALL: Self = Self { events: 512, bytes: 128 << 10 };
+    /// The size for a reader in this process that does not copy events: changing threads would take half of its time.
+    pub const LARGE: Self = Self { events: 2_048, bytes: 512 << 10 };
+}
+
+/// Maximum number of operations in a page: `operations_page_max`.
+pub const OPERATIONS_PAGE_MAX: u64 = 1_000;
+/// Number of operations in a page, unless the request sets a limit.
+pub const OPERATIONS_PAGE: u64 = 100;
+
+/// Selects the operations to list.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OperationFilter {
+    /// Only those on this processor.
+    pub processor: Option<String>,
+    /// Only those that name this node.
+    pub node: Option<String>,
+    /// Only those of this kind: the last word of the command, such as `pause` or `skip-event`.
+    pub kind: Option<String>,
+    /// Only those made before this one.
+    pub before: Option<Uuid>,
+    /// The maximum number to return, at most [`OPERATIONS_PAGE_MAX`](super::OPERATIONS_PAGE_MAX).
+    pub limit: Option<u64>,
+}
+
+/// A change, with the fields that all changes have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// The operation id. A change that is repeated with the same id is made only once.
+    pub operation: Uuid,
+    /// The principal, if known. The server that accepts the request determines it; it is never read from the request.
+    pub principal: Option<Principal>,
+    /// The reason, in the operator's words.
+    pub reason: Option<String>,
+    /// Only report what the change would do.
+    pub dry_run: bool,
+    /// The change itself.
+    pub what: What,
+}
+
+impl Request {
+    /// Returns the request as made by this principal, which is recorded with a change.
+    #[must_use]
+    pub fn asked_by(self, principal: Option<Principal>) -> Self {
+        match self {
+            Self::Change(change) => Self::Change(Change { principal, ..change }),
+            other => other,
+        }
+    }
+}
+
+impl Change {
+    /// Creates a change with a new operation id.
+    #[must_use]
+    pub fn new(what: What) -> Self {
+        Self { operation: Uuid::new_v4(), principal: None, reason: None, dry_run: false, what }
+    }
+}

@@ -1,0 +1,479 @@
+//! The table of verbs, one for each kind of request to a node. [`Verb`], [`What`], the routes, the bodies of changes,
+//! the OpenAPI document, the kinds of operations and the methods of handles are generated from it, and a test compares
+//! the command line with it.
+
+use evener_core::{
+    command::Selection,
+    id::{Position, SegmentId},
+    letter::LetterEdit,
+    processor::DefinitionEdit,
+    state::ChangeKind,
+};
+
+use crate::model::{promotion::Promotion, reset::ResetRequest, start::CreateRequest};
+
+/// Passes the table of verbs to a macro. A verb is one line; if it is a change, a block follows:
+///
+/// ```text
+/// Verb: Effect METHOD "path, with {name} for parameters", "command line words", "description" {
+///     /// Documentation of its `What` variant and of its method.
+///     takes: [path parameter: type] { field: type = "JSON type", … } by module: type,
+///     kind: its kind in the replicated state, counts: "what it changes",
+///     method: its method on the handle;
+/// };
+/// ```
+///
+/// `takes` lists the arguments, all of them optional: the path parameter, the fields of the body, and the module of
+/// `wire` that reads, writes and describes the whole body. `method` is omitted if no handle has one.
+macro_rules! verbs {
+    ($then:ident) => {
+        $then! {
+            events {
+                Append: Appends POST "/events", "append", "append events atomically";
+                AppendMany: Appends POST "/events/batch", "import", "run many appends, one per line";
+                Read: Reads GET "/events", "read", "read events";
+                ReadBy: Reads POST "/events/read", "export", "read events that match criteria";
+                Tail: Reads GET "/events/tail", "tail", "follow new events";
+                SaveSnapshot: Appends POST "/snapshots", "snapshot", "save a snapshot of a stream";
+                Tracked: Reads GET "/tracking/{source}", "tracking", "show how far a source has been processed";
+            }
+            processors {
+                Processors: Reads GET "/processors", "processor list", "list processors";
+                Create: Changes POST "/processors", "processor create", "create a processor" {
+                    /// Creates a processor.
+                    takes: by definition: Box<CreateRequest>,
+                    kind: Create, counts: "processor";
+                };
+                Processor: Reads GET "/processors/{name}", "processor show", "show a processor and its segments";
+                EditProcessor: Changes POST "/processors/{name}/edit", "processor edit",
+                    "change the handler, criteria, retries or on_error of a processor" {
+                    /// Changes parts of its definition. Its progress is kept, and no event is handled again.
+                    takes: [name: String] by definition_edit: DefinitionEdit,
+                    kind: Edit, counts: "processor",
+                    method: edit;
+                };
+                Delete: Destroys DELETE "/processors/{name}", "processor delete",
+                    "delete a processor and its progress" {
+                    /// Deletes the processor, its progress, and the events that it has set aside.
+                    takes: [name: String] {},
+                    kind: Delete, counts: "processor",
+                    method: delete;
+                };
+                Pause: Changes POST "/processors/{name}/pause", "processor pause", "pause a processor" {
+                    /// Pauses the processor.
+                    takes: [name: String] {},
+                    kind: Pause, counts: "processor",
+                    method: pause;
+                };
+                Resume: Changes POST "/processors/{name}/resume", "processor resume", "resume a processor" {
+                    /// Resumes the processor.
+                    takes: [name: String] {},
+                    kind: Resume, counts: "processor",
+                    method: resume;
+                };
+                Throttle: Changes POST "/processors/{name}/throttle", "processor throttle",
+                    "limit how many events a processor handles per second" {
+                    /// Limits how many events the processor handles per second, on all nodes together; without a rate,
+                    /// it is no longer limited.
+                    takes: [name: String] { rate: Option<u32> = "integer" },
+                    kind: Throttle, counts: "processor",
+                    method: throttle;
+                };
+                Scale: Changes POST "/processors/{name}/scale", "processor scale",
+                    "split and merge the segments of a processor automatically" {
+                    /// Splits the segments of the processor while it is behind and merges them once it keeps up,
+                    /// between these numbers of segments; without them, the number no longer changes automatically.
+                    takes: [name: String] { min: Option<u32> = "integer", max: Option<u32> = "integer" },
+                    kind: Scale, counts: "processor",
+                    method: scale;
+                };
+                Reset: Destroys POST "/processors/{name}/reset", "processor reset",
+                    "move a processor to another position, so that events are handled again or skipped" {
+                    /// Moves the processor to another position. Events that it had passed are replayed: handled again,
+                    /// and marked as replays.
+                    takes: [name: String] by reset: ResetRequest,
+                    kind: Reset, counts: "position",
+                    method: reset;
+                };
+                Split: Changes POST "/processors/{name}/split", "processor split", "split a segment in two" {
+                    /// Splits a segment in two. If none is given, the log picks the one that covers the most keys, and
+                    /// of these the one that is furthest behind.
+                    takes: [name: String] { segment: Option<SegmentId> = "integer" },
+                    kind: Split, counts: "segment",
+                    method: split;
+                };
+                Busiest: Reads GET "/processors/{name}/busiest", "processor busiest",
+                    "list the sequences with the largest share of a processor's recent events";
+                Merge: Changes POST "/processors/{name}/merge", "processor merge",
+                    "merge a segment with its sibling" {
+                    /// Merges a segment with its sibling, the other half of the segment that was split. If none is
+                    /// given, the log picks the pair that covers the fewest keys.
+                    takes: [name: String] { segment: Option<SegmentId> = "integer" },
+                    kind: Merge, counts: "pair",
+                    method: merge;
+                };
+                Move: Changes POST "/processors/{name}/move", "processor move",
+                    "move a segment to a node and pin it there" {
+                    /// Moves a segment to the node with this name and pins it there.
+                    takes: [name: String] { segment: SegmentId = "integer", node: String = "string" },
+                    kind: Move, counts: "segment",
+                    method: move_segment;
+                };
+                Unpin: Changes POST "/processors/{name}/unpin", "processor unpin",
+                    "remove the pin of a segment" {
+                    /// Removes the pin of a segment, so that the balancer may move it again.
+                    takes: [name: String] { segment: SegmentId = "integer" },
+                    kind: Unpin, counts: "segment",
+                    method: unpin;
+                };
+                Release: Changes POST "/processors/{name}/release", "processor release",
+                    "release a segment from its owner" {
+                    /// Releases a segment from its owner, which cannot claim it again for two leases.
+                    takes: [name: String] { segment: SegmentId = "integer" },
+                    kind: Release, counts: "segment",
+                    method: release;
+                };
+                Claim: Changes POST "/processors/{name}/claim", "processor claim",
+                    "assign a segment to a node and pin it there" {
+                    /// Assigns a segment to the node with this name and pins it there. Without a name, this is the node
+                    /// that receives the request.
+                    takes: [name: String] { segment: SegmentId = "integer", node: Option<String> = "string" },
+                    kind: Claim, counts: "segment",
+                    method: claim;
+                };
+                SkipEvent: Changes POST "/processors/{name}/skip-event", "processor skip-event",
+                    "skip the event that blocks a segment" {
+                    /// Skips the event that blocks a segment, which must be the one at this position: see
+                    /// [`waits_with`](super::Segment::waits_with).
+                    takes: [name: String] { segment: SegmentId = "integer", position: Position = "integer" },
+                    kind: SkipEvent, counts: "event",
+                    method: skip_event;
+                };
+                Promote: Changes POST "/processors/{name}/promote", "processor promote",
+                    "replace a processor with another version" {
+                    /// Replaces the current version with another one, once that version has caught up. The previous
+                    /// version keeps its progress, so that it can be promoted again.
+                    takes: [name: String] by promotion: Promotion,
+                    kind: Promote, counts: "processor",
+                    method: promote;
+                };
+            }
+            dead_letters {
+                DeadLetters: Reads GET "/processors/{name}/dead-letters", "dead-letter list",
+                    "list the events that a processor has set aside, with causes";
+                Edit: Changes POST "/processors/{name}/dead-letters/edit", "dead-letter edit",
+                    "edit the payload that handlers receive for a set-aside event" {
+                    /// Edits the payload that handlers receive for a set-aside event; the event in the log stays as it
+                    /// is. If it is the failing event of its sequence, it is retried now, with a new attempt count.
+                    takes: [name: String] by letter_edit: LetterEdit,
+                    kind: Edit, counts: "event",
+                    method: edit;
+                };
+                Retry: Changes POST "/processors/{name}/dead-letters/retry", "dead-letter retry",
+                    "retry set-aside events now, with a new attempt count" {
+                    /// Retries set-aside sequences now, with a new attempt count.
+                    takes: [name: String] by selection: Selection,
+                    kind: Retry, counts: "sequence",
+                    method: retry;
+                };
+                Skip: Destroys POST "/processors/{name}/dead-letters/skip", "dead-letter skip",
+                    "skip the failing event of set-aside sequences" {
+                    /// Skips the failing event of each sequence; the events behind it are handled now.
+                    takes: [name: String] by selection: Selection,
+                    kind: Skip, counts: "event",
+                    method: skip;
+                };
+                Drop: Destroys POST "/processors/{name}/dead-letters/drop", "dead-letter drop",
+                    "drop all events of set-aside sequences" {
+                    /// Drops all events of set-aside sequences.
+                    takes: [name: String] by selection: Selection,
+                    kind: Drop, counts: "sequence",
+                    method: drop;
+                };
+            }
+            contexts {
+                Contexts: Reads GET "/contexts", "context list", "list contexts, which are separate event stores";
+                CreateContext: Changes POST "/contexts", "context create", "create a context" {
+                    /// Creates a context: an event store with its own positions, streams and event ids.
+                    takes: { name: String = "string" },
+                    kind: CreateContext, counts: "context";
+                };
+                MergeContexts: Changes POST "/contexts/{name}/merge", "context merge",
+                    "merge contexts into one, for processors that handle the events of several" {
+                    /// Merges other contexts into the named one, which contains their events in the order of the log.
+                    /// The positions of earlier events stay as they are if the sources change. An existing source is
+                    /// removed only with `remove`.
+                    takes: [name: String] { sources: Vec<String> = "array", remove: Option<bool> = "boolean" },
+                    kind: MergeContexts, counts: "context";
+                };
+                DeleteContext: Changes DELETE "/contexts/{name}", "context delete",
+                    "delete a context that has no events" {
+                    /// Deletes a context that has no events, and that no processor uses.
+                    takes: [name: String] {},
+                    kind: DeleteContext, counts: "context";
+                };
+            }
+            cluster {
+                Status: Reads GET "/status", "status", "show the status of this node and its actors";
+                ClusterStatus: Reads GET "/status/cluster", "cluster status",
+                    "show the members, the leader, and nodes that do not respond";
+                Join: Changes POST "/cluster/join", "cluster join", "admit a node to the cluster" {
+                    /// Admits the node with this peer address.
+                    takes: { peer: String = "string" },
+                    kind: Expect, counts: "member";
+                };
+                Leave: Destroys POST "/cluster/leave", "cluster leave", "remove a member from the cluster permanently" {
+                    /// Removes a member from the cluster permanently.
+                    takes: { node: String = "string" },
+                    kind: Leave, counts: "member";
+                };
+                Transfer: Changes POST "/cluster/transfer", "cluster transfer",
+                    "transfer leadership to another member" {
+                    /// Transfers leadership to another member. Without a name, the cluster chooses one.
+                    takes: { node: Option<String> = "string" },
+                    kind: Lead, counts: "member";
+                };
+                SetLimit: Changes POST "/cluster/limits", "cluster set-limit", "change a limit of the cluster" {
+                    /// Changes the limit of this name on all nodes. The status of the cluster lists the limits.
+                    takes: { limit: String = "string", value: u32 = "integer" },
+                    kind: SetLimits, counts: "limit";
+                };
+            }
+            operations {
+                Operations: Reads GET "/operations", "operations",
+                    "list recent changes and their reasons, newest first";
+                Operation: Reads GET "/operations/{id}", "operations show",
+                    "show the outcome of a change and its reason";
+                Backup: Reads POST "/backup", "backup", "copy the next part of the log, for a backup";
+            }
+        }
+    };
+}
+
+pub(crate) use verbs;
+
+/// The effect that a verb has on the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// It changes nothing.
+    Reads,
+    /// It appends events.
+    Appends,
+    /// It changes something, so it takes an operation id, a reason, and `dry_run`.
+    Changes,
+    /// It discards events or other data permanently, so the command line asks for confirmation.
+    Destroys,
+    /// It is a change that is part of the contract but not implemented yet.
+    NotYet,
+}
+
+/// The HTTP route, command line words and description of a verb.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VerbEntry {
+    /// The verb.
+    pub verb: Verb,
+    /// Its effect on the cluster.
+    pub effect: Effect,
+    /// The HTTP method.
+    pub method: &'static str,
+    /// The path, with `{name}` for parameters.
+    pub path: &'static str,
+    /// The words that select it on the command line.
+    pub words: &'static str,
+    /// A short description.
+    pub about: &'static str,
+}
+
+impl Verb {
+    /// Returns its entry in the table.
+    #[must_use]
+    pub const fn entry(self) -> &'static VerbEntry {
+        &TABLE[self as usize]
+    }
+}
+
+impl VerbEntry {
+    /// Returns whether it is a change.
+    #[must_use]
+    pub const fn is_change(&self) -> bool {
+        matches!(self.effect, Effect::Changes | Effect::Destroys | Effect::NotYet)
+    }
+
+    /// Returns whether it is not implemented yet.
+    #[must_use]
+    pub const fn is_not_yet(&self) -> bool {
+        matches!(self.effect, Effect::NotYet)
+    }
+
+    /// Returns the last of its words, such as `skip-event`.
+    #[must_use]
+    pub fn word(&self) -> &'static str {
+        self.words.rsplit(' ').next().unwrap_or(self.words)
+    }
+}
+
+/// An argument of a change, with the parts that the change's log line shows.
+pub(crate) trait Argument {
+    /// Returns a processor name, a member name, or an address.
+    fn name(&self) -> Option<&str> {
+        None
+    }
+
+    /// Returns the segment.
+    fn segment(&self) -> Option<SegmentId> {
+        None
+    }
+
+    /// Returns the sequence.
+    fn sequence(&self) -> Option<&str> {
+        None
+    }
+}
+
+impl Argument for String {
+    fn name(&self) -> Option<&str> {
+        Some(self)
+    }
+}
+
+impl Argument for Option<String> {
+    fn name(&self) -> Option<&str> {
+        self.as_deref()
+    }
+}
+
+impl Argument for Option<bool> {}
+
+impl Argument for Box<CreateRequest> {
+    fn name(&self) -> Option<&str> {
+        Some(&self.definition.name)
+    }
+}
+
+impl Argument for SegmentId {
+    fn segment(&self) -> Option<SegmentId> {
+        Some(*self)
+    }
+}
+
+impl Argument for Option<SegmentId> {
+    fn segment(&self) -> Option<SegmentId> {
+        *self
+    }
+}
+
+impl Argument for Selection {
+    fn sequence(&self) -> Option<&str> {
+        match self {
+            Self::Sequence(_, sequence) => Some(sequence),
+            _ => None,
+        }
+    }
+}
+
+impl Argument for Position {}
+
+impl Argument for Vec<String> {}
+
+impl Argument for u32 {}
+
+impl Argument for Option<u32> {}
+
+impl Argument for ResetRequest {}
+
+impl Argument for DefinitionEdit {}
+
+impl Argument for Promotion {}
+
+impl Argument for LetterEdit {
+    fn sequence(&self) -> Option<&str> {
+        Some(&self.sequence.name)
+    }
+}
+
+macro_rules! define {
+    ($($section:ident {$(
+        $verb:ident: $effect:ident $method:ident $path:literal, $words:literal, $about:literal $({
+            $(#[$doc:meta])*
+            takes: $([$name:ident: $name_type:ty])? $({ $($field:ident: $type:ty = $json:literal),* })?
+                $(by $body:ident: $body_type:ty)?,
+            kind: $kind:ident, counts: $counts:literal $(, method: $call:ident)?;
+        })?;
+    )*})*) => {
+        /// The kind of a request, without its arguments.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        pub enum Verb {
+            $($(#[doc = concat!("`", $words, "`: ", $about, ".")] $verb,)*)*
+        }
+
+        /// Every verb.
+        pub const TABLE: &[VerbEntry] = &[$($(VerbEntry {
+            verb: Verb::$verb,
+            effect: Effect::$effect,
+            method: stringify!($method),
+            path: $path,
+            words: $words,
+            about: $about,
+        },)*)*];
+
+        /// A change with its arguments.
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub enum What {
+            $($($($(#[$doc])* $verb($($name_type,)? $($($type,)*)? $($body_type)?),)?)*)*
+        }
+
+        impl What {
+            /// Returns the verb of this change.
+            #[must_use]
+            pub const fn verb(&self) -> Verb {
+                self.verb_and_thing().0
+            }
+
+            /// Returns the verb of this change and a noun for what it changes.
+            pub(crate) const fn verb_and_thing(&self) -> (Verb, &'static str) {
+                match self {
+                    $($($(Self::$verb(..) => (Verb::$verb, $counts),)?)*)*
+                }
+            }
+
+            /// Returns its arguments in order.
+            pub(crate) fn arguments(&self) -> Vec<&dyn Argument> {
+                let arguments: &[&dyn Argument] = match self {
+                    $($($(Self::$verb($($name,)? $($($field,)*)? $($body)?) => {
+                        &[$($name,)? $($($field,)*)? $($body)?]
+                    })?)*)*
+                };
+                arguments.to_vec()
+            }
+        }
+
+        impl Verb {
+            /// Returns the kind of change that it makes, if any.
+            pub(crate) const fn kind(self) -> Option<ChangeKind> {
+                match self {
+                    $($($(Self::$verb => Some(ChangeKind::$kind),)?)*)*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+verbs!(define);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn routes_and_words_are_unique() {
+        for (n, row) in TABLE.iter().enumerate() {
+            assert_eq!(row.verb.entry(), row, "each verb has one entry in the table");
+            assert_eq!(row.is_change() && !row.is_not_yet(), row.verb.kind().is_some(), "{}", row.words);
+            for other in &TABLE[n + 1..] {
+                assert_ne!((row.method, row.path), (other.method, other.path));
+                assert_ne!(row.words, other.words);
+            }
+        }
+    }
+}

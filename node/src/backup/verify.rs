@@ -1,0 +1,93 @@
+//! Verification of a directory: reads every byte, and reports all damage with its consequences.
+
+use std::{path::Path, sync::Arc};
+
+use evener_cluster::verify::{CopyReport, DirectoryReport, verify_copy, verify_directory};
+use evener_store::{Disk, FileDisk, verify::hash_file};
+
+use super::{
+    Report,
+    files::BackupFiles,
+    kept::several_backups,
+    manifest::{MANIFEST, Manifest, hex},
+    not_read, open_backup,
+};
+use crate::{api::Cut, codes, error::ApiError};
+
+/// Verifies a backup, or the data directory of a stopped node. Nothing in it changes.
+///
+/// # Errors
+///
+/// The directory or file cannot be read, is in use, or holds neither. Damage is part of the report.
+pub fn verify(directory: &Path) -> Result<Report, ApiError> {
+    match open_backup(directory)? {
+        Some((disk, manifest)) => verify_backup(disk, &manifest),
+        None => verify_node(&FileDisk::open_read_only(directory).map_err(not_read)?),
+    }
+}
+
+fn verify_node(disk: &dyn Disk) -> Result<Report, ApiError> {
+    let Some(found) = verify_directory(disk).map_err(not_read)? else {
+        if let Some(error) = several_backups(Path::new(&disk.name())) {
+            return Err(error);
+        }
+        let message = format!("{} holds neither a node nor a backup", disk.name());
+        let hint = "use the directory that you passed to `evener serve --data` or `evener backup`";
+        return Err(ApiError::new(&codes::FILE, message).hint(hint));
+    };
+    let DirectoryReport { identity, log, events, checkpoints, torn, .. } = found;
+    let mut report = Report::new(disk.name(), "node", log, next_for_node);
+    if let Some(identity) = identity {
+        report.cluster = Some(identity.cluster.to_string());
+        report.node = Some(identity.name).filter(|name| !name.is_empty());
+    }
+    report.events = events;
+    let compared = checkpoints.iter().map(|index| format!("the checkpoint of entry {index} has the state of the log"));
+    report.notes.extend(compared);
+    report.notes.extend(torn.map(|torn| {
+        let entry = torn.frame;
+        format!("a crash tore the last write, at entry {entry}: the next start removes it")
+    }));
+    Ok(report)
+}
+
+/// Returns what to do about damage in a file of a node.
+fn next_for_node(file: &str) -> &'static str {
+    if file.starts_with("checkpoint") {
+        return "delete the file: the next start replays the log instead";
+    }
+    if file.starts_with("index/") {
+        return "start the node: it builds the file again from the log";
+    }
+    "start the node: it first copies what is damaged from the other nodes. If there are none, restore the latest backup"
+}
+
+/// Verifies the backup on `disk`: the hashes of its files, and that its log gives what the manifest records.
+pub(super) fn verify_backup(disk: Arc<dyn Disk>, manifest: &Manifest) -> Result<Report, ApiError> {
+    let cut = manifest.complete(&*disk)?;
+    let files = BackupFiles::new(disk.clone(), manifest);
+    let CopyReport { mut log, heads, events } = verify_copy(&files, manifest.chunk_bytes).map_err(not_read)?;
+    let damage = |file: &str, found: &str| {
+        evener_store::Damage { file: file.to_owned(), offset: 0, frame: None, found: found.to_owned() }.into()
+    };
+    for entry in &manifest.files {
+        let known = log.damage.iter().any(|damaged| damaged.damage.file == entry.file);
+        if !known && hash_file(&files, &entry.file, entry.bytes).map(hex).ok().as_ref() != Some(&entry.hash) {
+            log.damage.push(damage(&entry.file, "its bytes do not match the hash in the manifest"));
+        }
+    }
+    let heads = heads.into_iter().map(|(context, head)| (context, head.0)).collect();
+    let entry = log.applied.map_or(0, |last| last.0);
+    if log.damage.is_empty() && (entry, &heads) != (cut.entry, &cut.heads) {
+        log.damage.push(damage(MANIFEST, "the moment that it records does not match the log"));
+    }
+    let mut report = Report::new(disk.name(), "backup", log, |_| {
+        "use another backup; or delete the file in the directory, and back up into that directory again to replace \
+            it"
+    });
+    let Cut { recorded, .. } = cut;
+    report.cluster = Some(manifest.cluster.to_string());
+    report.events = report.ok.then_some(events);
+    report.notes.push(format!("a backup as of {recorded}, with the log up to entry {}", cut.entry));
+    Ok(report)
+}

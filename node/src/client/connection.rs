@@ -1,0 +1,186 @@
+//! A connection of the library's client, for appends and reads. It serves one batch or one read at a time: so an answer
+//! that is read slowly delays no other, and a connection that stops answering is dropped with its request.
+
+use std::{convert::Infallible, error::Error, io};
+
+use bytes::Bytes;
+use evener_core::{append::Appended, id::Position};
+use futures::{FutureExt, StreamExt, channel::mpsc};
+use http_body_util::{Full, StreamBody};
+use hyper::{
+    Request, StatusCode, Uri,
+    body::Frame,
+    client::conn::http2::{Builder, SendRequest},
+};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use prost::Message;
+use tokio::net::TcpStream;
+use tonic::{Status, Streaming, body::Body, codec::Codec as _};
+
+use crate::{
+    api::{Page, Read, history::History},
+    codes,
+    error::ApiError,
+    event::PackedEvents,
+    wire::protobuf::{
+        codec::Codec,
+        error::error_of,
+        generated::evener::{AppendResponse, AppendStreamResponse, ReadResponse, append_stream_response::Answer},
+        is_grpc, requests, values,
+    },
+};
+
+/// The longest accepted message: a server sends at most 128 KiB of events, or a single one of 1 MB, and a snapshot.
+const MESSAGE_BYTES_MAX: usize = 8 << 20;
+/// The longest frame of HTTP/2 that the server may send: a page fits, since each frame costs a system call.
+const FRAME_BYTES_MAX: u32 = 256 << 10;
+
+/// Why a call has failed.
+#[derive(Debug)]
+pub(crate) enum CallError {
+    /// The node has ended it with this error.
+    Refused(ApiError),
+    /// Another program has answered, with this status.
+    Foreign(StatusCode),
+    /// The connection or the call broke.
+    Broken(Box<dyn Error + Send + Sync>),
+}
+
+impl From<Status> for CallError {
+    fn from(status: Status) -> Self {
+        error_of(&status).map_or_else(|| Self::Broken(status.into()), Self::Refused)
+    }
+}
+
+/// A connection to one server.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    server: String,
+    sender: SendRequest<Body>,
+    /// The call `AppendStream`, which stays open between batches.
+    appends: Option<(mpsc::UnboundedSender<Bytes>, Streaming<AppendStreamResponse>)>,
+}
+
+impl Connection {
+    /// Connects to the server with this URL.
+    pub(crate) async fn open(server: &str) -> io::Result<Self> {
+        let url: Uri = server.parse().map_err(io::Error::other)?;
+        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+        let socket = TcpStream::connect((host, url.port_u16().unwrap_or(80))).await?;
+        socket.set_nodelay(true)?;
+        let handshake = Builder::new(TokioExecutor::new()).max_frame_size(FRAME_BYTES_MAX).clone();
+        let (sender, driver) = handshake.handshake(TokioIo::new(socket)).await.map_err(io::Error::other)?;
+        // It ends with the sender and its calls, which also report its errors.
+        tokio::spawn(driver);
+        Ok(Self { server: server.to_owned(), sender, appends: None })
+    }
+
+    /// Returns the URL of its server.
+    pub(crate) fn server(&self) -> &str {
+        &self.server
+    }
+
+    /// Returns whether the server is not known to have closed it since its last use.
+    pub(crate) fn is_open(&mut self) -> bool {
+        let has_ended = self.appends.as_mut().is_some_and(|(_, answers)| answers.next().now_or_never().is_some());
+        !has_ended && !self.sender.is_closed()
+    }
+
+    /// Starts the stream of appends, unless it is open. A failure has no effect on the log.
+    pub(crate) async fn begin_appends(&mut self) -> Result<(), CallError> {
+        if self.appends.is_none() {
+            let (batches, sent) = mpsc::unbounded();
+            let body = StreamBody::new(sent.map(|batch| Ok::<_, Infallible>(Frame::data(batch))));
+            self.appends = Some((batches, Box::pin(self.call("AppendStream", Body::new(body))).await?));
+        }
+        Ok(())
+    }
+
+    /// Sends `count` [encoded appends](requests::append), and returns the answer to each.
+    pub(crate) async fn append(
+        &mut self,
+        batch: Bytes,
+        count: usize,
+    ) -> Result<Vec<Result<Appended, ApiError>>, CallError> {
+        self.begin_appends().await?;
+        let (batches, stream) = self.appends.as_mut().expect("the stream was begun");
+        // If the call has ended, its answers say why.
+        let _ = batches.unbounded_send(batch);
+        let mut answers = Vec::with_capacity(count);
+        while answers.len() < count {
+            match stream.message().await.map(|message| message?.answer).map_err(CallError::from) {
+                Ok(Some(Answer::Appended(AppendResponse { first, next, already_stored: repeated }))) => {
+                    answers.push(Ok(Appended { first: Position(first), next: Position(next), repeated }));
+                }
+                Ok(Some(Answer::Error(error))) => answers.push(Err(error.into())),
+                Ok(None) => return Err(CallError::Broken("the stream of appends ended".into())),
+                Err(CallError::Refused(error)) if error.may_repeat() => answers.resize(count, Err(error)),
+                Err(CallError::Refused(error)) => {
+                    // The server has read nothing after the append that it refuses.
+                    let unread = ApiError::new(&codes::OVERLOADED, "another append of its batch has ended the stream");
+                    answers.push(Err(error));
+                    answers.resize(count, Err(unread));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(answers)
+    }
+
+    /// Starts a read, or a tail.
+    pub(crate) async fn read(&mut self, read: &Read, history: History, is_tail: bool) -> Result<PageStream, CallError> {
+        let request = Body::new(Full::new(requests::read(read, history, is_tail)));
+        Ok(PageStream { pages: self.call(if is_tail { "Tail" } else { "Read" }, request).await?, is_tail, history })
+    }
+
+    /// Calls a method of `Events`, and waits until its answer begins.
+    async fn call<M: Message + Default + 'static>(
+        &mut self,
+        method: &str,
+        body: Body,
+    ) -> Result<Streaming<M>, CallError> {
+        let request = Request::post(format!("{}/evener.v1.Events/{method}", self.server));
+        let request = request.header("content-type", "application/grpc").header("te", "trailers").body(body);
+        let response = self.sender.send_request(request.map_err(|error| CallError::Broken(error.into()))?).await;
+        let (head, body) = response.map_err(|error| CallError::Broken(error.into()))?.into_parts();
+        if let Some(status) = Status::from_header_map(&head.headers) {
+            return Err(status.into());
+        }
+        if !is_grpc(&head.headers) {
+            return Err(CallError::Foreign(head.status));
+        }
+        let decoder = Codec::<(), M>::default().decoder();
+        Ok(Streaming::new_response(decoder, body, head.status, None, Some(MESSAGE_BYTES_MAX)))
+    }
+}
+
+/// The answer to a read or a tail.
+pub(crate) struct PageStream {
+    /// A `TailResponse` has fields of a `ReadResponse`, with the same numbers.
+    pages: Streaming<ReadResponse>,
+    is_tail: bool,
+    /// The history of the last page. Earlier versions send none.
+    pub history: History,
+}
+
+impl PageStream {
+    /// Returns the next page; `None` if the call has ended. Each page of a tail counts as an end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Page<PackedEvents>>, CallError> {
+        let Some(page) = self.pages.message().await? else { return Ok(None) };
+        let ReadResponse { events, next, marker, snapshot, packed_events, history } = page;
+        if let Some(history) = history {
+            self.history = history.parse().map_err(CallError::Refused)?;
+        }
+        let events = if events.is_empty() {
+            PackedEvents::from_bytes(packed_events)
+                .map_err(|error| ApiError::new(&codes::NOT_EVENER, error.to_string()))
+        } else {
+            // Earlier versions do not pack events.
+            events.into_iter().map(values::stored).collect::<Result<Vec<_>, _>>().map(Into::into)
+        };
+        let marker = marker.or(self.is_tail.then_some(0));
+        let (events, seen) = (events.map_err(CallError::Refused)?, Position(marker.unwrap_or(next)));
+        let (snapshot, next) = (snapshot.map(Into::into), Position(next));
+        Ok(Some(Page { snapshot, events, next, marker: seen, to: seen, end: marker.is_some() }))
+    }
+}

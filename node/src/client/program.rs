@@ -1,0 +1,402 @@
+//! A program that handles the events of a processor without being a member of the cluster: the client of
+//! [`work`](crate::server::grpc::work).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::Future,
+    sync::Arc,
+    time::Duration,
+};
+
+use evener_core::{
+    coordinator::Hook,
+    id::{Epoch, Generation, Position, SegmentId},
+    replay::ReplayPhase,
+    sequence::Sequencing,
+};
+use futures::{SinkExt, channel::mpsc};
+use hyper_util::{
+    client::legacy::{Client, connect::HttpConnector},
+    rt::{TokioExecutor, TokioTimer},
+};
+use prost::Message;
+use tokio::{sync::mpsc::unbounded_channel, task::JoinSet, time::sleep};
+use tokio_util::sync::CancellationToken;
+use tonic::{Status, body::Body};
+
+use crate::{
+    codes,
+    error::ApiError,
+    handler::{
+        Delivery, EmittedEvents, Handlers, MissingComponent, OpenTransaction, Reset, Runner, SegmentCheckpoint,
+        SequenceGuard, Verdict, cause, sequence_of,
+    },
+    runners::remote::CREDITS_MAX,
+    wire::{
+        APPEND_BYTES_MAX,
+        protobuf::{
+            checkpoint,
+            error::error_of,
+            generated::evener::{
+                self, Accepted, Answer, CheckpointSave, NameSequences, Offer, SequenceNames, Stop, WorkRequest,
+                answer::Verdict as TheirVerdict, processing_client::ProcessingClient, work_request::Request,
+                work_response::Response,
+            },
+            values::stored,
+        },
+    },
+};
+
+/// The delay before a program connects again to a node that it has lost.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// How long an attempt to connect may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most bytes that an answer takes in a request beside its own.
+const REQUEST_BYTES: usize = 16;
+/// How often a silent connection is checked, and how long an answer may take.
+const PING_EVERY: Duration = Duration::from_secs(10);
+
+/// A processor whose events a program handles.
+#[derive(Clone)]
+pub(crate) struct Work {
+    pub processor: Arc<str>,
+    pub runner: Arc<dyn Runner>,
+    /// See [`functions`](crate::model::sequencing::functions).
+    pub functions: BTreeMap<String, String>,
+    /// See [`batches`].
+    pub batches: BTreeMap<String, u32>,
+    /// Whether a handler can emit events.
+    pub emits: bool,
+}
+
+impl Work {
+    fn offer(&self) -> Offer {
+        Offer {
+            processor: self.processor.to_string(),
+            credits: CREDITS_MAX,
+            checkpoint: self.runner.store().is_some(),
+            hooks: self.runner.has_hooks(),
+            concurrency: u32::try_from(self.runner.concurrency()).unwrap_or(u32::MAX),
+            functions: self.functions.clone(),
+            in_order: self.runner.concurrency() == 1,
+            // The node may refuse what a handler emits: the program does not know then that the event has failed.
+            checks_after: !self.emits,
+            batches: self.batches.clone(),
+        }
+    }
+}
+
+/// Returns the most events of a batch for each component that takes batches. The name is empty if the processor has no
+/// components.
+pub(crate) fn batches(runner: &dyn Runner, sequencing: &Sequencing) -> BTreeMap<String, u32> {
+    let names = sequencing.components().map(|(id, _)| sequencing.component_name(id).unwrap_or_default());
+    let with_size = |name: &str| {
+        let events = runner.component(name).as_deref().unwrap_or(runner).batch_events_max();
+        (events > 1).then(|| (name.to_owned(), u32::try_from(events).unwrap_or(u32::MAX)))
+    };
+    names.filter_map(with_size).collect()
+}
+
+/// Handles the events of a processor on one server until `stop` is cancelled and everything is answered. Connects again
+/// whenever the connection is lost.
+///
+/// # Errors
+/// If the server refuses the program permanently.
+pub(crate) async fn handle_events(server: &str, work: Work, stop: CancellationToken) -> Result<(), ApiError> {
+    let origin = server.parse().map_err(|error| ApiError::new(&codes::USAGE, format!("{server}: {error}")))?;
+    let mut connect = HttpConnector::new();
+    connect.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    connect.set_nodelay(true);
+    let connector = Client::builder(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .http2_only(true)
+        .http2_keep_alive_interval(PING_EVERY)
+        .http2_keep_alive_timeout(PING_EVERY)
+        .build::<_, Body>(connect);
+    let mut program = Program {
+        client: ProcessingClient::with_origin(connector, origin).max_decoding_message_size(usize::MAX),
+        work,
+        stop,
+        handlers: Handlers::current(),
+    };
+    let mut known = None;
+    loop {
+        let Err(status) = program.serve().await else { return Ok(()) };
+        let error = error_of(&status);
+        if let Some(refused) = error.as_ref().filter(|error| !error.may_repeat()) {
+            return Err(refused.clone());
+        }
+        if program.stop.is_cancelled() {
+            return Ok(());
+        }
+        let why = error.map_or_else(|| status.message().to_owned(), |error| error.to_string());
+        if known.as_ref() != Some(&why) {
+            let processor = &*program.work.processor;
+            tracing::warn!(processor, server, why, "disconnected from a node; connecting again");
+            known = Some(why);
+        }
+        let _ = program.stop.run_until_cancelled(sleep(RECONNECT_DELAY)).await;
+    }
+}
+
+#[derive(Clone)]
+struct Program {
+    client: ProcessingClient<Client<HttpConnector, Body>>,
+    work: Work,
+    stop: CancellationToken,
+    handlers: Handlers,
+}
+
+impl Program {
+    /// Handles events over one connection, until the node ends it.
+    async fn serve(&mut self) -> Result<(), Status> {
+        // One place for each answer, the offer and the stop.
+        let (mut requests, outgoing) = mpsc::channel(CREDITS_MAX as usize + 2);
+        let request = |request| WorkRequest { request: Some(request) };
+        let (Work { processor, runner, .. }, offer) = (self.work.clone(), self.work.offer());
+        let in_order = offer.in_order;
+        let needed = (offer.checkpoint, offer.hooks);
+        let _ = requests.send(request(Request::Offer(offer))).await;
+        let stop = self.stop.clone();
+        let Some(connected) = stop.run_until_cancelled(self.client.work(outgoing)).await else { return Ok(()) };
+        let mut responses = connected?.into_inner();
+        // If the connection is lost, its events have failed: the handlers end when this is dropped.
+        let mut running = JoinSet::new();
+        // The events of each segment that wait for the earlier ones.
+        let mut segments = BTreeMap::new();
+        let mut is_stopping = false;
+        loop {
+            let response = tokio::select! {
+                response = responses.message() => response?,
+                () = self.stop.cancelled(), if !is_stopping => {
+                    is_stopping = true;
+                    let _ = requests.send(request(Request::Stop(Stop {}))).await;
+                    continue;
+                }
+                Some(_) = running.join_next() => continue,
+            };
+            let mut requests = requests.clone();
+            match response.map(|response| response.response) {
+                None => return Ok(()),
+                Some(Some(Response::Accepted(accepted))) => check_accepted(needed, accepted)?,
+                // Events that are set aside do not wait for those of their segment.
+                Some(Some(Response::Delivery(delivery))) if in_order && !delivery.set_aside => {
+                    let segment = segments.entry(delivery.segment).or_insert_with(|| {
+                        let (segment, mut waiting) = unbounded_channel();
+                        let program = self.clone();
+                        let (processor, id) = (program.work.processor.clone(), SegmentId(delivery.segment));
+                        let handling = self.handlers.spawn(processor, id, |timer| async move {
+                            let mut unhandled = Unhandled::default();
+                            while let Some(delivery) = waiting.recv().await {
+                                let timer = timer.clone();
+                                let run = |runner, batch| async move { timer.handle_batch(&runner, batch).await };
+                                let answer = match unhandled.leaves(&delivery) {
+                                    Some(answer) => answer,
+                                    None => program.handle(delivery, run).await,
+                                };
+                                unhandled.learn(&answer);
+                                let _ = requests.send(request(Request::Answer(answer))).await;
+                            }
+                        });
+                        running.spawn(async move { drop(handling.await) });
+                        segment
+                    });
+                    let _ = segment.send(delivery);
+                }
+                Some(Some(Response::Delivery(delivery))) => {
+                    let handlers = self.handlers.clone();
+                    let answer = self.handle(delivery, move |runner, batch| handlers.run_batch(runner, batch));
+                    running.spawn(async move { drop(requests.send(request(Request::Answer(answer.await))).await) });
+                }
+                Some(Some(Response::Hook(hook))) => {
+                    let answer = self.run_hook(hook);
+                    running.spawn(async move { drop(requests.send(request(Request::Answer(answer.await))).await) });
+                }
+                Some(Some(Response::Claim(claim))) => {
+                    let (store, processor) = (runner.store(), processor.clone());
+                    running.spawn(async move {
+                        for tables in checkpoint::answer(store.as_deref(), &processor, &claim).await {
+                            let _ = requests.send(request(Request::Tables(tables))).await;
+                        }
+                    });
+                }
+                Some(Some(Response::Name(asked))) => {
+                    let runner = self.runner_of(&asked.component);
+                    running.spawn(async move {
+                        let names = names(&*runner, asked);
+                        let _ = requests.send(request(Request::Names(names))).await;
+                    });
+                }
+                Some(None) => {}
+            }
+        }
+    }
+
+    /// Returns the runner of a component; of the only one if the name is empty.
+    fn runner_of(&self, component: &str) -> Arc<dyn Runner> {
+        match component {
+            "" => self.work.runner.clone(),
+            name => self.work.runner.component(name).unwrap_or_else(|| Arc::new(MissingComponent)),
+        }
+    }
+
+    /// Handles an event or a batch by calling its runner with `run`, and returns the answer.
+    fn handle<R, F>(&self, delivery: evener::Delivery, run: R) -> impl Future<Output = Answer> + Send + use<R, F>
+    where
+        R: FnOnce(Arc<dyn Runner>, Vec<Delivery>) -> F,
+        F: Future<Output = Verdict> + Send,
+    {
+        let number = delivery.delivery;
+        let runner = self.runner_of(&delivery.component);
+        let handling = self.batch(delivery).map(|batch| {
+            let knows = batch.iter().all(|delivery| runner.knows(&delivery.stored));
+            let progress = batch[0].checkpoint.clone();
+            (knows.then(|| run(runner, batch)), progress)
+        });
+        async move {
+            let (verdict, progress) = match handling {
+                Ok((Some(handling), progress)) => (handling.await, progress),
+                // The processor was changed for a later program since this one has started.
+                Ok((None, progress)) => {
+                    (Verdict::retry("the program that is connected has no handler for this event"), progress)
+                }
+                // The others are handled on.
+                Err(error) => (Verdict::SetAside { cause: cause(error.to_string()) }, Arc::default()),
+            };
+            let answer = answer(number, verdict, &progress);
+            let bytes = answer.encoded_len() + REQUEST_BYTES;
+            if bytes <= APPEND_BYTES_MAX {
+                return answer;
+            }
+            // The node would end the connection, and all other events of it would have failed.
+            let why = format!("the handler emitted {bytes} bytes of events, and at most {APPEND_BYTES_MAX}");
+            self::answer(number, Verdict::retry(why + " are accepted"), &progress)
+        }
+    }
+
+    /// Runs a hook of a replay, and returns the answer.
+    fn run_hook(&self, hook: evener::Hook) -> impl Future<Output = Answer> + Send + use<> {
+        let (Work { processor, runner, .. }, handlers) = (self.work.clone(), self.handlers.clone());
+        async move {
+            let progress = match progress(&processor, hook.save.as_ref()) {
+                Ok(progress) => progress,
+                Err(error) => return answer(hook.number, Verdict::retry(error.to_string()), &Arc::default()),
+            };
+            let phase = if hook.after { ReplayPhase::Ending } else { ReplayPhase::Preparing };
+            let own = Hook {
+                generation: Generation(hook.generation),
+                phase,
+                segment: SegmentId(hook.segment),
+                mask: hook.mask,
+                epoch: Epoch(hook.epoch),
+                from: Position(hook.from),
+                context: hook.context,
+            };
+            let ran = handlers.run_hook(runner, phase, Reset::new(processor, &own, progress.clone())).await;
+            answer(hook.number, ran.map_or_else(Verdict::from, |()| Verdict::Handled), &progress)
+        }
+    }
+
+    /// Returns a delivery for each event of the message: at least one.
+    fn batch(&self, mut delivery: evener::Delivery) -> Result<Vec<Delivery>, ApiError> {
+        let following = std::mem::take(&mut delivery.following);
+        let mut batch = vec![self.delivery(delivery)?];
+        for event in following {
+            batch.push(Delivery { stored: Arc::new(stored(event)?.into()), ..batch[0].clone() });
+        }
+        Ok(batch)
+    }
+
+    fn delivery(&self, delivery: evener::Delivery) -> Result<Delivery, ApiError> {
+        let event = delivery.event.ok_or_else(|| ApiError::new(&codes::NOT_EVENER, "a delivery has no event"))?;
+        Ok(Delivery {
+            processor: self.work.processor.clone(),
+            segment: SegmentId(delivery.segment),
+            mask: delivery.mask,
+            epoch: Epoch(delivery.epoch),
+            lent: delivery.lent,
+            attempt: delivery.attempt,
+            is_set_aside: delivery.set_aside,
+            replaying: delivery.replaying,
+            generation: Generation(delivery.generation),
+            replay_context: delivery.context.map(Into::into),
+            stored: Arc::new(stored(event)?.into()),
+            emitted: EmittedEvents::default(),
+            checkpoint: progress(&self.work.processor, delivery.save.as_ref())?,
+            transaction: OpenTransaction::default(),
+            guard: SequenceGuard::default(),
+        })
+    }
+}
+
+/// The latest events of a segment that were neither handled nor skipped.
+#[derive(Default)]
+struct Unhandled(BTreeSet<u64>);
+
+impl Unhandled {
+    /// Returns the answer to an event that must not be handled, because it follows one of these.
+    fn leaves(&self, delivery: &evener::Delivery) -> Option<Answer> {
+        let follows = delivery.after != 0 && self.0.contains(&delivery.after);
+        follows.then(|| Answer { delivery: delivery.delivery, verdict: TheirVerdict::Left.into(), ..Answer::default() })
+    }
+
+    fn learn(&mut self, answer: &Answer) {
+        if !matches!(answer.verdict(), TheirVerdict::Handled | TheirVerdict::Skip) {
+            self.0.insert(answer.delivery);
+            if self.0.len() > CREDITS_MAX as usize {
+                // A delivery names only one that was unanswered when it was sent.
+                self.0.pop_first();
+            }
+        }
+    }
+}
+
+/// Names the sequences of events.
+fn names(runner: &dyn Runner, asked: NameSequences) -> SequenceNames {
+    let name = |event| Ok(sequence_of(runner, &stored(event)?.into()));
+    let named: Result<_, ApiError> = asked.events.into_iter().map(name).collect();
+    // An event that this program cannot read may have a name in another one, and then belongs to that sequence.
+    let (names, error) = named.map_or_else(|error| (Vec::new(), error.to_string()), |names| (names, String::new()));
+    SequenceNames { number: asked.number, names, error }
+}
+
+/// Returns what a transaction writes, if there is one.
+fn progress(processor: &Arc<str>, save: Option<&CheckpointSave>) -> Result<Arc<SegmentCheckpoint>, ApiError> {
+    let Some(save) = save else { return Ok(Arc::default()) };
+    Ok(Arc::new(SegmentCheckpoint::given(processor.clone(), checkpoint::save(save)?)))
+}
+
+/// Checks that the node can do what the program needs: checkpoints, and hooks.
+fn check_accepted(needed: (bool, bool), accepted: Accepted) -> Result<(), Status> {
+    if needed == (accepted.checkpoint, accepted.hooks) {
+        return Ok(());
+    }
+    Err(Status::unimplemented(
+        "this node runs an earlier version, in which programs that connect have no `Checkpoint` and no hooks of a \
+         replay: upgrade it",
+    ))
+}
+
+/// Returns the answer to a delivery or a hook with this progress.
+fn answer(delivery: u64, verdict: Verdict, progress: &SegmentCheckpoint) -> Answer {
+    let answer =
+        |verdict: TheirVerdict, cause| Answer { delivery, verdict: verdict.into(), cause, ..Answer::default() };
+    match verdict {
+        Verdict::Unable { cause, .. } if progress.is_unknown() => answer(TheirVerdict::Unknown, cause),
+        Verdict::Unable { cause, .. } if progress.is_given() => answer(TheirVerdict::Unable, cause),
+        Verdict::Handled => answer(TheirVerdict::Handled, String::new()),
+        Verdict::Emitted { events } => {
+            // The node assigns the ids.
+            let emit = events.into_iter().map(|event| evener::Event { id: String::new(), ..event.into() }).collect();
+            Answer { emit, ..answer(TheirVerdict::Handled, String::new()) }
+        }
+        Verdict::Retry { cause, after } => {
+            let retry_after_ms = after.map(|after| u32::try_from(after.as_millis()).unwrap_or(u32::MAX));
+            Answer { retry_after_ms, ..answer(TheirVerdict::Retry, cause) }
+        }
+        Verdict::Unable { cause, .. } | Verdict::NoHandler { cause } => answer(TheirVerdict::Retry, cause),
+        Verdict::Left { cause } => answer(TheirVerdict::Left, cause),
+        Verdict::SetAside { cause } => answer(TheirVerdict::SetAside, cause),
+        Verdict::Skip { cause } => answer(TheirVerdict::Skip, cause),
+    }
+}

@@ -1,0 +1,11 @@
+//! What users define and request: processors, their starts, resets and promotions, and snapshots.
+
+pub mod definition;
+pub mod definition_edit;
+pub mod promotion;
+pub mod reset;
+pub mod sequencing;
+pub(crate) mod snapshot;
+pub mod start;
+pub(crate) mod webhook_headers;
+pub(crate) mod webhook_target;

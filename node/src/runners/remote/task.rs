@@ -1,0 +1,187 @@
+//! What a node asks of a connected program, and the answers.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use evener_core::{
+    checkpoint::{Changes, Record, Row, Save},
+    coordinator::Hook,
+    id::SegmentId,
+    segment::Segment,
+};
+
+use crate::{
+    event::LogEvent,
+    handler::{BATCH_EVENTS_MAX, Delivery, Verdict},
+};
+
+/// Maximum number of rows that a node keeps of the incomplete answers of one program: four times the events that may be
+/// set aside of a processor by default.
+pub(super) const TABLE_ROWS_MAX: usize = 4 << 20;
+
+/// What a program does beside handling events.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Abilities {
+    /// It writes the progress to a database of its own.
+    pub checkpoint: bool,
+    /// It runs the hooks of replays.
+    pub hooks: bool,
+    /// The most events of one segment that it handles at the same time; 0 stands for one.
+    pub concurrency: u32,
+    /// It keeps the events of each segment in order, and handles one after the other.
+    pub in_order: bool,
+    /// It does not handle an event if the one before it in its sequence was not handled.
+    pub checks_after: bool,
+    /// The functions with which it names sequences: see [`functions`](crate::model::sequencing::functions).
+    pub functions: BTreeMap<String, String>,
+    /// The most events of a batch, for each component that takes batches.
+    pub batches: BTreeMap<String, u32>,
+}
+
+impl Abilities {
+    /// Returns how many events a component of the program handles together.
+    pub(super) fn batch_events_max(&self, component: &str) -> usize {
+        self.batches.get(component).map_or(1, |events| (*events as usize).clamp(1, BATCH_EVENTS_MAX))
+    }
+
+    /// Checks that the program can do a task, which may have been made for one that was connected before.
+    pub(super) fn check(&self, task: &Task) -> Result<(), &'static str> {
+        match task {
+            _ if task.checkpoint().is_some_and(|needed| needed != self.checkpoint) => {
+                Err("connected programs differ in whether their handlers take a `Checkpoint`")
+            }
+            Task::Batch { following, component, .. } if following.len() >= self.batch_events_max(component) => {
+                Err("connected programs differ in the size of their batches")
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The program that a task needs.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Needed<'t> {
+    /// The one for this segment.
+    OfSegment(SegmentId),
+    /// One with hooks, if any has them; else the one for this segment.
+    WithHooks(SegmentId),
+    /// One in which this component has this function.
+    WithFunction(&'t str, &'t str),
+}
+
+/// A task of a program. If it has a [`Save`], the program writes that in the transaction of its functions.
+#[derive(Clone, Debug)]
+pub(crate) enum Task {
+    /// Handle an event in the component of this name, if the processor has components. The number is that of the event
+    /// before it in its sequence, if they are in the same row, and else 0.
+    Handle(Delivery, Arc<str>, Option<Save>, u64),
+    /// Handle consecutive events of a segment together: all or none.
+    Batch { first: Delivery, following: Vec<Arc<LogEvent>>, component: Arc<str>, save: Option<Save> },
+    /// Run a hook of a replay.
+    Hook(Hook, Option<Save>),
+    /// Return the tables of checkpoints, as far as they concern a segment, or
+    /// change them if they still have this digest.
+    Claim(Segment, Option<(Changes, u64)>),
+    /// Name the sequences of these events, by the function of this component.
+    Name {
+        /// Empty if the processor has no components.
+        component: Arc<str>,
+        /// The name of the function.
+        function: Arc<str>,
+        /// At most a block of the log.
+        events: Arc<[Arc<LogEvent>]>,
+    },
+}
+
+/// A program's answer.
+#[derive(Clone, Debug)]
+pub(crate) enum Reply {
+    /// The verdict on an event or a hook.
+    Verdict(Verdict),
+    /// It is not known whether the transaction was committed.
+    Unknown(String),
+    /// What a claim has read.
+    Tables(CheckpointTables),
+    /// A claim has changed the tables.
+    Changed,
+    /// The names of sequences.
+    Names(Vec<String>),
+    /// The database cannot be used, or sequences cannot be named.
+    Unusable(String),
+}
+
+/// Rows and records, and their digest.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CheckpointTables {
+    pub rows: Vec<Row>,
+    pub records: Vec<Record>,
+    pub digest: u64,
+    /// Whether a part was left out, because they would take too much memory.
+    pub is_too_long: bool,
+}
+
+impl Task {
+    /// Returns the task to handle these events together. There is at least one.
+    pub(super) fn handle(mut deliveries: Vec<Delivery>, component: Arc<str>, save: Option<Save>) -> Self {
+        let following: Vec<_> = deliveries.drain(1..).map(|delivery| delivery.stored).collect();
+        let first = deliveries.swap_remove(0);
+        if following.is_empty() {
+            return Self::Handle(first, component, save, 0);
+        }
+        Self::Batch { first, following, component, save }
+    }
+
+    /// Returns which program can do it.
+    pub(super) fn needed(&self) -> Needed<'_> {
+        match self {
+            Self::Handle(delivery, ..) | Self::Batch { first: delivery, .. } => Needed::OfSegment(delivery.segment),
+            Self::Hook(hook, _) => Needed::WithHooks(hook.segment),
+            Self::Claim(segment, _) => Needed::OfSegment(segment.name()),
+            Self::Name { component, function, .. } => Needed::WithFunction(component, function),
+        }
+    }
+
+    /// Returns the event to handle, or the first one of a batch.
+    pub(super) const fn delivery(&self) -> Option<&Delivery> {
+        if let Self::Handle(delivery, ..) | Self::Batch { first: delivery, .. } = self { Some(delivery) } else { None }
+    }
+
+    /// Returns whether it is for programs with a database of their own; `None` if for all.
+    const fn checkpoint(&self) -> Option<bool> {
+        match self {
+            Self::Handle(_, _, save, _) | Self::Batch { save, .. } => Some(save.is_some()),
+            Self::Claim(..) => Some(true),
+            Self::Hook(..) | Self::Name { .. } => None,
+        }
+    }
+}
+
+impl Reply {
+    /// Returns the complete answer, of which these parts have arrived before.
+    pub(super) fn after(self, mut parts: CheckpointTables) -> Self {
+        match self {
+            Self::Tables(last) => {
+                parts.extend(last);
+                if parts.is_too_long {
+                    let why = format!("the tables of its checkpoints have more than {TABLE_ROWS_MAX} rows");
+                    return Self::Unusable(why);
+                }
+                Self::Tables(parts)
+            }
+            reply => reply,
+        }
+    }
+}
+
+impl CheckpointTables {
+    /// Returns the number of rows in both tables.
+    pub(super) fn len(&self) -> usize {
+        self.rows.len() + self.records.len()
+    }
+
+    pub(super) fn extend(&mut self, part: Self) {
+        self.rows.extend(part.rows);
+        self.records.extend(part.records);
+        self.digest = part.digest;
+        self.is_too_long |= part.is_too_long;
+    }
+}

@@ -1,0 +1,254 @@
+//! Handlers that are web services: each event is posted to a URL as a CloudEvent in structured mode, and the status of
+//! the response is the verdict.
+//!
+//! ```text
+//! POST /hook HTTP/1.1
+//! content-type: application/cloudevents+json
+//! webhook-id: 0b3f…            the same for each attempt at an event; another one after a reset or an edit
+//! webhook-timestamp: 1767225600
+//! webhook-signature: v1,…      for each of the node's `webhook_secrets`
+//! evener-processor: mail
+//! evener-segment: 3            segment, mask and epoch are the fence to pass to a database
+//! evener-mask: 15
+//! evener-epoch: 8
+//! evener-lent: false
+//! evener-attempt: 1
+//! evener-replaying: false
+//! evener-context: {…}          that of the reset, if the event is replayed and a context was given
+//!
+//! {"specversion":"1.0","id":…,"position":12,…,"data":…}
+//! ```
+//!
+//! A receiver that takes batches gets a JSON array of events instead, as `application/cloudevents-batch+json`, and its
+//! response is the verdict on all of them: a batch that fails is halved until the event that fails is alone. Each half
+//! has another `webhook-id`, so the receiver recognizes repeated events by their `source` and `id`.
+//!
+//! The id, the timestamp and the signature are those of the [Standard Webhooks](https://www.standardwebhooks.com)
+//! specification, so that its libraries verify them. The signature covers the whole event, which is why attributes are
+//! not sent as headers.
+//!
+//! How a response becomes a verdict: [`answer`] and [`outage`]. A failure of the endpoint is not the event's fault: the
+//! segment waits ([`Verdict::Unable`]). Redirects are not followed and proxies are not used, so that requests go to the
+//! hosts that the node's operator allows, and no others.
+
+mod answer;
+mod outage;
+mod request;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
+
+use axum::{body::Bytes, http::Request};
+use evener_core::{
+    id::{ClusterId, Position, ProcessorId, SegmentId},
+    processor::CONCURRENCY_MAX,
+};
+use futures::future::BoxFuture;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::{
+    client::legacy::{
+        Client,
+        connect::{HttpConnector, capture_connection},
+    },
+    rt::{TokioExecutor, TokioTimer},
+};
+use parking_lot::Mutex;
+use rustls::{ClientConfig, RootCertStore, crypto::ring};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout_at},
+};
+
+use self::{
+    answer::{Answer, Failure, RETRY_AFTER_MIN},
+    outage::OutageDetector,
+};
+use crate::{
+    event::LogEvent,
+    handler::{Delivery, Runner, Verdict},
+    model::webhook_target::Target,
+    settings::Secret,
+};
+
+/// Concurrent requests of one processor on one node, of all segments together; further deliveries wait.
+const REQUESTS_MAX: usize = CONCURRENCY_MAX as usize;
+/// Timeout of a connection. A receiver that does not accept it cannot be reached.
+const CONNECT_WAIT: Duration = Duration::from_secs(5);
+/// An idle connection is closed after this time: receivers usually close theirs later.
+const IDLE_WAIT: Duration = Duration::from_secs(10);
+/// Bytes of a response that are read: a verdict needs a few hundred.
+const ANSWER_BYTES_MAX: usize = 65_536;
+/// How much earlier than asked a segment may wake: its times are whole milliseconds.
+const TIMER_SLACK: Duration = Duration::from_millis(2);
+
+/// A node's settings of webhooks.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    /// The hosts that requests may be sent to.
+    pub hosts: Vec<String>,
+    /// The keys that sign requests; without any, they are not signed.
+    pub secrets: Vec<Secret>,
+    /// Timeout of a response; then the attempt has failed.
+    pub answer_wait: Duration,
+}
+
+/// Reads an event as it was appended, without the edits of its letter.
+pub(crate) type ReadOriginal = Box<dyn Fn(Position) -> BoxFuture<'static, Result<Arc<LogEvent>, String>> + Send + Sync>;
+
+/// Posts a processor's events. Clones share its connections.
+#[derive(Clone)]
+pub(crate) struct WebhookRunner(Arc<Shared>);
+
+struct Shared {
+    /// The cluster and the processor: ids of messages derive from them.
+    origin: (ClusterId, ProcessorId),
+    /// Where events are posted, or why they cannot be.
+    target: Result<Target, String>,
+    /// The most events of a request, if the receiver takes batches.
+    batch: Option<usize>,
+    /// How many events of a segment are posted at the same time.
+    concurrency: usize,
+    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    settings: Arc<Settings>,
+    free: Semaphore,
+    original: ReadOriginal,
+    detector: Mutex<OutageDetector>,
+    /// Until when each segment was asked to wait, and why. This also holds back its letters and concurrent events.
+    held: Mutex<BTreeMap<SegmentId, (Instant, String)>>,
+}
+
+impl WebhookRunner {
+    /// Returns a runner that posts the events of a processor to this URL, up to this many in a request, and this many
+    /// of a segment at the same time.
+    #[must_use]
+    pub(crate) fn new(
+        origin: (ClusterId, ProcessorId),
+        (url, events_max): (&str, u32),
+        concurrency: u32,
+        settings: Arc<Settings>,
+        original: ReadOriginal,
+    ) -> Self {
+        let target = Target::new(url, &settings.hosts, |variable| std::env::var(variable).ok());
+        let client = client(CONNECT_WAIT.min(settings.answer_wait / 2));
+        let batch = (events_max > 1).then_some(events_max as usize);
+        let (concurrency, free) = (concurrency as usize, Semaphore::new(REQUESTS_MAX));
+        let (detector, held) = Default::default();
+        Self(Arc::new(Shared { origin, target, batch, concurrency, client, settings, free, original, detector, held }))
+    }
+}
+
+impl Shared {
+    async fn run(&self, deliveries: &[Delivery]) -> Verdict {
+        let target = match &self.target {
+            Ok(target) => target,
+            Err(why) => return Verdict::unable(why.as_str()),
+        };
+        let Some(first) = deliveries.first() else { return Verdict::Handled };
+        let is_edited = match self.is_edited(first).await {
+            Ok(is_edited) => is_edited,
+            Err(why) => return Verdict::unable(why),
+        };
+        // It is never closed.
+        let _permit = self.free.acquire().await;
+        let sent = Instant::now();
+        if let Some((until, cause)) = self.held.lock().get(&first.segment).filter(|(until, _)| sent < *until) {
+            return Verdict::Unable { cause: cause.clone(), after: Some(RETRY_AFTER_MIN.max(*until - sent)) };
+        }
+        let (is_batch, secrets) = (self.batch.is_some(), &self.settings.secrets);
+        let answer =
+            self.post(target, request::of(self.origin, target, deliveries, is_batch, is_edited, secrets)).await;
+        let now = Instant::now();
+        let verdict = self.detector.lock().verdict(sent, now, deliveries, answer);
+        if let Verdict::Unable { cause, after: Some(after) } = &verdict {
+            self.held.lock().insert(first.segment, (now + after.saturating_sub(TIMER_SLACK), cause.clone()));
+        }
+        verdict
+    }
+
+    async fn is_edited(&self, delivery: &Delivery) -> Result<bool, String> {
+        if !delivery.is_set_aside {
+            return Ok(false);
+        }
+        Ok((self.original)(delivery.stored.position).await?.event != delivery.stored.event)
+    }
+
+    async fn post(&self, target: &Target, mut request: Request<Full<Bytes>>) -> Answer {
+        let (connection, answer_wait) = (capture_connection(&mut request), self.settings.answer_wait);
+        let deadline = Instant::now() + answer_wait;
+        let (is_sent, why) = match timeout_at(deadline, self.client.request(request)).await {
+            Ok(Ok(response)) => {
+                let (head, body) = response.into_parts();
+                // If the body is too long for a verdict or does not arrive, the status decides.
+                let body = timeout_at(deadline, Limited::new(body, ANSWER_BYTES_MAX).collect()).await;
+                let body = body.ok().and_then(Result::ok).unwrap_or_default().to_bytes();
+                return answer::read(target, head.status, &head.headers, &body);
+            }
+            Ok(Err(error)) => (!error.is_connect(), format!(": {}", root_cause(&error))),
+            Err(_) => (connection.connection_metadata().is_some(), format!(" within {answer_wait:?} (answer_wait)")),
+        };
+        if is_sent {
+            Answer::Failed { failure: Failure::Other, cause: format!("{target} did not answer{why}"), after: None }
+        } else {
+            Answer::Unavailable { cause: format!("{target} cannot be reached{why}"), after: None }
+        }
+    }
+}
+
+impl Runner for WebhookRunner {
+    fn run(&self, delivery: Delivery) -> BoxFuture<'static, Verdict> {
+        let shared = self.0.clone();
+        Box::pin(async move { shared.run(&[delivery]).await })
+    }
+
+    fn concurrency(&self) -> usize {
+        self.0.concurrency
+    }
+
+    fn batch_events_max(&self) -> usize {
+        self.0.batch.unwrap_or(1)
+    }
+
+    fn run_batch(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {
+        let shared = self.0.clone();
+        Box::pin(async move { shared.run(&deliveries).await })
+    }
+}
+
+fn root_cause(error: &(dyn Error + 'static)) -> String {
+    let mut cause = error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause.to_string()
+}
+
+fn client(connect_wait: Duration) -> Client<HttpsConnector<HttpConnector>, Full<Bytes>> {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp.set_connect_timeout(Some(connect_wait));
+    let connector = HttpsConnectorBuilder::new().with_tls_config(tls()).https_or_http().enable_http1();
+    Client::builder(TokioExecutor::new())
+        .pool_idle_timeout(IDLE_WAIT)
+        .pool_max_idle_per_host(REQUESTS_MAX)
+        .pool_timer(TokioTimer::new())
+        .build(connector.wrap_connector(tcp))
+}
+
+/// Returns a configuration that trusts the certificate authorities of this machine.
+#[allow(deprecated, reason = "the provider with post-quantum algorithms is a large C library, compiled for minutes")]
+fn tls() -> ClientConfig {
+    let found = rustls_native_certs::load_native_certs();
+    if found.certs.is_empty() {
+        tracing::warn!(errors = ?found.errors, "found no certificate authorities: webhooks over https will fail");
+    }
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(found.certs);
+    ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("the provider supports the default versions")
+        .with_root_certificates(roots)
+        .with_no_client_auth()
+}

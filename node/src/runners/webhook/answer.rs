@@ -1,0 +1,167 @@
+//! Reads a response: whether it is about the event, about the endpoint, or could be about either.
+//!
+//! Frameworks and proxies send bodies with an `error` of their own. So only a `verdict` overrides a failure's status.
+
+use std::time::{Duration, SystemTime};
+
+use axum::http::{HeaderMap, StatusCode, header::RETRY_AFTER};
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use crate::{
+    handler::Verdict,
+    model::webhook_target::Target,
+    runners::exec::answer::{VerdictName, failed, shown},
+};
+
+/// The shortest and the longest wait that a receiver can ask for.
+pub(super) const RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
+
+/// The outcome of a request.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// The receiver has decided on the event.
+    Decided(Verdict),
+    /// The endpoint takes no events now.
+    Unavailable { cause: String, after: Option<Duration> },
+    /// Either the event or the endpoint is at fault.
+    Failed { failure: Failure, cause: String, after: Option<Duration> },
+}
+
+/// The kind of a failure that the event may have caused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// The request's content is refused.
+    Invalid,
+    /// The route is missing, or something that the event refers to.
+    NotFound,
+    /// Another attempt may succeed.
+    Other,
+}
+
+/// Returns what a response of `target` means.
+pub(super) fn read(target: &Target, status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Answer {
+    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    let error = json["error"].as_str().filter(|error| !error.trim().is_empty());
+    let verdict = VerdictName::deserialize(&json["verdict"]).ok().filter(|_| json["error"].is_string());
+    let says_success = matches!(json["status"].as_str(), Some("ok" | "OK" | "success"));
+    let is_ok = verdict.is_none() && (json["ok"] == true || json["success"] == true || says_success);
+    if status.is_success() && (is_ok || error.is_none() && verdict.is_none() && json["ok"] != false) {
+        return Answer::Decided(Verdict::Handled);
+    }
+    let after = retry_after(headers);
+    let cause = describe(target, status, error.map_or(body, str::as_bytes));
+    if status.is_success() || verdict.is_some() {
+        return Answer::Decided(match failed(error.map_or(cause, |error| target.redact(error)), verdict) {
+            Verdict::Retry { cause, .. } => Verdict::Retry { cause, after },
+            other => other,
+        });
+    }
+    let failure = match status.as_u16() {
+        // The address, the credentials, the method or the protocol is wrong.
+        300..=399 | 401 | 405 | 407 | 410 | 414 | 415 | 421 | 426 | 431 | 505 | 511
+        // The receiver is overloaded, or a proxy cannot reach it.
+        | 408 | 425 | 429 | 502..=504 | 507 | 520..=530 => return Answer::Unavailable { cause, after },
+        400 | 413 | 422 => Failure::Invalid,
+        404 => Failure::NotFound,
+        _ => Failure::Other,
+    };
+    let cause = error.map_or(cause, |error| format!("{} ({target} answered {status})", target.redact(error)));
+    Answer::Failed { failure, cause, after }
+}
+
+fn describe(target: &Target, status: StatusCode, body: &[u8]) -> String {
+    let body = target.redact(&String::from_utf8_lossy(body));
+    let printed = if body.is_empty() { String::new() } else { format!(": {}", shown(body.as_bytes())) };
+    let hint = match status.as_u16() {
+        300..=399 => "; redirects are not followed",
+        401 => "; check the processor's --webhook-header and the node's secrets",
+        410 => "; give the processor another --webhook, or delete it",
+        _ => "",
+    };
+    format!("{target} answered {status}{printed}{hint}")
+}
+
+/// Returns the wait that the receiver asks for, in seconds or until a date, within bounds.
+fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    // Some rate limiters send fractions of seconds.
+    let wait = match text.parse::<f64>() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds.clamp(0.0, RETRY_AFTER_MAX.as_secs_f64())).ok()?,
+        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).unwrap_or_default(),
+    };
+    Some(wait.clamp(RETRY_AFTER_MIN, RETRY_AFTER_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(status: u16, retry_after: &str, body: &str) -> Answer {
+        let mut headers = HeaderMap::new();
+        headers.insert(RETRY_AFTER, retry_after.parse().unwrap());
+        let target = Target::new("http://r/", &["r".into()], |_| None).unwrap();
+        read(&target, StatusCode::from_u16(status).unwrap(), &headers, body.as_bytes())
+    }
+
+    #[test]
+    fn the_error_of_a_framework_does_not_change_what_a_status_means() {
+        for body in ["", "<html>", r#"{"error":"Too Many Requests"}"#, r#"{"error":{"code":1}}"#] {
+            let failure = |status| match of(status, "", body) {
+                Answer::Unavailable { .. } => None,
+                Answer::Failed { failure, .. } => Some(failure),
+                other => panic!("{other:?}"),
+            };
+            assert_eq!([301, 307, 401, 405, 408, 410, 415, 429, 502, 503, 504, 522].map(failure), [None; 12]);
+            assert_eq!([400, 413, 422].map(failure), [Some(Failure::Invalid); 3]);
+            assert_eq!([403, 409, 500].map(failure), [Some(Failure::Other); 3]);
+            assert_eq!(failure(404), Some(Failure::NotFound));
+        }
+        let cause = r#"http://r/ answered 503 Service Unavailable: "try\nlater""#.into();
+        assert_eq!(of(503, "", "try\nlater"), Answer::Unavailable { cause, after: None });
+    }
+
+    #[test]
+    fn a_2xx_is_a_success_unless_it_clearly_reports_a_failure() {
+        for body in [
+            "",
+            r#"{"ok":true,"error":""}"#,
+            r#"{"ok":true,"error":"none"}"#,
+            r#"{"success":true,"error":"none"}"#,
+            r#"{"status":"success","error":"none"}"#,
+            r#"{"error":" "}"#,
+            r#"{"error":null}"#,
+            r#"{"error":false}"#,
+            r#"{"verdict":"skip"}"#,
+            r#"["stored",null]"#,
+        ] {
+            assert_eq!(of(200, "", body), Answer::Decided(Verdict::Handled), "{body}");
+        }
+        for body in [r#"{"error":"no"}"#, r#"{"ok":false}"#, r#"{"error":"no","verdict":"set_aside"}"#] {
+            assert!(matches!(of(200, "", body), Answer::Decided(Verdict::Retry { .. })), "{body}");
+        }
+    }
+
+    #[test]
+    fn a_verdict_overrides_the_status() {
+        for status in [200, 400, 410, 503] {
+            let with = |verdict| of(status, "", &format!(r#"{{"ok":true,"error":"no","verdict":"{verdict}"}}"#));
+            assert_eq!(with("retry"), Answer::Decided(Verdict::retry("no")));
+            assert_eq!(with("set-aside"), Answer::Decided(Verdict::SetAside { cause: "no".into() }));
+            assert_eq!(with("skip"), Answer::Decided(Verdict::Skip { cause: "no".into() }));
+        }
+    }
+
+    #[test]
+    fn the_wait_that_a_receiver_asks_for_is_bounded() {
+        let after = |text: &str| match of(429, text, r#"{"error":"Too Many Requests"}"#) {
+            Answer::Unavailable { after, .. } => after.map(|after| after.as_secs()),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(["7", "0", "2.5", "soon", "NaN"].map(after), [Some(7), Some(1), Some(2), None, None]);
+        assert_eq!(after(&"9".repeat(30)), Some(3_600));
+        assert_eq!(after("Fri, 31 Dec 1999 23:59:59 GMT"), Some(1));
+        assert_eq!(after("Fri, 31 Dec 9999 23:59:59 GMT"), Some(3_600));
+    }
+}

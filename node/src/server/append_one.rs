@@ -1,0 +1,28 @@
+//! `POST /events`: one append, whose answer warns of attributes that are probably mistakes.
+
+use axum::{
+    Json,
+    response::{IntoResponse as _, Response},
+};
+use serde_json::Value;
+
+use super::{SharedApi, answer::reply, pages::odd};
+use crate::{
+    api::{Request, Verb},
+    cloudevent,
+    error::ApiError,
+    wire::{self, Call},
+};
+
+/// Answers an append.
+pub(super) async fn answer(api: &SharedApi, call: &Call) -> Result<Response, ApiError> {
+    let Request::Append(append) = call.parse(Verb::Append)? else { return Err(odd()) };
+    let warnings = cloudevent::likely_mistakes(&append.events);
+    let answer = api.answers.call(Request::Append(append)).await?;
+    if warnings.is_empty() {
+        return Ok(reply(Verb::Append, &answer));
+    }
+    let mut body: Value = wire::read_answer(&wire::encode(&answer).ok_or_else(odd)?)?;
+    body["warnings"] = warnings.into();
+    Ok(Json(body).into_response())
+}

@@ -1,0 +1,259 @@
+//! The service `evener.v1.Events`: the log.
+
+use std::{sync::Arc, task::Poll};
+
+use evener_core::append::Appended;
+use futures::{FutureExt, Stream, StreamExt, stream, stream::BoxStream};
+use prost::Message;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::messages::Received;
+use crate::{
+    api::{Page, Read, Reply, Request as Asked, history::History},
+    codes,
+    error::ApiError,
+    event::PackedEvents,
+    server::{
+        SharedApi,
+        pages::{Pages, Wait, Written, odd},
+    },
+    wire::protobuf::{
+        error::status,
+        generated::evener::{
+            AppendRequest, AppendResponse, AppendStreamResponse, HeadRequest, HeadResponse, ReadRequest, ReadResponse,
+            SaveSnapshotRequest, SaveSnapshotResponse, TailRequest, TailResponse, TrackedRequest, TrackedResponse,
+            append_stream_response::Answer, events_server::Events,
+        },
+        values,
+    },
+};
+
+/// The most appends of a stream that enter the log together, because they have arrived together.
+const GROUP_APPENDS_MAX: usize = 256;
+/// A group also ends after this many received bytes: it is decoded before it waits for room.
+const GROUP_KIB_MAX: usize = 256;
+/// Such groups of one stream that are in progress at a time. More are read when the first of them is answered.
+const GROUPS_IN_PROGRESS_MAX: usize = 256;
+/// The bytes of these, as the budget counts them: so no stream fills the queue of the log alone.
+const IN_PROGRESS_KIB_MAX: usize = 8 << 10;
+/// The least that an append counts for, so that at most 1,024 are in progress.
+const APPEND_KIB_MIN: usize = 8;
+
+/// The service.
+pub(super) struct Service(pub(super) SharedApi);
+
+#[tonic::async_trait]
+impl Events for Service {
+    type AppendStreamStream = BoxStream<'static, Result<AppendStreamResponse, Status>>;
+    type ReadStream = BoxStream<'static, Result<ReadResponse, Status>>;
+    type TailStream = BoxStream<'static, Result<TailResponse, Status>>;
+
+    async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
+        let answer = append_all(&self.0, vec![request.into_inner()]).await.pop().unwrap_or_else(|| Err(odd()));
+        answer.map(|appended| Response::new(appended.into())).map_err(|error| status(&error))
+    }
+
+    async fn append_stream(
+        &self,
+        request: Request<Streaming<AppendRequest>>,
+    ) -> Result<Response<Self::AppendStreamStream>, Status> {
+        let place = self.0.budget.append_stream().map_err(|error| status(&error))?;
+        let received = request.extensions().get::<Received>().cloned().unwrap_or_default();
+        let (api, room) = (self.0.clone(), Arc::new(Semaphore::new(IN_PROGRESS_KIB_MAX)));
+        // A client keeps its stream open, and the node would wait for it.
+        let stop = api.stop.clone();
+        let counted = received.clone();
+        let groups = groups(request.into_inner(), move || counted.kib()).take_until(stop.clone().cancelled_owned());
+        let admitted = groups.then(move |group| {
+            let (room, share) = (room.clone(), received.take());
+            async move {
+                let kib = share.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+                let wanted = kib.clamp(group.len() * APPEND_KIB_MIN, IN_PROGRESS_KIB_MAX);
+                let held = room.acquire_many_owned(wanted as u32).await.expect("the semaphore is never closed");
+                (group, (share, held))
+            }
+        });
+        let answers = admitted.map(move |(group, held)| append_group(api.clone(), group).inspect(|_| drop(held)));
+        let stopped = async move {
+            stop.is_cancelled().then(|| Err(status(&ApiError::new(&codes::STOPPING, "this node is stopping"))))
+        };
+        let answers = answers.buffered(GROUPS_IN_PROGRESS_MAX).flat_map(stream::iter);
+        Ok(Response::new(with(place, answers.chain(stream::once(stopped).flat_map(stream::iter))).boxed()))
+    }
+
+    async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+        let (packed, seen) = (request.get_ref().packed, history(request.get_ref().history.as_deref())?);
+        let pages = values::read(request.into_inner()).and_then(|read| Pages::of_read(&self.0, read));
+        let pages = pages.map_err(|error| status(&error))?.in_history(seen);
+        Ok(Response::new(messages_with_history(pages, Wait::Not, move |page, last, history| {
+            Ok(ReadResponse { history, ..values::read_response(page, last, packed)? })
+        })))
+    }
+
+    async fn tail(&self, request: Request<TailRequest>) -> Result<Response<Self::TailStream>, Status> {
+        let (packed, seen) = (request.get_ref().packed, history(request.get_ref().history.as_deref())?);
+        let pages = values::tail(request.into_inner()).and_then(|read| Pages::of_tail(&self.0, read));
+        let pages = pages.map_err(|error| status(&error))?.in_history(seen);
+        Ok(Response::new(messages_with_history(pages, Wait::ForEvents, move |page, _, history| {
+            Ok(TailResponse { history, ..values::tail_response(page, packed)? })
+        })))
+    }
+
+    async fn save_snapshot(
+        &self,
+        request: Request<SaveSnapshotRequest>,
+    ) -> Result<Response<SaveSnapshotResponse>, Status> {
+        let saved = async {
+            let request = values::save_snapshot(request.into_inner())?;
+            match self.0.answers.call(Asked::SaveSnapshot(request)).await? {
+                Reply::SavedSnapshot(saved) => Ok(SaveSnapshotResponse { revision: saved.revision }),
+                _ => Err(odd()),
+            }
+        };
+        saved.await.map(Response::new).map_err(|error: ApiError| status(&error))
+    }
+
+    async fn tracked(&self, request: Request<TrackedRequest>) -> Result<Response<TrackedResponse>, Status> {
+        let TrackedRequest { source, context } = request.into_inner();
+        let tracked = async {
+            match self.0.answers.call(Asked::Tracked(values::context(&context), source)).await? {
+                Reply::Tracked(tracked) => Ok(TrackedResponse { position: tracked.position }),
+                _ => Err(odd()),
+            }
+        };
+        tracked.await.map(Response::new).map_err(|error: ApiError| status(&error))
+    }
+
+    async fn head(&self, request: Request<HeadRequest>) -> Result<Response<HeadResponse>, Status> {
+        let context = values::context(&request.into_inner().context);
+        head(&self.0, context)
+            .await
+            .map(|head| Response::new(HeadResponse { head }))
+            .map_err(|error: ApiError| status(&error))
+    }
+}
+
+fn history(text: Option<&str>) -> Result<Option<History>, Status> {
+    text.map(str::parse).transpose().map_err(|error| status(&error))
+}
+
+/// Returns the answer to each of these appends.
+async fn append_all(api: &SharedApi, requests: Vec<AppendRequest>) -> Vec<Result<Appended, ApiError>> {
+    let count = requests.len();
+    let answers = match requests.iter().map(values::borrowed_append).collect::<Option<Vec<_>>>() {
+        Some(borrowed) => match api.answers.append_borrowed(&borrowed).await {
+            Ok(Reply::Many(answers)) => Ok(answers),
+            other => Err(other.err().unwrap_or_else(odd)),
+        },
+        None => api.append_each(requests.iter().map(values::append).collect()).await,
+    };
+    answers.unwrap_or_else(|error| vec![Err(error); count])
+}
+
+/// Groups the messages that have arrived together; `kib` returns how much was received since the last group. Ends after
+/// the first error: tonic would repeat it, or continue within the invalid message.
+fn groups<T>(
+    mut messages: impl Stream<Item = Result<T, Status>> + Unpin,
+    kib: impl Fn() -> usize,
+) -> impl Stream<Item = Vec<Result<T, Status>>> {
+    let mut has_ended = false;
+    stream::poll_fn(move |context| {
+        let mut group = Vec::new();
+        while !has_ended && (group.is_empty() || (group.len() < GROUP_APPENDS_MAX && kib() < GROUP_KIB_MAX)) {
+            let Poll::Ready(next) = messages.poll_next_unpin(context) else { break };
+            has_ended = !matches!(next, Some(Ok(_)));
+            group.extend(next);
+        }
+        match group.is_empty() {
+            false => Poll::Ready(Some(group)),
+            true if has_ended => Poll::Ready(None),
+            true => Poll::Pending,
+        }
+    })
+}
+
+/// Answers appends that have arrived together. A message that cannot be read ends the stream after those before it.
+async fn append_group(
+    api: SharedApi,
+    group: Vec<Result<AppendRequest, Status>>,
+) -> Vec<Result<AppendStreamResponse, Status>> {
+    let broken = group.iter().find_map(|request| request.as_ref().err().cloned());
+    let answers = append_all(&api, group.into_iter().map_while(Result::ok).collect()).await;
+    let answers = answers.into_iter().map(|answer| match answer {
+        Ok(appended) => Answer::Appended(appended.into()),
+        Err(error) => Answer::Error((&error).into()),
+    });
+    answers.map(|answer| Ok(AppendStreamResponse { answer: Some(answer) })).chain(broken.map(Err)).collect()
+}
+
+/// Returns the position of the next event: what a read of no events has seen.
+pub(super) async fn head(api: &SharedApi, context: evener_core::id::ContextId) -> Result<u64, ApiError> {
+    match api.answers.call(Asked::Read(Read { context, limit: Some(0), ..Read::default() })).await? {
+        Reply::Page(page) => Ok(page.to.0),
+        _ => Err(odd()),
+    }
+}
+
+/// Sends each page as a message. The first one has what exists; `wait` says what to wait for after it. A page counts
+/// against the budget until more is wanted: the connection holds no more than a part of it then.
+pub(super) fn messages<M: Message + 'static>(
+    pages: Pages,
+    wait: Wait,
+    write: impl Fn(Page<PackedEvents>, bool) -> Result<M, ApiError> + Clone + Send + 'static,
+) -> BoxStream<'static, Result<M, Status>> {
+    messages_with_history(pages, wait, move |page, last, _| write(page, last))
+}
+
+/// Does what [`messages`] does, for a protocol that can carry the history of a page.
+fn messages_with_history<M: Message + 'static>(
+    pages: Pages,
+    wait: Wait,
+    write: impl Fn(Page<PackedEvents>, bool, Option<String>) -> Result<M, ApiError> + Clone + Send + 'static,
+) -> BoxStream<'static, Result<M, Status>> {
+    let write = move |page, last, history: Option<History>| {
+        let message = write(page, last, history.map(|history| history.to_string()))?;
+        let bytes = message.encoded_len();
+        Ok((message, bytes))
+    };
+    let begin = Some((pages, Wait::Not, false, None));
+    let messages = stream::unfold(begin, move |rest| {
+        let write = write.clone();
+        async move {
+            let (mut pages, now, ended, share) = rest?;
+            drop(share);
+            if ended {
+                return None;
+            }
+            Some(match pages.next(now, write).await {
+                Ok(Written { page, last, share }) => (Ok(page), Some((pages, wait, last, Some(share)))),
+                Err(error) => (Err(status(&error)), None),
+            })
+        }
+    });
+    messages.boxed()
+}
+
+/// Keeps `place` until the stream ends.
+fn with<T>(place: impl Send, items: impl Stream<Item = T> + Send) -> impl Stream<Item = T> + Send {
+    items.map(move |item| {
+        let _ = &place;
+        item
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn p10_a_group_is_bounded_however_fast_its_messages_arrive() {
+        for (each_kib, appends) in [(0, GROUP_APPENDS_MAX), (GROUP_KIB_MAX / 4, 4), (16 * GROUP_KIB_MAX, 1)] {
+            let kib = Cell::new(0);
+            let messages = stream::repeat(Ok(())).inspect(|_| kib.set(kib.get() + each_kib));
+            assert_eq!(groups(messages, || kib.get()).next().await.unwrap().len(), appends);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The standard health service of gRPC. All services are those of the node: each is served while the node is ready.
+
+use std::time::Duration;
+
+use futures::{StreamExt, stream, stream::BoxStream};
+use tokio::time::interval;
+use tonic::{Request, Response, Status};
+
+use crate::{
+    server::SharedApi,
+    wire::protobuf::{
+        error::status,
+        generated::health::{
+            HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus, health_server::Health,
+        },
+    },
+};
+
+/// The services by name; the empty one stands for the node.
+const SERVICES: [&str; 4] = ["", "evener.v1.Events", "evener.v1.Processing", "umadb.v1.DCB"];
+/// Interval at which a watched status is determined.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The service.
+pub(super) struct Service(pub(super) SharedApi);
+
+#[tonic::async_trait]
+impl Health for Service {
+    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+
+    async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
+        match serving(&self.0, &request.get_ref().service) {
+            ServingStatus::ServiceUnknown => Err(Status::not_found("the node has no such service")),
+            serving => Ok(Response::new(HealthCheckResponse { status: serving.into() })),
+        }
+    }
+
+    async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let place = self.0.budget.stream().map_err(|error| status(&error))?;
+        let (api, service) = (self.0.clone(), request.into_inner().service);
+        let begin = (interval(WATCH_INTERVAL), None, place);
+        let changes = stream::unfold(begin, move |(mut ticks, last, place)| {
+            let (api, service) = (api.clone(), service.clone());
+            async move {
+                loop {
+                    ticks.tick().await;
+                    let now = serving(&api, &service);
+                    if last != Some(now) {
+                        return Some((Ok(HealthCheckResponse { status: now.into() }), (ticks, Some(now), place)));
+                    }
+                }
+            }
+        });
+        Ok(Response::new(changes.boxed()))
+    }
+}
+
+fn serving(api: &SharedApi, service: &str) -> ServingStatus {
+    match SERVICES.contains(&service) {
+        false => ServingStatus::ServiceUnknown,
+        true if (api.health)().iter().all(|check| check.trouble.is_none()) => ServingStatus::Serving,
+        true => ServingStatus::NotServing,
+    }
+}
