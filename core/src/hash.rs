@@ -6,7 +6,6 @@ pub const VERSION: u8 = 1;
 
 const P1: u64 = 0x9E37_79B1_85EB_CA87;
 const P2: u64 = 0xC2B2_AE3D_27D4_EB4F;
-const P3: u64 = 0x1656_67B1_9E37_79F9;
 const P4: u64 = 0x85EB_CA77_C2B2_AE63;
 const P5: u64 = 0x27D4_EB2F_1656_67C5;
 
@@ -19,41 +18,7 @@ pub fn sequence(name: &[u8]) -> u64 {
 /// Returns XXH64 of `bytes`.
 #[must_use]
 pub fn xxh64(bytes: &[u8], seed: u64) -> u64 {
-    let mut stripes = bytes.chunks_exact(32);
-    let mut hash = if bytes.len() >= 32 {
-        let mut lanes = [seed.wrapping_add(P1).wrapping_add(P2), seed.wrapping_add(P2), seed, seed.wrapping_sub(P1)];
-        for stripe in &mut stripes {
-            for (lane, word) in lanes.iter_mut().zip(stripe.chunks_exact(8)) {
-                *lane = round(*lane, u64_of(word));
-            }
-        }
-        let mixed =
-            [1, 7, 12, 18].iter().zip(lanes).fold(0_u64, |sum, (turn, lane)| sum.wrapping_add(lane.rotate_left(*turn)));
-        lanes.iter().fold(mixed, |hash, lane| (hash ^ round(0, *lane)).wrapping_mul(P1).wrapping_add(P4))
-    } else {
-        seed.wrapping_add(P5)
-    };
-    hash = hash.wrapping_add(bytes.len() as u64);
-    let mut words = stripes.remainder().chunks_exact(8);
-    for word in &mut words {
-        hash = (hash ^ round(0, u64_of(word))).rotate_left(27).wrapping_mul(P1).wrapping_add(P4);
-    }
-    let mut rest = words.remainder();
-    if let Some((half, tail)) = rest.split_at_checked(4) {
-        let half = u64::from(u32::from_le_bytes([half[0], half[1], half[2], half[3]]));
-        hash = (hash ^ half.wrapping_mul(P1)).rotate_left(23).wrapping_mul(P2).wrapping_add(P3);
-        rest = tail;
-    }
-    for byte in rest {
-        hash = (hash ^ u64::from(*byte).wrapping_mul(P5)).rotate_left(11).wrapping_mul(P1);
-    }
-    hash = (hash ^ (hash >> 33)).wrapping_mul(P2);
-    hash = (hash ^ (hash >> 29)).wrapping_mul(P3);
-    hash ^ (hash >> 32)
-}
-
-fn u64_of(word: &[u8]) -> u64 {
-    u64::from_le_bytes(word.try_into().expect("a word has eight bytes"))
+    xxhash_rust::xxh64::xxh64(bytes, seed)
 }
 
 const fn round(lane: u64, word: u64) -> u64 {
@@ -89,7 +54,7 @@ impl Hasher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::{collection, prelude::*};
+    use proptest::prelude::*;
 
     #[test]
     fn golden_values_of_the_hash() {
@@ -112,11 +77,6 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn the_hash_is_xxh64(bytes in collection::vec(any::<u8>(), 0..200), seed in any::<u64>()) {
-            prop_assert_eq!(xxh64(&bytes, seed), xxhash_rust::xxh64::xxh64(&bytes, seed));
-        }
-
         #[test]
         fn the_digest_depends_on_where_parts_end(a in "[ab]{0,9}", b in "[ab]{0,9}", cut in 0_usize..18) {
             let whole = [a.as_bytes(), b.as_bytes()].concat();

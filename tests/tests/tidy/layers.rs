@@ -20,7 +20,7 @@ pub(crate) enum Allowed {
 }
 
 pub(crate) const LAYERS: &[Layer] = &[
-    Layer { package: "evener-core", folder: "core", allowed: Allowed::Only(&["serde", "uuid"]) },
+    Layer { package: "evener-core", folder: "core", allowed: Allowed::Only(&["serde", "uuid", "xxhash-rust"]) },
     Layer {
         package: "evener-store",
         folder: "store",
