@@ -54,6 +54,7 @@ pub mod scale;
 pub mod session;
 pub mod version;
 
+pub mod access;
 pub mod command;
 pub mod limits;
 pub mod principal;
