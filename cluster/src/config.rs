@@ -1,6 +1,6 @@
 //! The configuration of one node.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_core::{
     command::RefusalReason,
@@ -9,6 +9,8 @@ use evener_core::{
 };
 use evener_store::index::PART_EVENTS;
 use uuid::Uuid;
+
+use crate::net::handshake::Authenticator;
 
 /// The configuration of one node.
 #[derive(Clone, Debug)]
@@ -62,6 +64,8 @@ pub struct Config {
     pub journal: evener_store::JournalSettings,
     /// The function that describes why the log refused a command: this crate has the reasons as values only.
     pub describe: fn(&RefusalReason) -> String,
+    /// The authentication of peers; `None` for plaintext.
+    pub authenticator: Option<Arc<dyn Authenticator>>,
 }
 
 /// Raft's times.
@@ -195,6 +199,7 @@ impl Config {
             copy_bytes_per_second: 48 << 20,
             journal: evener_store::JournalSettings::default(),
             describe: |why| format!("{why:?}"),
+            authenticator: None,
         }
     }
 }

@@ -156,7 +156,7 @@ impl From<RefusalReason> for Error {
         let class = match &why {
             RefusalReason::Fenced | RefusalReason::Outdated => Class::Refused,
             RefusalReason::NotFound(_) | RefusalReason::Invalid(_) | RefusalReason::Unreadable(_) => Class::Invalid,
-            RefusalReason::Exists(_) => Class::Conflict,
+            RefusalReason::Exists(_) | RefusalReason::Access(_) => Class::Conflict,
             RefusalReason::Limit(_) => Class::Overloaded,
         };
         let message = format!("the log refused the command: {why:?}");

@@ -4,11 +4,12 @@
 //! A [`Cluster`] combines the modules before `cluster` for one node; those after it start and run that node.
 
 mod blocking;
-pub mod config;
 mod unique_id;
 
 mod background;
 mod net;
+
+pub mod config;
 
 mod applied;
 mod raft;
@@ -37,6 +38,7 @@ pub mod fuzz;
 pub use self::net::sim_wire;
 pub use self::{
     applied::view::Applied,
+    catch_up::join::incarnation,
     cluster::{Cluster, LogCut, StatusProvider},
     config::Config,
     error::{Class, Error, ErrorReason, StartError},

@@ -55,7 +55,7 @@ use crate::{
     raft::{Consensus, Guard, check_membership, vote_of},
     tasks::{
         clock_watch, disk_task, guard_task, heartbeat_task, leader_duties, leadership_task, members_task, peer_events,
-        peer_service::PeerService, repair_task, scrub_task, session_task,
+        peer_service::PeerService, repair_task, scrub_task, security_task, session_task,
     },
 };
 
@@ -103,7 +103,7 @@ impl Cluster {
         let known = identity.as_ref().ok().and_then(Option::as_ref).filter(|identity| !identity.name.is_empty());
         // A directory that joins again has a new incarnation, and no number yet.
         let known = known.filter(|identity| identity.incarnation == incarnation);
-        let admission = NodeAdmission::new(incarnation, config.level, known);
+        let admission = NodeAdmission::new(incarnation, config.level, known, config.authenticator.clone());
         let known = identity.as_ref().ok().and_then(Option::as_ref);
         let founder = (config.bootstrap && known.is_none()).then(|| join::founder(&config, incarnation));
         let founding = Arc::new(Founding::new(&config, known, incarnation, founder));
@@ -151,6 +151,7 @@ impl Cluster {
         settings.chunk_bytes = identity.chunk_bytes;
         let begun = Instant::now();
         let (applied_state, journal, recovered) = parts.open_log(settings, &identity, origin).await?;
+        security_task::check(config, identity.cluster, &applied_state.view.state()).map_err(StartError::Failed)?;
         join::check_first_chunk(&journal, &**disk)?;
         join::persist_identity(&identity, origin, recovered.fresh, &**disk)?;
         applied_state.log_recovery(&identity, &recovered, begun.elapsed());
@@ -209,6 +210,7 @@ impl Cluster {
         self.applied_state.merge_index_files();
         self.spawn(|node| guard_task::run(node, held));
         self.spawn(members_task::run);
+        self.spawn(security_task::run);
         self.spawn(
             |node| async move { node.fail(divergence::describe(node.consensus.diverged().await, "the leader")) },
         );

@@ -1,19 +1,80 @@
 //! Who may use a secure cluster: access tokens and what they grant. The log has hashes of secrets, never secrets.
 
+mod change;
 mod grant;
 mod rate;
 
-use alloc::string::String;
+use alloc::{
+    collections::{BTreeMap, VecDeque},
+    string::String,
+};
 
 use serde::{Deserialize, Serialize};
 
-use crate::time::Timestamp;
+use crate::{id::Incarnation, time::Timestamp};
 
+pub use change::{AccessChange, AccessRefusal};
 pub use grant::{Grant, GrantError, Role};
 pub use rate::RateLimiter;
 
 /// The SHA-256 of a secret or a public key.
 pub type Sha256 = [u8; 32];
+
+/// The name of the token that a cluster starts with, and that recovery replaces.
+pub const ADMIN: &str = "admin";
+/// The most tokens of a cluster, including expired ones.
+pub const TOKENS_MAX: usize = 1_024;
+/// The longest name of a token.
+pub const TOKEN_NAME_BYTES_MAX: usize = 64;
+/// The most invitations that have not expired.
+pub const INVITATIONS_MAX: usize = 128;
+/// The most revoked tokens, and keys of removed members, that are remembered.
+pub const REVOCATIONS_MAX: usize = 1_024;
+
+/// The replicated credentials of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Access {
+    /// The tokens, by the hashes of their secrets.
+    pub tokens: BTreeMap<Sha256, AccessToken>,
+    /// The latest revoked tokens, which a delayed repeat of their creation must not bring back.
+    pub revoked_tokens: VecDeque<Sha256>,
+    /// The issuer of the members' certificates.
+    pub authority: Option<Authority>,
+    /// The invitations, by the hashes of their public keys.
+    pub invitations: BTreeMap<Sha256, Invitation>,
+    /// The hashes of the public keys of members, and of enrolled nodes that have not joined yet.
+    pub keys: BTreeMap<Incarnation, Sha256>,
+    /// The keys of the latest removed members.
+    pub removed_keys: VecDeque<Sha256>,
+    /// Whether all members have had certificates. It is never reset, not even by a restore.
+    pub is_secure: bool,
+}
+
+impl Access {
+    /// Returns the token of this name, with the hash of its secret.
+    #[must_use]
+    pub fn token_named(&self, name: &str) -> Option<(Sha256, &AccessToken)> {
+        self.tokens.iter().find(|(_, token)| token.name == name).map(|(hash, token)| (*hash, token))
+    }
+}
+
+/// The issuer of the members' certificates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Authority {
+    /// The cluster's own CA, whose certificate has this hash. Nodes need an invitation.
+    Own(Sha256),
+    /// A CA of the operator. Its certificates admit nodes.
+    External,
+}
+
+/// The permission for one node to enrol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Invitation {
+    /// When it expires.
+    pub expires: Timestamp,
+    /// The node that has used it.
+    pub used_by: Option<Incarnation>,
+}
 
 /// An access token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

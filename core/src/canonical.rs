@@ -188,6 +188,7 @@ impl Canonical for RefusalReason {
             Self::Limit(LimitReached { limit, max, sequence }) => variant!(out, 5, &limit.number(), max, sequence),
             Self::Invalid(invalid) => variant!(out, 6, invalid),
             Self::Unreadable(kind) => variant!(out, 7, kind),
+            Self::Access(refusal) => variant!(out, 8, &(*refusal as u16)),
         }
     }
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
+    access::AccessChange,
     append::{Append, Appended, Refusal},
     criteria::Criteria,
     event::Event,
@@ -87,6 +88,8 @@ pub enum Command<E = Event> {
     },
     /// A user's database was surveyed for a reset.
     Surveyed(Surveyed),
+    /// Tokens, invitations or keys change.
+    Access(AccessChange),
 }
 
 impl Command {

@@ -128,8 +128,10 @@ impl FeatureLevel {
     /// From this level on a reset waits for running handlers and can deliver events as new, and a change of a lent
     /// sequence does not renew the claim of its segment.
     pub const DRAINS: Self = Self(13);
+    /// From this level on a cluster can have access tokens and certificates.
+    pub const ACCESS: Self = Self(14);
     /// The level of this build.
-    pub const CURRENT: Self = Self::DRAINS;
+    pub const CURRENT: Self = Self::ACCESS;
 }
 
 /// A cluster, chosen once when it is created.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
+    access::AccessRefusal,
     id::{ClusterId, ComponentId, ContextId, NodeId, Position, ProcessorId, SegmentId},
     limits::{InvalidLimits, LimitExceeded, LimitName},
     sequence::Sequencing,
@@ -31,6 +32,8 @@ pub enum RefusalReason {
     Invalid(Invalid),
     /// The entry cannot be read as a command of this kind.
     Unreadable(u16),
+    /// A change of tokens, invitations or keys is not possible.
+    Access(AccessRefusal),
 }
 
 /// An item that a command names and that does not exist.

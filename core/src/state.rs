@@ -11,6 +11,7 @@ use alloc::{
 };
 
 use crate::{
+    access::Access,
     append::{self, Append, Appended, Refusal},
     canonical::Canonical,
     checkpoint::Restored,
@@ -37,6 +38,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
+mod access;
 mod advance;
 mod bounds;
 mod contexts;
@@ -104,6 +106,8 @@ pub struct State {
     pub incidents: VecDeque<Incident>,
     /// The latest restores from backups, oldest first.
     pub restores: Vec<Restored>,
+    /// Tokens, invitations and the keys of members.
+    pub access: Access,
     /// Numbers that are never reused.
     pub issued: IssuedIds,
     /// The digest of all entries and outcomes so far: equal on nodes that applied the same.
@@ -168,6 +172,7 @@ impl State {
     /// Applies the commands of one entry, in order, and returns their outcomes in the same order.
     pub fn apply(&mut self, index: LogIndex, entry: &Entry<impl EventContent>) -> Vec<Outcome> {
         self.recorded = self.recorded.max(entry.proposed);
+        self.expire_invitations(index);
         if let Some(context) = self.contexts.get(&entry.context) {
             let events = entry.commands.iter().filter_map(Command::append).flat_map(|append| &append.events);
             context.tail.preload(events.map(EventContent::id));
@@ -209,6 +214,7 @@ impl State {
             Command::RaiseLevel(level) => self.raise_level(index, *level),
             Command::HookDone(done) => self.hook_done(index, done),
             Command::Surveyed(surveyed) => self.surveyed(index, surveyed),
+            Command::Access(change) => self.change_access(index, change),
             Command::Emit(emit) => self.emit(index, context, emit),
             Command::Restore(cluster) => self.restore(index, *cluster),
         }

@@ -9,13 +9,14 @@ use evener_core::{
 };
 
 use super::view::StateView;
-use crate::net::handshake::{Admission, Identity, PeerIdentity, Purpose, Refused};
+use crate::net::handshake::{Admission, Authenticator, Identity, PeerIdentity, Purpose, Refused};
 
 /// Admits peers by this node's identity and the members in the log.
 pub(crate) struct NodeAdmission {
     /// The identity of this node before it is a member.
     joining: Identity,
     member: OnceLock<(Identity, Arc<StateView>)>,
+    authenticator: Option<Arc<dyn Authenticator>>,
 }
 
 impl NodeAdmission {
@@ -25,10 +26,11 @@ impl NodeAdmission {
         incarnation: Incarnation,
         level: FeatureLevel,
         known: Option<&evener_store::Identity>,
+        authenticator: Option<Arc<dyn Authenticator>>,
     ) -> Arc<Self> {
         // Without its cluster, so that a node of another one can answer what it is.
         let joining = Identity { cluster: None, node: known.map(|known| known.node), incarnation, level };
-        Arc::new(Self { joining, member: OnceLock::new() })
+        Arc::new(Self { joining, member: OnceLock::new(), authenticator })
     }
 
     /// Sets the identity of this node as a member.
@@ -41,6 +43,10 @@ impl NodeAdmission {
 impl Admission for NodeAdmission {
     fn me(&self) -> Identity {
         self.member.get().map_or(self.joining, |(identity, _)| *identity)
+    }
+
+    fn authenticator(&self) -> Option<&dyn Authenticator> {
+        self.authenticator.as_deref()
     }
 
     fn admit(&self, them: &PeerIdentity) -> Result<(), Refused> {

@@ -49,7 +49,7 @@ const START_BYTES: usize = 64 << 10;
 
 /// Returns the incarnation of this directory. It is generated once and persisted before it is sent to a member, so that
 /// an interrupted join can be resumed.
-pub(crate) fn incarnation(config: &Config, disk: &dyn Disk) -> Result<Incarnation, StartError> {
+pub fn incarnation(config: &Config, disk: &dyn Disk) -> Result<Incarnation, StartError> {
     if let Some(identity) = Identity::read(disk)? {
         return Ok(Rejoin::read(disk)?.map_or(identity.incarnation, |rejoin| rejoin.incarnation));
     }

@@ -201,7 +201,7 @@ impl Cluster {
     }
 
     /// Stops this node after a failure and records the reason.
-    pub(crate) fn fail(&self, why: String) {
+    pub fn fail(&self, why: String) {
         self.stopped.send_if_modified(|stopped| {
             let first = stopped.is_none();
             if first {

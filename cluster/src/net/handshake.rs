@@ -23,6 +23,8 @@
 //! zero. Numbers are little endian. The layout before offset 16 of both messages stays the same in every later
 //! version, so that any two versions can report their versions to each other.
 
+mod authenticator;
+
 use std::{io, time::Duration};
 
 use evener_core::{
@@ -35,6 +37,7 @@ use tokio::{
 };
 use uuid::Uuid;
 
+pub use self::authenticator::{Authenticating, Authenticator, IdentityCheck};
 use super::transport::BoxedStream;
 
 /// The protocol version of this build. Only nodes of the same version talk to each other.
@@ -112,6 +115,11 @@ pub trait Admission: Send + Sync + 'static {
 
     /// Returns the principal for which this node acts when it connects. None yet.
     fn principal(&self) -> Option<Principal> {
+        None
+    }
+
+    /// Returns the authentication that precedes the handshake, if there is one.
+    fn authenticator(&self) -> Option<&dyn Authenticator> {
         None
     }
 
@@ -260,6 +268,9 @@ pub enum HandshakeError {
         /// Its address.
         addr: String,
     },
+    /// The connection had a request for the [`Authenticator`], which has answered it.
+    #[error("the connection is not a link")]
+    Served,
     /// The connection broke.
     #[error("lost {addr} during the handshake: {error}")]
     Broken {
@@ -289,6 +300,7 @@ pub async fn initiate(
     wanted: Option<NodeId>,
     addr: &str,
 ) -> Result<PeerIdentity, HandshakeError> {
+    let check_identity = authenticate(stream, admission, |it, stream| it.initiate(stream, addr)).await?;
     let me = admission.me();
     let (reply, text) = within(addr, async {
         let principal = admission.principal();
@@ -308,7 +320,7 @@ pub async fn initiate(
         return Err(HandshakeError::RefusedByPeer { peer: them.name(), refused: Refused { reason, text } });
     }
     let checked = check(&me, reply.version, &them, wanted.map(|wanted| (them.node(), wanted)));
-    match checked.and_then(|()| admission.admit(&them)) {
+    match checked.and_then(|()| admission.admit(&them)).and_then(|()| check_identity(&them.identity)) {
         Ok(()) => Ok(them),
         Err(refused) => Err(HandshakeError::RefusedHere { peer: them.name(), refused }),
     }
@@ -320,6 +332,7 @@ pub async fn respond(
     admission: &dyn Admission,
     addr: &str,
 ) -> Result<PeerIdentity, HandshakeError> {
+    let check_identity = authenticate(stream, admission, |it, stream| it.respond(stream, addr)).await?;
     within(addr, async {
         let mut head = [0; HELLO_BYTES];
         // Read the magic first: a peer that sends fewer bytes than a hello and then waits is not a node, not slow.
@@ -337,7 +350,7 @@ pub async fn respond(
         let me = admission.me();
         let them = PeerIdentity { identity: hello.me, purpose: hello.purpose, addr: addr.to_owned(), principal };
         let checked = check(&me, hello.version, &them, hello.wanted.map(|wanted| (me.node, wanted)));
-        let verdict = checked.and_then(|()| admission.admit(&them));
+        let verdict = checked.and_then(|()| admission.admit(&them)).and_then(|()| check_identity(&them.identity));
         stream.write_all(&reply(&me, verdict.as_ref().err())).await?;
         stream.flush().await?;
         Ok(match verdict {
@@ -346,6 +359,32 @@ pub async fn respond(
         })
     })
     .await?
+}
+
+/// Replaces the stream with the authenticated one, if this node has an authenticator.
+async fn authenticate<'a>(
+    stream: &mut BoxedStream,
+    admission: &'a dyn Admission,
+    side: impl FnOnce(&'a dyn Authenticator, BoxedStream) -> Authenticating<'a>,
+) -> Result<IdentityCheck, HandshakeError> {
+    let Some(authenticator) = admission.authenticator() else { return Ok(Box::new(|_| Ok(()))) };
+    let (authenticated, check) = side(authenticator, std::mem::replace(stream, Box::new(tokio::io::empty()))).await?;
+    *stream = authenticated;
+    Ok(check)
+}
+
+/// Tells an unauthenticated peer why it is refused, without parsing its hello or revealing this node's identity.
+pub async fn refuse(mut stream: BoxedStream, addr: &str, refused: Refused) -> HandshakeError {
+    let nobody = Identity { cluster: None, node: None, incarnation: Incarnation::default(), level: FeatureLevel(0) };
+    let telling = async {
+        stream.write_all(&reply(&nobody, Some(&refused))).await?;
+        stream.shutdown().await?;
+        // Closing with unread bytes would reset the connection, and the reply could be lost.
+        let mut hello = stream.take((HELLO_BYTES + PRINCIPAL_BYTES_MAX) as u64);
+        tokio::io::copy(&mut hello, &mut tokio::io::sink()).await
+    };
+    let _ = within(addr, telling).await;
+    HandshakeError::RefusedHere { peer: format!("the node at {addr}"), refused }
 }
 
 /// Reads the principal that follows a hello, if there is one. Returns `None` if it is too long or not UTF-8. What

@@ -11,5 +11,6 @@ pub(crate) mod peer_events;
 pub(crate) mod peer_service;
 pub(crate) mod repair_task;
 pub(crate) mod scrub_task;
+pub(crate) mod security_task;
 pub(crate) mod session_task;
 pub(crate) mod succession;

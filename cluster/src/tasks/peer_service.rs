@@ -306,6 +306,7 @@ async fn join(node: &Cluster, from: &PeerIdentity, join: Join) -> Joined {
             why @ (RefusalReason::Exists(_)
             | RefusalReason::Invalid(_)
             | RefusalReason::Limit(_)
+            | RefusalReason::Access(_)
             | RefusalReason::NotFound(_)),
         )) => {
             let reason = if matches!(why, RefusalReason::Exists(_)) {

@@ -5,6 +5,7 @@ use std::{vec, vec::Vec};
 
 use super::*;
 use crate::{
+    access::AccessRefusal,
     id::{ClusterId, Revision, SegmentId, SessionId, Term},
     limits::LimitName,
     subject::ChangeKind,
@@ -207,6 +208,7 @@ pub fn outcomes() -> Vec<Outcome> {
     ];
     all.extend(refusals().into_iter().map(Outcome::AppendRefused));
     all.extend(refusal_reasons().into_iter().map(Outcome::Refused));
+    all.push(Outcome::Refused(RefusalReason::Access(AccessRefusal::NotEnrolled)));
     all
 }
 

@@ -39,6 +39,9 @@ impl State {
         if self.members.len() >= members_max as usize && replaces.is_none() {
             return Outcome::Refused(RefusalReason::Limit(LimitReached::new(LimitName::Members, members_max)));
         }
+        if let Err(refusal) = self.admit_key(incarnation, replaces) {
+            return Outcome::Refused(RefusalReason::Access(refusal));
+        }
         let node = self.issued.node.next();
         self.issued.node = node;
         if let Some(lost) = replaces {
@@ -104,7 +107,8 @@ impl State {
     fn dismiss(&mut self, node: NodeId) {
         self.programs.remove(&node);
         self.replacements.retain(|lost, by| *lost != node && *by != node);
-        if let Some(Member { name, .. }) = self.members.remove(&node) {
+        if let Some(Member { name, incarnation, .. }) = self.members.remove(&node) {
+            self.dismiss_key(incarnation);
             self.removals.insert(node, Removal { name, recorded: self.recorded });
         }
         if self.removals.len() > REMOVALS_MAX {

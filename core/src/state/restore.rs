@@ -43,6 +43,7 @@ impl State {
         self.members.clear();
         self.programs.clear();
         self.removals.clear();
+        self.restore_access();
         for share in self.processors.values_mut().flat_map(|processor| processor.segments.values_mut()) {
             share.claim.pin = None;
             share.claim.bars.clear();

@@ -1,5 +1,6 @@
 //! The state against naive models, and the promises at the lowest level that can break them.
 
+mod access;
 mod appends;
 mod bounds;
 mod claims;

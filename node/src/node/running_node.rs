@@ -22,7 +22,7 @@ use crate::{
     model::start::CreateRequest,
     process::{logs::Log, open_files, thread_progress::ThreadProgress, threads::Threads},
     runners::remote::RemotePrograms,
-    settings::{Settings, Size, Value},
+    settings::{SecuritySettings, Settings, Size, Value},
     status::StatusBoard,
 };
 
@@ -56,6 +56,7 @@ pub(super) struct RunningNode {
 /// Assembles a node and starts it.
 pub(super) async fn start(
     settings: Settings,
+    security: SecuritySettings,
     standalone: bool,
     environment: Option<Environment>,
     contexts: Vec<(String, Vec<String>)>,
@@ -85,7 +86,7 @@ pub(super) async fn start(
     };
     let http = listener.as_ref().map(|listener| listener.url().to_owned()).unwrap_or_default();
     let (version, data, peer) = (crate::VERSION, settings.data.display(), &settings.peer_listen);
-    tracing::info!(version, node = settings.name, %data, http, %peer, "starting");
+    tracing::info!(version, node = settings.name, %data, http, %peer, secure = security.is_enabled(), "starting");
     let programs = embedded.iter().map(|(CreateRequest { definition, .. }, _)| {
         let Definition { name, criteria, .. } = definition;
         (name.clone(), criteria.program())

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    Settings,
+    SecuritySettings, Settings,
     value::{Address, Size},
 };
 use crate::{codes, error::ApiError};
@@ -13,11 +13,55 @@ const CHUNK_BYTES_MIN: u64 = 64 << 10;
 /// Offsets within a chunk have 32 bits.
 const CHUNK_BYTES_MAX: u64 = 1 << 30;
 
+/// Certificates have whole seconds, and are checked for renewal once per second.
+const CERTIFICATE_LIFETIME_MIN: Duration = Duration::from_secs(6);
+/// Apple's systems refuse certificates that last longer than 825 days.
+const CERTIFICATE_LIFETIME_MAX: Duration = Duration::from_secs(800 * 86_400);
+
+impl SecuritySettings {
+    /// Returns whether they ask for TLS and tokens.
+    #[must_use]
+    pub fn is_enabled(&self) -> bool {
+        self.secure || self.invite_file.is_some() || self.tls_ca.is_some()
+    }
+
+    fn check(&self) -> Result<(), ApiError> {
+        let files = [&self.tls_ca, &self.tls_ca_key, &self.tls_cert, &self.tls_key].map(Option::is_some);
+        let why = if ![[false; 4], [true, true, false, false], [true, false, true, true]].contains(&files) {
+            "give --tls-ca either with --tls-cert and --tls-key, or with --tls-ca-key"
+        } else if self.tls_ca.is_some() && self.invite_file.is_some() {
+            "a node with --tls-ca needs no invitation: omit --invite-file"
+        } else if self.admin_token_file.is_some() && !self.is_enabled() {
+            "--admin-token-file has no effect without --secure"
+        } else if !(CERTIFICATE_LIFETIME_MIN..=CERTIFICATE_LIFETIME_MAX).contains(&self.certificate_lifetime) {
+            "security.certificate_lifetime must be 6s to 800d"
+        } else if self.connections_per_address == 0 || self.handshake_wait.is_zero() {
+            "security.connections_per_address and security.handshake_wait must be greater than 0"
+        } else {
+            return Ok(());
+        };
+        Err(bad(why.into()))
+    }
+}
+
 impl Settings {
     /// Refuses settings that cannot work, or that would expose the node to other machines without explicit permission.
     pub fn check(&self) -> Result<(), ApiError> {
-        self.check_address("--listen", &self.listen, "--advertise", self.advertise.as_ref())?;
-        self.check_address("--peer-listen", &self.peer_listen, "--peer-advertise", self.peer_advertise.as_ref())?;
+        self.check_with(&SecuritySettings::default())
+    }
+
+    /// Checks the settings as [`Self::check`] does, for a node with these security settings.
+    pub fn check_with(&self, security: &SecuritySettings) -> Result<(), ApiError> {
+        security.check()?;
+        let (has_tls, needs_tokens) = (security.is_enabled(), security.is_enabled() && !security.insecure_clients);
+        self.check_address("--listen", &self.listen, "--advertise", self.advertise.as_ref(), needs_tokens)?;
+        self.check_address(
+            "--peer-listen",
+            &self.peer_listen,
+            "--peer-advertise",
+            self.peer_advertise.as_ref(),
+            has_tls,
+        )?;
         if self.listen == self.peer_listen && self.listen.port() != 0 {
             return Err(bad(format!(
                 "--listen and --peer-listen are both {}: clients and the other nodes need separate ports",
@@ -49,8 +93,9 @@ impl Settings {
         listen: &Address,
         advertise_flag: &str,
         advertise: Option<&Address>,
+        is_protected: bool,
     ) -> Result<(), ApiError> {
-        if !listen.is_loopback() && !self.insecure_listen {
+        if !listen.is_loopback() && !is_protected && !self.insecure_listen {
             let message = format!("{flag} {listen} is reachable from other machines, without any protection");
             return Err(ApiError::new(&codes::OPEN_ADDRESS, message));
         }
@@ -104,6 +149,20 @@ mod tests {
         assert_eq!(code(|s| s.peer_listen = address("10.0.0.1:4751")).as_deref(), Some("EV0503"));
         let open = |s: &mut Settings| (s.listen, s.insecure_listen) = (address("10.0.0.1:4750"), true);
         assert_eq!(code(open), None);
+    }
+
+    #[test]
+    fn a_secure_node_may_listen_anywhere_if_its_settings_fit_together() {
+        let passes = |change: fn(&mut SecuritySettings)| {
+            let mut security = SecuritySettings { secure: true, ..SecuritySettings::default() };
+            change(&mut security);
+            Settings { listen: address("192.0.2.1:4750"), ..Settings::default() }.check_with(&security).is_ok()
+        };
+        assert!(passes(|_| ()));
+        assert!(!passes(|s| s.insecure_clients = true));
+        assert!(!passes(|s| s.tls_cert = Some("node.pem".into())));
+        assert!(!passes(|s| s.certificate_lifetime = CERTIFICATE_LIFETIME_MIN / 2));
+        assert!(!passes(|s| s.certificate_lifetime = CERTIFICATE_LIFETIME_MAX * 2));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::{
     Secret, Value as _,
-    table::{Setting, Settings, TABLE},
+    table::{SecuritySettings, Setting, Settings, TABLE},
 };
 use crate::{codes, error::ApiError};
 
@@ -14,7 +14,8 @@ use crate::{codes, error::ApiError};
 pub(super) const FILE: &str = "evener.toml";
 
 /// Variables with the prefix of settings that are not settings, or that are short for one.
-const OTHER_VARIABLES: &[&str] = &["EVENER_SERVER", "EVENER_CONFIG", "EVENER_LOG"];
+const OTHER_VARIABLES: &[&str] =
+    &["EVENER_SERVER", "EVENER_CONFIG", "EVENER_LOG", "EVENER_CA", "EVENER_TOKEN", "EVENER_TOKEN_FILE"];
 
 /// The sources of settings, in order of precedence.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +46,8 @@ pub enum Origin {
 pub struct Loaded {
     /// The values.
     pub settings: Settings,
+    /// The values of the section `security`.
+    pub security: SecuritySettings,
     origins: Vec<Origin>,
 }
 
@@ -107,7 +110,11 @@ impl Sources {
 
     /// Merges and parses them.
     pub fn load(self) -> Result<Loaded, ApiError> {
-        let mut loaded = Loaded { settings: Settings::default(), origins: vec![Origin::Default; TABLE.len()] };
+        let mut loaded = Loaded {
+            settings: Settings::default(),
+            security: SecuritySettings::default(),
+            origins: vec![Origin::Default; TABLE.len()],
+        };
         if let Some((path, text)) = &self.file {
             for (name, value) in read_file(path, text)? {
                 loaded.set(&name, &value, Origin::File(path.clone()))?;
@@ -131,7 +138,7 @@ impl Loaded {
         let Some(place) = TABLE.iter().position(|setting| setting.name == name) else {
             return Err(unknown(name, &origin.to_string(), TABLE.iter().map(|s| s.name.to_owned())));
         };
-        (TABLE[place].set)(&mut self.settings, value).map_err(|why| {
+        (TABLE[place].set)((&mut self.settings, &mut self.security), value).map_err(|why| {
             let shown = if TABLE[place].kind == Secret::KIND { "***" } else { value };
             ApiError::new(&codes::BAD_SETTING, format!("{name} = '{shown}' ({origin}): {why}"))
         })?;
@@ -150,7 +157,7 @@ impl Loaded {
     pub fn rows(&self) -> Vec<SettingRow> {
         let rows = TABLE.iter().zip(&self.origins).map(|(setting, origin)| SettingRow {
             name: setting.name,
-            value: (setting.show)(&self.settings),
+            value: (setting.show)((&self.settings, &self.security)),
             origin: origin.to_string(),
             default: setting.default,
             variable: setting.variable(),

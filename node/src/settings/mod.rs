@@ -14,5 +14,5 @@ mod load;
 pub use deprecated::Row;
 pub use load::{Loaded, Origin, SettingRow, Sources, nearest};
 pub use secret::Secret;
-pub use table::{Setting, Settings, TABLE};
+pub use table::{SecuritySettings, Setting, Settings, TABLE};
 pub use value::{Address, LogFormat, Size, Value};

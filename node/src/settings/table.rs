@@ -26,9 +26,11 @@ pub struct Setting {
     pub reason: &'static str,
     /// First version that has it.
     pub since: &'static str,
-    pub(super) set: fn(&mut Settings, &str) -> Result<(), String>,
-    pub(super) show: fn(&Settings) -> String,
+    pub(super) set: fn(GroupsMut<'_>, &str) -> Result<(), String>,
+    pub(super) show: fn((&Settings, &SecuritySettings)) -> String,
 }
+
+type GroupsMut<'s> = (&'s mut Settings, &'s mut SecuritySettings);
 
 impl Setting {
     /// Returns the name of its environment variable.
@@ -67,41 +69,48 @@ macro_rules! default_text {
 }
 
 macro_rules! settings {
-    ($($name:literal $field:ident: $type:ty = $default:tt, $flag:literal, $about:literal, $reason:literal;)*) => {
-        /// Settings of a node. Each can be set by a flag, an environment variable or a key of `evener.toml`.
-        #[derive(Clone, Debug, PartialEq)]
-        pub struct Settings {
-            $(
-                #[doc = concat!($about, ". Setting `", $name, "`, ", default_text!($default), ": ", $reason, ".")]
-                pub $field: $type,
-            )*
-        }
+    ($(
+        $(#[$attribute:meta])* $group:ident in $place:tt:
+        $($name:literal $field:ident: $type:ty = $default:tt, $flag:literal, $about:literal, $reason:literal;)*
+    )*) => {
+        $(
+            $(#[$attribute])*
+            #[derive(Clone, Debug, PartialEq)]
+            pub struct $group {
+                $(
+                    #[doc = concat!($about, ". Setting `", $name, "`, ", default_text!($default), ": ", $reason, ".")]
+                    pub $field: $type,
+                )*
+            }
+
+            impl Default for $group {
+                fn default() -> Self {
+                    Self { $($field: Value::parse($default).expect("a test parses every default"),)* }
+                }
+            }
+        )*
 
         /// All settings.
-        pub const TABLE: &[Setting] = &[$(Setting {
+        pub const TABLE: &[Setting] = &[$($(Setting {
             name: $name,
             flag: $flag,
             kind: <$type as Value>::KIND,
             about: $about,
             default: $default,
             reason: $reason,
-            since: "0.1",
-            set: |settings, text| {
-                settings.$field = Value::parse(text)?;
+            since: ["0.1", "0.2"][$place],
+            set: |groups, text| {
+                groups.$place.$field = Value::parse(text)?;
                 Ok(())
             },
-            show: |settings| Value::show(&settings.$field),
-        },)*];
-
-        impl Default for Settings {
-            fn default() -> Self {
-                Self { $($field: Value::parse($default).expect("a test parses every default"),)* }
-            }
-        }
+            show: |groups| Value::show(&groups.$place.$field),
+        },)*)*];
     };
 }
 
 settings! {
+    /// Settings of a node. Each can be set by a flag, an environment variable or a key of `evener.toml`.
+    Settings in 0:
     "node.data" data: PathBuf = "./data", "data",
         "Directory for all data of this node",
         "visible in the current directory";
@@ -110,10 +119,10 @@ settings! {
         "a single node needs no name of its own";
     "node.listen" listen: Address = "127.0.0.1:4750", "listen",
         "Listen for clients (HTTP and the page) at this address",
-        "loopback, since there is no TLS and no authentication yet";
+        "loopback, since TLS and authentication are off by default";
     "node.peer_listen" peer_listen: Address = "127.0.0.1:4751", "peer-listen",
         "Listen for the other nodes at this address",
-        "loopback, since there is no TLS and no authentication yet";
+        "loopback, since TLS and authentication are off by default";
     "node.advertise" advertise: Option<Address> = "", "advertise",
         "Address at which clients reach this node, if it differs from the listen address",
         "usually they are the same";
@@ -197,6 +206,49 @@ settings! {
     "log.filter" log_filter: String = "info,openraft=error,ractor=warn", "log-filter",
         "Filter for log lines, such as `info,evener_cluster=debug`; the variable EVENER_LOG does the same",
         "only what an operator acts on: openraft logs each failed attempt to reach a peer, Evener only the first";
+
+    /// Settings of a node's TLS and authentication. They have the same sources as [`Settings`].
+    #[non_exhaustive]
+    SecuritySettings in 1:
+    "security.secure" secure: bool = "false", "secure",
+        "Use TLS and require tokens. The first secure node creates the cluster's CA and an admin token",
+        "development on loopback needs neither; an invitation or a CA implies it";
+    "security.invite_file" invite_file: Option<PathBuf> = "", "invite-file",
+        "File with the output of `evener cluster invite`, by which this node gets its first certificate",
+        "only a node that joins a secure cluster needs one";
+    "security.tls_ca" tls_ca: Option<PathBuf> = "", "tls-ca",
+        "PEM file of your own CA. Every holder of one of its certificates can join the cluster",
+        "the cluster creates a CA";
+    "security.tls_ca_key" tls_ca_key: Option<PathBuf> = "", "tls-ca-key",
+        "PEM file with the private key of that CA, with which this node issues its own certificate",
+        "the cluster creates a CA";
+    "security.tls_cert" tls_cert: Option<PathBuf> = "", "tls-cert",
+        "PEM file with this node's certificate chain, for server and client authentication; reloaded when it changes",
+        "the node issues its own certificate";
+    "security.tls_key" tls_key: Option<PathBuf> = "", "tls-key",
+        "PEM file with the private key of that certificate",
+        "the node creates its own key";
+    "security.tls_names" tls_names: Vec<String> = "", "tls-names",
+        "Additional host names and IP addresses for the certificate that this node issues, separated by commas",
+        "it already has the node's addresses, the allowed hosts and localhost";
+    "security.certificate_lifetime" certificate_lifetime: Duration = "30d", "certificate-lifetime",
+        "Lifetime of the certificate that this node issues; it is renewed after half of this time",
+        "renewal needs no other node, so a longer one has no advantage";
+    "security.admin_token_file" admin_token_file: Option<PathBuf> = "", "admin-token-file",
+        "File with the secret of the cluster's first admin token; ignored once the cluster has had one",
+        "the first secure node writes a random one to admin.token in its data directory";
+    "security.insecure_clients" insecure_clients: bool = "false", "insecure-clients",
+        "On a secure node, also serve clients without TLS and tokens, while they are being migrated",
+        "such clients can read and write everything";
+    "security.connections_per_address" connections_per_address: u32 = "512", "connections-per-address",
+        "Maximum number of client connections from one IP address to a secure node",
+        "one address must not use up the node's connections";
+    "security.handshake_wait" handshake_wait: Duration = "10s", "handshake-wait",
+        "Time that a client has for its TLS handshake",
+        "long enough for a slow network";
+    "security.token_stale_max" token_stale_max: Duration = "10s", "token-stale-max",
+        "How long a node without a leader still accepts tokens, which may have been revoked meanwhile",
+        "longer than an election";
 }
 
 #[cfg(test)]
@@ -207,7 +259,7 @@ mod tests {
     fn every_default_parses_and_is_shown_as_written() {
         let settings = Settings::default();
         for setting in TABLE {
-            assert_eq!((setting.show)(&settings), setting.default, "{}", setting.name);
+            assert_eq!((setting.show)((&settings, &SecuritySettings::default())), setting.default, "{}", setting.name);
         }
     }
 

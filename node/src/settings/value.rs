@@ -200,7 +200,9 @@ impl Value for Duration {
     }
 
     fn show(&self) -> String {
+        const DAY: u128 = 86_400_000_000;
         match self.as_micros() {
+            micros if micros > 0 && micros.is_multiple_of(DAY) => format!("{}d", micros / DAY),
             micros if micros.is_multiple_of(1_000_000) => format!("{}s", micros / 1_000_000),
             micros if micros.is_multiple_of(1_000) => format!("{}ms", micros / 1_000),
             micros => format!("{micros}us"),

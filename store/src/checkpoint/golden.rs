@@ -7,6 +7,7 @@ use std::{
 };
 
 use evener_core::{
+    access::{Access, AccessToken, Authority, Grant, Invitation, Role},
     append::Append,
     backoff::Backoff,
     canonical::samples::outcomes,
@@ -60,6 +61,7 @@ const GOLDEN: &[(u16, &str)] = &[
     (15, include_str!("golden/15.hex")),
     (16, include_str!("golden/16.hex")),
     (17, include_str!("golden/17.hex")),
+    (18, include_str!("golden/18.hex")),
 ];
 
 const RAISE: &str = "the layout of the replicated state, or the effect of commands on it, has changed: raise VERSION \
@@ -67,6 +69,21 @@ const RAISE: &str = "the layout of the replicated state, or the effect of comman
                      store/src/checkpoint/golden/VERSION.hex, which EVENER_GOLDEN=1 writes; never change an older one";
 
 const OTHER: &str = "the golden file of a version or the reader of small files was changed";
+
+fn access() -> Access {
+    let grant = Grant { roles: [Role::Process].into(), contexts: ["c".into()].into(), processor: Some("p".into()) };
+    let (created, expires, incarnation) = (Timestamp(4), Timestamp(5), Incarnation(Uuid::from_u128(6)));
+    let token = AccessToken { name: "t".into(), grant, rate: Some(3), created, expires: Some(expires) };
+    Access {
+        tokens: [([1; 32], token)].into(),
+        revoked_tokens: [[2; 32]].into(),
+        authority: Some(Authority::Own([3; 32])),
+        invitations: [([4; 32], Invitation { expires, used_by: Some(incarnation) })].into(),
+        keys: [(incarnation, [5; 32])].into(),
+        removed_keys: [[6; 32]].into(),
+        is_secure: true,
+    }
+}
 
 /// A state that is built by commands.
 struct Built {
@@ -327,6 +344,7 @@ fn draining(state: &mut State) {
     state.resets.insert(ProcessorId(1), PendingResets { resets, epoch: Epoch(7), committed: committed.clone() });
     state.operations.back_mut().unwrap().goal = Some(Goal::Reset(ProcessorId(1)));
     state.drains_early = true;
+    state.access = access();
     let processor = state.processors.get_mut(&ProcessorId(3)).unwrap();
     let sequence = SequenceKey { component: ComponentId(0), name: "r".into() };
     processor.recalled.insert(sequence, Loan { node: NodeId(2), epoch: Epoch(5) });

@@ -18,6 +18,7 @@
 //! | 14 | `Emit` | as in [`payload`](crate::payload) |
 //! | 15 | `Restore` | the cluster |
 //! | 16 | `Surveyed` | the value |
+//! | 17 | `Access` | the value |
 //!
 //! ```text
 //! version 0           [body]
@@ -61,8 +62,8 @@ use crate::{
     varint,
 };
 
-/// The kind number of the result of a survey, the latest kind.
-const KIND_SURVEYED: u16 = 16;
+/// The kind number of a change of access, the latest kind.
+const KIND_ACCESS: u16 = 17;
 const EMIT_HEAD: &str = "the head of emitted events";
 
 /// The version from which on a body has fields.
@@ -99,6 +100,7 @@ pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) -> u16 {
         Command::HookDone(done) => put(out, done),
         Command::Restore(cluster) => put(out, cluster),
         Command::Surveyed(surveyed) => put(out, surveyed),
+        Command::Access(change) => put(out, change),
         Command::Unreadable { body, .. } => out.extend_from_slice(body),
     }
     put_fields(out, from, &fields, kind, version_needed(command))
@@ -204,7 +206,8 @@ const fn number_of(command: &Command) -> u16 {
         Command::HookDone(_) => 13,
         Command::Emit(_) => KIND_EMIT,
         Command::Restore(_) => 15,
-        Command::Surveyed(_) => KIND_SURVEYED,
+        Command::Surveyed(_) => 16,
+        Command::Access(_) => KIND_ACCESS,
         Command::Unreadable { kind, .. } => *kind,
     }
 }
@@ -236,7 +239,7 @@ pub(super) fn take_command<'p, E: From<EncodedEvent<'p>>>(
     body: &'p [u8],
 ) -> Result<Command<E>, DecodeError> {
     let kind = kind_of(row);
-    if !(1..=KIND_SURVEYED).contains(&kind) {
+    if !(1..=KIND_ACCESS).contains(&kind) {
         return Err(DecodeError::UnknownKind { number, kind });
     }
     let (fields, body) = fields_and_body(row, body)?;
@@ -269,7 +272,8 @@ pub(super) fn take_command<'p, E: From<EncodedEvent<'p>>>(
             Command::Emit(Emit { node, session, processor, handled, append: take_append(append, &[])? })
         }
         15 => Command::Restore(take_body("a restore", body)?),
-        _ => Command::Surveyed(take_body("the result of a survey", body)?),
+        16 => Command::Surveyed(take_body("the result of a survey", body)?),
+        _ => Command::Access(take_body("a change of access", body)?),
     })
 }
 

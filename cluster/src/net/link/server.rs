@@ -26,7 +26,7 @@ use super::{
     stream::{StreamReceiver, StreamSender, Streams},
 };
 use crate::net::{
-    handshake::{Admission, PeerIdentity, Reason, respond},
+    handshake::{Admission, HandshakeError, PeerIdentity, Reason, respond},
     message::{Kind, Message, PAYLOAD_BYTES_MAX, Role},
     transport::{BoxFuture, BoxedStream, Listener},
 };
@@ -370,8 +370,8 @@ impl Acceptor {
                 Some(Err(error)) if error.refused().is_some_and(|refused| refused.reason == Reason::NotReady) => {
                     debug!(%error, "refused a connection: not ready yet");
                 }
+                Some(Err(HandshakeError::Served)) | None => {}
                 Some(Err(error)) => info!(%error, "refused a connection"),
-                None => {}
             }
         }
     }

@@ -92,14 +92,14 @@ impl Args {
         if self.ends_with_stdin {
             parent_watch::start();
         }
-        let settings = self.flags.load()?.settings;
-        settings.check()?;
+        let Loaded { settings, security, .. } = self.flags.load()?;
+        settings.check_with(&security)?;
         let log = logs::start(&settings)?;
         let first_start = evener::storage::is_unused(&settings.data);
         let welcome_settings = settings.clone();
         block_on(async {
             let builder = processors.into_iter().fold(Node::with(settings), NodeBuilder::processor);
-            let node = builder.start().await?;
+            let node = builder.security(|own| *own = security).start().await?;
             if first_start {
                 log.print(&welcome(&welcome_settings, node.url().unwrap_or_default(), node.peer().unwrap_or_default()));
             }

@@ -1,6 +1,7 @@
 //! Commands that later versions and fields added.
 
 use evener_core::{
+    access::{AccessChange, AccessToken, Authority, Grant, Role},
     replay::{Span, Surveyed},
     segment::Segment,
 };
@@ -55,4 +56,23 @@ pub(super) fn of_level_13() -> Vec<Command> {
         operate(Change::ResetAsNew("p".into(), ResetTo::At(Position(7)), Some("{}".into()))),
         Command::Surveyed(Surveyed { processor: ProcessorId(2), epoch: Epoch(5), spans, is_last: true }),
     ]
+}
+
+/// Returns the commands that feature level 14 added.
+pub(super) fn of_level_14() -> Vec<Command> {
+    let roles = Role::ALL.iter().copied().collect();
+    let grant = Grant { roles, contexts: ["c".into()].into(), processor: Some("p".into()) };
+    let (created, expires, incarnation) = (Timestamp(4), Timestamp(5), Incarnation(Uuid::from_u128(6)));
+    let token = AccessToken { name: "t".into(), grant, rate: Some(3), created, expires: Some(expires) };
+    let changes = [
+        AccessChange::CreateToken([1; 32], token),
+        AccessChange::RevokeToken([1; 32]),
+        AccessChange::Establish(Authority::Own([2; 32]), [1; 32]),
+        AccessChange::Establish(Authority::External, [1; 32]),
+        AccessChange::RecoverAdmin([1; 32]),
+        AccessChange::Invite([1; 32], expires),
+        AccessChange::Enrol { invitation: [1; 32], incarnation, key: [2; 32] },
+        AccessChange::Pin(incarnation, [2; 32]),
+    ];
+    changes.map(Command::Access).into()
 }
