@@ -3,6 +3,7 @@
 use std::{borrow::Cow, collections::BTreeMap, fmt, time::Duration};
 
 use evener_core::{
+    access::AccessRefusal,
     append::Refusal,
     command::RefusalReason,
     event::Event,
@@ -282,9 +283,11 @@ impl From<RefusalReason> for ApiError {
             RefusalReason::NotFound(NotFound::Sequence { .. } | NotFound::Letter { .. }) => &codes::UNKNOWN_SEQUENCE,
             RefusalReason::NotFound(NotFound::Member(_)) => &codes::UNKNOWN_NODE,
             RefusalReason::Exists(Existing::Operation { .. }) => &codes::OTHER_CHANGE,
-            RefusalReason::Exists(_) => &codes::EXISTS,
+            RefusalReason::Exists(_) | RefusalReason::Access(AccessRefusal::NameInUse) => &codes::EXISTS,
             RefusalReason::Limit(_) => &codes::LIMIT_REACHED,
-            RefusalReason::Invalid(_) | RefusalReason::Unreadable(_) => &codes::INVALID_CHANGE,
+            RefusalReason::Invalid(_) | RefusalReason::Unreadable(_) | RefusalReason::Access(_) => {
+                &codes::INVALID_CHANGE
+            }
         };
         Self::new(code, describe::refusal_reason(&why))
     }

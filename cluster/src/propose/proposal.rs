@@ -70,6 +70,7 @@ fn repeatable(command: &Command) -> bool {
         | Command::Operate(_)
         | Command::Remove(_)
         | Command::Drain(..)
+        | Command::Access(_)
         | Command::RaiseLevel(_) => true,
         // The second one would be rejected as stale, although the first one succeeded.
         Command::Advance(_)

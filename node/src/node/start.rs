@@ -15,13 +15,14 @@ use crate::{
     error::ApiError,
     handler::{Processor, Ready},
     process::logs::{self, Log},
-    settings::{Settings, Sources},
+    settings::{SecuritySettings, Settings, Sources},
 };
 
 /// The builder of a node.
 #[must_use = "a node does nothing until it is started"]
 pub struct NodeBuilder {
     settings: Settings,
+    security: SecuritySettings,
     /// Whether it bootstraps its own cluster if the directory is empty and the settings do not say otherwise.
     standalone: bool,
     environment: Option<Environment>,
@@ -60,7 +61,7 @@ impl Node {
         match Arguments::parse(arguments.into_iter().map(Into::into))? {
             Arguments::Flags(Flags { config, given }) => {
                 let loaded = Sources::of_process(given, config.as_deref())?.load()?;
-                Ok(NodeBuilder { standalone: true, ..Self::with(loaded.settings) })
+                Ok(NodeBuilder { standalone: true, security: loaded.security, ..Self::with(loaded.settings) })
             }
             Arguments::Help => {
                 let program = std::env::args_os().next().unwrap_or_default();
@@ -73,7 +74,8 @@ impl Node {
     /// Creates a node with exactly these settings: arguments, variables and files are ignored. Its data directory must
     /// belong to a node already, unless `bootstrap` or `join` is set.
     pub fn with(settings: Settings) -> NodeBuilder {
-        NodeBuilder { settings, standalone: false, environment: None, processors: Vec::new(), log: None }
+        let security = SecuritySettings::default();
+        NodeBuilder { settings, security, standalone: false, environment: None, processors: Vec::new(), log: None }
     }
 
     /// Creates a node for a test: a single node in memory that uses the current runtime and its clock, so that a test
@@ -144,6 +146,12 @@ impl NodeBuilder {
         self
     }
 
+    /// Changes the settings of TLS and authentication; [`SecuritySettings`] documents their defaults.
+    pub fn security(mut self, change: impl FnOnce(&mut SecuritySettings)) -> Self {
+        change(&mut self.security);
+        self
+    }
+
     /// Writes log lines to stderr in the format `log.format` (default: text), filtered by `log.filter` (default:
     /// `info,openraft=error,ractor=warn`). Without it nothing is written, unless the program installs its own `tracing`
     /// subscriber; one that is already installed is kept.
@@ -182,8 +190,8 @@ impl NodeBuilder {
     }
 
     async fn check_and_start(self) -> Result<Node, ApiError> {
-        let Self { settings, standalone, environment, processors, log } = self;
-        settings.check()?;
+        let Self { settings, security, standalone, environment, processors, log } = self;
+        settings.check_with(&security)?;
         let contexts = processors.iter().flat_map(Processor::named_contexts).cloned().collect();
         let embedded: Vec<_> = processors
             .into_iter()
@@ -196,7 +204,7 @@ impl NodeBuilder {
             let message = format!("two processors of this program are named {:?}", twice[0]);
             return Err(ApiError::new(&codes::EXISTS, message));
         }
-        running_node::start(settings, standalone, environment, contexts, embedded, log).await
+        running_node::start(settings, security, standalone, environment, contexts, embedded, log).await
     }
 }
 

@@ -2,6 +2,7 @@
 //! contain such reasons as values; only this module turns them into text, so the wording may change in any version.
 
 use evener_core::{
+    access::{AccessRefusal, INVITATIONS_MAX, TOKEN_NAME_BYTES_MAX, TOKENS_MAX},
     append::{Expected, Refusal},
     command::RefusalReason,
     coordinator::Halt,
@@ -22,9 +23,35 @@ pub(crate) fn refusal_reason(reason: &RefusalReason) -> String {
         RefusalReason::Exists(existing) => exists(existing),
         RefusalReason::Limit(reached) => format!("the limit {}", limit_reached(reached)),
         RefusalReason::Invalid(wrong) => invalid(wrong),
+        RefusalReason::Access(refusal) => access_refusal(*refusal),
         RefusalReason::Unreadable(kind) => {
             format!("the log has an entry there that cannot be read as a command of kind {kind}")
         }
+    }
+}
+
+/// Returns why a change of tokens, invitations or keys was refused.
+pub(crate) fn access_refusal(refusal: AccessRefusal) -> String {
+    match refusal {
+        AccessRefusal::NameInUse => "a token of this name exists: revoke it, or choose another name".into(),
+        AccessRefusal::InvalidToken => {
+            format!("a token needs valid roles, and a name of one word and at most {TOKEN_NAME_BYTES_MAX} bytes")
+        }
+        AccessRefusal::TooManyTokens => format!("the cluster has {TOKENS_MAX} tokens (tokens_max): revoke some"),
+        AccessRefusal::Revoked => "this token was revoked: create a new one".into(),
+        AccessRefusal::OtherAuthority => "the cluster already has another CA".into(),
+        AccessRefusal::NoOwnAuthority => {
+            "this cluster has no CA of its own, so a node joins with the members' --tls flags and no invitation".into()
+        }
+        AccessRefusal::TooManyInvitations => {
+            format!("the cluster has {INVITATIONS_MAX} invitations (invitations_max): wait until some expire")
+        }
+        AccessRefusal::UnknownInvitation => "the invitation has expired, or this cluster did not issue it".into(),
+        AccessRefusal::UsedInvitation => "another node has used the invitation".into(),
+        AccessRefusal::RemovedKey => {
+            "the node's key is that of a removed member: join with an empty data directory and a new key".into()
+        }
+        AccessRefusal::NotEnrolled => "the node is not enrolled: start it with a new invitation (--invite-file)".into(),
     }
 }
 

@@ -33,7 +33,7 @@ impl Args {
             table(["setting", "value", "from"], rows)
         })?;
         logs::filter(&loaded.settings)?;
-        loaded.settings.check()
+        loaded.settings.check_with(&loaded.security)
     }
 }
 
