@@ -50,6 +50,7 @@ mod loans;
 mod membership;
 mod operate;
 mod operation;
+mod permits;
 mod programs;
 mod reset;
 mod reshape;
@@ -60,6 +61,7 @@ mod versions;
 
 pub use crate::subject::{ChangeKind, Subject};
 pub use operation::Operation;
+pub use permits::Scope;
 
 /// The replicated state, which is the same on every node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,9 @@
 //! A code is never reused; EV0309 and EV0513 are retired. EV01 requests, EV02 events, EV03 processors, EV04 the
 //! cluster, EV05 settings and start, EV06 the command line, EV07 access, EV09 the rest.
 
-use serde::{Deserialize, Serialize};
+mod class;
+
+pub use class::{Class, EXIT_CODES};
 
 use Class::{Conflict, Invalid, Overloaded, Refused, Unauthorized, Unknown};
 
@@ -38,66 +40,6 @@ impl Code {
         }
     }
 }
-
-/// What a caller can do about an error.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Class {
-    /// Change the request: it can never succeed as it is.
-    Invalid,
-    /// Read and decide again: the state differs from what the request expects.
-    Conflict,
-    /// Refused for now, without any effect; the message gives the reason.
-    Refused,
-    /// The outcome is unknown. Repeat it with the same ids: it then takes effect once.
-    Unknown,
-    /// No effect. Repeat it after the given time.
-    Overloaded,
-    /// Authenticate.
-    Unauthorized,
-}
-
-impl Class {
-    /// Returns the HTTP status of a code that this build does not know.
-    #[must_use]
-    pub const fn status(self) -> u16 {
-        match self {
-            Self::Invalid => 400,
-            Self::Unauthorized => 401,
-            Self::Conflict => 409,
-            Self::Refused => 422,
-            Self::Overloaded => 503,
-            Self::Unknown => 504,
-        }
-    }
-
-    /// Returns the exit status of the command line.
-    #[must_use]
-    pub const fn exit_code(self) -> u8 {
-        match self {
-            Self::Invalid => 2,
-            Self::Conflict => 3,
-            Self::Refused | Self::Unauthorized => 4,
-            Self::Unknown => 5,
-            Self::Overloaded => 6,
-        }
-    }
-}
-
-/// Exit statuses of `evener` with their meanings: part of the contract.
-pub const EXIT_CODES: &[(u8, &str)] = &[
-    (0, "done"),
-    (1, "a promise is broken, or Evener has a bug"),
-    (2, "the request or the command line is wrong"),
-    (3, "a conflict: the state differs from what the request expects"),
-    (4, "refused, or not implemented yet"),
-    (5, "unknown outcome: the request may have taken effect"),
-    (6, "overloaded, or no leader at the moment: nothing was changed"),
-    (7, "no server answers"),
-    (8, "timed out waiting"),
-    (9, "caught up, but not everything was handled (`wait caught-up --strict`)"),
-    (10, "done, but the answer could not be written to standard output"),
-];
 
 /// Returns the code with exactly this id.
 #[must_use]
@@ -467,13 +409,13 @@ codes! {
          was changed. HTTP requests need no confirmation.";
 
     UNAUTHORIZED = "EV0700" Unauthorized 401 "the request is not authenticated",
-        "nothing yet: this version has no authentication",
-        "Reserved for authentication, which is not implemented yet; no request gets this code today. Until then make \
-         the ports reachable only by authorized clients.";
+        "set EVENER_TOKEN or --token-file, or send `Authorization: Bearer TOKEN`; the first token is DATA/admin.token",
+        "A secure node needs an access token with each request. Unknown, expired and revoked tokens get the same \
+         answer. An administrator can check with `evener token list`, and issue one with `evener token create`.";
     OTHER_ORIGIN = "EV0701" Unauthorized 403 "a page from another site may not use this server",
         "use the server's own page, or a client that is not a browser",
-        "A browser sends the site of a page (`Origin`). There is no authentication yet, so a page from another site, \
-         open on this machine, must not be able to read or write here.";
+        "A browser sends the site of a page (`Origin`). A page from another site, open in the same browser, \
+         must not be able to read or write here.";
 
     OTHER_HOST = "EV0702" Unauthorized 403 "the request is addressed to a name that is not this node's",
         "use an address that the node listens on or advertises, or start it with the name in http.allowed_hosts \
@@ -501,6 +443,21 @@ codes! {
         "check the user, password and sslmode in the database URL, and the server's pg_hba.conf",
         "The database or its pooler refused the login, or the role lacks a privilege. Nothing was stored, and \
          repeating the request does not help.";
+    FORBIDDEN = "EV0707" Unauthorized 403 "the token does not allow this request",
+        "use a token with that role and context: `evener token create NAME --role ROLE --context NAME`",
+        "Whatever a token does not grant is denied. A merged context also needs the role in each of its sources, and \
+         the events of `system` must be granted by name. Nothing was changed.";
+    RATE = "EV0708" Overloaded 429 "the token has exceeded its rate",
+        "repeat the request after `retry_after_ms`, or use a token with a higher --rate",
+        "Each node accepts at most `rate` requests per second with this token. Each append in a batch or a stream \
+         counts as one request. Nothing was changed.";
+    NEEDS_TLS = "EV0709" Unauthorized 403 "the request needs TLS",
+        "use the https:// address of a node that runs with --secure, with its DATA/tls/ca.pem in EVENER_CA",
+        "A secure node refuses plaintext, and no node manages tokens or invitations without TLS. If the request \
+         carried a token, others on the network may have seen it: revoke it.";
+    UNKNOWN_TOKEN = "EV0710" Invalid 404 "there is no such token",
+        "check the name with `evener token list`",
+        "No token has this name. It may be revoked already, possibly by an earlier attempt of this request.";
 
     NOT_YET = "EV0900" Refused 501 "this part is not implemented yet",
         "the README lists what is not implemented yet",
@@ -521,50 +478,4 @@ codes! {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn codes_are_unique_and_in_order() {
-        assert!(ALL.windows(2).all(|pair| pair[0].id < pair[1].id));
-    }
-
-    #[test]
-    fn titles_hints_and_pages_follow_the_style() {
-        for code in ALL {
-            assert!(code.id.len() == 6 && code.id.starts_with("EV"), "{}", code.id);
-            for text in [code.title, code.hint] {
-                let first = text.chars().next().expect("a text has a first letter");
-                assert!(!first.is_uppercase() && !text.ends_with('.'), "{}: {text}", code.id);
-            }
-            assert!(code.page.ends_with('.') && code.page.len() > 30, "{}", code.id);
-            assert!((400..600).contains(&code.status), "{}", code.id);
-        }
-    }
-
-    #[test]
-    fn every_exit_code_is_documented() {
-        for code in ALL {
-            assert!(EXIT_CODES.iter().any(|(exit, _)| *exit == code.exit_code()), "{}", code.id);
-        }
-    }
-
-    #[test]
-    fn a_code_is_found_by_shortened_ids() {
-        for word in ["EV0304", "ev0304", "EV304", "ev304", "304", "0304", " EV0304 "] {
-            assert_eq!(find(&full_id(word)), Some(&UNKNOWN_SEQUENCE), "{word}");
-        }
-        assert_eq!(find(&full_id("EV0000")), None);
-        assert_eq!(full_id("evener"), "EVENER");
-    }
-
-    #[test]
-    fn no_hint_or_page_only_refers_to_the_message() {
-        for code in ALL {
-            let only = ["the message", "as the message says", "see the message"];
-            assert!(!only.iter().any(|start| code.hint.starts_with(start)), "{}: {}", code.id, code.hint);
-            assert!(code.hint.len() >= 20, "{}: {} is too short", code.id, code.hint);
-            assert!(code.page.len() >= 60, "{}: {} is too short", code.id, code.page);
-        }
-    }
-}
+mod tests;

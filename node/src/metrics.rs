@@ -142,6 +142,8 @@ pub struct Metrics {
     pub handler_time: Family<ProcessorLabels, Histogram, fn() -> Histogram>,
     /// Connections of clients.
     pub connections: Gauge,
+    /// Requests that were refused for their token or for lack of TLS.
+    pub(crate) denied: Counter,
     /// Failed attempts on this node.
     pub failures: Family<VerdictLabels, Counter>,
     /// Events that handlers on this node emitted in a replay and that were dropped.
@@ -244,6 +246,7 @@ impl Default for Metrics {
             handled: Family::default(),
             handler_time: Family::new_with_constructor(long_histogram),
             connections: Gauge::default(),
+            denied: Counter::default(),
             failures: Family::default(),
             emits_dropped: Family::default(),
             log_lines_dropped: Counter::default(),
@@ -303,6 +306,7 @@ impl Metrics {
         let time = "duration of an attempt by a handler of this node to handle an event, whatever its outcome";
         all.register_with_unit("handler", time, Unit::Seconds, self.handler_time.clone());
         all.register("http_connections", "open connections of clients", self.connections.clone());
+        all.register("requests_denied", "requests refused for their token, or for lack of TLS", self.denied.clone());
         let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
         all.register("build", "the version of this program", build);
         let tries = "failed attempts of handlers of this node to handle an event, by verdict";

@@ -9,6 +9,7 @@ mod decide;
 mod inline;
 mod operate;
 mod read;
+mod retrying;
 mod snapshots;
 mod tail;
 mod wait;
@@ -29,12 +30,11 @@ use evener_core::{
     criteria::Criteria,
     id::{ContextId, Position},
 };
-use tokio::time::Instant;
 
 use crate::{
     RawEvent,
     aggregate::{Aggregate, Decide, Decision, DecisionError},
-    api::{Answers, Context, Operation, OperationFilter, Reply, Request, unknown_outcome::UnknownOutcome},
+    api::{Answers, Ask, Context, Operation, OperationFilter, Reply, Request, ask},
     backup::{self, Backup},
     client::Client,
     codes,
@@ -69,10 +69,6 @@ pub(crate) const RETRY_TIME: Duration = Duration::from_secs(15);
 const DEFAULT: &str = "default";
 /// Signals within this time count as one: a single Ctrl-C may reach both the process and its process group.
 const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(500);
-/// The delay before a retry if the error does not name one.
-const PAUSE: Duration = Duration::from_millis(100);
-/// The maximum delay before a retry, even if the error names a longer one.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A handle on a node of the cluster, in this process or remote. Clones refer to the same node.
 #[derive(Clone)]
@@ -416,10 +412,7 @@ impl Node {
     /// # Errors
     /// If the cluster does not answer.
     pub async fn tracked(&self, source: impl Into<String>) -> Result<Option<u64>, ApiError> {
-        match self.ask(Request::Tracked(ContextId::DEFAULT, source.into())).await? {
-            Reply::Tracked(tracked) => Ok(tracked.position),
-            _ => Err(unexpected_reply()),
-        }
+        Ok(self.get(ask::Tracked(ContextId::DEFAULT, source.into())).await?.position)
     }
 
     /// Lists the contexts, with the number of events in each.
@@ -427,10 +420,7 @@ impl Node {
     /// # Errors
     /// If the node cannot answer.
     pub async fn contexts(&self) -> Result<Vec<Context>, ApiError> {
-        match self.ask(Request::Contexts).await? {
-            Reply::Contexts(contexts) => Ok(contexts),
-            _ => Err(unexpected_reply()),
-        }
+        self.get(ask::Contexts).await
     }
 
     /// Lists the recorded operations, newest first, with outcomes and reasons. The cluster keeps the latest 1,024
@@ -440,10 +430,7 @@ impl Node {
     /// # Errors
     /// If the filter is invalid, or the node cannot answer.
     pub async fn operations(&self, filter: OperationFilter) -> Result<Vec<Operation>, ApiError> {
-        match self.ask(Request::Operations(filter)).await? {
-            Reply::Operations(operations) => Ok(operations),
-            _ => Err(unexpected_reply()),
-        }
+        self.get(ask::Operations(filter)).await
     }
 
     /// Backs up the cluster into a directory on this machine while it runs: events, processors with their progress, and
@@ -484,28 +471,12 @@ impl Node {
         self.0.inline.after(&request, reply).await
     }
 
-    /// Repeats an attempt as long as that may help.
-    async fn retrying<T, F: Future<Output = Result<T, ApiError>>>(
-        &self,
-        attempt: impl Fn() -> F,
-    ) -> Result<T, ApiError> {
-        self.retrying_since(Instant::now(), attempt).await
-    }
-
-    async fn retrying_since<T, F: Future<Output = Result<T, ApiError>>>(
-        &self,
-        begun: Instant,
-        mut attempt: impl FnMut() -> F,
-    ) -> Result<T, ApiError> {
-        let mut unknown = UnknownOutcome::default();
-        loop {
-            let error = match attempt().await.map_err(|error| unknown.apply(error)) {
-                Err(error) if error.may_repeat() && begun.elapsed() < self.0.retry_time => error,
-                answer => return answer,
-            };
-            let requested = error.retry_after_ms.map(|wait| Duration::from_millis(u64::from(wait)));
-            Box::pin(tokio::time::sleep(requested.unwrap_or(PAUSE).min(PAUSE_MAX).min(self.0.retry_time))).await;
-        }
+    /// Sends a request, such as [`CreateToken`](crate::engine::CreateToken), and returns its typed reply.
+    ///
+    /// # Errors
+    /// The errors of the request, after retries where those are safe.
+    pub async fn get<A: Ask>(&self, request: A) -> Result<A::Reply, ApiError> {
+        request.send(&retrying::Retrying(self.clone())).await
     }
 }
 
@@ -522,11 +493,6 @@ async fn stop_signal() -> std::io::Result<()> {
 async fn second_stop_signal() -> std::io::Result<()> {
     tokio::time::sleep(SIGNAL_DEBOUNCE).await;
     stop_signal().await
-}
-
-/// Returns the error for a reply that does not match its request.
-fn unexpected_reply() -> ApiError {
-    ApiError::new(&codes::BUG, "the answer does not match the request")
 }
 
 #[cfg(test)]

@@ -69,6 +69,7 @@ impl SegmentsWanted {
 }
 
 /// The board on which actors publish. Clones share it.
+#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct StatusBoard(Arc<Board>);
 

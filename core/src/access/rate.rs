@@ -24,8 +24,13 @@ impl RateLimiter {
         if !wait.is_zero() {
             return Err(wait);
         }
-        self.empty_at = self.empty_at.max(now) + each * count;
+        self.count(now, per_second, count);
         Ok(())
+    }
+
+    /// Counts requests that were admitted as part of another one.
+    pub fn count(&mut self, now: Duration, per_second: u32, count: u32) {
+        self.empty_at = self.empty_at.max(now) + Duration::from_secs(1) / per_second.max(1) * count;
     }
 }
 

@@ -7,7 +7,7 @@ use evener_core::{
 };
 use futures::future::BoxFuture;
 
-use super::{BorrowedEvent, ClusterReport, Page, PageSize, Reply, Request};
+use super::{Ask, BorrowedEvent, ClusterReport, JsonRequest, Page, PageSize, Reply, Request, ask, mismatch};
 use crate::{codes, error::ApiError, event::PackedEvents};
 
 /// Answers requests: the node itself, or a client of a remote node.
@@ -16,16 +16,17 @@ pub trait Answers: Send + Sync + 'static {
     /// Answers one request.
     fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>>;
 
+    /// Answers the request of a `json` verb.
+    fn call_json<'r>(&'r self, request: &'r JsonRequest) -> BoxFuture<'r, Result<serde_json::Value, ApiError>> {
+        let message = format!("`{}` needs a cluster", request.parts().0.entry().words);
+        Box::pin(async { Err(ApiError::new(&codes::NO_SUCH_ROUTE, message)) })
+    }
+
     /// Answers an append that the caller keeps. Requests and replies of all kinds are large, and moving them would slow
     /// down a short append.
     #[doc(hidden)]
     fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
-        Box::pin(async move {
-            match self.call(Request::Append(request.clone())).await? {
-                Reply::Appended(appended) => Ok(appended),
-                _ => Err(ApiError::new(&codes::BUG, "the request is not answered with positions")),
-            }
-        })
+        Box::pin(ask::Append(request.clone()).send(self))
     }
 
     /// Records the position of a source under conditions, without events. Only UmaDB's protocol allows that.
@@ -65,7 +66,7 @@ pub trait Answers: Send + Sync + 'static {
         Box::pin(async move {
             match self.call_ref(request).await? {
                 Reply::Page(page) => Ok(page.pack()),
-                _ => Err(no_read()),
+                _ => Err(mismatch()),
             }
         })
     }
@@ -73,12 +74,9 @@ pub trait Answers: Send + Sync + 'static {
     /// Answers [`Request::ClusterStatus`] with the versions of the members.
     #[doc(hidden)]
     fn cluster_report(&self) -> BoxFuture<'_, Result<ClusterReport, ApiError>> {
-        Box::pin(async move {
-            match self.call(Request::ClusterStatus).await? {
-                Reply::Cluster(status) => Ok(ClusterReport { status: *status, versions: [].into() }),
-                _ => Err(ApiError::new(&codes::BUG, "the request is not answered with the status of the cluster")),
-            }
-        })
+        Box::pin(
+            async move { Ok(ClusterReport { status: *ask::ClusterStatus.send(self).await?, versions: [].into() }) },
+        )
     }
 
     /// Checks that new events of the cluster would arrive here.
@@ -101,8 +99,4 @@ pub trait Answers: Send + Sync + 'static {
     fn limits(&self) -> Limits {
         Limits::DEFAULT
     }
-}
-
-pub(crate) fn no_read() -> ApiError {
-    ApiError::new(&codes::BUG, "the request is not answered with a page")
 }

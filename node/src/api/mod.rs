@@ -1,6 +1,9 @@
 //! The verbs with their requests and replies, which clients and nodes share. Programs find them in `engine`.
 
+mod access;
 mod answers;
+#[doc(hidden)]
+pub mod ask;
 mod borrowed_event;
 pub(crate) mod history;
 pub(crate) mod reply;
@@ -9,16 +12,22 @@ pub(crate) mod unknown_outcome;
 pub(crate) mod verbs;
 
 pub use crate::model::snapshot::SaveSnapshot;
+pub use access::{CreateToken, Invitation, Invite, ListTokens, NewToken, RevokeToken, SecretText, Token};
 pub use answers::Answers;
-pub(crate) use answers::no_read;
+pub use ask::Ask;
+#[doc(hidden)]
+pub use ask::JsonRequest;
+pub(crate) use ask::{Answer, mismatch};
 #[doc(hidden)]
 pub use borrowed_event::BorrowedEvent;
+pub use evener_core::access::Role;
 pub use reply::{
     Attempt, BackupPart, BusySequence, Cluster, ClusterReport, ComponentName, Context, Cut, DeadLetter, Disk,
     EditedPayload, Letter, Member, Note, Operation, OperationState, Page, Processor, Replay, Reply, Room,
     SavedSnapshot, Segment, SetAside, StateHash, Status, Subject, Tracked, Unowned, Used, VerifiedChunk, VerifiedFiles,
     WantedBy,
 };
+pub(crate) use request::HISTORY_OPERATIONS_MAX;
 #[doc(hidden)]
 pub use request::PageSize;
 pub use request::{

@@ -130,6 +130,9 @@ pub const OPERATIONS_PAGE_MAX: u64 = 1_000;
 /// Number of operations in a page, unless the request sets a limit.
 pub const OPERATIONS_PAGE: u64 = 100;
 
+/// Maximum number of operations that are shown with a processor.
+pub(crate) const HISTORY_OPERATIONS_MAX: usize = 5;
+
 /// Selects the operations to list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OperationFilter {

@@ -3,6 +3,7 @@
 //! the command line with it.
 
 use evener_core::{
+    access::Role,
     command::Selection,
     id::{Position, SegmentId},
     letter::LetterEdit,
@@ -12,10 +13,14 @@ use evener_core::{
 
 use crate::model::{promotion::Promotion, reset::ResetRequest, start::CreateRequest};
 
-/// Passes the table of verbs to a macro. A verb is one line; if it is a change, a block follows:
+/// Passes the table of verbs to a macro. Each verb has its effect, the role that it needs, its route, and one of three
+/// descriptions of its request and reply:
 ///
 /// ```text
-/// Verb: Effect METHOD "path, with {name} for parameters", "command line words", "description" {
+/// Verb: Effect(Role) METHOD "path, with {name} for parameters", "command line words", "description"
+///     json RequestType -> ReplyType;
+/// Verb: … asks (fields of its `Request` variant) -> ReplyVariant(ReplyType);
+/// Verb: … {
 ///     /// Documentation of its `What` variant and of its method.
 ///     takes: [path parameter: type] { field: type = "JSON type", … } by module: type,
 ///     kind: its kind in the replicated state, counts: "what it changes",
@@ -23,55 +28,66 @@ use crate::model::{promotion::Promotion, reset::ResetRequest, start::CreateReque
 /// };
 /// ```
 ///
-/// `takes` lists the arguments, all of them optional: the path parameter, the fields of the body, and the module of
-/// `wire` that reads, writes and describes the whole body. `method` is omitted if no handle has one.
+/// A new verb uses `json`, because `Request`, `Reply` and `What` are released as exhaustive enums. The third form is a
+/// change, whose reply is an `Operation`. `takes` lists its arguments, all of them optional: the path parameter, the
+/// fields of the body, and the module of `wire` that reads, writes and describes the whole body. `method` is omitted if
+/// no handle has one.
 macro_rules! verbs {
     ($then:ident) => {
         $then! {
             events {
-                Append: Appends POST "/events", "append", "append events atomically";
-                AppendMany: Appends POST "/events/batch", "import", "run many appends, one per line";
-                Read: Reads GET "/events", "read", "read events";
-                ReadBy: Reads POST "/events/read", "export", "read events that match criteria";
-                Tail: Reads GET "/events/tail", "tail", "follow new events";
-                SaveSnapshot: Appends POST "/snapshots", "snapshot", "save a snapshot of a stream";
-                Tracked: Reads GET "/tracking/{source}", "tracking", "show how far a source has been processed";
+                Append: Appends(Append) POST "/events", "append", "append events atomically"
+                    asks (request: append::Request) -> Appended(Appended);
+                AppendMany: Appends(Append) POST "/events/batch", "import", "run many appends, one per line"
+                    asks (requests: Vec<append::Request>) -> Many(Vec<Result<Appended, ApiError>>);
+                Read: Reads(Read) GET "/events", "read", "read events"
+                    asks (read: api::Read) -> Page(api::Page);
+                ReadBy: Reads(Read) POST "/events/read", "export", "read events that match criteria";
+                Tail: Reads(Read) GET "/events/tail", "tail", "follow new events"
+                    asks (read: api::Read) -> Page(api::Page);
+                SaveSnapshot: Appends(Append) POST "/snapshots", "snapshot", "save a snapshot of a stream"
+                    asks (request: api::SaveSnapshot) -> SavedSnapshot(api::SavedSnapshot);
+                Tracked: Reads(Read) GET "/tracking/{source}", "tracking", "show how far a source has been processed"
+                    asks (context: ContextId, source: String) -> Tracked(api::Tracked);
             }
             processors {
-                Processors: Reads GET "/processors", "processor list", "list processors";
-                Create: Changes POST "/processors", "processor create", "create a processor" {
+                Processors: Reads(Observe) GET "/processors", "processor list", "list processors"
+                    asks -> Processors(Vec<api::Processor>);
+                Create: Changes(Operate) POST "/processors", "processor create", "create a processor" {
                     /// Creates a processor.
                     takes: by definition: Box<CreateRequest>,
                     kind: Create, counts: "processor";
                 };
-                Processor: Reads GET "/processors/{name}", "processor show", "show a processor and its segments";
-                EditProcessor: Changes POST "/processors/{name}/edit", "processor edit",
+                Processor: Reads(Observe) GET "/processors/{name}", "processor show",
+                    "show a processor and its segments"
+                    asks (name: String) -> Processor(Box<api::Processor>);
+                EditProcessor: Changes(Operate) POST "/processors/{name}/edit", "processor edit",
                     "change the handler, criteria, retries or on_error of a processor" {
                     /// Changes parts of its definition. Its progress is kept, and no event is handled again.
                     takes: [name: String] by definition_edit: DefinitionEdit,
                     kind: Edit, counts: "processor",
                     method: edit;
                 };
-                Delete: Destroys DELETE "/processors/{name}", "processor delete",
+                Delete: Destroys(Operate) DELETE "/processors/{name}", "processor delete",
                     "delete a processor and its progress" {
                     /// Deletes the processor, its progress, and the events that it has set aside.
                     takes: [name: String] {},
                     kind: Delete, counts: "processor",
                     method: delete;
                 };
-                Pause: Changes POST "/processors/{name}/pause", "processor pause", "pause a processor" {
+                Pause: Changes(Operate) POST "/processors/{name}/pause", "processor pause", "pause a processor" {
                     /// Pauses the processor.
                     takes: [name: String] {},
                     kind: Pause, counts: "processor",
                     method: pause;
                 };
-                Resume: Changes POST "/processors/{name}/resume", "processor resume", "resume a processor" {
+                Resume: Changes(Operate) POST "/processors/{name}/resume", "processor resume", "resume a processor" {
                     /// Resumes the processor.
                     takes: [name: String] {},
                     kind: Resume, counts: "processor",
                     method: resume;
                 };
-                Throttle: Changes POST "/processors/{name}/throttle", "processor throttle",
+                Throttle: Changes(Operate) POST "/processors/{name}/throttle", "processor throttle",
                     "limit how many events a processor handles per second" {
                     /// Limits how many events the processor handles per second, on all nodes together; without a rate,
                     /// it is no longer limited.
@@ -79,7 +95,7 @@ macro_rules! verbs {
                     kind: Throttle, counts: "processor",
                     method: throttle;
                 };
-                Scale: Changes POST "/processors/{name}/scale", "processor scale",
+                Scale: Changes(Operate) POST "/processors/{name}/scale", "processor scale",
                     "split and merge the segments of a processor automatically" {
                     /// Splits the segments of the processor while it is behind and merges them once it keeps up,
                     /// between these numbers of segments; without them, the number no longer changes automatically.
@@ -87,7 +103,7 @@ macro_rules! verbs {
                     kind: Scale, counts: "processor",
                     method: scale;
                 };
-                Reset: Destroys POST "/processors/{name}/reset", "processor reset",
+                Reset: Destroys(Operate) POST "/processors/{name}/reset", "processor reset",
                     "move a processor to another position, so that events are handled again or skipped" {
                     /// Moves the processor to another position. Events that it had passed are replayed: handled again,
                     /// and marked as replays.
@@ -95,16 +111,17 @@ macro_rules! verbs {
                     kind: Reset, counts: "position",
                     method: reset;
                 };
-                Split: Changes POST "/processors/{name}/split", "processor split", "split a segment in two" {
+                Split: Changes(Operate) POST "/processors/{name}/split", "processor split", "split a segment in two" {
                     /// Splits a segment in two. If none is given, the log picks the one that covers the most keys, and
                     /// of these the one that is furthest behind.
                     takes: [name: String] { segment: Option<SegmentId> = "integer" },
                     kind: Split, counts: "segment",
                     method: split;
                 };
-                Busiest: Reads GET "/processors/{name}/busiest", "processor busiest",
-                    "list the sequences with the largest share of a processor's recent events";
-                Merge: Changes POST "/processors/{name}/merge", "processor merge",
+                Busiest: Reads(Read) GET "/processors/{name}/busiest", "processor busiest",
+                    "list the sequences with the largest share of a processor's recent events"
+                    asks (name: String) -> Busiest(Vec<api::BusySequence>);
+                Merge: Changes(Operate) POST "/processors/{name}/merge", "processor merge",
                     "merge a segment with its sibling" {
                     /// Merges a segment with its sibling, the other half of the segment that was split. If none is
                     /// given, the log picks the pair that covers the fewest keys.
@@ -112,28 +129,28 @@ macro_rules! verbs {
                     kind: Merge, counts: "pair",
                     method: merge;
                 };
-                Move: Changes POST "/processors/{name}/move", "processor move",
+                Move: Changes(Operate) POST "/processors/{name}/move", "processor move",
                     "move a segment to a node and pin it there" {
                     /// Moves a segment to the node with this name and pins it there.
                     takes: [name: String] { segment: SegmentId = "integer", node: String = "string" },
                     kind: Move, counts: "segment",
                     method: move_segment;
                 };
-                Unpin: Changes POST "/processors/{name}/unpin", "processor unpin",
+                Unpin: Changes(Operate) POST "/processors/{name}/unpin", "processor unpin",
                     "remove the pin of a segment" {
                     /// Removes the pin of a segment, so that the balancer may move it again.
                     takes: [name: String] { segment: SegmentId = "integer" },
                     kind: Unpin, counts: "segment",
                     method: unpin;
                 };
-                Release: Changes POST "/processors/{name}/release", "processor release",
+                Release: Changes(Operate) POST "/processors/{name}/release", "processor release",
                     "release a segment from its owner" {
                     /// Releases a segment from its owner, which cannot claim it again for two leases.
                     takes: [name: String] { segment: SegmentId = "integer" },
                     kind: Release, counts: "segment",
                     method: release;
                 };
-                Claim: Changes POST "/processors/{name}/claim", "processor claim",
+                Claim: Changes(Operate) POST "/processors/{name}/claim", "processor claim",
                     "assign a segment to a node and pin it there" {
                     /// Assigns a segment to the node with this name and pins it there. Without a name, this is the node
                     /// that receives the request.
@@ -141,7 +158,7 @@ macro_rules! verbs {
                     kind: Claim, counts: "segment",
                     method: claim;
                 };
-                SkipEvent: Changes POST "/processors/{name}/skip-event", "processor skip-event",
+                SkipEvent: Changes(Operate) POST "/processors/{name}/skip-event", "processor skip-event",
                     "skip the event that blocks a segment" {
                     /// Skips the event that blocks a segment, which must be the one at this position: see
                     /// [`waits_with`](super::Segment::waits_with).
@@ -149,7 +166,7 @@ macro_rules! verbs {
                     kind: SkipEvent, counts: "event",
                     method: skip_event;
                 };
-                Promote: Changes POST "/processors/{name}/promote", "processor promote",
+                Promote: Changes(Operate) POST "/processors/{name}/promote", "processor promote",
                     "replace a processor with another version" {
                     /// Replaces the current version with another one, once that version has caught up. The previous
                     /// version keeps its progress, so that it can be promoted again.
@@ -159,9 +176,10 @@ macro_rules! verbs {
                 };
             }
             dead_letters {
-                DeadLetters: Reads GET "/processors/{name}/dead-letters", "dead-letter list",
-                    "list the events that a processor has set aside, with causes";
-                Edit: Changes POST "/processors/{name}/dead-letters/edit", "dead-letter edit",
+                DeadLetters: Reads(Read) GET "/processors/{name}/dead-letters", "dead-letter list",
+                    "list the events that a processor has set aside, with causes"
+                    asks (name: String, sequence: Option<String>) -> DeadLetters(Vec<api::DeadLetter>);
+                Edit: Changes(Operate) POST "/processors/{name}/dead-letters/edit", "dead-letter edit",
                     "edit the payload that handlers receive for a set-aside event" {
                     /// Edits the payload that handlers receive for a set-aside event; the event in the log stays as it
                     /// is. If it is the failing event of its sequence, it is retried now, with a new attempt count.
@@ -169,21 +187,21 @@ macro_rules! verbs {
                     kind: Edit, counts: "event",
                     method: edit;
                 };
-                Retry: Changes POST "/processors/{name}/dead-letters/retry", "dead-letter retry",
+                Retry: Changes(Operate) POST "/processors/{name}/dead-letters/retry", "dead-letter retry",
                     "retry set-aside events now, with a new attempt count" {
                     /// Retries set-aside sequences now, with a new attempt count.
                     takes: [name: String] by selection: Selection,
                     kind: Retry, counts: "sequence",
                     method: retry;
                 };
-                Skip: Destroys POST "/processors/{name}/dead-letters/skip", "dead-letter skip",
+                Skip: Destroys(Operate) POST "/processors/{name}/dead-letters/skip", "dead-letter skip",
                     "skip the failing event of set-aside sequences" {
                     /// Skips the failing event of each sequence; the events behind it are handled now.
                     takes: [name: String] by selection: Selection,
                     kind: Skip, counts: "event",
                     method: skip;
                 };
-                Drop: Destroys POST "/processors/{name}/dead-letters/drop", "dead-letter drop",
+                Drop: Destroys(Operate) POST "/processors/{name}/dead-letters/drop", "dead-letter drop",
                     "drop all events of set-aside sequences" {
                     /// Drops all events of set-aside sequences.
                     takes: [name: String] by selection: Selection,
@@ -192,13 +210,15 @@ macro_rules! verbs {
                 };
             }
             contexts {
-                Contexts: Reads GET "/contexts", "context list", "list contexts, which are separate event stores";
-                CreateContext: Changes POST "/contexts", "context create", "create a context" {
+                Contexts: Reads(Observe) GET "/contexts", "context list",
+                    "list contexts, which are separate event stores"
+                    asks -> Contexts(Vec<api::Context>);
+                CreateContext: Changes(Operate) POST "/contexts", "context create", "create a context" {
                     /// Creates a context: an event store with its own positions, streams and event ids.
                     takes: { name: String = "string" },
                     kind: CreateContext, counts: "context";
                 };
-                MergeContexts: Changes POST "/contexts/{name}/merge", "context merge",
+                MergeContexts: Changes(Operate) POST "/contexts/{name}/merge", "context merge",
                     "merge contexts into one, for processors that handle the events of several" {
                     /// Merges other contexts into the named one, which contains their events in the order of the log.
                     /// The positions of earlier events stay as they are if the sources change. An existing source is
@@ -206,7 +226,7 @@ macro_rules! verbs {
                     takes: [name: String] { sources: Vec<String> = "array", remove: Option<bool> = "boolean" },
                     kind: MergeContexts, counts: "context";
                 };
-                DeleteContext: Changes DELETE "/contexts/{name}", "context delete",
+                DeleteContext: Changes(Operate) DELETE "/contexts/{name}", "context delete",
                     "delete a context that has no events" {
                     /// Deletes a context that has no events, and that no processor uses.
                     takes: [name: String] {},
@@ -214,37 +234,54 @@ macro_rules! verbs {
                 };
             }
             cluster {
-                Status: Reads GET "/status", "status", "show the status of this node and its actors";
-                ClusterStatus: Reads GET "/status/cluster", "cluster status",
-                    "show the members, the leader, and nodes that do not respond";
-                Join: Changes POST "/cluster/join", "cluster join", "admit a node to the cluster" {
+                Status: Reads(Observe) GET "/status", "status", "show the status of this node and its actors"
+                    asks -> Status(Box<api::Status>);
+                ClusterStatus: Reads(Observe) GET "/status/cluster", "cluster status",
+                    "show the members, the leader, and nodes that do not respond"
+                    asks -> Cluster(Box<api::Cluster>);
+                Join: Changes(Admin) POST "/cluster/join", "cluster join", "admit a node to the cluster" {
                     /// Admits the node with this peer address.
                     takes: { peer: String = "string" },
                     kind: Expect, counts: "member";
                 };
-                Leave: Destroys POST "/cluster/leave", "cluster leave", "remove a member from the cluster permanently" {
+                Leave: Destroys(Admin) POST "/cluster/leave", "cluster leave",
+                    "remove a member from the cluster permanently" {
                     /// Removes a member from the cluster permanently.
                     takes: { node: String = "string" },
                     kind: Leave, counts: "member";
                 };
-                Transfer: Changes POST "/cluster/transfer", "cluster transfer",
+                Transfer: Changes(Operate) POST "/cluster/transfer", "cluster transfer",
                     "transfer leadership to another member" {
                     /// Transfers leadership to another member. Without a name, the cluster chooses one.
                     takes: { node: Option<String> = "string" },
                     kind: Lead, counts: "member";
                 };
-                SetLimit: Changes POST "/cluster/limits", "cluster set-limit", "change a limit of the cluster" {
+                SetLimit: Changes(Operate) POST "/cluster/limits", "cluster set-limit",
+                    "change a limit of the cluster" {
                     /// Changes the limit of this name on all nodes. The status of the cluster lists the limits.
                     takes: { limit: String = "string", value: u32 = "integer" },
                     kind: SetLimits, counts: "limit";
                 };
             }
+            access {
+                Tokens: Reads(Admin) GET "/tokens", "token list", "list access tokens, without their secrets"
+                    json ListTokens -> Vec<api::Token>;
+                CreateToken: Changes(Admin) POST "/tokens", "token create", "create an access token"
+                    json CreateToken -> api::NewToken;
+                RevokeToken: Changes(Admin) DELETE "/tokens/{name}", "token revoke", "revoke an access token"
+                    json RevokeToken -> api::Token;
+                Invite: Changes(Admin) POST "/cluster/invitations", "cluster invite", "invite a node to the cluster"
+                    json Invite -> api::Invitation;
+            }
             operations {
-                Operations: Reads GET "/operations", "operations",
-                    "list recent changes and their reasons, newest first";
-                Operation: Reads GET "/operations/{id}", "operations show",
-                    "show the outcome of a change and its reason";
-                Backup: Reads POST "/backup", "backup", "copy the next part of the log, for a backup";
+                Operations: Reads(Observe) GET "/operations", "operations",
+                    "list recent changes and their reasons, newest first"
+                    asks (filter: api::OperationFilter) -> Operations(Vec<api::Operation>);
+                Operation: Reads(Observe) GET "/operations/{id}", "operations show",
+                    "show the outcome of a change and its reason"
+                    asks (id: Uuid) -> Operation(api::Operation);
+                Backup: Reads(Backup) POST "/backup", "backup", "copy the next part of the log, for a backup"
+                    asks (request: api::BackupRequest) -> Backup(api::BackupPart);
             }
         }
     };
@@ -393,7 +430,8 @@ impl Argument for LetterEdit {
 
 macro_rules! define {
     ($($section:ident {$(
-        $verb:ident: $effect:ident $method:ident $path:literal, $words:literal, $about:literal $({
+        $verb:ident: $effect:ident($role:ident) $method:ident $path:literal, $words:literal, $about:literal
+        $(asks $(($($arguments:tt)*))? -> $variant:ident $reply:tt)? $(json $request:ident -> $answer:ty)? $({
             $(#[$doc:meta])*
             takes: $([$name:ident: $name_type:ty])? $({ $($field:ident: $type:ty = $json:literal),* })?
                 $(by $body:ident: $body_type:ty)?,
@@ -448,6 +486,14 @@ macro_rules! define {
         }
 
         impl Verb {
+            /// Returns the role that its caller needs.
+            #[must_use]
+            pub const fn role(self) -> Role {
+                match self {
+                    $($(Self::$verb => Role::$role,)*)*
+                }
+            }
+
             /// Returns the kind of change that it makes, if any.
             pub(crate) const fn kind(self) -> Option<ChangeKind> {
                 match self {
@@ -469,7 +515,7 @@ mod tests {
     fn routes_and_words_are_unique() {
         for (n, row) in TABLE.iter().enumerate() {
             assert_eq!(row.verb.entry(), row, "each verb has one entry in the table");
-            assert_eq!(row.is_change() && !row.is_not_yet(), row.verb.kind().is_some(), "{}", row.words);
+            assert!(row.is_change() || row.verb.kind().is_none(), "{}", row.words);
             for other in &TABLE[n + 1..] {
                 assert_ne!((row.method, row.path), (other.method, other.path));
                 assert_ne!(row.words, other.words);

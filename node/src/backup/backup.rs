@@ -25,7 +25,7 @@ use super::{
     tar_file::{TarFile, is_tar},
 };
 use crate::{
-    api::{Answers, BackupPart, BackupRequest, Cut, Reply, Request},
+    api::{Answers, Ask, BackupPart, BackupRequest, Cut, ask},
     codes,
     error::ApiError,
 };
@@ -298,10 +298,7 @@ impl Copy<'_> {
     }
 
     async fn ask(&self, request: BackupRequest) -> Result<BackupPart, ApiError> {
-        match self.answers.call(Request::Backup(request)).await? {
-            Reply::Backup(part) => Ok(part),
-            _ => Err(odd("it is not a part of the log")),
-        }
+        ask::Backup(request).send(self.answers).await
     }
 
     /// Copies what is missing of a chunk, and returns the next chunk. If it is damaged on the server, waits for its

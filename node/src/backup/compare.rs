@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::time::sleep;
 
 use crate::{
-    api::{Answers, BackupPart, BackupRequest, Reply, Request, VerifiedChunk, VerifiedFiles},
+    api::{Answers, Ask, BackupPart, BackupRequest, VerifiedChunk, VerifiedFiles, ask},
     codes,
     error::ApiError,
 };
@@ -201,10 +201,7 @@ async fn until_sealed(answers: &dyn Answers, request: BackupRequest, end: u64) {
 }
 
 async fn ask(answers: &dyn Answers, request: BackupRequest) -> Result<BackupPart, ApiError> {
-    match answers.call(Request::Backup(request)).await? {
-        Reply::Backup(part) => Ok(part),
-        _ => Err(ApiError::new(&codes::NOT_EVENER, "the answer is not about the log")),
-    }
+    ask::Backup(request).send(answers).await
 }
 
 fn none_answered(found: &Comparison) -> ApiError {
@@ -220,6 +217,7 @@ mod tests {
 
     use super::*;
     use crate::api::Cut;
+    use crate::api::{Reply, Request};
 
     /// A node that has sealed its only chunk once it was asked this often.
     struct Sealing(usize, AtomicUsize);

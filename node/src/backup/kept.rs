@@ -25,7 +25,7 @@ use super::{
     not_read, open_backup,
 };
 use crate::{
-    api::{Answers, Reply, Request},
+    api::{Answers, Ask, ask},
     codes,
     error::ApiError,
 };
@@ -54,9 +54,7 @@ pub async fn backup_and_keep(
     let failed = |error: io::Error| {
         ApiError::new(&codes::FILE, format!("failed to keep backups in {}: {error}", directory.display()))
     };
-    let Reply::Cluster(cluster) = answers.call(Request::ClusterStatus).await? else {
-        return Err(ApiError::new(&codes::NOT_EVENER, "the server's answer is not the status of a cluster"));
-    };
+    let cluster = ask::ClusterStatus.send(answers).await?;
     let next = directory.join(NEXT);
     check_target(&next)?;
     // It stays locked until the backup has its name.

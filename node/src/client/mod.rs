@@ -36,7 +36,7 @@ use tokio::{
 };
 
 use crate::{
-    api::{Answers, ClusterReport, Consistency, Effect, Read, Reply, Request, Verb},
+    api::{Answers, Ask, ClusterReport, Consistency, Effect, JsonRequest, Read, Reply, Request, Verb},
     codes,
     error::ApiError,
     wire::{Call, decode, protobuf::requests, read_answer},
@@ -117,6 +117,11 @@ impl Client {
     pub async fn ask(&self, request: &Request) -> Result<Reply, ApiError> {
         let (verb, call) = Call::of(request);
         decode(verb, &self.send(verb, &call).await?)
+    }
+
+    /// Sends a request, and returns its typed reply.
+    pub async fn get<A: Ask>(&self, request: A) -> Result<A::Reply, ApiError> {
+        request.send(self).await
     }
 
     /// Appends, and retries as long as that may help. An append without conditions is sent in a batch with the other
@@ -308,6 +313,13 @@ impl Answers for Client {
                 Request::Append(request) => self.append(&request).await.map(Reply::Appended),
                 other => self.ask(&other).await,
             }
+        })
+    }
+
+    fn call_json<'r>(&'r self, request: &'r JsonRequest) -> BoxFuture<'r, Result<serde_json::Value, ApiError>> {
+        Box::pin(async {
+            let (verb, call) = Call::of_json(request);
+            read_answer(&self.send(verb, &call).await?)
         })
     }
 

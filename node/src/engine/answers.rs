@@ -17,7 +17,7 @@ use super::{
     node_status, operations, peers, read, snapshots,
 };
 use crate::{
-    api::{Answers, BorrowedEvent, ClusterReport, Page, PageSize, Reply, Request, Status, no_read},
+    api::{Answers, BorrowedEvent, ClusterReport, JsonRequest, Page, PageSize, Reply, Request, Status, mismatch},
     error::{ApiError, Class},
     event::PackedEvents,
 };
@@ -117,6 +117,10 @@ impl Answers for Engine {
         Box::pin(self.call(request))
     }
 
+    fn call_json<'r>(&'r self, request: &'r JsonRequest) -> BoxFuture<'r, Result<serde_json::Value, ApiError>> {
+        Box::pin(request.answer(self))
+    }
+
     fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
         Box::pin(self.append(request))
     }
@@ -152,7 +156,7 @@ impl Answers for Engine {
         match request {
             Request::Read(request) => Box::pin(read::read(self, request, size)),
             Request::Tail(request) => Box::pin(read::tail(self, request, size)),
-            _ => Box::pin(async { Err(no_read()) }),
+            _ => Box::pin(async { Err(mismatch()) }),
         }
     }
 

@@ -221,20 +221,20 @@ pub(super) async fn decide(engine: &Engine, command: command::Change, change: &C
     let Change { operation, ref principal, ref reason, .. } = *change;
     let (principal, reason) = (principal.clone(), reason.clone());
     let operate = Operate { operation, principal, reason, change: command };
-    let mut outcome = propose(engine, operate.clone()).await?;
+    let mut outcome = propose(engine, Command::Operate(operate.clone())).await?;
     // A change that lets the server choose the node may be repeated on another server, which has not applied the first
     // attempt and chooses a different node. The log rejects that; repeat the first choice.
     if let Some(first) = first_choice(&change.what, &outcome) {
         let change = with_node(operate.change.clone(), first);
-        outcome = propose(engine, Operate { change, ..operate }).await?;
+        outcome = propose(engine, Command::Operate(Operate { change, ..operate })).await?;
     }
     decided(outcome, said)
 }
 
 /// Proposes an operation, and waits until this node has applied it: the leader answers earlier, and only the applied
 /// state says whether the operation still waits for something.
-async fn propose(engine: &Engine, operate: Operate) -> Result<Outcome, ApiError> {
-    let proposed = engine.cluster().propose_all(&[Command::Operate(operate)]).await;
+pub(super) async fn propose(engine: &Engine, command: Command) -> Result<Outcome, ApiError> {
+    let proposed = engine.cluster().propose_all(&[command]).await;
     let (index, mut outcomes) = proposed.map_err(|error| engine.api_error(error))?;
     let mut applied = engine.cluster().applied();
     let is_applied = timeout(ANSWER_WAIT, applied.wait_for(|applied| applied.index >= index)).await.is_ok();

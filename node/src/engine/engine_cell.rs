@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 
 use super::Engine;
 use crate::{
-    api::{Answers, BorrowedEvent, ClusterReport, Page, PageSize, Reply, Request},
+    api::{Answers, BorrowedEvent, ClusterReport, JsonRequest, Page, PageSize, Reply, Request},
     codes,
     error::ApiError,
     event::PackedEvents,
@@ -49,6 +49,10 @@ impl EngineCell {
 impl Answers for EngineCell {
     fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
         self.engine().map_or_else(starting, |engine| Answers::call(engine, request))
+    }
+
+    fn call_json<'r>(&'r self, request: &'r JsonRequest) -> BoxFuture<'r, Result<serde_json::Value, ApiError>> {
+        self.engine().map_or_else(starting, |engine| engine.call_json(request))
     }
 
     fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {

@@ -9,7 +9,7 @@ use std::{
 
 use evener_cluster::Cluster;
 use evener_core::{id::NodeId, state::State, time::Timestamp};
-use tokio::time::Instant;
+use tokio::{sync::Semaphore, time::Instant};
 
 use super::{lag_counter::LagCounter, pace::Paces, peers::Peers};
 use crate::{
@@ -22,6 +22,8 @@ use crate::{
 
 /// Changes answer within this time: with their outcome, or with what they wait for.
 pub(super) const ANSWER_WAIT: Duration = Duration::from_secs(2);
+/// The most audit events that wait for a leader or for disk space. Further ones are only logged.
+pub(super) const AUDITS_PENDING_MAX: usize = 1_024;
 
 /// Answers requests. Clones share the same state.
 #[derive(Clone)]
@@ -45,6 +47,8 @@ struct Inner {
     permissions: Permissions,
     paces: Paces,
     lag_counter: LagCounter,
+    /// The room for audit events that wait to be appended.
+    audits: Arc<Semaphore>,
     begun: Instant,
 }
 
@@ -77,7 +81,8 @@ impl Engine {
     #[must_use]
     pub fn new(cluster: Cluster, board: StatusBoard, metrics: Metrics, permissions: Permissions) -> Self {
         let (peers, paces, lag_counter) = (Peers::default(), Paces::default(), LagCounter::default());
-        Self(Arc::new(Inner { cluster, board, metrics, peers, permissions, paces, lag_counter, begun: Instant::now() }))
+        let (audits, begun) = (Arc::new(Semaphore::new(AUDITS_PENDING_MAX)), Instant::now());
+        Self(Arc::new(Inner { cluster, board, metrics, peers, permissions, paces, lag_counter, audits, begun }))
     }
 
     /// Waits until this node is asked to leave the cluster. The caller then drains the node and leaves.
@@ -100,12 +105,16 @@ impl Engine {
         WeakEngine(Arc::downgrade(&self.0))
     }
 
-    pub(super) fn cluster(&self) -> &Cluster {
+    pub(crate) fn cluster(&self) -> &Cluster {
         &self.0.cluster
     }
 
     pub(super) fn permissions(&self) -> &Permissions {
         &self.0.permissions
+    }
+
+    pub(super) fn audits(&self) -> &Arc<Semaphore> {
+        &self.0.audits
     }
 
     pub(super) fn paces(&self) -> &Paces {

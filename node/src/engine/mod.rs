@@ -7,11 +7,13 @@ mod local;
 
 mod answers;
 mod appends;
+mod audit;
 mod backup;
 mod busiest;
 
 mod change;
 mod health;
+mod invitations;
 mod lag;
 mod leader;
 mod letters;
@@ -23,6 +25,7 @@ mod read;
 mod replay;
 mod snapshots;
 mod system_events;
+mod tokens;
 mod versions;
 mod votes;
 
@@ -43,7 +46,6 @@ pub(crate) use letters::of_processor as dead_letters_of;
 #[doc(hidden)]
 pub use local::{Engine, Permissions};
 pub(crate) use node_status::segments_wanted;
-pub(crate) use operations::HISTORY_OPERATIONS_MAX;
 #[doc(hidden)]
 pub use operations::kinds;
 pub(crate) use system_events::report as report_system_events;

@@ -11,15 +11,15 @@ use uuid::Uuid;
 
 use super::{change::waits_for, local::Engine};
 use crate::{
-    api::{Note, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, Operation, OperationFilter, OperationState, Subject, TABLE},
+    api::{
+        HISTORY_OPERATIONS_MAX, Note, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, Operation, OperationFilter, OperationState,
+        Subject, TABLE,
+    },
     codes,
     error::ApiError,
     settings,
     text::describe::{kind_word, time_text},
 };
-
-/// Maximum number of operations that are shown with a processor.
-pub(crate) const HISTORY_OPERATIONS_MAX: usize = 5;
 
 /// Validates a filter.
 pub(super) fn check(filter: &OperationFilter) -> Result<(), ApiError> {

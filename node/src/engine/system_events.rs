@@ -28,7 +28,7 @@ use super::local::Engine;
 use crate::cloudevent;
 
 /// The delay before an append that failed is repeated.
-const RETRY_WAIT: Duration = Duration::from_secs(1);
+pub(super) const RETRY_WAIT: Duration = Duration::from_secs(1);
 
 /// Appends the events while this node leads.
 pub(crate) async fn report(engine: Engine) {
@@ -141,7 +141,14 @@ fn of_incident(state: &State, incident: &Incident) -> Event {
     event(state.cluster, id, format!("evener.sequence-{what}.v1"), name, *recorded, &data)
 }
 
-fn event(cluster: ClusterId, id: String, kind: String, processor: &str, at: Timestamp, data: &Value) -> Event {
+pub(super) fn event(
+    cluster: ClusterId,
+    id: String,
+    kind: String,
+    processor: &str,
+    at: Timestamp,
+    data: &Value,
+) -> Event {
     let source = format!("/evener/{cluster}");
     Event {
         id: cloudevent::derived_id(&source, &id),

@@ -132,6 +132,7 @@ pub struct Row {
 }
 
 /// Handles the events of one processor on this node: functions, or programs.
+#[doc(hidden)]
 pub trait Runner: Send + Sync + 'static {
     /// Handles one event. Dropping the future cancels it; a cancelled handler must not leave partial work that breaks a
     /// later delivery.

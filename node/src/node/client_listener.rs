@@ -14,8 +14,8 @@ use crate::{
     metrics::Metrics,
     process::{health::Health, threads::Threads},
     runners::remote::RemotePrograms,
-    server::{self, Api, Hosts},
-    settings::Settings,
+    server::{self, Gate, Hosts, Tls},
+    settings::{SecuritySettings, Settings},
 };
 
 /// How long open requests may take when the node stops. Then they are aborted, since those that follow events never
@@ -33,27 +33,33 @@ impl ClientListener {
     /// Binds the address and serves requests; until the engine is started they are answered that the node is starting.
     pub(super) async fn open(
         settings: &Settings,
+        security: &SecuritySettings,
         threads: &Threads,
         cell: EngineCell,
         health: Health,
         metrics: Metrics,
         remote: RemotePrograms,
+        tls: Option<Arc<rustls::ServerConfig>>,
     ) -> Result<Self, ApiError> {
         let address = settings.listen.to_string();
         let failed = |error| ApiError::new(&codes::PORT_IN_USE, explain(&address, &error).to_string());
         let listener = threads.spawn(TcpListener::bind(address.clone())).await;
         let listener = listener.map_err(std::io::Error::other).flatten().map_err(failed)?;
         let bound = listener.local_addr().map_err(failed)?;
+        let scheme = if tls.is_some() { "https" } else { "http" };
         let url = match &settings.advertise {
-            Some(advertised) => format!("http://{advertised}"),
+            Some(advertised) => format!("{scheme}://{advertised}"),
             // Port 0 lets the system choose the port.
-            None if settings.listen.port() == 0 => format!("http://{bound}"),
-            None => format!("http://{}", settings.listen),
+            None if settings.listen.port() == 0 => format!("{scheme}://{bound}"),
+            None => format!("{scheme}://{}", settings.listen),
         };
-        let api = Api::new(Arc::new(cell), metrics.clone(), health, Hosts::of(settings));
-        let stop = api.stop.clone();
-        let router = api.with_remote(remote).router();
-        let serving = threads.spawn(server::serve(listener, router, server::connections_max(), metrics, stop.clone()));
+        let mut gate = Gate::open(Arc::new(cell.clone()), remote, metrics.clone(), health, Hosts::of(settings));
+        if tls.is_some() {
+            threads.spawn(gate.secure(cell, security));
+        }
+        let tls = tls.map(|config| Tls::new(Arc::unwrap_or_clone(config), security));
+        let (stop, router, max) = (gate.stop.clone(), server::router(gate), server::connections_max());
+        let serving = threads.spawn(server::serve(listener, tls, router, max, metrics, stop.clone()));
         Ok(Self { url, serving: Mutex::new(Some(serving)), stop })
     }
 
@@ -74,6 +80,7 @@ impl ClientListener {
 
 impl Drop for ClientListener {
     fn drop(&mut self) {
+        self.stop.cancel();
         if let Some(serving) = self.serving.lock().take() {
             serving.abort();
         }

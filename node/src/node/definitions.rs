@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::Node;
 use crate::{
-    api::{Change, OperationState, Reply, Request, What},
+    api::{Change, OperationState, What},
     codes,
     error::ApiError,
     model::{definition::differences, start::CreateRequest},
@@ -86,13 +86,13 @@ async fn create(node: &Node, name: &str, what: What, random_id: Uuid) -> Result<
     let change =
         Change { operation: Uuid::new_v5(&random_id, name.as_bytes()), principal: None, reason, dry_run: false, what };
     loop {
-        match node.ask(Request::Change(change.clone())).await {
-            Ok(Reply::Operation(done)) if done.state != OperationState::Refused => return Ok(()),
-            Ok(Reply::Operation(refused)) => {
+        match node.get(change.clone()).await {
+            Ok(done) if done.state != OperationState::Refused => return Ok(()),
+            Ok(refused) => {
                 let why = refused.why.unwrap_or_else(|| "it was refused".to_owned());
                 return Err(ApiError::new(&codes::INVALID_CHANGE, format!("failed to create {name}: {why}")));
             }
-            Ok(_) => return Err(super::unexpected_reply()),
+
             Err(error) if error.may_repeat() => {
                 tracing::warn!(creating = name, "waiting for a majority of the cluster: {error}");
             }

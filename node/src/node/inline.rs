@@ -22,9 +22,9 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Node, unexpected_reply, wait};
+use super::{Node, wait};
 use crate::{
-    api::{Page, Read, Reply, Request},
+    api::{Read, Reply, Request, ask},
     codes,
     error::ApiError,
     event::LogEvent,
@@ -172,7 +172,7 @@ impl Node {
             return Ok(());
         }
         // A store that has no list of contexts merges none.
-        let Ok(Reply::Contexts(contexts)) = self.ask(Request::Contexts).await else { return Ok(()) };
+        let Ok(contexts) = self.get(ask::Contexts).await else { return Ok(()) };
         match contexts.iter().find(|known| context::of(&known.name) == context && !known.merges.is_empty()) {
             Some(merged) => {
                 let message = format!(
@@ -320,7 +320,7 @@ impl Driver {
 
     async fn handle_until(&mut self, to: Position) -> Result<(), ApiError> {
         while self.read.from < to {
-            let page = self.page(Request::Read(Read { to: Some(to), ..self.read.clone() })).await?;
+            let page = self.node.get(ask::Read(Read { to: Some(to), ..self.read.clone() })).await?;
             for stored in page.events {
                 let position = stored.position;
                 if let Err((cause, _)) = self.handle(Arc::new(stored.into()), 1).await {
@@ -333,17 +333,10 @@ impl Driver {
         Ok(())
     }
 
-    async fn page(&self, request: Request) -> Result<Page, ApiError> {
-        match self.node.ask(request).await? {
-            Reply::Page(page) => Ok(page),
-            _ => Err(unexpected_reply()),
-        }
-    }
-
     /// Handles new events until the node has stopped.
     async fn follow(mut self, progress: watch::Sender<Progress>) {
         loop {
-            let page = match self.page(Request::Tail(self.read.clone())).await {
+            let page = match self.node.get(ask::Tail(self.read.clone())).await {
                 Ok(page) => page,
                 Err(error) if error.is(&codes::STOPPING) => return,
                 Err(error) => {

@@ -10,9 +10,9 @@ use evener_core::{
     time::Timestamp,
 };
 
-use super::{Node, unexpected_reply};
+use super::Node;
 use crate::{
-    api::{BusySequence, Change, DeadLetter, Operation, Processor, Reply, Request, What, verbs},
+    api::{BusySequence, Change, DeadLetter, Operation, Processor, What, ask, verbs},
     error::ApiError,
     model::{promotion::Promotion, reset::ResetRequest},
 };
@@ -49,10 +49,7 @@ impl Node {
         let Manner { reason, dry_run } = manner.clone();
         // The operation id is created once, so that a retry is applied once.
         let change = Change { reason, dry_run, ..Change::new(what) };
-        match self.ask(Request::Change(change)).await? {
-            Reply::Operation(operation) => Ok(operation),
-            _ => Err(unexpected_reply()),
-        }
+        self.get(change).await
     }
 }
 
@@ -68,7 +65,8 @@ macro_rules! methods {
         methods!(DeadLetters { $($dead_letters)* });
     };
     ($handle:ident {$(
-        $verb:ident: $effect:ident $method:ident $path:literal, $words:literal, $about:literal $({ $($change:tt)* })?;
+        $verb:ident: $effect:ident($role:ident) $method:ident $path:literal, $words:literal, $about:literal
+        $(asks $(($($arguments:tt)*))? -> $variant:ident $reply:tt)? $(json $request:ident -> $answer:ty)? $({ $($change:tt)* })?;
     )*}) => {
         impl $handle {
             $($(method!($verb { $($change)* });)?)*
@@ -120,10 +118,7 @@ impl ProcessorHandle {
     /// # Errors
     /// If there is no such processor, or the node cannot answer.
     pub async fn status(&self) -> Result<Processor, ApiError> {
-        match self.node.ask(Request::Processor(self.name.clone())).await? {
-            Reply::Processor(processor) => Ok(*processor),
-            _ => Err(unexpected_reply()),
-        }
+        Ok(*self.node.get(ask::Processor(self.name.clone())).await?)
     }
 
     /// Returns the sequences with the largest share of the processor's recent events, the busiest first. Each is
@@ -132,10 +127,7 @@ impl ProcessorHandle {
     /// # Errors
     /// If there is no such processor, a function of its program names the sequences, or the node cannot answer.
     pub async fn busiest(&self) -> Result<Vec<BusySequence>, ApiError> {
-        match self.node.ask(Request::Busiest(self.name.clone())).await? {
-            Reply::Busiest(sequences) => Ok(sequences),
-            _ => Err(unexpected_reply()),
-        }
+        self.node.get(ask::Busiest(self.name.clone())).await
     }
 }
 
@@ -174,10 +166,7 @@ impl DeadLetters {
     }
 
     async fn ask(&self, sequence: Option<String>) -> Result<Vec<DeadLetter>, ApiError> {
-        match self.node.ask(Request::DeadLetters(self.name.clone(), sequence)).await? {
-            Reply::DeadLetters(letters) => Ok(letters),
-            _ => Err(unexpected_reply()),
-        }
+        self.node.get(ask::DeadLetters(self.name.clone(), sequence)).await
     }
 }
 

@@ -12,9 +12,9 @@ use futures::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Node, operate::timestamp, unexpected_reply};
+use super::{Node, operate::timestamp};
 use crate::{
-    api::{Consistency, Page, PageSize, Read, Reply, Request, history::History},
+    api::{Consistency, Page, PageSize, Read, Request, ask, history::History},
     client,
     error::ApiError,
     event::PackedEvents,
@@ -244,14 +244,7 @@ pub(super) fn continued(
     context: ContextId,
     end: Position,
 ) -> BoxFuture<'_, Result<History, ApiError>> {
-    Box::pin(history.continued(end, context, move |read| page(node, Request::Read(read))))
-}
-
-pub(super) async fn page(node: &Node, request: Request) -> Result<Page, ApiError> {
-    match node.ask(request).await? {
-        Reply::Page(page) => Ok(page),
-        _ => Err(unexpected_reply()),
-    }
+    Box::pin(history.continued(end, context, move |read| node.get(ask::Read(read))))
 }
 
 /// Returns a page of a client, with at most `limit` events. A client reads everything that was requested into one page,
@@ -262,14 +255,14 @@ pub(crate) async fn limited_page(node: &Node, read: Read, limit: u64) -> Result<
         None => {
             let (context, consistency) = (read.context, read.consistency);
             let newest = Read { context, consistency, limit: Some(1), backwards: true, ..Read::default() };
-            page(node, Request::Read(newest)).await?.to
+            node.get(ask::Read(newest)).await?.to
         }
     };
     let (from, backwards) = (read.from, read.backwards);
     // Another server may answer than before, and have less of the log.
     let consistency = if read.continues { Consistency::Linearizable } else { read.consistency };
     let read = Read { to: Some(to), limit: Some(limit), consistency, ..read };
-    let page = page(node, Request::Read(read)).await?;
+    let page = node.get(ask::Read(read)).await?;
     let continues = if backwards { page.next > from } else { page.next < to };
     Ok(Page { to, end: !continues || page.events.is_empty(), ..page })
 }

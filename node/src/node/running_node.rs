@@ -76,7 +76,10 @@ pub(super) async fn start(
         Some(progress) => {
             let health = progress.clone().add_check_to(cell.health());
             let (cell, metrics, remote) = (cell.clone(), metrics.clone(), remote.clone());
-            Some(ClientListener::open(&settings, request_threads, cell, health, metrics, remote).await?)
+            Some(
+                ClientListener::open(&settings, &security, request_threads, cell, health, metrics, remote, None)
+                    .await?,
+            )
         }
         None => None,
     };

@@ -8,9 +8,9 @@ use evener_core::{
 };
 use serde::Serialize;
 
-use super::{Node, Reading, unexpected_reply};
+use super::{Node, Reading};
 use crate::{
-    api::{Reply, Request, SaveSnapshot, SavedSnapshot},
+    api::{SaveSnapshot, SavedSnapshot, ask},
     codes,
     error::ApiError,
 };
@@ -53,10 +53,7 @@ impl StreamSnapshots {
         })?;
         let (context, stream, name, data_kind) = (self.context, self.stream.clone(), name.to_owned(), DataKind::Json);
         let request = SaveSnapshot { context, stream, name, position, data_kind, data };
-        match self.node.ask(Request::SaveSnapshot(request)).await? {
-            Reply::SavedSnapshot(saved) => Ok(saved),
-            _ => Err(unexpected_reply()),
-        }
+        self.node.get(ask::SaveSnapshot(request)).await
     }
 
     /// Reads a snapshot with this name and the events after it, in one request. Of the snapshots that match the stream,

@@ -15,10 +15,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Node,
-    read::{continued, initial_history, page},
+    read::{continued, initial_history},
 };
 use crate::{
-    api::{Page, Read, Request, history::History},
+    api::{Page, Read, ask, history::History},
     client,
     error::ApiError,
     event::Stored,
@@ -181,7 +181,7 @@ impl Cursor {
             // The server has passed this page, so it has to be asked for again.
             return page.expect("a tail without a limit has no end").unpack().inspect_err(|_| self.remote = None);
         }
-        let page = page(&self.node, Request::Tail(self.read.clone())).await?;
+        let page = self.node.get(ask::Tail(self.read.clone())).await?;
         if let Some(history) = self.history {
             self.history = Some(continued(&self.node, history, self.read.context, page.to).await?);
         }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use evener_core::id::{ContextId, Position};
 
-use super::{Node, unexpected_reply};
+use super::Node;
 use crate::{
-    api::{Read, Reply, Request},
+    api::{Read, ask},
     error::ApiError,
 };
 
@@ -44,8 +44,5 @@ pub(super) async fn caught_up(node: &Node, processor: &str, to: Option<Position>
 pub(super) async fn head(node: &Node, context: ContextId) -> Result<Position, ApiError> {
     // At most one event: the answer contains the head in any case.
     let read = Read { context, limit: Some(1), backwards: true, ..Read::default() };
-    match node.ask(Request::Read(read)).await? {
-        Reply::Page(page) => Ok(page.to),
-        _ => Err(unexpected_reply()),
-    }
+    Ok(node.get(ask::Read(read)).await?.to)
 }

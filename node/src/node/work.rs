@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Node, operate::Manner, stop_signal};
 use crate::{
-    api::{Reply, Request, What},
+    api::{What, ask},
     client::program::{Work, batches, handle_events},
     codes, engine,
     error::ApiError,
@@ -109,11 +109,11 @@ impl Node {
         if known.is_none() {
             for (name, merges) in contexts {
                 let context = self.context(&name);
-                if merges.is_empty() {
-                    context.create().await?
-                } else {
-                    context.merge(merges).await?
-                };
+                match if merges.is_empty() { context.create().await } else { context.merge(merges).await } {
+                    // An operator may have created it. If not, creating the processor fails.
+                    Err(error) if error.is(&codes::FORBIDDEN) => {}
+                    created => drop(created?),
+                }
             }
             request.definition.handler = Handler::Remote;
             match self.change(What::Create(Box::new(request)), &Manner::default()).await {
@@ -154,9 +154,8 @@ impl Node {
     async fn known_processor(&self, name: &str) -> Result<Option<Box<engine::Processor>>, ApiError> {
         let mut is_waiting = false;
         loop {
-            match self.ask(Request::Processor(name.to_owned())).await {
-                Ok(Reply::Processor(known)) => return Ok(Some(known)),
-                Ok(_) => return Err(super::unexpected_reply()),
+            match self.get(ask::Processor(name.to_owned())).await {
+                Ok(known) => return Ok(Some(known)),
                 Err(error) if error.is(&codes::UNKNOWN_PROCESSOR) => return Ok(None),
                 Err(error) if error.is(&codes::NO_SERVER) => {
                     if !mem::replace(&mut is_waiting, true) {

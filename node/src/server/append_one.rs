@@ -6,23 +6,23 @@ use axum::{
 };
 use serde_json::Value;
 
-use super::{SharedApi, answer::reply, pages::odd};
+use super::{Caller, answer::reply};
 use crate::{
-    api::{Request, Verb},
+    api::{Answers, Request, Verb, mismatch},
     cloudevent,
     error::ApiError,
     wire::{self, Call},
 };
 
 /// Answers an append.
-pub(super) async fn answer(api: &SharedApi, call: &Call) -> Result<Response, ApiError> {
-    let Request::Append(append) = call.parse(Verb::Append)? else { return Err(odd()) };
+pub(super) async fn answer(caller: &Caller, call: &Call) -> Result<Response, ApiError> {
+    let Request::Append(append) = call.parse(Verb::Append)? else { return Err(mismatch()) };
     let warnings = cloudevent::likely_mistakes(&append.events);
-    let answer = api.answers.call(Request::Append(append)).await?;
+    let answer = caller.call(Request::Append(append)).await?;
     if warnings.is_empty() {
         return Ok(reply(Verb::Append, &answer));
     }
-    let mut body: Value = wire::read_answer(&wire::encode(&answer).ok_or_else(odd)?)?;
+    let mut body: Value = wire::read_answer(&wire::encode(&answer).ok_or_else(mismatch)?)?;
     body["warnings"] = warnings.into();
     Ok(Json(body).into_response())
 }

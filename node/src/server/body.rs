@@ -47,7 +47,7 @@ const UNIT: usize = 1_024;
 
 /// The memory budget of all requests and answers.
 #[derive(Clone, Debug)]
-pub(super) struct Budget {
+pub(crate) struct Budget {
     bytes: Arc<Semaphore>,
     answers: Arc<Semaphore>,
     streams: Arc<Semaphore>,

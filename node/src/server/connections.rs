@@ -10,10 +10,18 @@
 
 mod deadline;
 mod requests;
+mod tls;
 
-use std::{collections::VecDeque, io, time::Duration};
+use std::{collections::VecDeque, io, net::IpAddr, time::Duration};
 
-use axum::{Router, extract::Request, http::HeaderValue, middleware::Next, response::Response};
+use axum::{
+    Router,
+    extract::{Request, State},
+    http::HeaderValue,
+    middleware::Next,
+    response::Response,
+};
+use futures::FutureExt;
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
@@ -21,7 +29,7 @@ use hyper_util::{
 use rustix::process::{Resource, getrlimit};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::TcpListener,
+    net::{TcpListener, TcpStream},
     task::{AbortHandle, JoinSet},
     time::{sleep, timeout},
 };
@@ -31,6 +39,8 @@ use super::{body::overloaded, event_source, refused};
 use crate::{api::Verb, metrics::Metrics};
 use deadline::WriteDeadline;
 use requests::Requests;
+use tls::Addresses;
+pub(crate) use tls::Tls;
 
 /// Maximum number of open connections: twice that of streams, so that streams alone cannot take them all.
 pub(crate) const CONNECTIONS_MAX: usize = 2_048;
@@ -66,6 +76,13 @@ const ACCEPT_REST: Duration = Duration::from_secs(1);
 /// timer that ends before all that existed when its thread last waited.
 const NEAREST_TIMER: Duration = Duration::from_secs(4);
 
+/// Where a request comes from.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Origin {
+    pub address: Option<IpAddr>,
+    pub is_tls: bool,
+}
+
 /// Returns [`CONNECTIONS_MAX`], or half of the files that this process may open if that is less: the log needs the
 /// others.
 #[must_use]
@@ -77,13 +94,19 @@ pub(crate) fn connections_max() -> usize {
 /// Accepts and serves connections until `stop`, then completes the requests in progress.
 pub(crate) async fn serve(
     listener: TcpListener,
+    tls: Option<Tls>,
     router: Router,
     connections_max: usize,
     metrics: Metrics,
     stop: CancellationToken,
 ) {
     let mut served = JoinSet::new();
-    let mut reserved = Reserved::new(reserved(&router, connections_max));
+    let mut reserved = Reserved::default();
+    let per_address = tls.as_ref().map_or(usize::MAX, |tls| tls.connections_per_address);
+    let addresses = Addresses::default();
+    let full = refusing(&router, format!("{connections_max} connections are already open"));
+    let why = format!("{per_address} connections from this address are already open (connections_per_address)");
+    let crowded = refusing(&router, why);
     loop {
         metrics.connections.set(i64::try_from(served.len()).unwrap_or(i64::MAX));
         let accepted = tokio::select! {
@@ -94,13 +117,17 @@ pub(crate) async fn serve(
             () = stop.cancelled() => break,
         };
         match accepted {
-            Ok((stream, _)) => {
+            Ok((stream, from)) => {
                 // Answers are small and many: none must wait for the next one to fill a packet.
                 let _ = stream.set_nodelay(true);
-                if served.len() < connections_max {
-                    served.spawn(connection(stream, router.clone(), stop.clone()));
+                let address = from.ip().to_canonical();
+                let serve = |router: &Router| accept(stream, address, tls.clone(), router.clone(), stop.clone());
+                if served.len() >= connections_max {
+                    reserved.take(serve(&full));
+                } else if let Some(place) = addresses.enter(address, per_address) {
+                    served.spawn(serve(&router).map(|()| drop(place)));
                 } else {
-                    reserved.take(stream, &stop);
+                    reserved.take(serve(&crowded));
                 }
             }
             Err(error) if is_of_one(&error) => {}
@@ -115,42 +142,50 @@ pub(crate) async fn serve(
 }
 
 /// Connections beyond the maximum.
+#[derive(Default)]
 struct Reserved {
-    router: Router,
     tasks: JoinSet<()>,
     /// Oldest first; some may have ended.
     order: VecDeque<AbortHandle>,
 }
 
 impl Reserved {
-    fn new(router: Router) -> Self {
-        Self { router, tasks: JoinSet::new(), order: VecDeque::new() }
-    }
-
     /// Serves one more connection; closes the oldest if there are too many. So a request that is sent at once is
     /// answered, and idle connections block no other.
-    fn take(&mut self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, stop: &CancellationToken) {
+    fn take(&mut self, serving: impl Future<Output = ()> + Send + 'static) {
         self.order.retain(|task| !task.is_finished());
         if self.order.len() >= RESERVED_MAX
             && let Some(oldest) = self.order.pop_front()
         {
             oldest.abort();
         }
-        let serving = connection(stream, self.router.clone(), stop.clone());
         self.order.push_back(self.tasks.spawn(async move { drop(timeout(RESERVED_WAIT, serving).await) }));
+    }
+}
+
+/// Serves a connection after its TLS handshake. A client that begins none is served too: the gate tells it why not.
+async fn accept(stream: TcpStream, address: IpAddr, tls: Option<Tls>, router: Router, stop: CancellationToken) {
+    let origin = |is_tls| Origin { address: Some(address), is_tls };
+    let Some(tls) = tls else { return connection(stream, origin(false), router, stop).await };
+    match stop.run_until_cancelled(Box::pin(tls.handshake(stream))).await {
+        Some(Ok(tls::Accepted::Tls(stream))) => connection(stream, origin(true), router, stop).await,
+        Some(Ok(tls::Accepted::Plain(stream))) => connection(stream, origin(false), router, stop).await,
+        Some(Err(error)) => tracing::debug!(%address, %error, "a TLS handshake failed"),
+        None => {}
     }
 }
 
 /// Serves one connection, and accepts no more requests after `stop`.
 async fn connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    origin: Origin,
     router: Router,
     stop: CancellationToken,
 ) {
     let requests = Requests::default();
     let stream = WriteDeadline::new(stream, WRITE_WAIT, requests.written.clone());
     let server = server();
-    let serving = server.serve_connection(TokioIo::new(stream), requests.counted(router));
+    let serving = server.serve_connection(TokioIo::new(stream), requests.counted(router, origin));
     tokio::pin!(serving);
     let ended = tokio::select! {
         ended = &mut serving => ended,
@@ -190,18 +225,19 @@ fn server() -> auto::Builder<TokioExecutor> {
 }
 
 /// Returns a router that answers health checks, refuses everything else, and closes the connection.
-fn reserved(router: &Router, connections_max: usize) -> Router {
-    router.clone().layer(axum::middleware::from_fn(move |request: Request, next: Next| async move {
+fn refusing(router: &Router, why: String) -> Router {
+    let refuse = async |State(why): State<String>, request: Request, next: Next| {
         let mut response: Response = if HEALTH_PATHS.contains(&request.uri().path()) {
             next.run(request).await
         } else {
-            let error = overloaded(format!("{connections_max} connections are already open"));
+            let error = overloaded(why);
             let answer = if request.uri().path() == Verb::Tail.entry().path { event_source::failed } else { refused };
             answer(request.headers(), &error)
         };
         response.headers_mut().insert("connection", HeaderValue::from_static("close"));
         response
-    }))
+    };
+    router.clone().layer(axum::middleware::from_fn_with_state(why, refuse))
 }
 
 /// Returns whether only the accepted connection failed.

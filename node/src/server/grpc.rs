@@ -13,13 +13,13 @@ mod work;
 mod tests;
 
 use axum::{
-    Router,
-    extract::{Request, State},
-    middleware::{Next, from_fn_with_state},
+    Extension, Router,
+    extract::Request,
+    middleware::{Next, from_fn},
     response::Response,
 };
 
-use super::{SharedApi, body::OTHER_BYTES_MAX};
+use super::{Caller, body::OTHER_BYTES_MAX};
 use crate::{
     codes,
     error::ApiError,
@@ -40,23 +40,28 @@ const APPENDING: [&str; 4] = ["/Append", "/AppendStream", "/SaveSnapshot", "/Wor
 const STREAMING: [&str; 2] = ["/AppendStream", "/Work"];
 
 /// Returns the routes of all services.
-pub(super) fn routes(api: &SharedApi) -> Router<SharedApi> {
+pub(super) fn routes() -> Router {
     use generated::{
         evener::{events_server::EventsServer, processing_server::ProcessingServer},
         health::health_server::HealthServer,
         umadb::dcb_server::DcbServer,
     };
     // The size of a message is checked before it is passed on.
-    let events = EventsServer::new(events::Service(api.clone())).max_decoding_message_size(usize::MAX);
-    let dcb = DcbServer::new(dcb::Service(api.clone())).max_decoding_message_size(usize::MAX);
-    let processing = ProcessingServer::new(work::Service(api.clone())).max_decoding_message_size(usize::MAX);
-    let health = HealthServer::new(health::Service(api.clone()));
+    let events = EventsServer::new(events::Service).max_decoding_message_size(usize::MAX);
+    let dcb = DcbServer::new(dcb::Service).max_decoding_message_size(usize::MAX);
+    let processing = ProcessingServer::new(work::Service).max_decoding_message_size(usize::MAX);
+    let health = HealthServer::new(health::Service);
     Router::new()
         .route_service("/evener.v1.Events/{method}", events)
         .route_service("/umadb.v1.DCB/{method}", dcb)
         .route_service("/evener.v1.Processing/{method}", processing)
         .route_service("/grpc.health.v1.Health/{method}", health)
-        .layer(from_fn_with_state(api.clone(), checked))
+        .layer(from_fn(checked))
+}
+
+/// Returns the caller of a request.
+fn caller<T>(request: &tonic::Request<T>) -> Caller {
+    request.extensions().get().cloned().expect("the gate has admitted the request")
 }
 
 /// Returns the response with an error.
@@ -65,7 +70,7 @@ pub(super) fn failed(error: &ApiError) -> Response {
 }
 
 /// Checks a request before its service gets it, and its messages as they arrive.
-async fn checked(State(api): State<SharedApi>, request: Request, next: Next) -> Response {
+async fn checked(Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
     if !is_grpc(request.headers()) {
         let message = format!("{} takes gRPC requests, with the content type application/grpc", request.uri().path());
         return super::answer::failed(&ApiError::new(&codes::MEDIA_TYPE, message));
@@ -83,7 +88,7 @@ async fn checked(State(api): State<SharedApi>, request: Request, next: Next) -> 
     let received = Received::default();
     let (mut parts, body) = request.into_parts();
     parts.extensions.insert(received.clone());
-    let body = messages::checked(body, bytes_max, !streams, api.budget.clone(), received.clone());
+    let body = messages::checked(body, bytes_max, !streams, caller.budget().clone(), received.clone());
     let response = next.run(Request::from_parts(parts, body)).await;
     // A request with one message counts until it is answered.
     drop(received.take());

@@ -1,27 +1,29 @@
 //! Liveness and readiness of this node, for supervisors and load balancers.
 
-use axum::{
-    extract::{RawQuery, State},
-    http::StatusCode,
-    response::Response,
-};
+use axum::{Extension, extract::RawQuery, http::StatusCode, response::Response};
 
-use super::{SharedApi, answer::typed};
-use crate::process::health::Check;
+use super::{
+    Caller,
+    answer::{failed, typed},
+};
+use crate::{api::Role, process::health::Check};
 
 /// Serves `/livez`.
-pub(super) async fn live(State(api): State<SharedApi>) -> Response {
-    line("alive", (api.health)().into_iter().filter(|check| check.vital))
+pub(super) async fn live(Extension(caller): Extension<Caller>) -> Response {
+    line("alive", caller.health().into_iter().filter(|check| check.vital))
 }
 
 /// Serves `/readyz`.
-pub(super) async fn ready(State(api): State<SharedApi>) -> Response {
-    line("ready", (api.health)().into_iter())
+pub(super) async fn ready(Extension(caller): Extension<Caller>) -> Response {
+    line("ready", caller.health().into_iter())
 }
 
 /// Serves `/healthz`; with `?verbose`, one line per check.
-pub(super) async fn all(State(api): State<SharedApi>, RawQuery(query): RawQuery) -> Response {
-    let checks = (api.health)();
+pub(super) async fn all(Extension(caller): Extension<Caller>, RawQuery(query): RawQuery) -> Response {
+    if let Err(error) = caller.require(Role::Observe) {
+        return failed(&error);
+    }
+    let checks = caller.health();
     if query.as_deref().is_none_or(|query| !query.starts_with("verbose")) {
         return line("healthy", checks.into_iter());
     }

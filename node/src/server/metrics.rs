@@ -1,15 +1,19 @@
 //! `/metrics`, and its count of requests.
 
 use axum::{
-    extract::{MatchedPath, Request, State},
+    Extension,
+    extract::{MatchedPath, Request},
     http::{HeaderMap, StatusCode, header::ACCEPT},
     response::Response,
 };
 use tokio::time::Instant;
 
-use super::{SharedApi, answer::typed};
+use super::{
+    Caller,
+    answer::{failed, typed},
+};
 use crate::{
-    api::{Processor, Reply, Request as Asked, Room, Status},
+    api::{Answers, Processor, Room, Status, ask},
     metrics::{Form, LimitLabels, Metrics, ProcessorLabels, RequestLabels, RouteLabels, SegmentLabels},
 };
 
@@ -26,19 +30,23 @@ pub(super) fn count<'m>(metrics: &'m Metrics, request: &Request) -> impl FnOnce(
 }
 
 /// Serves the metrics; those of the state are measured on request.
-pub(super) async fn show(State(api): State<SharedApi>, headers: HeaderMap) -> Response {
+pub(super) async fn show(Extension(caller): Extension<Caller>, headers: HeaderMap) -> Response {
+    let metrics = match caller.metrics() {
+        Ok(metrics) => metrics,
+        Err(error) => return failed(&error),
+    };
     let mut me = String::new();
-    if let Ok(Reply::Status(status)) = api.answers.call(Asked::Status).await {
-        measure(&api.metrics, &status);
+    if let Ok(status) = caller.get(ask::Status).await {
+        measure(metrics, &status);
         me = status.node;
     }
-    if let Ok(Reply::Processors(processors)) = api.answers.call(Asked::Processors).await {
-        api.metrics.clear_processors();
-        processors.iter().for_each(|processor| measure_processor(&api.metrics, processor, &me));
+    if let Ok(processors) = caller.get(ask::Processors).await {
+        metrics.clear_processors();
+        processors.iter().for_each(|processor| measure_processor(metrics, processor, &me));
     }
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let form = Form::accepted(accept);
-    typed(StatusCode::OK, form.content_type(), form.of(api.metrics.text()))
+    typed(StatusCode::OK, form.content_type(), form.of(metrics.text()))
 }
 
 fn measure(metrics: &Metrics, status: &Status) {

@@ -1,7 +1,8 @@
 //! HTTP: the routes of all verbs, and those that only browsers and monitoring need; and gRPC ([`grpc`]).
 //!
 //! Rules: idle clients hold neither connections nor memory ([`connections`], [`body`]), every error
-//! is JSON with a code ([`answer`]), and this module decides nothing: it passes requests to an [`Answers`].
+//! is JSON with a code ([`answer`]), and a route reaches the node only through its [`Caller`], which the [`Gate`]
+//! hands out.
 
 mod answer;
 mod append_one;
@@ -9,14 +10,15 @@ mod body;
 mod connections;
 mod event_source;
 mod forms;
-pub(crate) mod grpc;
+mod gate;
+mod grpc;
 mod health;
 mod hosts;
+mod login;
 mod metrics;
 mod openapi;
 mod page;
 mod pages;
-mod requester;
 mod stream;
 
 #[cfg(test)]
@@ -27,116 +29,67 @@ use std::sync::Arc;
 use axum::{
     Extension, Router,
     extract::{RawPathParams, RawQuery, Request, State, rejection::RawPathParamsRejection},
-    http::{HeaderMap, Method, Uri},
+    http::{HeaderMap, Method, Uri, request::Parts},
     response::{IntoResponse, Response},
-    routing::{MethodFilter, MethodRouter, get, on},
+    routing::{MethodFilter, MethodRouter, get, on, post},
 };
-use evener_core::append::{self, Appended};
-use tokio_util::sync::CancellationToken;
 
 use crate::{
-    api::{Answers, Reply, TABLE, Verb, VerbEntry},
-    codes, engine,
+    api::{Answers, TABLE, Verb, VerbEntry},
+    codes,
     error::ApiError,
-    metrics::Metrics,
-    process::health::Health,
-    runners::remote::RemotePrograms,
     wire::{Call, binding, protobuf::is_grpc},
 };
 
 #[cfg(test)]
 pub(crate) use connections::CONNECTIONS_MAX;
-pub(crate) use connections::{connections_max, serve};
+pub(crate) use connections::{Tls, connections_max, serve};
+pub(crate) use gate::Gate;
 pub(crate) use hosts::Hosts;
-pub(crate) use requester::Requester;
 
 use answer::{failed, reply};
-use body::Budget;
+use connections::Origin;
+use gate::Caller;
 
-/// The shared state of the routes, cloned several times for each request.
-type SharedApi = Arc<Api>;
-
-/// The shared state of the routes.
-pub(crate) struct Api {
-    /// Answers the requests.
-    pub answers: Arc<dyn Answers>,
-    /// Metrics for `/metrics`.
-    pub metrics: Metrics,
-    /// Checks for `/livez`, `/readyz` and `/healthz`.
-    pub health: Health,
-    /// Host names that requests may use.
-    pub hosts: Hosts,
-    /// The programs that handle events here.
-    pub remote: RemotePrograms,
-    budget: Budget,
-    /// Cancelled when the node stops to serve clients.
-    pub stop: CancellationToken,
+/// Returns the routes that are neither verbs nor gRPC methods, with their paths.
+fn other_routes() -> impl Iterator<Item = (&'static str, MethodRouter)> {
+    let routes = [
+        ("/livez", get(health::live)),
+        ("/readyz", get(health::ready)),
+        ("/healthz", get(health::all)),
+        ("/metrics", get(metrics::show)),
+        ("/openapi.json", get(openapi::show)),
+        ("/page/live", get(page::live)),
+        ("/page/session", post(login::log_in).delete(login::log_out)),
+        ("/", get(page::index)),
+    ];
+    routes.into_iter().chain(page::files())
 }
 
-impl Api {
-    /// Returns an API over `answers`, served under these host names.
-    #[must_use]
-    pub(crate) fn new(answers: Arc<dyn Answers>, metrics: Metrics, health: Health, hosts: Hosts) -> Self {
-        Self {
-            answers,
-            metrics,
-            health,
-            hosts,
-            remote: RemotePrograms::default(),
-            budget: Budget::default(),
-            stop: CancellationToken::new(),
-        }
-    }
-
-    /// Connects programs that handle events to these runners.
-    #[must_use]
-    pub(crate) fn with_remote(self, remote: RemotePrograms) -> Self {
-        Self { remote, ..self }
-    }
-
-    /// Runs the valid ones of these appends together, and returns the answer to each.
-    async fn append_each(
-        &self,
-        parsed: Vec<Result<append::Request, ApiError>>,
-    ) -> Result<Vec<Result<Appended, ApiError>>, ApiError> {
-        let invalid: Vec<_> = parsed.iter().map(|append| append.as_ref().err().cloned()).collect();
-        let valid = engine::Request::AppendMany(parsed.into_iter().flatten().collect());
-        let Reply::Many(answers) = self.answers.call_ref(&valid).await? else { return Err(pages::odd()) };
-        let mut answers = answers.into_iter();
-        invalid.into_iter().map(|error| error.map(Err).or_else(|| answers.next()).ok_or_else(pages::odd)).collect()
-    }
-
-    /// Returns the router with all routes.
-    pub(crate) fn router(self) -> Router {
-        let api = Arc::new(self);
-        let mut router = Router::new();
-        for row in TABLE {
-            router = router.route(row.path, route(row));
-        }
-        router
-            .route("/livez", get(health::live))
-            .route("/readyz", get(health::ready))
-            .route("/healthz", get(health::all))
-            .route("/metrics", get(metrics::show))
-            .route("/openapi.json", get(openapi::show))
-            .merge(page::routes())
-            .merge(grpc::routes(&api))
-            .fallback(no_such_route)
-            .method_not_allowed_fallback(no_such_method)
-            .layer(axum::middleware::from_fn_with_state(api.clone(), around_routes))
-            .with_state(api)
-    }
+/// Returns whether a path is served without a token.
+fn is_public(path: &str) -> bool {
+    matches!(path, "/livez" | "/readyz" | "/") || page::is_file(path)
 }
 
-fn route(row: &VerbEntry) -> MethodRouter<SharedApi> {
+/// Returns the router with all routes.
+pub(crate) fn router(gate: Gate) -> Router {
+    let routes = TABLE.iter().map(|row| (row.path, route(row))).chain(other_routes());
+    routes
+        .fold(grpc::routes(), |router, (path, route)| router.route(path, route))
+        .fallback(no_such_route)
+        .method_not_allowed_fallback(no_such_method)
+        .layer(axum::middleware::from_fn_with_state(Arc::new(gate), around_routes))
+}
+
+fn route(row: &VerbEntry) -> MethodRouter {
     let method = match row.method {
         "GET" => MethodFilter::GET,
         "DELETE" => MethodFilter::DELETE,
         _ => MethodFilter::POST,
     };
     let verb = row.verb;
-    let answer = move |State(api): State<SharedApi>,
-                       Extension(requester): Extension<Requester>,
+    let answer = move |Extension(caller): Extension<Caller>,
+
                        path: Result<RawPathParams, RawPathParamsRejection>,
                        RawQuery(query): RawQuery,
                        request: Request| {
@@ -145,7 +98,7 @@ fn route(row: &VerbEntry) -> MethodRouter<SharedApi> {
             let answer = async {
                 let path = path.map_err(|error| ApiError::new(&codes::BAD_QUERY, error.to_string()))?;
                 let call = Call { path, query: query.unwrap_or_default(), ..Call::default() };
-                answered(api, verb, call, requester, request).await
+                answered(caller, verb, call, request).await
             };
             answer.await.unwrap_or_else(|error| failed(&error))
         }
@@ -153,29 +106,28 @@ fn route(row: &VerbEntry) -> MethodRouter<SharedApi> {
     on(method, answer)
 }
 
-async fn answered(
-    api: SharedApi,
-    verb: Verb,
-    mut call: Call,
-    Requester(principal): Requester,
-    request: Request,
-) -> Result<Response, ApiError> {
+async fn answered(caller: Caller, verb: Verb, mut call: Call, request: Request) -> Result<Response, ApiError> {
     let (parts, body) = request.into_parts();
-    let held = api.budget.read(verb, &parts.headers, body, || api.answers.limits()).await?;
+    let held = caller.budget().read(verb, &parts.headers, body, || caller.limits()).await?;
     call.body = if verb == Verb::Append { binding::append(&parts.headers, held.bytes)? } else { held.bytes };
     match verb {
-        Verb::Append => append_one::answer(&api, &call).await,
-        Verb::AppendMany => stream::append_many(&api, &parts.headers, &call).await,
-        Verb::Read | Verb::ReadBy => stream::read(&api, verb, &call).await,
+        Verb::Append => append_one::answer(&caller, &call).await,
+        Verb::AppendMany => stream::append_many(&caller, &parts.headers, &call).await,
+        Verb::Read | Verb::ReadBy => stream::read(&caller, verb, &call).await,
         Verb::Tail => {
-            let begun = stream::tail(&api, &call, &parts.headers).await;
+            let begun = stream::tail(&caller, &call, &parts.headers).await;
             Ok(begun.unwrap_or_else(|error| event_source::failed(&parts.headers, &error)))
         }
         Verb::ClusterStatus => {
             call.parse(verb)?;
-            Ok(axum::Json(api.answers.cluster_report().await?).into_response())
+            Ok(axum::Json(caller.cluster_report().await?).into_response())
         }
-        _ => api.answers.call(call.parse(verb)?.asked_by(principal)).await.map(|answer| reply(verb, &answer)),
+        _ => match call.parse_json(verb)? {
+            Some(request) => {
+                Ok(([("cache-control", "no-store")], axum::Json(caller.call_json(&request).await?)).into_response())
+            }
+            None => caller.call(call.parse(verb)?).await.map(|answer| reply(verb, &answer)),
+        },
     }
 }
 
@@ -209,29 +161,36 @@ async fn no_such_method(method: Method, uri: Uri) -> Response {
 }
 
 /// Does what all routes have in common. It is one layer, since each layer clones all those below it for every request.
-async fn around_routes(State(api): State<SharedApi>, mut request: Request, next: axum::middleware::Next) -> Response {
-    request.extensions_mut().get_or_insert_default::<Requester>();
-    let count = metrics::count(&api.metrics, &request);
+async fn around_routes(State(gate): State<Arc<Gate>>, request: Request, next: axum::middleware::Next) -> Response {
+    let count = metrics::count(&gate.metrics, &request);
+    let (mut parts, body) = request.into_parts();
+    let response = match admit(&gate, &parts).await {
+        Ok(caller) => {
+            parts.extensions.insert(caller);
+            next.run(Request::from_parts(parts, body)).await
+        }
+        Err(error) if parts.uri.path() == Verb::Tail.entry().path => event_source::failed(&parts.headers, &error),
+        Err(error) => refused(&parts.headers, &error),
+    };
     // The answer counts against the budget of all answers until the client has read it.
-    let response = api.budget.counted(own_site(&api, request, next).await).await;
+    let response = gate.budget.counted(response).await;
     count(&response);
     response
 }
 
-/// Refuses requests of another site's page in a browser on this machine: there is no other protection yet. Such a page
-/// has its own `Origin`, or makes its own host name resolve to this machine (DNS rebinding).
-async fn own_site(api: &Api, request: Request, next: axum::middleware::Next) -> Response {
-    if let Some(host) = api.hosts.foreign(request.uri(), request.headers()) {
+/// Returns the caller of a request, before its body is read. Refuses another site's page in a browser: such a page has
+/// its own `Origin`, or makes its host name resolve to this machine (DNS rebinding), which TLS prevents by itself.
+async fn admit(gate: &Arc<Gate>, request: &Parts) -> Result<Caller, ApiError> {
+    let origin = request.extensions.get::<Origin>().copied().unwrap_or_default();
+    if let Some(host) = gate.hosts.foreign(&request.uri, &request.headers).filter(|_| !origin.is_tls) {
         let message = format!("the request is addressed to {host:?}, which is not a name of this node");
-        return refused(request.headers(), &ApiError::new(&codes::OTHER_HOST, message));
+        return Err(ApiError::new(&codes::OTHER_HOST, message));
     }
-    match foreign(request.uri(), request.headers()) {
-        None => next.run(request).await,
-        Some(origin) => {
-            let message = format!("a page from {origin} may not use this server");
-            refused(request.headers(), &ApiError::new(&codes::OTHER_ORIGIN, message))
-        }
+    if let Some(site) = foreign(&request.uri, &request.headers) {
+        return Err(ApiError::new(&codes::OTHER_ORIGIN, format!("a page from {site} may not use this server")));
     }
+    let secret = origin.is_tls.then(|| login::secret(&request.method, &request.headers)).flatten();
+    gate.admit(origin, secret, is_public(request.uri.path())).await
 }
 
 fn foreign(uri: &Uri, headers: &HeaderMap) -> Option<String> {

@@ -4,25 +4,24 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use axum::{
-    Router,
+    Extension,
     body::Body,
-    extract::State,
     http::{HeaderValue, StatusCode, header},
     response::Response,
-    routing::get,
+    routing::{MethodRouter, get},
 };
+use evener_core::state::Scope;
 use futures::stream;
 use serde_json::json;
 
 use super::{
-    SharedApi,
+    Caller,
     answer::{failed, typed},
     body::no_room,
-    pages::odd,
 };
 use crate::{
-    api::{Operation, OperationFilter, Reply, Request},
-    engine::HISTORY_OPERATIONS_MAX,
+    api::{HISTORY_OPERATIONS_MAX, Operation, OperationFilter, Role, ask},
+    codes,
     error::ApiError,
 };
 
@@ -39,24 +38,37 @@ const SEQUENCES_SHOWN_MAX: usize = 20;
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Returns the routes of the page.
-pub(super) fn routes() -> Router<SharedApi> {
-    let file = |kind: &'static str, text: &'static str| get(async move || served(kind, text));
-    Router::new()
-        .route("/", get(index))
-        .route("/page/page.js", file("text/javascript; charset=utf-8", include_str!("page/page.js")))
-        .route("/page/letter.js", file("text/javascript; charset=utf-8", include_str!("page/letter.js")))
-        .route("/page/page.css", file("text/css; charset=utf-8", include_str!("page/page.css")))
-        .route("/page/icon.svg", file("image/svg+xml", include_str!("page/icon.svg")))
-        .route("/page/live", get(live))
+const HTML: &str = "text/html; charset=utf-8";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+/// The static files: path, content type and text.
+const FILES: [(&str, &str, &str); 5] = [
+    ("/page/page.js", SCRIPT, include_str!("page/page.js")),
+    ("/page/letter.js", SCRIPT, include_str!("page/letter.js")),
+    ("/page/login.js", SCRIPT, include_str!("page/login.js")),
+    ("/page/page.css", "text/css; charset=utf-8", include_str!("page/page.css")),
+    ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
+];
+
+/// Returns the routes of the static files.
+pub(super) fn files() -> impl Iterator<Item = (&'static str, MethodRouter)> {
+    FILES.into_iter().map(|(path, kind, text)| (path, get(async move || served(kind, text))))
+}
+
+/// Returns whether a path is that of a static file.
+pub(super) fn is_file(path: &str) -> bool {
+    FILES.iter().any(|file| file.0 == path)
 }
 
 /// Serves the page with its first data, so that it is never empty: a screenshot taken at once shows the state.
 /// The data is JSON that a browser does not run. If it is not available in time, the page loads it later.
-async fn index(State(api): State<SharedApi>) -> Response {
-    let first = tokio::time::timeout(FIRST_WAIT, snapshot(&api)).await;
+pub(super) async fn index(Extension(caller): Extension<Caller>) -> Response {
+    if caller.require(Role::Observe).is_err() {
+        return served(HTML, include_str!("page/login.html"));
+    }
+    let first = tokio::time::timeout(FIRST_WAIT, snapshot(&caller)).await;
     let first = first.map_or_else(|_| String::new(), |first| first.map_or_else(|_| String::new(), |s| s.to_string()));
-    served("text/html; charset=utf-8", page(&first))
+    served(HTML, page(&first))
 }
 
 /// Returns the page with this JSON in it, whose texts may contain anything.
@@ -70,26 +82,29 @@ fn served(kind: &'static str, text: impl Into<Body>) -> Response {
     headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
 
-async fn live(State(api): State<SharedApi>) -> Response {
-    let place = match api.budget.stream() {
+/// Sends the data of the page every second.
+pub(super) async fn live(Extension(caller): Extension<Caller>) -> Response {
+    let place = match caller.require(Role::Observe).and_then(|()| caller.budget().stream()) {
         Ok(place) => place,
         Err(error) => return failed(&error),
     };
-    let start = (api, place, Duration::ZERO);
-    let events = stream::unfold(start, |(api, place, wait)| async move {
+    let start = (caller, place, Duration::ZERO);
+    let events = stream::unfold(start, |(caller, place, wait)| async move {
         tokio::time::sleep(wait).await;
-        let event = match snapshot(&api).await {
-            Ok(snapshot) => api.budget.answer(format!("data: {snapshot}\n\n")).ok_or_else(no_room),
+        let event = match snapshot(&caller).await {
+            Ok(snapshot) => caller.budget().answer(format!("data: {snapshot}\n\n")).ok_or_else(no_room),
+            // The page reconnects, and is then asked to log in.
+            Err(error) if error.is(&codes::UNAUTHORIZED) => return None,
             Err(error) => Err(error),
         };
         let event = event.unwrap_or_else(|error| {
             format!("event: trouble\ndata: {}\n\n", error.message.replace(['\n', '\r'], " ")).into()
         });
-        Some((Ok::<_, std::convert::Infallible>(event), (api, place, TICK)))
+        Some((Ok::<_, std::convert::Infallible>(event), (caller, place, TICK)))
     });
     let mut response = typed(StatusCode::OK, "text/event-stream", Body::from_stream(events));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -97,25 +112,25 @@ async fn live(State(api): State<SharedApi>) -> Response {
 }
 
 /// Returns the data of the page.
-async fn snapshot(api: &SharedApi) -> Result<serde_json::Value, ApiError> {
+async fn snapshot(caller: &Caller) -> Result<serde_json::Value, ApiError> {
     let (status, cluster, processors, contexts) = tokio::try_join!(
-        api.answers.call(Request::Status),
-        api.answers.call(Request::ClusterStatus),
-        api.answers.call(Request::Processors),
-        api.answers.call(Request::Contexts),
+        caller.get(ask::Status),
+        caller.get(ask::ClusterStatus),
+        caller.get(ask::Processors),
+        caller.get(ask::Contexts),
     )?;
-    let (Reply::Status(status), Reply::Cluster(cluster)) = (status, cluster) else { return Err(odd()) };
-    let (Reply::Processors(processors), Reply::Contexts(contexts)) = (processors, contexts) else { return Err(odd()) };
     let mut dead_letters = BTreeMap::new();
-    for processor in processors.iter().filter(|processor| processor.set_aside.sequences > 0) {
+    let may_read = |name| caller.has(Role::Read, Scope::Processor(name));
+    for processor in
+        processors.iter().filter(|processor| processor.set_aside.sequences > 0 && may_read(&processor.name))
+    {
         // It may have been deleted in the meantime.
-        let asked = Request::DeadLetters(processor.name.clone(), None);
-        if let Ok(Reply::DeadLetters(mut letters)) = api.answers.call(asked).await {
+        if let Ok(mut letters) = caller.get(ask::DeadLetters(processor.name.clone(), None)).await {
             letters.truncate(SEQUENCES_SHOWN_MAX);
             dead_letters.insert(processor.name.clone(), letters);
         }
     }
-    let history = history(api).await;
+    let history = if caller.has(Role::Observe, Scope::Cluster) { history(caller).await } else { BTreeMap::new() };
     Ok(json!({
         "status": status,
         "cluster": cluster,
@@ -123,14 +138,14 @@ async fn snapshot(api: &SharedApi) -> Result<serde_json::Value, ApiError> {
         "contexts": contexts,
         "dead_letters": dead_letters,
         "history": history,
+        "principal": caller.principal(),
     }))
 }
 
 /// Returns the latest operations on each processor, from the first page of the list.
-async fn history(api: &SharedApi) -> BTreeMap<String, Vec<Operation>> {
+async fn history(caller: &Caller) -> BTreeMap<String, Vec<Operation>> {
     let mut history: BTreeMap<String, Vec<Operation>> = BTreeMap::new();
-    let Ok(Reply::Operations(operations)) = api.answers.call(Request::Operations(OperationFilter::default())).await
-    else {
+    let Ok(operations) = caller.get(ask::Operations(OperationFilter::default())).await else {
         return history;
     };
     for operation in operations {

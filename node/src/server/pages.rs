@@ -4,9 +4,9 @@
 use evener_core::id::Position;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{SharedApi, body::Share};
+use super::{Caller, body::Share};
 use crate::{
-    api::{Consistency, Page, PageSize, Read, Request, history::History},
+    api::{Answers, Consistency, Page, PageSize, Read, Request, history::History},
     codes,
     error::ApiError,
     event::PackedEvents,
@@ -17,7 +17,7 @@ const ROOM_BYTES: usize = 2 << 20;
 
 /// The remaining pages of a read or a tail.
 pub(super) struct Pages {
-    api: SharedApi,
+    caller: Caller,
     read: Read,
     left: Option<u64>,
     /// The marker of a backwards read. Later pages are of a range that ends earlier.
@@ -47,20 +47,20 @@ pub(super) struct Written<T> {
 
 impl Pages {
     /// Returns the pages of a read.
-    pub(super) fn of_read(api: &SharedApi, read: Read) -> Result<Self, ApiError> {
-        let place = api.budget.stream()?;
-        let (api, left) = (api.clone(), read.limit);
-        Ok(Self { api, left, marker: None, read, tail: false, history: None, is_checked: false, _place: place })
+    pub(super) fn of_read(caller: &Caller, read: Read) -> Result<Self, ApiError> {
+        let place = caller.budget().stream()?;
+        let (caller, left) = (caller.clone(), read.limit);
+        Ok(Self { caller, left, marker: None, read, tail: false, history: None, is_checked: false, _place: place })
     }
 
     /// Returns the pages of a tail: it sends what this node has, so it reads locally.
-    pub(super) fn of_tail(api: &SharedApi, read: Read) -> Result<Self, ApiError> {
+    pub(super) fn of_tail(caller: &Caller, read: Read) -> Result<Self, ApiError> {
         if read.until.is_some() {
             let why = "a tail has no `until`: read the events instead, or set `to`";
             return Err(ApiError::new(&codes::BAD_QUERY, why));
         }
         let read = Read { consistency: Consistency::Local, ..read };
-        Ok(Self { tail: true, ..Self::of_read(api, read)? })
+        Ok(Self { tail: true, ..Self::of_read(caller, read)? })
     }
 
     /// Makes the pages fail unless this node continues the history, and extends it with each page.
@@ -87,9 +87,9 @@ impl Pages {
             let last = page.end || left == Some(0);
             let place = Page { events: PackedEvents::default(), snapshot: None, ..page };
             let (page, bytes) = write(page, last, self.history)?;
-            let Some(share) = self.api.budget.answer_share(bytes) else {
+            let Some(share) = self.caller.budget().answer_share(bytes) else {
                 drop(page);
-                self.api.budget.room(ROOM_BYTES).await?;
+                self.caller.budget().room(ROOM_BYTES).await?;
                 wait = Wait::Not;
                 continue;
             };
@@ -101,9 +101,9 @@ impl Pages {
 
     async fn fetch_in_history(&mut self, wait: Wait) -> Result<Page<PackedEvents>, ApiError> {
         let Some(history) = self.history else { return self.fetch(wait).await };
-        let (api, context) = (&self.api, self.read.context);
+        let (caller, context) = (&self.caller, self.read.context);
         if !self.is_checked {
-            match history.check(context, |read| decoded_page(api, read)).await {
+            match history.check(context, |read| decoded_page(caller, read)).await {
                 // A tail outlasts the loss of a majority if it gets its first page. The next one repeats the check.
                 Err(error) if error.is(&codes::NO_LEADER) && self.tail && wait == Wait::Not => {
                     return Ok(Page { next: self.read.from, ..Page::default() });
@@ -113,8 +113,8 @@ impl Pages {
             self.is_checked = true;
         }
         let page = self.fetch(wait).await?;
-        if api.answers.has_histories() {
-            self.history = Some(history.extended(page.to, context, |read| decoded_page(api, read)).await?);
+        if caller.has_histories() {
+            self.history = Some(history.extended(page.to, context, |read| decoded_page(caller, read)).await?);
         }
         Ok(page)
     }
@@ -122,11 +122,11 @@ impl Pages {
     async fn fetch(&self, wait: Wait) -> Result<Page<PackedEvents>, ApiError> {
         let read = Read { limit: self.left, ..self.read.clone() };
         let request = if self.tail && wait == Wait::ForEvents { Request::Tail(read) } else { Request::Read(read) };
-        let mut page = match (self.api.answers.packed_page(&request, PageSize::SMALL).await, &request) {
+        let mut page = match (self.caller.packed_page(&request, PageSize::SMALL).await, &request) {
             // A node that is catching up may not know the context yet, and this error ends a tail for good.
             (Err(error), Request::Read(read)) if self.tail && error.is(&codes::UNKNOWN_CONTEXT) => {
                 let fresh = Request::Read(Read { consistency: Consistency::Linearizable, ..read.clone() });
-                self.api.answers.packed_page(&fresh, PageSize::SMALL).await?
+                self.caller.packed_page(&fresh, PageSize::SMALL).await?
             }
             (page, _) => page?,
         };
@@ -134,7 +134,7 @@ impl Pages {
         // a client that repeats the tail outlasts the loss of a majority.
         let has_waited = matches!(request, Request::Tail(_)) && page.events.is_empty() && !page.end;
         if has_waited {
-            self.api.answers.check_follows_log()?;
+            self.caller.check_follows_log()?;
         }
         if let Some(since) = self.read.since.filter(|_| self.tail) {
             // It may be a time in the future.
@@ -159,11 +159,6 @@ impl Pages {
     }
 }
 
-async fn decoded_page(api: &SharedApi, read: Read) -> Result<Page, ApiError> {
-    api.answers.packed_page(&Request::Read(read), PageSize::SMALL).await?.unpack()
-}
-
-/// Returns the error of an answer of another kind than was asked for.
-pub(super) fn odd() -> ApiError {
-    ApiError::new(&codes::BUG, "the answer does not match the request")
+async fn decoded_page(caller: &Caller, read: Read) -> Result<Page, ApiError> {
+    caller.packed_page(&Request::Read(read), PageSize::SMALL).await?.unpack()
 }

@@ -15,14 +15,14 @@ use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
 use tokio::time::timeout;
 
 use super::{
-    SharedApi,
+    Caller,
     answer::typed,
     event_source::{ENDED, LAST_EVENT_ID, is_of_browser},
     forms::{EVENTS, EVENTS_FOR_BROWSER, EVENTS_WITH_HISTORY, Form, LINES, NDJSON},
-    pages::{Pages, Wait, Written, odd},
+    pages::{Pages, Wait, Written},
 };
 use crate::{
-    api::{Page, Request, Verb, history::History},
+    api::{Page, Request, Verb, history::History, mismatch},
     cloudevent::likely_mistakes,
     codes,
     error::ApiError,
@@ -38,7 +38,7 @@ const PIECE_BYTES: usize = 64 << 10;
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 
 /// Answers each append of a batch with a line, in order; an invalid one with its error.
-pub(super) async fn append_many(api: &SharedApi, headers: &HeaderMap, call: &Call) -> Result<Response, ApiError> {
+pub(super) async fn append_many(caller: &Caller, headers: &HeaderMap, call: &Call) -> Result<Response, ApiError> {
     let context = append::context_of(&call.query)?;
     let media_type = binding::media_type(headers).unwrap_or_default();
     if media_type.starts_with(binding::EVENTS) {
@@ -56,7 +56,7 @@ pub(super) async fn append_many(api: &SharedApi, headers: &HeaderMap, call: &Cal
         .iter()
         .map(|append| append.as_ref().map_or_else(|_| Vec::new(), |it| likely_mistakes(&it.events)))
         .collect();
-    let answers = api.append_each(appends).await?;
+    let answers = caller.append_each(appends).await?;
     let lines = answers.iter().zip(warnings).map(|(answer, warnings)| {
         let line = appended_line(answer);
         match line.strip_suffix("}\n").filter(|_| answer.is_ok() && !warnings.is_empty()) {
@@ -68,10 +68,10 @@ pub(super) async fn append_many(api: &SharedApi, headers: &HeaderMap, call: &Cal
 }
 
 /// Streams the events of a read; the last page has the position to continue from. An error ends the stream.
-pub(super) async fn read(api: &SharedApi, verb: Verb, call: &Call) -> Result<Response, ApiError> {
-    let Request::Read(read) = call.parse(verb)? else { return Err(odd()) };
+pub(super) async fn read(caller: &Caller, verb: Verb, call: &Call) -> Result<Response, ApiError> {
+    let Request::Read(read) = call.parse(verb)? else { return Err(mismatch()) };
     let history = if verb == Verb::Read { history_of_query(&call.query)? } else { history_of_body(&call.body)? };
-    let (mut pages, form) = (Pages::of_read(api, read)?.in_history(history), &LINES);
+    let (mut pages, form) = (Pages::of_read(caller, read)?.in_history(history), &LINES);
     // The first page is fetched before the answer begins, so that its error has its own status.
     let (page, last) = next(&mut pages, Wait::Not, form).await?;
     let rest = stream::unfold((!last).then_some(pages), move |pages| async move {
@@ -86,8 +86,8 @@ pub(super) async fn read(api: &SharedApi, verb: Verb, call: &Call) -> Result<Res
 }
 
 /// Streams events as they arrive.
-pub(super) async fn tail(api: &SharedApi, call: &Call, headers: &HeaderMap) -> Result<Response, ApiError> {
-    let Request::Tail(mut read) = call.parse(Verb::Tail)? else { return Err(odd()) };
+pub(super) async fn tail(caller: &Caller, call: &Call, headers: &HeaderMap) -> Result<Response, ApiError> {
+    let Request::Tail(mut read) = call.parse(Verb::Tail)? else { return Err(mismatch()) };
     if read.backwards {
         return Err(query::bad("backwards", "is not supported when following new events"));
     }
@@ -105,7 +105,7 @@ pub(super) async fn tail(api: &SharedApi, call: &Call, headers: &HeaderMap) -> R
         let length = (next > read.from).then_some(History::of_length(next));
         (read.from, history) = (next, seen.or(history.filter(|given| given.has_hash())).or(length));
     }
-    let mut pages = Pages::of_tail(api, read)?.in_history(Some(history.unwrap_or_default()));
+    let mut pages = Pages::of_tail(caller, read)?.in_history(Some(history.unwrap_or_default()));
     // Existing events are sent at once; the answer begins even if there are none.
     let (page, last) = next(&mut pages, Wait::Not, form).await?;
     let rest = stream::unfold((!last).then(|| step(pages, form)), move |step_under_way| async move {

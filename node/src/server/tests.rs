@@ -15,7 +15,9 @@ use crate::{
     api::{Read, Reply, Request as Asked},
     client::{Client, Line},
     cloudevent,
-    process::health::Check,
+    metrics::Metrics,
+    process::health::{Check, Health},
+    runners::remote::RemotePrograms,
 };
 pub(crate) use small::Small;
 
@@ -27,28 +29,28 @@ pub(crate) async fn serve_small(small: Arc<dyn Answers>) -> String {
 /// Serves `small` with programs that handle events.
 pub(super) async fn serve_with_remote(small: Arc<dyn Answers>) -> (String, RemotePrograms) {
     let remote = RemotePrograms::default();
-    (serve_router(api(small).with_remote(remote.clone()).router()).await, remote)
+    (serve_router(super::router(gate(small, remote.clone()))).await, remote)
 }
 
 async fn serve_router(router: Router) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    tokio::spawn(serve(listener, router, CONNECTIONS_MAX, Metrics::default(), CancellationToken::new()));
+    tokio::spawn(serve(listener, None, router, CONNECTIONS_MAX, Metrics::default(), CancellationToken::new()));
     format!("http://{address}")
 }
 
 /// All routes over `small`.
 pub(super) fn router(small: Arc<dyn Answers>) -> Router {
-    api(small).router()
+    super::router(gate(small, RemotePrograms::default()))
 }
 
-fn api(small: Arc<dyn Answers>) -> Api {
+fn gate(small: Arc<dyn Answers>, remote: RemotePrograms) -> Gate {
     let trouble = Some("no leader".to_owned());
     let health: Health = Arc::new(move || {
         let storage = Check { name: "storage", vital: true, trouble: None, note: None };
         vec![storage, Check { name: "leader", vital: false, trouble: trouble.clone(), note: None }]
     });
-    Api::new(small, Metrics::default(), health, Hosts::default())
+    Gate::open(small, remote, Metrics::default(), health, Hosts::default())
 }
 
 struct Http(String, reqwest::Client);
@@ -184,7 +186,7 @@ async fn echo_of_names() -> String {
     }
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    tokio::spawn(serve(listener, router, CONNECTIONS_MAX, Metrics::default(), CancellationToken::new()));
+    tokio::spawn(serve(listener, None, router, CONNECTIONS_MAX, Metrics::default(), CancellationToken::new()));
     format!("http://{address}")
 }
 

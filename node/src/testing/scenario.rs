@@ -193,10 +193,8 @@ async fn step(node: &Node, events: Vec<RawEvent>) -> Result<ScenarioResult, ApiE
 }
 
 async fn status(node: &Node) -> Result<engine::Processor, ApiError> {
-    match node.ask(engine::Request::Processors).await? {
-        engine::Reply::Processors(mut all) if !all.is_empty() => Ok(all.swap_remove(0)),
-        _ => Err(ApiError::new(&codes::BUG, "the node has not created the processor")),
-    }
+    let first = node.get(engine::ask::Processors).await?.into_iter().next();
+    first.ok_or_else(|| ApiError::new(&codes::BUG, "the node has not created the processor"))
 }
 
 #[cfg(test)]

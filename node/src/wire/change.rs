@@ -33,7 +33,8 @@ struct Common {
 /// Generates the functions that read, write and describe the body of each change.
 macro_rules! bodies {
     ($($section:ident {$(
-        $verb:ident: $effect:ident $method:ident $route:literal, $words:literal, $about:literal $({
+        $verb:ident: $effect:ident($role:ident) $method:ident $route:literal, $words:literal, $about:literal
+        $(asks $(($($arguments:tt)*))? -> $variant:ident $reply:tt)? $(json $request:ident -> $answer:ty)? $({
             $(#[$doc:meta])*
             takes: $([$path:ident: $path_type:ty])? $({ $($field:ident: $type:ty = $json:literal),* })?
                 $(by $body:ident: $body_type:ty)?,
@@ -109,6 +110,14 @@ pub fn write(change: &Change) -> Call {
     let mut body = value(common);
     body.extend(fields);
     Call { path: name.into_iter().cloned().collect(), body: with_data(body), ..Call::default() }
+}
+
+/// Returns all fields of a change as an object, with its path parameter as `name`.
+pub(crate) fn all_fields(change: &Change) -> Value {
+    let (name, mut fields) = fields_of(&change.what);
+    fields.extend(value(Common { operation: Some(change.operation), reason: change.reason.clone(), dry_run: false }));
+    fields.extend(name.map(|name| ("name".to_owned(), plain(name))));
+    fields.into()
 }
 
 /// Parses an operation id.

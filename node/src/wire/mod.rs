@@ -8,6 +8,7 @@ pub mod change;
 mod definition;
 mod definition_edit;
 mod fields;
+mod json_verb;
 mod letter_edit;
 mod operations;
 mod promotion;

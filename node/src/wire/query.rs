@@ -78,6 +78,11 @@ impl Query {
         raw.split(',').map(|value| given(name, value)).collect()
     }
 
+    /// Takes all remaining parameters as strings.
+    pub(super) fn rest(self) -> Result<Vec<(String, String)>, ApiError> {
+        self.left.into_iter().map(|(name, value)| given(&name, &value).map(|value| (name, value))).collect()
+    }
+
     /// Returns an error if unknown parameters remain.
     pub fn finish(self) -> Result<(), ApiError> {
         let Some((name, _)) = self.left.first() else { return Ok(()) };

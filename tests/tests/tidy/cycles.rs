@@ -40,6 +40,22 @@ pub(crate) fn check(sources: &[Source]) -> Vec<Violation> {
     found
 }
 
+/// Returns every import of a top-level module that is declared after the importing one in `root`, a crate's `lib.rs`.
+pub(crate) fn check_order(sources: &[Source], root: &str) -> Vec<Violation> {
+    let top = Module::new();
+    let is_meant = |one: &Crate| one.modules.get(&top).is_some_and(|source| source.file == root);
+    let one = crates(sources).into_iter().find(is_meant).expect("the crate exists");
+    let place = |module: &str| one.modules[&top].text.find(&format!("mod {module};"));
+    let imports = one.levels().remove(&top).unwrap_or_default();
+    let upward = imports.into_iter().filter(|((from, to), _)| place(from) < place(to));
+    let violation = |((from, to), Import { file, line, path })| Violation {
+        file,
+        line,
+        why: format!("`{from}` imports `{path}`, but `{to}` comes after it in {root}"),
+    };
+    upward.map(violation).collect()
+}
+
 fn crates(sources: &[Source]) -> Vec<Crate<'_>> {
     let mut found: BTreeMap<&str, BTreeMap<Module, &Source>> = BTreeMap::new();
     for source in sources.iter().filter(|source| source.kind == Kind::Product) {

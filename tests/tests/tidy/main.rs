@@ -110,6 +110,26 @@ fn sibling_modules_import_each_other_in_no_cycle() {
 }
 
 #[test]
+fn a_module_imports_only_those_declared_before_it() {
+    let sources = sources();
+    assert_none(&["cluster/src/lib.rs", "node/src/lib.rs"].map(|root| cycles::check_order(&sources, root)).concat());
+    let violations = |root| {
+        let files = [("x/src/lib.rs", root), ("x/src/a.rs", "use crate::b::B;"), ("x/src/b.rs", "struct B;")];
+        let sources = files.map(|(file, text)| Source::new(file, text, Kind::Product).unwrap());
+        cycles::check_order(&sources, "x/src/lib.rs").len()
+    };
+    assert_eq!((violations("mod b; mod a;"), violations("mod a; mod b;")), (0, 1));
+}
+
+#[test]
+fn only_the_gate_holds_the_engine() {
+    for path in ["crate::engine::Engine", "crate::runners::remote::RemotePrograms"] {
+        refused("node/src/server/page.rs", &format!("use {path};"), &format!("2: names `{path}`"));
+        fine("node/src/server/gate.rs", &format!("use {path};"));
+    }
+}
+
+#[test]
 fn the_workspace_forbids_unsafe_code_and_core_is_no_std() {
     let manifest: toml::Table = fs::read_to_string(top().join("Cargo.toml")).unwrap().parse().unwrap();
     assert_eq!(manifest["workspace"]["lints"]["rust"]["unsafe_code"].as_str(), Some("forbid"));

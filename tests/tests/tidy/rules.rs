@@ -83,11 +83,11 @@ pub(crate) const BANS: &[Ban] = &[
         why: "ractor is used in node/src/actors/ only: actors are thin wrappers of pure state machines",
     },
     Ban {
-        names: &["crate::http", "crate::wire"],
-        within: &["node/src/engine/"],
-        except: &[],
-        kinds: ALL,
-        why: "the engine does not depend on how requests arrive, by HTTP or otherwise",
+        names: &["crate::engine", "crate::actors", "crate::Node", "RemotePrograms", "evener_cluster::Cluster"],
+        within: &["node/src/server/"],
+        except: &["node/src/server/gate.rs", "node/src/server/gate/"],
+        kinds: SHIPPED,
+        why: "a route reaches the node only through its `Caller`, so that the gate sees every request",
     },
     Ban {
         names: &["rand", "Uuid::new_v4", "Uuid::now_v7", "RandomState"],
@@ -120,7 +120,7 @@ pub(crate) const BANS: &[Ban] = &[
     Ban {
         names: &["std::fs", "tokio::fs", "std::net", "tokio::net"],
         within: &["core/", "store/", "cluster/"],
-        except: &["store/src/disk/", "cluster/src/transport/", "cluster/src/net/transport.rs"],
+        except: &["store/src/disk/", "cluster/src/net/transport/", "cluster/src/net/transport.rs"],
         kinds: SHIPPED,
         why: "files are reached through store::Disk and sockets through cluster::Transport",
     },

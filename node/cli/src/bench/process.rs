@@ -11,7 +11,7 @@ use std::{path::Path, time::Duration};
 use evener::{
     client::Client,
     codes,
-    engine::{Change, Reply, Request, What},
+    engine::{Change, Request, What, ask},
     handler::{SEGMENTS, encode},
     prelude::{Emit, Event, Processor},
     reset::{ResetAt, ResetRequest},
@@ -278,11 +278,11 @@ pub(super) async fn change(client: &Client, what: What) -> Result<(), String> {
 
 /// Returns the position that all segments have passed.
 async fn passed(client: &Client, name: &str) -> Result<u64, String> {
-    match client.ask(&Request::Processor(name.into())).await.map_err(|error| error.to_string())? {
-        Reply::Processor(shown) if shown.set_aside.letters > 0 => Err("events were set aside".into()),
-        Reply::Processor(shown) => Ok(shown.segments.iter().map(|segment| segment.token).min().unwrap_or_default()),
-        _ => Err("the answer does not match the request".into()),
+    let shown = client.get(ask::Processor(name.into())).await.map_err(|error| error.to_string())?;
+    if shown.set_aside.letters > 0 {
+        return Err("events were set aside".into());
     }
+    Ok(shown.segments.iter().map(|segment| segment.token).min().unwrap_or_default())
 }
 
 /// Returns how many events of a processor the handlers of a node have finished, from its metrics.

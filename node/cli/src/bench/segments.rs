@@ -2,10 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use evener::{
-    client::Client,
-    engine::{Reply, Request},
-};
+use evener::{client::Client, engine::ask};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -105,7 +102,7 @@ async fn idle_row(nodes: &Nodes, client: &Client, segments: u32, time: Duration)
 async fn wait_even(client: &Client, segments: u32, nodes: u32) -> Result<(), String> {
     let (begun, share) = (Instant::now(), u64::from(segments / nodes)..=u64::from(segments.div_ceil(nodes)));
     loop {
-        let Reply::Cluster(cluster) = ask(client, Request::ClusterStatus).await? else { return Err(unexpected()) };
+        let cluster = get(client, ask::ClusterStatus).await?;
         let owned: Vec<u64> = cluster.members.iter().map(|member| member.segments).collect();
         let is_even = owned.len() == nodes as usize && owned.iter().all(|owned| share.contains(owned));
         if is_even && owned.iter().sum::<u64>() == u64::from(segments) {
@@ -119,21 +116,15 @@ async fn wait_even(client: &Client, segments: u32, nodes: u32) -> Result<(), Str
 }
 
 async fn epochs(client: &Client) -> Result<BTreeMap<u32, u64>, String> {
-    let Reply::Processor(shown) = ask(client, Request::Processor(PROCESSOR.into())).await? else {
-        return Err(unexpected());
-    };
+    let shown = get(client, ask::Processor(PROCESSOR.into())).await?;
     Ok(shown.segments.iter().map(|segment| (segment.id, segment.epoch)).collect())
 }
 
 async fn applied(client: &Client) -> Result<u64, String> {
-    let Reply::Status(status) = ask(client, Request::Status).await? else { return Err(unexpected()) };
+    let status = get(client, ask::Status).await?;
     Ok(status.applied)
 }
 
-async fn ask(client: &Client, request: Request) -> Result<Reply, String> {
-    client.ask(&request).await.map_err(|error| error.to_string())
-}
-
-fn unexpected() -> String {
-    "the answer does not match the request".into()
+async fn get<A: evener::engine::Ask>(client: &Client, request: A) -> Result<A::Reply, String> {
+    client.get(request).await.map_err(|error| error.to_string())
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evener::{
     client::Client,
-    engine::{Reply, Request, What},
+    engine::{What, ask},
     handler::encode,
     prelude::{Error, Event, Processor},
 };
@@ -103,10 +103,8 @@ async fn catch_up(nodes: &Nodes, client: &Client, name: &str) -> Result<(f64, u6
     while begun.elapsed() < CATCH_UP_MAX {
         // The status is not polled, since it takes time in proportion to what is set aside.
         let used = wait_idle(nodes).await - before;
-        let shown = client.ask(&Request::Processor(name.into())).await.map_err(|error| error.to_string())?;
-        if let Reply::Processor(shown) = shown
-            && shown.segments.iter().all(|segment| segment.token >= shown.head)
-        {
+        let shown = client.get(ask::Processor(name.into())).await.map_err(|error| error.to_string())?;
+        if shown.segments.iter().all(|segment| segment.token >= shown.head) {
             change(client, What::Pause(name.into())).await?;
             return Ok((used, shown.set_aside.sequences));
         }

@@ -10,7 +10,7 @@ use std::{
 use evener::{
     SegmentId,
     client::Client,
-    engine::{Reply, Request, Segment, What},
+    engine::{Segment, What, ask},
 };
 use rustix::process::Signal;
 use serde::Serialize;
@@ -313,15 +313,14 @@ async fn wait_even(client: &Client, nodes: usize) -> Result<Vec<Segment>, String
 }
 
 async fn segments(client: &Client) -> Result<Vec<Segment>, String> {
-    match client.ask(&Request::Processor(PROCESSOR.into())).await.map_err(|error| error.to_string())? {
-        Reply::Processor(shown) => Ok(shown.segments),
-        _ => Err("the answer does not match the request".into()),
-    }
+    Ok(client.get(ask::Processor(PROCESSOR.into())).await.map_err(|error| error.to_string())?.segments)
 }
 
 async fn leader(client: &Client) -> Result<String, String> {
-    match client.ask(&Request::ClusterStatus).await.map_err(|error| error.to_string())? {
-        Reply::Cluster(cluster) => cluster.leader.ok_or_else(|| "the cluster has no leader".into()),
-        _ => Err("the answer does not match the request".into()),
-    }
+    client
+        .get(ask::ClusterStatus)
+        .await
+        .map_err(|error| error.to_string())?
+        .leader
+        .ok_or_else(|| "the cluster has no leader".into())
 }

@@ -104,7 +104,8 @@ impl Args {
         let events = request.events.len();
         // The id as it is given: the stored one follows from it and the source.
         let id = self.json.is_none().then(|| request.events[0].given_id.clone()).flatten();
-        let reply = self.server.ask("failed to append", Asked::Append(request)).map_err(|error| match &id {
+        let reply = super::block_on(self.server.client()?.ask(&Asked::Append(request)));
+        let reply = reply.map_err(|error| error.doing("failed to append")).map_err(|error| match &id {
             Some(id) => with_repeat_hint(error, "--id", id),
             // The ids are in the file.
             None => error,

@@ -18,7 +18,7 @@ use super::{
 use evener::{
     client::Client,
     codes,
-    engine::{Change, Consistency, Operation, OperationState, Read, Reply, Request, What},
+    engine::{Ask, Change, Consistency, Operation, OperationState, Read, What, ask},
     error::{ApiError, Class},
     settings::Value,
 };
@@ -68,17 +68,13 @@ impl Server {
     }
 
     /// Sends a request, and returns the reply.
-    pub(crate) fn ask(&self, action: &str, request: impl Into<Request>) -> Result<Reply, ApiError> {
-        let (client, request) = (self.client()?, request.into());
-        let reply = block_on(async {
-            match request {
-                Request::Processors | Request::Processor(_) | Request::Operations(_) | Request::Operation(_) => {
-                    leaderless::request(&client, &request).await
-                }
-                _ => client.ask(&request).await,
-            }
-        });
-        reply.map_err(|error| error.doing(action))
+    pub(crate) fn get<A: Ask>(&self, action: &str, request: A) -> Result<A::Reply, ApiError> {
+        block_on(self.client()?.get(request)).map_err(|error| error.doing(action))
+    }
+
+    /// Sends a request that a server answers from its own data, and warns if the reply may be stale.
+    pub(crate) fn get_local<A: Ask + Clone>(&self, action: &str, request: A) -> Result<A::Reply, ApiError> {
+        block_on(leaderless::request(&self.client()?, request)).map_err(|error| error.doing(action))
     }
 }
 
@@ -124,11 +120,8 @@ impl ChangeArgs {
     ) -> Result<(), ApiError> {
         let operation = self.operation.unwrap_or_else(Uuid::new_v4);
         let change = Change { operation, principal: None, reason: self.reason, dry_run: self.dry_run, what };
-        let answer =
-            self.server.ask(action, change).map_err(|error| with_repeat_hint(error, "--operation", &operation));
-        let Reply::Operation(operation) = answer? else {
-            unreachable!("a change is answered with an operation");
-        };
+        let operation =
+            self.server.get(action, change).map_err(|error| with_repeat_hint(error, "--operation", &operation))?;
         let format = self.server.format();
         if operation.dry_run {
             return format.show(&operation, || words(&operation));
@@ -141,9 +134,8 @@ impl ChangeArgs {
     /// Returns the stored outcome of the operation with the given id, if it exists.
     pub(super) fn previous_outcome(&self, action: &str) -> Result<Option<Operation>, ApiError> {
         let Some(id) = self.operation else { return Ok(None) };
-        match self.server.ask(action, Request::Operation(id)) {
-            Ok(Reply::Operation(known)) => Ok(Some(known)),
-            Ok(_) => unreachable!("an operation is answered with an operation"),
+        match self.server.get_local(action, ask::Operation(id)) {
+            Ok(known) => Ok(Some(known)),
             Err(error) if error.is(&codes::UNKNOWN_OPERATION) => Ok(None),
             Err(error) => Err(error),
         }
@@ -187,9 +179,7 @@ impl DestructiveArgs {
             return Ok(());
         }
         let trial = Change { dry_run: true, ..Change::new(what.clone()) };
-        let Reply::Operation(trial) = server.ask(action, trial)? else {
-            unreachable!("a change is answered with an operation");
-        };
+        let trial = server.get(action, trial)?;
         if trial.changed == Some(0) {
             return Ok(());
         }

@@ -42,6 +42,7 @@ pub(super) enum Command {
         #[command(flatten)]
         changing: ChangeArgs,
     },
+    Invite(super::token::InviteArgs),
     /// Remove a member permanently
     Leave {
         /// Name of the member
@@ -80,6 +81,7 @@ impl Command {
             Self::Status(server) => status(&server),
             Self::Verify(server) => verify(&server),
             Self::Join { peer, changing } => changing.change(&format!("join {peer}"), What::Join(peer.to_string())),
+            Self::Invite(args) => args.run(),
             Self::Leave { node, giving_up } => giving_up.change(&format!("leave {node}"), What::Leave(node)),
             Self::Transfer { node, changing } => changing.change("transfer", What::Transfer(node)),
             Self::Limits(server) => limits(&server),

@@ -8,7 +8,7 @@ use super::{
     output::{count, table},
 };
 use evener::{
-    engine::{Context, Reply, Request, What},
+    engine::{Context, What, ask},
     error::ApiError,
 };
 
@@ -76,15 +76,8 @@ impl Command {
     }
 }
 
-fn contexts(server: &Server) -> Result<Vec<Context>, ApiError> {
-    let Reply::Contexts(contexts) = server.ask("failed to list contexts", Request::Contexts)? else {
-        unreachable!("contexts are answered with contexts");
-    };
-    Ok(contexts)
-}
-
 fn list(server: &Server) -> Result<(), ApiError> {
-    let contexts = contexts(server)?;
+    let contexts = server.get("failed to list contexts", ask::Contexts)?;
     server.format().show(&contexts, || {
         let row = |context: &Context| {
             let Context { name, head, merges, processors } = context;

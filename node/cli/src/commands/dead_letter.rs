@@ -18,7 +18,7 @@ use super::{
 use evener::{
     client::Client,
     codes,
-    engine::{DeadLetter, Operation, Reply, Request, What},
+    engine::{DeadLetter, Operation, What, ask},
     error::ApiError,
     node::{failed_before, of_type},
 };
@@ -182,9 +182,7 @@ impl Which {
 fn component_id(server: &Server, processor: &str, component: Option<&str>) -> Result<ComponentId, ApiError> {
     let Some(component) = component else { return Ok(ComponentId(0)) };
     let action = format!("find the component '{component}' of {processor}");
-    let Reply::Processor(shown) = server.ask(&action, Request::Processor(processor.to_owned()))? else {
-        unreachable!("a processor is answered with a processor");
-    };
+    let shown = server.get_local(&action, ask::Processor(processor.to_owned()))?;
     shown.component(component).ok_or_else(|| {
         let message = format!("{processor} has no component '{component}'");
         ApiError::new(&codes::USAGE, message).hint(format!("`evener processor show {processor}` lists them"))
@@ -237,10 +235,7 @@ fn each(sequences: &str, count: u64) -> String {
 
 /// Requests the sequences that a processor has set aside: all, or those of one name.
 async fn listed(client: &Client, name: &str, sequence: Option<&str>) -> Result<Vec<DeadLetter>, ApiError> {
-    match leaderless::request(client, &Request::DeadLetters(name.to_owned(), sequence.map(str::to_owned))).await? {
-        Reply::DeadLetters(letters) => Ok(letters),
-        _ => unreachable!("dead letters are answered with dead letters"),
-    }
+    leaderless::request(client, ask::DeadLetters(name.to_owned(), sequence.map(str::to_owned))).await
 }
 
 fn all_sequences(name: &str, server: &Server) -> Result<Vec<DeadLetter>, ApiError> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evener::{
     client::Client,
-    engine::{Reply, Request},
+    engine::{Ask, ask},
     error::ApiError,
 };
 
@@ -13,9 +13,9 @@ use evener::{
 const SECOND_SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A reply from one server's own data.
-pub(super) struct MarkedReply {
+pub(super) struct MarkedReply<R> {
     /// The reply.
-    pub reply: Reply,
+    pub reply: R,
     /// The node that replied, if it knows no leader.
     pub leaderless: Option<LeaderlessNode>,
 }
@@ -46,7 +46,7 @@ impl LeaderlessNode {
 }
 
 /// Sends a request that is answered from one server's own data, and warns if the reply may be stale.
-pub(super) async fn request(client: &Client, request: &Request) -> Result<Reply, ApiError> {
+pub(super) async fn request<A: Ask + Clone>(client: &Client, request: A) -> Result<A::Reply, ApiError> {
     let MarkedReply { reply, leaderless } = request_marked(client, request).await?;
     if let Some(leaderless) = leaderless {
         leaderless.warn();
@@ -55,8 +55,11 @@ pub(super) async fn request(client: &Client, request: &Request) -> Result<Reply,
 }
 
 /// Sends a request that is answered from one server's own data.
-pub(super) async fn request_marked(client: &Client, request: &Request) -> Result<MarkedReply, ApiError> {
-    let reply = client.ask(request).await?;
+pub(super) async fn request_marked<A: Ask + Clone>(
+    client: &Client,
+    request: A,
+) -> Result<MarkedReply<A::Reply>, ApiError> {
+    let reply = client.get(request.clone()).await?;
     let Ok(Some(leaderless)) = leaderless_node(client).await else {
         return Ok(MarkedReply { reply, leaderless: None });
     };
@@ -67,27 +70,22 @@ pub(super) async fn request_marked(client: &Client, request: &Request) -> Result
 }
 
 /// Returns the next server's reply, if there are several servers and the next one knows a leader.
-async fn ask_another(client: &Client, request: &Request) -> Option<Reply> {
+async fn ask_another<A: Ask + Clone>(client: &Client, request: A) -> Option<A::Reply> {
     let first = client.server();
     client.use_next_server();
     if client.server() == first {
         return None;
     }
     let limited = client.clone().within(SECOND_SERVER_TIMEOUT);
-    let reply = limited.ask(request).await.ok()?;
+    let reply = limited.get(request).await.ok()?;
     matches!(leaderless_node(&limited).await, Ok(None)).then_some(reply)
 }
 
 /// Returns the current server's node, if it knows no leader.
 async fn leaderless_node(client: &Client) -> Result<Option<LeaderlessNode>, ApiError> {
     let client = client.clone().with_retry_time(Duration::ZERO);
-    match client.ask(&Request::Status).await? {
-        Reply::Status(status) => {
-            let leaderless = LeaderlessNode::new(status.node, status.trouble.as_deref());
-            Ok(status.leader.is_none().then_some(leaderless))
-        }
-        _ => unreachable!("a status request is answered with the status"),
-    }
+    let status = client.get(ask::Status).await?;
+    Ok(status.leader.is_none().then(|| LeaderlessNode::new(status.node, status.trouble.as_deref())))
 }
 
 #[cfg(test)]
@@ -138,11 +136,7 @@ mod tests {
 
     async fn check(servers: &[String], expected: &str) {
         let client = Client::connect(&servers.join(",")).unwrap();
-        let Ok(MarkedReply { reply: Reply::Processors(shown), leaderless }) =
-            request_marked(&client, &Request::Processors).await
-        else {
-            panic!("a reply is returned")
-        };
+        let MarkedReply { reply: shown, leaderless } = request_marked(&client, ask::Processors).await.unwrap();
         assert_eq!(shown[0].name, expected, "{servers:?}");
         assert_eq!(leaderless.is_some(), expected.starts_with("old"), "{servers:?}");
         let note = leaderless.map(|leaderless| leaderless.owners_note()).unwrap_or_default();

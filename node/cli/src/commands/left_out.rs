@@ -7,7 +7,7 @@ use evener_core::{context, id::ContextId};
 use super::{args::ReadArgs, output::some};
 use evener::{
     client::Client,
-    engine::{Context, Reply, Request},
+    engine::{Context, ask},
 };
 
 /// The longest time by which the note delays a command.
@@ -18,7 +18,7 @@ pub(super) async fn note_left_out(client: &Client, read_args: &ReadArgs) {
     if read_args.context.is_some() {
         return;
     }
-    let Ok(Reply::Contexts(contexts)) = client.clone().within(NOTE_WAIT).ask(&Request::Contexts).await else {
+    let Ok(contexts) = client.clone().within(NOTE_WAIT).get(ask::Contexts).await else {
         return note_only_default();
     };
     let is_left_out = |other: &&Context| {

@@ -18,6 +18,7 @@ mod import;
 mod left_out;
 mod read;
 mod tail;
+mod token;
 mod tracking;
 
 mod context;
@@ -81,6 +82,8 @@ enum Command {
     Tail(tail::Args),
     Snapshot(snapshot::Args),
     Tracking(tracking::Args),
+    #[command(subcommand)]
+    Token(token::Command),
     /// Manage processors
     #[command(subcommand)]
     Processor(processor::Command),
@@ -160,6 +163,7 @@ impl Command {
             Self::Read(args) => args.run(),
             Self::Tail(args) => args.run(),
             Self::Snapshot(args) => args.run(),
+            Self::Token(command) => command.run(),
             Self::Tracking(args) => args.run(),
             Self::Processor(command) => command.run(),
             Self::Context(command) => command.run(),

@@ -11,8 +11,7 @@ use super::{
 use evener::{
     codes,
     engine::{
-        Note, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, Operation, OperationFilter, OperationState, Reply, Request,
-        Subject, kinds,
+        Note, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, Operation, OperationFilter, OperationState, Subject, ask, kinds,
     },
     error::ApiError,
 };
@@ -102,17 +101,12 @@ fn nothing(filtered: bool) -> String {
 }
 
 fn ask(server: &Server, filter: OperationFilter) -> Result<Vec<Operation>, ApiError> {
-    match server.ask("failed to list operations", Request::Operations(filter))? {
-        Reply::Operations(operations) => Ok(operations),
-        _ => unreachable!("operations are answered with operations"),
-    }
+    server.get_local("failed to list operations", ask::Operations(filter))
 }
 
 fn show(id: &str, server: &Server) -> Result<(), ApiError> {
     let id = complete_id(server, id)?;
-    let Reply::Operation(operation) = server.ask("failed to show an operation", Request::Operation(id))? else {
-        unreachable!("an operation is answered with an operation");
-    };
+    let operation = server.get_local("failed to show an operation", ask::Operation(id))?;
     server.format().show(&operation, || wrapped(&one(&operation)))
 }
 

@@ -24,7 +24,7 @@ use super::{
 };
 use evener::{
     codes,
-    engine::{Operation, Processor, Reply, Request, Segment, SetAside, WantedBy, What},
+    engine::{Operation, Processor, Segment, SetAside, WantedBy, What, ask},
     error::ApiError,
 };
 
@@ -287,10 +287,7 @@ impl OfSegment {
     /// Returns the position of the event that stalls the segment.
     fn waits_with(&self) -> Result<u64, ApiError> {
         let client = self.changing.server.client()?;
-        let request = Request::Processor(self.name.clone());
-        let Reply::Processor(processor) = block_on(async { client.ask(&request).await })? else {
-            unreachable!("a processor is answered with a processor");
-        };
+        let processor = block_on(client.get(ask::Processor(self.name.clone())))?;
         let segment = processor.segments.iter().find(|segment| segment.id == self.segment);
         let is_blocked = processor.definition.get("on_error").is_some_and(|on_error| on_error == "stop");
         let (name, waits_with) = (&self.name, segment.and_then(|segment| segment.waits_with));
@@ -309,11 +306,9 @@ impl OfSegment {
 
 fn list(server: &Server) -> Result<(), ApiError> {
     let client = server.client()?;
-    let seen = block_on(leaderless::request_marked(&client, &Request::Processors));
+    let seen = block_on(leaderless::request_marked(&client, ask::Processors));
     let seen = seen.map_err(|error| error.doing("failed to list processors"))?;
-    let MarkedReply { reply: Reply::Processors(processors), leaderless } = seen else {
-        unreachable!("processors are answered with processors");
-    };
+    let MarkedReply { reply: processors, leaderless } = seen;
     // Warn on stderr as well, as for every other reply: JSON has no footer.
     if let Some(leaderless) = &leaderless {
         leaderless.warn();
@@ -348,9 +343,7 @@ fn listed(processors: &[Processor], leaderless: Option<&LeaderlessNode>) -> Stri
 }
 
 fn show(name: String, server: &Server) -> Result<(), ApiError> {
-    let Reply::Processor(processor) = server.ask("failed to show a processor", Request::Processor(name))? else {
-        unreachable!("a processor is answered with a processor");
-    };
+    let processor = server.get_local("failed to show a processor", ask::Processor(name))?;
     server.format().show(&processor, || text(&processor))
 }
 

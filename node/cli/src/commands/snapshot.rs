@@ -14,7 +14,7 @@ use super::{
     args::{name, number},
 };
 use evener::{
-    engine::{Reply, Request, SaveSnapshot},
+    engine::{SaveSnapshot, ask},
     error::ApiError,
 };
 
@@ -51,7 +51,7 @@ impl Args {
     /// Saves the snapshot.
     pub(super) fn run(self) -> Result<(), ApiError> {
         let data = json_data(self.data.as_ref(), self.data_file.as_ref())?.unwrap_or_default();
-        let request = Request::SaveSnapshot(SaveSnapshot {
+        let request = ask::SaveSnapshot(SaveSnapshot {
             context: self.context.as_deref().map_or(ContextId::DEFAULT, context::of),
             stream: self.stream,
             name: self.name,
@@ -59,9 +59,7 @@ impl Args {
             data_kind: DataKind::Json,
             data,
         });
-        let Reply::SavedSnapshot(saved) = self.server.ask("failed to save a snapshot", request)? else {
-            unreachable!("this request is answered with the snapshot");
-        };
+        let saved = self.server.get("failed to save a snapshot", request)?;
         self.server
             .format()
             .show_done(&saved, || format!("saved {} of {} at revision {}\n", saved.name, saved.stream, saved.revision))

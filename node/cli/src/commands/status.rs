@@ -5,7 +5,7 @@ use super::{
     output::{count, maybe, span, table},
 };
 use evener::{
-    engine::{Reply, Request, Status, clock_words},
+    engine::{Status, ask, clock_words},
     error::ApiError,
 };
 
@@ -19,9 +19,7 @@ pub(super) struct Args {
 impl Args {
     /// Shows the status.
     pub(super) fn run(self) -> Result<(), ApiError> {
-        let Reply::Status(status) = self.server.ask("failed to read the status of the node", Request::Status)? else {
-            unreachable!("a status request is answered with the status");
-        };
+        let status = self.server.get("failed to read the status of the node", ask::Status)?;
         self.server.format().show(&status, || text(&status))
     }
 }

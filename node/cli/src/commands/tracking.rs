@@ -1,10 +1,7 @@
 //! `evener tracking`
 
 use super::Server;
-use evener::{
-    engine::{Reply, Request},
-    error::ApiError,
-};
+use evener::{engine::ask, error::ApiError};
 use evener_core::{context, id::ContextId};
 
 /// Show how far a source has been processed, as recorded by appends
@@ -24,10 +21,8 @@ impl Args {
     pub(super) fn run(self) -> Result<(), ApiError> {
         let Self { source, context, server } = self;
         let context = context.as_deref().map_or(ContextId::DEFAULT, context::of);
-        let request = Request::Tracked(context, source);
-        let Reply::Tracked(tracked) = server.ask("failed to read the position of a source", request)? else {
-            unreachable!("this request is answered with a position");
-        };
+        let request = ask::Tracked(context, source);
+        let tracked = server.get("failed to read the position of a source", request)?;
         server.format().show(&tracked, || match tracked.position {
             Some(position) => format!("{position}\n"),
             None => "no position is recorded in this context; name another one with --context\n".to_owned(),

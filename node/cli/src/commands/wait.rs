@@ -22,7 +22,7 @@ use super::{
 use evener::{
     client::Client,
     codes,
-    engine::{Cluster, Consistency, Member, Processor, Reply, Request},
+    engine::{Cluster, Consistency, Member, Processor, ask},
     error::ApiError,
     printable::printable,
 };
@@ -167,9 +167,7 @@ impl WaitArgs {
 /// Returns a blocked condition if the server knows no leader; the next check goes to another server. Returns `None` if
 /// the server has a majority: then its data is current, and not that of a partitioned node.
 async fn leaderless(client: &Client) -> Result<Option<Condition>, ApiError> {
-    let Reply::Status(status) = client.ask(&Request::Status).await? else {
-        unreachable!("the status is answered with the status");
-    };
+    let status = client.get(ask::Status).await?;
     if status.leader.is_none() {
         client.use_next_server();
         let why = format!("{} knows no leader: a majority of the voters must be alive", status.node);
@@ -181,10 +179,7 @@ async fn leaderless(client: &Client) -> Result<Option<Condition>, ApiError> {
 
 /// Returns the status of the cluster.
 async fn cluster(client: &Client) -> Result<Cluster, ApiError> {
-    match client.ask(&Request::ClusterStatus).await? {
-        Reply::Cluster(cluster) => Ok(*cluster),
-        _ => unreachable!("the cluster is answered with the cluster"),
-    }
+    Ok(*client.get(ask::ClusterStatus).await?)
 }
 
 /// Checks that all members are alive.
@@ -219,10 +214,7 @@ async fn balanced(client: &Client, names: &[String]) -> Result<Condition, ApiErr
     if let Some(condition) = leaderless(client).await? {
         return Ok(condition);
     }
-    let (processors, cluster) = (client.ask(&Request::Processors).await?, client.ask(&Request::ClusterStatus).await?);
-    let (Reply::Processors(processors), Reply::Cluster(cluster)) = (processors, cluster) else {
-        unreachable!("each request has its own kind of answer");
-    };
+    let (processors, cluster) = (client.get(ask::Processors).await?, client.get(ask::ClusterStatus).await?);
     if let Some(missing) = names.iter().find(|name| processors.iter().all(|processor| processor.name != **name)) {
         return Err(ApiError::new(&codes::UNKNOWN_PROCESSOR, format!("there is no processor {missing}")));
     }

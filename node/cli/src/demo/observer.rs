@@ -12,7 +12,7 @@ use tokio::{
 use super::PROCESSOR;
 use evener::{
     client::Client,
-    engine::{Cluster, Processor, Reply, Request},
+    engine::{Cluster, Processor, ask},
     error::ApiError,
 };
 
@@ -189,14 +189,14 @@ impl Clients {
     async fn cluster(&mut self) -> Option<Cluster> {
         let leader = self.leader.as_ref().and_then(|leader| self.each.get(leader));
         let reply = match leader {
-            Some(leader) => leader.ask(&Request::ClusterStatus).await.ok(),
+            Some(leader) => leader.get(ask::ClusterStatus).await.ok(),
             None => None,
         };
         let reply = match reply {
             Some(reply) => Some(reply),
-            None => self.any.ask(&Request::ClusterStatus).await.ok(),
+            None => self.any.get(ask::ClusterStatus).await.ok(),
         };
-        let Some(Reply::Cluster(cluster)) = reply else { return None };
+        let cluster = reply?;
         self.leader.clone_from(&cluster.leader);
         Some(*cluster)
     }
@@ -204,7 +204,7 @@ impl Clients {
 
 async fn poll(mut clients: Clients, state: Arc<Mutex<State>>, sender: watch::Sender<Snapshot>) {
     loop {
-        if let Ok(Reply::Processor(processor)) = clients.any.ask(&Request::Processor(PROCESSOR.into())).await
+        if let Ok(processor) = clients.any.get(ask::Processor(PROCESSOR.into())).await
             && let Some(cluster) = clients.cluster().await
         {
             let seen = seen(&processor, &cluster);

@@ -43,9 +43,11 @@ impl Requests {
     pub(super) fn counted(
         &self,
         router: Router,
+        origin: super::Origin,
     ) -> impl Service<Request<Incoming>, Response = Response, Error = Infallible, Future: Send + 'static> + use<> {
         let (requests, router) = (self.clone(), TowerToHyperService::new(router));
-        service_fn(move |request| {
+        service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(origin);
             requests.begun.fetch_add(1, Relaxed);
             let end = End(requests.ended.clone());
             let answer = router.call(request);

@@ -30,16 +30,19 @@ use prost::Message;
 use tonic::{Code, Request, Response, Status};
 use uuid::Uuid;
 
-use super::events::{head, messages};
+use super::{
+    caller,
+    events::{head, messages},
+};
 use crate::{
-    api::{Page, Read, Reply, Request as Asked},
+    api::{Answers, Page, Read, Role, ask},
     cloudevent::{self, derived_id, unique_tags},
     codes,
     error::{ApiError, Class},
     event::Stored,
     server::{
-        SharedApi,
-        pages::{Pages, Wait, odd},
+        Caller,
+        pages::{Pages, Wait},
     },
     wire::protobuf::{
         error::code,
@@ -61,7 +64,7 @@ const TRACKING: &str = "tracking";
 const SUFFIX: char = '#';
 
 /// The service.
-pub(super) struct Service(pub(super) SharedApi);
+pub(super) struct Service;
 
 #[tonic::async_trait]
 impl Dcb for Service {
@@ -69,38 +72,41 @@ impl Dcb for Service {
     type SubscribeStream = BoxStream<'static, Result<SubscribeResponse, Status>>;
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        self.pages(request.into_inner()).await.map(Response::new).map_err(|error| status(&error))
+        Session(caller(&request)).pages(request.into_inner()).await.map(Response::new).map_err(|error| status(&error))
     }
 
     async fn subscribe(&self, request: Request<SubscribeRequest>) -> Result<Response<Self::SubscribeStream>, Status> {
+        let caller = caller(&request);
         let SubscribeRequest { query, after, batch_size } = request.into_inner();
         let read = Read { from: Position(after.unwrap_or(0)), criteria: criteria(query), ..Read::default() };
-        let pages = Pages::of_tail(&self.0, read).map_err(|error| status(&error))?.resumed();
+        let pages = Pages::of_tail(&caller, read).map_err(|error| status(&error))?.resumed();
         let answers = answers(pages, Wait::ForEvents, None, batch_size);
         Ok(Response::new(answers.map_ok(|answer| SubscribeResponse { events: answer.events }).boxed()))
     }
 
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
-        let position = self.append_or_repeat(&request.into_inner()).await.map_err(|error| status(&error))?;
+        let position =
+            Session(caller(&request)).append_or_repeat(&request.into_inner()).await.map_err(|error| status(&error))?;
         Ok(Response::new(AppendResponse { position }))
     }
 
-    async fn head(&self, _: Request<HeadRequest>) -> Result<Response<HeadResponse>, Status> {
-        let head = head(&self.0, ContextId::DEFAULT).await.map_err(|error| status(&error))?;
+    async fn head(&self, request: Request<HeadRequest>) -> Result<Response<HeadResponse>, Status> {
+        let caller = caller(&request);
+        let head = head(&caller, ContextId::DEFAULT).await.map_err(|error| status(&error))?;
         Ok(Response::new(HeadResponse { position: last(head) }))
     }
 
     async fn get_tracking_info(&self, request: Request<TrackingRequest>) -> Result<Response<TrackingResponse>, Status> {
-        let asked = Asked::Tracked(ContextId::DEFAULT, request.into_inner().source);
-        match self.0.answers.call(asked).await {
-            Ok(Reply::Tracked(tracked)) => Ok(Response::new(TrackingResponse { position: tracked.position })),
-            Ok(_) => Err(status(&odd())),
-            Err(error) => Err(status(&error)),
-        }
+        let caller = caller(&request);
+        let tracked = caller.get(ask::Tracked(ContextId::DEFAULT, request.into_inner().source)).await;
+        Ok(Response::new(TrackingResponse { position: tracked.map_err(|error| status(&error))?.position }))
     }
 }
 
-impl Service {
+/// The requests that one call makes on behalf of its caller.
+struct Session(Caller);
+
+impl Session {
     async fn pages(&self, request: ReadRequest) -> Result<BoxStream<'static, Result<ReadResponse, Status>>, ApiError> {
         let ReadRequest { query, start, backwards, limit, subscribe, batch_size } = request;
         let backwards = backwards.unwrap_or(false);
@@ -130,6 +136,7 @@ impl Service {
 
     /// Appends events, unless the append is a repetition. Returns the position of the last event; 0 if there is none.
     async fn append_or_repeat(&self, request: &AppendRequest) -> Result<u64, ApiError> {
+        self.0.require(Role::Append)?;
         if request.events.is_empty() {
             return self.append_nothing(request).await.map(|()| 0);
         }
@@ -143,7 +150,7 @@ impl Service {
     /// Checks the condition of an append without events, and records its tracking.
     async fn append_nothing(&self, request: &AppendRequest) -> Result<(), ApiError> {
         if request.tracking_info.is_some() {
-            return self.0.answers.track(&converted(request, false)?).await.map(drop);
+            return self.0.track(&converted(request, false)?).await.map(drop);
         }
         let Some((position, _)) = self.conflicts(request, 1).await?.pop() else { return Ok(()) };
         Err(ApiError::new(&codes::CONDITION, format!("the event at position {position} matches the condition")))
@@ -152,8 +159,8 @@ impl Service {
     /// Stores events if their condition and tracking allow it, even if their ids exist.
     async fn store(&self, request: &AppendRequest) -> Result<Appended, ApiError> {
         let is_guarded = request.condition.is_some() || request.tracking_info.is_some();
-        let before = self.0.answers.applied_head(ContextId::DEFAULT);
-        match self.0.answers.append(&converted(request, false)?).await {
+        let before = self.0.applied_head(ContextId::DEFAULT);
+        match self.0.append(&converted(request, false)?).await {
             Ok(appended) if !appended.repeated || !is_guarded => return Ok(appended),
             // After a change of leader, the cluster resends the append and may find its own first attempt. Events that
             // arrived during this call, while the condition held, must be neither refused nor stored again.
@@ -167,7 +174,7 @@ impl Service {
             Err(error) if !error.is(&codes::PARTLY_STORED) && !error.is(&codes::OTHER_CONTENT) => return Err(error),
             _ => {}
         }
-        self.0.answers.append(&converted(request, true)?).await
+        self.0.append(&converted(request, true)?).await
     }
 
     /// Returns the position of an append's last event, if its events are the first ones that break its condition.
@@ -187,7 +194,7 @@ impl Service {
         let mut found = Vec::new();
         loop {
             read.limit = Some((limit - found.len()) as u64);
-            let Reply::Page(page) = self.0.answers.call(Asked::Read(read.clone())).await? else { return Err(odd()) };
+            let page = self.0.get(ask::Read(read.clone())).await?;
             found.extend(page.events.into_iter().map(|Stored { position, event, .. }| {
                 (position.next().0, identity(&uuid(&event.source, event.given_id, event.id)))
             }));

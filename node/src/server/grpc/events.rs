@@ -8,15 +8,15 @@ use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::messages::Received;
+use super::{caller, messages::Received};
 use crate::{
-    api::{Page, Read, Reply, Request as Asked, history::History},
+    api::{Answers, Page, Read, Reply, Role, ask, history::History, mismatch},
     codes,
     error::ApiError,
     event::PackedEvents,
     server::{
-        SharedApi,
-        pages::{Pages, Wait, Written, odd},
+        Caller,
+        pages::{Pages, Wait, Written},
     },
     wire::protobuf::{
         error::status,
@@ -41,7 +41,7 @@ const IN_PROGRESS_KIB_MAX: usize = 8 << 10;
 const APPEND_KIB_MIN: usize = 8;
 
 /// The service.
-pub(super) struct Service(pub(super) SharedApi);
+pub(super) struct Service;
 
 #[tonic::async_trait]
 impl Events for Service {
@@ -50,7 +50,8 @@ impl Events for Service {
     type TailStream = BoxStream<'static, Result<TailResponse, Status>>;
 
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
-        let answer = append_all(&self.0, vec![request.into_inner()]).await.pop().unwrap_or_else(|| Err(odd()));
+        let caller = caller(&request);
+        let answer = append_all(&caller, vec![request.into_inner()]).await.pop().unwrap_or_else(|| Err(mismatch()));
         answer.map(|appended| Response::new(appended.into())).map_err(|error| status(&error))
     }
 
@@ -58,11 +59,15 @@ impl Events for Service {
         &self,
         request: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
-        let place = self.0.budget.append_stream().map_err(|error| status(&error))?;
+        let caller = caller(&request);
+        let place = caller
+            .require(Role::Append)
+            .and_then(|()| caller.budget().append_stream())
+            .map_err(|error| status(&error))?;
         let received = request.extensions().get::<Received>().cloned().unwrap_or_default();
-        let (api, room) = (self.0.clone(), Arc::new(Semaphore::new(IN_PROGRESS_KIB_MAX)));
+        let (caller, room) = (caller.clone(), Arc::new(Semaphore::new(IN_PROGRESS_KIB_MAX)));
         // A client keeps its stream open, and the node would wait for it.
-        let stop = api.stop.clone();
+        let stop = caller.stop().clone();
         let counted = received.clone();
         let groups = groups(request.into_inner(), move || counted.kib()).take_until(stop.clone().cancelled_owned());
         let admitted = groups.then(move |group| {
@@ -74,7 +79,7 @@ impl Events for Service {
                 (group, (share, held))
             }
         });
-        let answers = admitted.map(move |(group, held)| append_group(api.clone(), group).inspect(|_| drop(held)));
+        let answers = admitted.map(move |(group, held)| append_group(caller.clone(), group).inspect(|_| drop(held)));
         let stopped = async move {
             stop.is_cancelled().then(|| Err(status(&ApiError::new(&codes::STOPPING, "this node is stopping"))))
         };
@@ -83,8 +88,9 @@ impl Events for Service {
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+        let caller = caller(&request);
         let (packed, seen) = (request.get_ref().packed, history(request.get_ref().history.as_deref())?);
-        let pages = values::read(request.into_inner()).and_then(|read| Pages::of_read(&self.0, read));
+        let pages = values::read(request.into_inner()).and_then(|read| Pages::of_read(&caller, read));
         let pages = pages.map_err(|error| status(&error))?.in_history(seen);
         Ok(Response::new(messages_with_history(pages, Wait::Not, move |page, last, history| {
             Ok(ReadResponse { history, ..values::read_response(page, last, packed)? })
@@ -92,8 +98,9 @@ impl Events for Service {
     }
 
     async fn tail(&self, request: Request<TailRequest>) -> Result<Response<Self::TailStream>, Status> {
+        let caller = caller(&request);
         let (packed, seen) = (request.get_ref().packed, history(request.get_ref().history.as_deref())?);
-        let pages = values::tail(request.into_inner()).and_then(|read| Pages::of_tail(&self.0, read));
+        let pages = values::tail(request.into_inner()).and_then(|read| Pages::of_tail(&caller, read));
         let pages = pages.map_err(|error| status(&error))?.in_history(seen);
         Ok(Response::new(messages_with_history(pages, Wait::ForEvents, move |page, _, history| {
             Ok(TailResponse { history, ..values::tail_response(page, packed)? })
@@ -104,30 +111,29 @@ impl Events for Service {
         &self,
         request: Request<SaveSnapshotRequest>,
     ) -> Result<Response<SaveSnapshotResponse>, Status> {
+        let caller = caller(&request);
         let saved = async {
             let request = values::save_snapshot(request.into_inner())?;
-            match self.0.answers.call(Asked::SaveSnapshot(request)).await? {
-                Reply::SavedSnapshot(saved) => Ok(SaveSnapshotResponse { revision: saved.revision }),
-                _ => Err(odd()),
-            }
+            Ok(SaveSnapshotResponse { revision: caller.get(ask::SaveSnapshot(request)).await?.revision })
         };
         saved.await.map(Response::new).map_err(|error: ApiError| status(&error))
     }
 
     async fn tracked(&self, request: Request<TrackedRequest>) -> Result<Response<TrackedResponse>, Status> {
+        let caller = caller(&request);
         let TrackedRequest { source, context } = request.into_inner();
         let tracked = async {
-            match self.0.answers.call(Asked::Tracked(values::context(&context), source)).await? {
-                Reply::Tracked(tracked) => Ok(TrackedResponse { position: tracked.position }),
-                _ => Err(odd()),
-            }
+            Ok(TrackedResponse {
+                position: caller.get(ask::Tracked(values::context(&context), source)).await?.position,
+            })
         };
         tracked.await.map(Response::new).map_err(|error: ApiError| status(&error))
     }
 
     async fn head(&self, request: Request<HeadRequest>) -> Result<Response<HeadResponse>, Status> {
+        let caller = caller(&request);
         let context = values::context(&request.into_inner().context);
-        head(&self.0, context)
+        head(&caller, context)
             .await
             .map(|head| Response::new(HeadResponse { head }))
             .map_err(|error: ApiError| status(&error))
@@ -139,14 +145,14 @@ fn history(text: Option<&str>) -> Result<Option<History>, Status> {
 }
 
 /// Returns the answer to each of these appends.
-async fn append_all(api: &SharedApi, requests: Vec<AppendRequest>) -> Vec<Result<Appended, ApiError>> {
+async fn append_all(caller: &Caller, requests: Vec<AppendRequest>) -> Vec<Result<Appended, ApiError>> {
     let count = requests.len();
     let answers = match requests.iter().map(values::borrowed_append).collect::<Option<Vec<_>>>() {
-        Some(borrowed) => match api.answers.append_borrowed(&borrowed).await {
+        Some(borrowed) => match caller.append_borrowed(&borrowed).await {
             Ok(Reply::Many(answers)) => Ok(answers),
-            other => Err(other.err().unwrap_or_else(odd)),
+            other => Err(other.err().unwrap_or_else(mismatch)),
         },
-        None => api.append_each(requests.iter().map(values::append).collect()).await,
+        None => caller.append_each(requests.iter().map(values::append).collect()).await,
     };
     answers.unwrap_or_else(|error| vec![Err(error); count])
 }
@@ -175,11 +181,11 @@ fn groups<T>(
 
 /// Answers appends that have arrived together. A message that cannot be read ends the stream after those before it.
 async fn append_group(
-    api: SharedApi,
+    caller: Caller,
     group: Vec<Result<AppendRequest, Status>>,
 ) -> Vec<Result<AppendStreamResponse, Status>> {
     let broken = group.iter().find_map(|request| request.as_ref().err().cloned());
-    let answers = append_all(&api, group.into_iter().map_while(Result::ok).collect()).await;
+    let answers = append_all(&caller, group.into_iter().map_while(Result::ok).collect()).await;
     let answers = answers.into_iter().map(|answer| match answer {
         Ok(appended) => Answer::Appended(appended.into()),
         Err(error) => Answer::Error((&error).into()),
@@ -188,11 +194,8 @@ async fn append_group(
 }
 
 /// Returns the position of the next event: what a read of no events has seen.
-pub(super) async fn head(api: &SharedApi, context: evener_core::id::ContextId) -> Result<u64, ApiError> {
-    match api.answers.call(Asked::Read(Read { context, limit: Some(0), ..Read::default() })).await? {
-        Reply::Page(page) => Ok(page.to.0),
-        _ => Err(odd()),
-    }
+pub(super) async fn head(caller: &Caller, context: evener_core::id::ContextId) -> Result<u64, ApiError> {
+    Ok(caller.get(ask::Read(Read { context, limit: Some(0), ..Read::default() })).await?.to.0)
 }
 
 /// Sends each page as a message. The first one has what exists; `wait` says what to wait for after it. A page counts

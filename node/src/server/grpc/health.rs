@@ -6,8 +6,9 @@ use futures::{StreamExt, stream, stream::BoxStream};
 use tokio::time::interval;
 use tonic::{Request, Response, Status};
 
+use super::caller;
 use crate::{
-    server::SharedApi,
+    server::Caller,
     wire::protobuf::{
         error::status,
         generated::health::{
@@ -22,29 +23,31 @@ const SERVICES: [&str; 4] = ["", "evener.v1.Events", "evener.v1.Processing", "um
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The service.
-pub(super) struct Service(pub(super) SharedApi);
+pub(super) struct Service;
 
 #[tonic::async_trait]
 impl Health for Service {
     type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
 
     async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
-        match serving(&self.0, &request.get_ref().service) {
+        let caller = caller(&request);
+        match serving(&caller, &request.get_ref().service) {
             ServingStatus::ServiceUnknown => Err(Status::not_found("the node has no such service")),
             serving => Ok(Response::new(HealthCheckResponse { status: serving.into() })),
         }
     }
 
     async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let place = self.0.budget.stream().map_err(|error| status(&error))?;
-        let (api, service) = (self.0.clone(), request.into_inner().service);
+        let caller = caller(&request);
+        let place = caller.budget().stream().map_err(|error| status(&error))?;
+        let (caller, service) = (caller.clone(), request.into_inner().service);
         let begin = (interval(WATCH_INTERVAL), None, place);
         let changes = stream::unfold(begin, move |(mut ticks, last, place)| {
-            let (api, service) = (api.clone(), service.clone());
+            let (caller, service) = (caller.clone(), service.clone());
             async move {
                 loop {
                     ticks.tick().await;
-                    let now = serving(&api, &service);
+                    let now = serving(&caller, &service);
                     if last != Some(now) {
                         return Some((Ok(HealthCheckResponse { status: now.into() }), (ticks, Some(now), place)));
                     }
@@ -55,10 +58,10 @@ impl Health for Service {
     }
 }
 
-fn serving(api: &SharedApi, service: &str) -> ServingStatus {
+fn serving(caller: &Caller, service: &str) -> ServingStatus {
     match SERVICES.contains(&service) {
         false => ServingStatus::ServiceUnknown,
-        true if (api.health)().iter().all(|check| check.trouble.is_none()) => ServingStatus::Serving,
+        true if caller.health().iter().all(|check| check.trouble.is_none()) => ServingStatus::Serving,
         true => ServingStatus::NotServing,
     }
 }

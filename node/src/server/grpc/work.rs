@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use evener_core::{checkpoint::Save, id::ContextId, replay::ReplayPhase};
-use futures::{StreamExt, stream, stream::BoxStream};
+use evener_core::{checkpoint::Save, replay::ReplayPhase};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream, stream::BoxStream};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{events::head, messages::Received};
+use super::{caller, messages::Received};
 use crate::{
-    api::{Reply, Request as Asked},
+    api::Role,
     cloudevent::Error,
     codes,
     error::ApiError,
     event::Stored,
     handler::{Delivery, Verdict, cause},
-    runners::remote::{self, Abilities, PROGRAMS_MAX, Task},
-    server::{SharedApi, pages::odd},
+    runners::remote::{self, Abilities, Task},
+    server::Caller,
     wire::protobuf::{
         checkpoint,
         error::status,
@@ -29,22 +29,27 @@ use crate::{
 };
 
 /// The service.
-pub(super) struct Service(pub(super) SharedApi);
+pub(super) struct Service;
 
 #[tonic::async_trait]
 impl Processing for Service {
     type WorkStream = BoxStream<'static, Result<WorkResponse, Status>>;
 
     async fn work(&self, request: Request<Streaming<WorkRequest>>) -> Result<Response<Self::WorkStream>, Status> {
-        let place = self.0.budget.stream().map_err(|error| status(&error))?;
+        let caller = caller(&request);
+        let place =
+            caller.require(Role::Process).and_then(|()| caller.budget().stream()).map_err(|error| status(&error))?;
         let received = request.extensions().get::<Received>().cloned().unwrap_or_default();
         let mut requests = request.into_inner();
         let offer = requests.message().await?.and_then(|first| first.request);
-        let connection = self.connect(offer).await.map_err(|error| status(&error))?;
+        let (processor, connection) = connect(&caller, offer).await.map_err(|error| status(&error))?;
         let &Abilities { checkpoint, hooks, .. } = connection.abilities();
         let accepted = Accepted { credits: connection.credits(), checkpoint, hooks };
         let begin = WorkResponse { response: Some(work_response::Response::Accepted(accepted)) };
-        let working = Working { connection, requests, received, is_stopping: false, _place: place };
+        let watched = caller.clone();
+        let ended = async move { watched.ended().await }.boxed();
+        let working =
+            Working { caller, processor, ended, connection, requests, received, is_stopping: false, _place: place };
         let deliveries = stream::unfold(Some(working), |working| async {
             let mut working = working?;
             match working.next().await.transpose()? {
@@ -56,40 +61,27 @@ impl Processing for Service {
     }
 }
 
-impl Service {
-    /// Connects a program to the processor that it offers itself for.
-    async fn connect(&self, first: Option<work_request::Request>) -> Result<remote::Connection, ApiError> {
-        let Some(work_request::Request::Offer(offer)) = first else {
-            return Err(ApiError::new(&codes::BAD_BODY, "the first message of `Work` must be an offer"));
-        };
-        let Offer { processor, credits, checkpoint, hooks, concurrency, functions, in_order, checks_after, batches } =
-            offer;
-        let ask = || self.0.answers.call(Asked::Processor(processor.clone()));
-        let found = match ask().await {
-            // A node that is behind does not know the latest processors. It can tell once a leader has confirmed its
-            // state, and until then the program tries again.
-            Err(error) if error.is(&codes::UNKNOWN_PROCESSOR) => {
-                head(&self.0, ContextId::DEFAULT).await?;
-                ask().await?
-            }
-            found => found?,
-        };
-        let Reply::Processor(found) = found else { return Err(odd()) };
-        if found.definition["remote"] != true {
-            let message = format!("the events of processor {processor} are not handled by programs that connect");
-            return Err(ApiError::new(&codes::INVALID_CHANGE, message)
-                .hint("create one with `evener processor create NAME --remote`"));
-        }
-        let abilities = Abilities { checkpoint, hooks, concurrency, functions, in_order, checks_after, batches };
-        self.0.remote.connect(&processor, credits, abilities).ok_or_else(|| {
-            let message = format!("{PROGRAMS_MAX} programs of processor {processor} are already connected");
-            ApiError::new(&codes::OVERLOADED, message).retry_after(Duration::from_secs(1))
-        })
-    }
+/// Connects a program to the processor that it offers itself for.
+async fn connect(
+    caller: &Caller,
+    first: Option<work_request::Request>,
+) -> Result<(String, remote::Connection), ApiError> {
+    let Some(work_request::Request::Offer(offer)) = first else {
+        return Err(ApiError::new(&codes::BAD_BODY, "the first message of `Work` must be an offer"));
+    };
+    let Offer { processor, credits, checkpoint, hooks, concurrency, functions, in_order, checks_after, batches } =
+        offer;
+    let abilities = Abilities { checkpoint, hooks, concurrency, functions, in_order, checks_after, batches };
+    let connection = caller.work(&processor, credits, abilities).await?;
+    Ok((processor, connection))
 }
 
 /// A program at work.
 struct Working {
+    caller: Caller,
+    processor: String,
+    /// Completes when the caller's token is no longer accepted.
+    ended: BoxFuture<'static, ApiError>,
     connection: remote::Connection,
     requests: Streaming<WorkRequest>,
     received: Received,
@@ -104,6 +96,7 @@ impl Working {
         loop {
             tokio::select! {
                 biased;
+                error = &mut self.ended => return Err(status(&error)),
                 request = self.requests.message() => {
                     let Some(request) = request? else { return Ok(None) };
                     drop(self.received.take());
@@ -112,7 +105,10 @@ impl Working {
                         return Ok(None);
                     }
                 }
-                delivery = self.connection.next() => return Ok(delivery.map(response)),
+                delivery = self.connection.next() => {
+                    self.caller.may_work(&self.processor).map_err(|error| status(&error))?;
+                    return Ok(delivery.map(response));
+                }
             }
         }
     }
@@ -120,6 +116,9 @@ impl Working {
     fn take(&mut self, request: WorkRequest) -> Result<(), ApiError> {
         let (number, is_unanswered) = match request.request {
             Some(work_request::Request::Answer(answer)) => {
+                if !answer.emit.is_empty() {
+                    self.caller.may_emit(&self.processor)?;
+                }
                 let number = answer.delivery;
                 (number, self.connection.answer(number, reply(answer)?))
             }

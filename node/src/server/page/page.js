@@ -237,6 +237,8 @@ function show(live) {
   text($('node'), status.node);
   text($('cluster'), cluster.cluster);
   text($('version'), `evener ${status.version}`);
+  $('logout').hidden = !live.principal;
+  text($('logout'), `Log out ${live.principal}`);
   $('lost').hidden = !cluster.trouble;
   text($('lost'), cluster.trouble ? `Nothing can be written: ${cluster.trouble}` : '');
   table($('nodes'), NODES, cluster.members);
@@ -273,9 +275,12 @@ function connect() {
       `${location.host} does not answer; retrying. The values below, if any, are the last ones received.`);
     // The browser gives up after an error status, as from an overloaded node or a proxy.
     if (source.readyState === EventSource.CLOSED) setTimeout(connect, RECONNECT_MS);
+    // An EventSource hides the status, which tells whether the token has ended.
+    fetch('/healthz').then((response) => response.status === 401 && location.replace('/'), () => {});
   };
 }
 
+$('logout').onclick = () => fetch('/page/session', { method: 'DELETE' }).then(() => location.replace('/'));
 connectDialog();
 if ($('first').textContent) {
   show(JSON.parse($('first').textContent));

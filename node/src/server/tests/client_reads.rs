@@ -93,8 +93,8 @@ async fn a_tail_continues_after_the_last_event_id() {
 #[tokio::test]
 async fn a_node_that_stops_ends_its_streams_of_appends_without_an_unknown_outcome() {
     let small = Arc::new(Small::default());
-    let api = api(small.clone());
-    let (stop, url) = (api.stop.clone(), serve_router(api.router()).await);
+    let gate = gate(small.clone(), RemotePrograms::default());
+    let (stop, url) = (gate.stop.clone(), serve_router(crate::server::router(gate)).await);
     let client = Client::connect(&url).unwrap().with_retry_time(Duration::ZERO);
     client.append(&request(0..1)).await.unwrap();
     stop.cancel();

@@ -44,6 +44,7 @@ pub(crate) fn code(error: &ApiError) -> Code {
     match (error.class, error.status()) {
         _ if error.is(&codes::NO_SUCH_ROUTE) || error.is(&codes::NO_SUCH_METHOD) => Code::Unimplemented,
         _ if error.is(&codes::UNREADABLE) => Code::DataLoss,
+        _ if error.is(&codes::RATE) => Code::ResourceExhausted,
         (_, 403) => Code::PermissionDenied,
         (_, 500) => Code::Internal,
         (_, 501) => Code::Unimplemented,

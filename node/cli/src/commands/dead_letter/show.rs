@@ -13,7 +13,7 @@ use crate::commands::{
 use evener::{
     client::{Client, Line},
     codes,
-    engine::{Attempt, Consistency, DeadLetter, EditedPayload, Letter, Read, Reply, Request},
+    engine::{Attempt, Consistency, DeadLetter, EditedPayload, Letter, Read, ask},
     error::ApiError,
 };
 
@@ -51,9 +51,7 @@ fn find(all: Vec<DeadLetter>, name: &str, sequence: &str, component: Option<&str
 
 /// Returns the context of the processor.
 async fn context(client: &Client, name: &str) -> Result<ContextId, ApiError> {
-    let Reply::Processor(processor) = client.ask(&Request::Processor(name.to_owned())).await? else {
-        unreachable!("a processor is answered with a processor");
-    };
+    let processor = client.get(ask::Processor(name.to_owned())).await?;
     Ok(processor.context())
 }
 

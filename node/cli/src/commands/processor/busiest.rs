@@ -1,7 +1,7 @@
 //! `evener processor busiest`
 
 use evener::{
-    engine::{BusySequence, Reply, Request},
+    engine::{BusySequence, ask},
     error::ApiError,
 };
 
@@ -12,9 +12,7 @@ use crate::commands::{
 
 /// Lists the sequences that have the most of a processor's latest events.
 pub(super) fn busiest(name: &str, server: &Server) -> Result<(), ApiError> {
-    let Reply::Busiest(sequences) = server.ask("count the events", Request::Busiest(name.to_owned()))? else {
-        unreachable!("the busiest sequences are answered with sequences");
-    };
+    let sequences = server.get("count the events", ask::Busiest(name.to_owned()))?;
     server.format().show(&sequences, || text(name, &sequences))
 }
 

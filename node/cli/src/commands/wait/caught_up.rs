@@ -10,7 +10,7 @@ use crate::commands::{args::number, block_on, output::some, processor::aside_tex
 use evener::{
     client::Client,
     codes,
-    engine::{Consistency, Processor, Reply, Request, Segment},
+    engine::{Consistency, Processor, Segment, ask},
     error::ApiError,
 };
 
@@ -85,9 +85,7 @@ async fn heads(client: &Client, processors: &[Processor]) -> Result<Heads, ApiEr
 async fn ask(client: &Client, names: &[String]) -> Result<Vec<Processor>, ApiError> {
     let mut processors = Vec::with_capacity(names.len());
     for name in names {
-        let Reply::Processor(processor) = client.ask(&Request::Processor(name.clone())).await? else {
-            unreachable!("a processor is answered with a processor");
-        };
+        let processor = client.get(ask::Processor(name.clone())).await?;
         processors.push(*processor);
     }
     Ok(processors)

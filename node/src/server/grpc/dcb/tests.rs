@@ -7,7 +7,7 @@ use tonic::transport::Channel;
 
 use super::*;
 use crate::{
-    api::Answers,
+    api::{Answers, Reply, Request as Asked},
     engine::{Engine, tests::alone},
     server::tests::serve_small,
     wire::protobuf::generated::umadb::{AppendCondition, Query, QueryItem, TrackingInfo, dcb_client::DcbClient},

@@ -1,0 +1,363 @@
+//! The handle of one request on the node. Each method checks the token again, so a stream ends with its token.
+
+use std::{
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use evener_core::{
+    append::{self, Appended},
+    id::{ContextId, Position},
+    limits::Limits,
+    principal::Principal,
+    state::Scope,
+};
+use futures::future::BoxFuture;
+use serde_json::Value;
+use tokio_util::sync::CancellationToken;
+
+use super::{Gate, audit, guard::Pass, needs::Rights, visible};
+use crate::{
+    api::{
+        Answers, Ask, BorrowedEvent, Change, ClusterReport, JsonRequest, Page, PageSize, Read, Reply, Request, Role,
+        Verb, ask, mismatch,
+    },
+    codes,
+    error::ApiError,
+    event::PackedEvents,
+    metrics::Metrics,
+    process::health::Check,
+    runners::remote::{Abilities, Connection, PROGRAMS_MAX},
+    server::body::Budget,
+    wire,
+};
+
+/// Who has sent a request, apart from how that was proved.
+pub(super) enum Identity {
+    /// A plaintext client of a node that serves those. It may do everything except manage access.
+    Trusted,
+    /// The holder of a token.
+    Token(Pass),
+    /// A client on a public path, with the reason why it may do nothing else.
+    Stranger(ApiError),
+}
+
+/// The sender of a request, and all that a route may use.
+#[derive(Clone)]
+pub(crate) struct Caller(Arc<Inner>);
+
+struct Inner {
+    gate: Arc<Gate>,
+    identity: Identity,
+    address: Option<IpAddr>,
+    /// Whether the next append is the one that the request itself was counted for.
+    is_prepaid: AtomicBool,
+}
+
+type Answer<T> = Result<T, ApiError>;
+
+impl Caller {
+    pub(super) fn new(gate: Arc<Gate>, identity: Identity, address: Option<IpAddr>) -> Self {
+        Self(Arc::new(Inner { gate, identity, address, is_prepaid: AtomicBool::new(true) }))
+    }
+
+    /// Sends a request, and returns its typed reply.
+    pub(crate) async fn get<A: Ask>(&self, request: A) -> Answer<A::Reply> {
+        request.send(self).await
+    }
+
+    /// Runs the valid and permitted ones of these appends together, and returns the answer to each.
+    pub(crate) async fn append_each(&self, mut parsed: Vec<Answer<append::Request>>) -> Answer<Vec<Answer<Appended>>> {
+        self.permit(Role::Append, |rights| rights.need(&[Role::Append], Scope::Anything)).await?;
+        self.charge(parsed.len())?;
+        for append in &mut parsed {
+            if let Ok(valid) = append
+                && let Err(error) = self.check(Role::Append, |rights| rights.append(valid))
+            {
+                *append = Err(self.denied(error));
+            }
+        }
+        let invalid: Vec<_> = parsed.iter().map(|append| append.as_ref().err().cloned()).collect();
+        let mut answers = ask::AppendMany(parsed.into_iter().flatten().collect()).send(self.node()).await?.into_iter();
+        invalid.into_iter().map(|error| error.map(Err).or_else(|| answers.next()).ok_or_else(mismatch)).collect()
+    }
+
+    /// Connects a program to the processor that it offers to handle.
+    pub(crate) async fn work(&self, processor: &str, credits: u32, abilities: Abilities) -> Answer<Connection> {
+        self.permit(Role::Process, |rights| rights.processor(&[Role::Process], processor)).await?;
+        let find = || ask::Processor(processor.to_owned()).send(self.node());
+        let found = match find().await {
+            // A node that is behind does not know the latest processors. It can tell once a leader has confirmed its
+            // state, and until then the program tries again.
+            Err(error) if error.is(&codes::UNKNOWN_PROCESSOR) => {
+                ask::Read(Read { limit: Some(0), ..Read::default() }).send(self.node()).await?;
+                find().await?
+            }
+            found => found?,
+        };
+        if found.definition["remote"] != true {
+            let message = format!("the events of processor {processor} are not handled by programs that connect");
+            return Err(ApiError::new(&codes::INVALID_CHANGE, message)
+                .hint("create one with `evener processor create NAME --remote`"));
+        }
+        self.0.gate.remote.connect(processor, credits, abilities).ok_or_else(|| {
+            let message = format!("{PROGRAMS_MAX} programs of processor {processor} are already connected");
+            ApiError::new(&codes::OVERLOADED, message).retry_after(Duration::from_secs(1))
+        })
+    }
+
+    /// Checks that it may still get a processor's events: the name may belong to another processor by now.
+    pub(crate) fn may_work(&self, processor: &str) -> Answer<()> {
+        self.check(Role::Process, |rights| rights.need(&[Role::Process], Scope::Processor(processor)))
+    }
+
+    /// Checks that it may emit events for a processor.
+    pub(crate) fn may_emit(&self, processor: &str) -> Answer<()> {
+        self.check(Role::Process, |rights| rights.emit(processor)).map_err(|error| self.denied(error))
+    }
+
+    /// Waits until its token is no longer accepted.
+    pub(crate) async fn ended(&self) -> ApiError {
+        match self.pass() {
+            Some(pass) => pass.ended().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Checks that it has a role in some context, before a route commits resources to it.
+    pub(crate) fn require(&self, role: Role) -> Answer<()> {
+        self.check(Role::Observe, |rights| rights.need(&[role], Scope::Anything)).map_err(|error| self.denied(error))
+    }
+
+    /// Returns whether it has a role in a scope.
+    pub(crate) fn has(&self, role: Role, scope: Scope<'_>) -> bool {
+        self.check(role, |rights| rights.need(&[role], scope)).is_ok()
+    }
+
+    /// Returns the name of its token.
+    pub(crate) fn principal(&self) -> Option<&str> {
+        self.pass().map(|pass| pass.token.name.as_str())
+    }
+
+    /// Returns the health checks; without the role `observe`, only whether each passes.
+    pub(crate) fn health(&self) -> Vec<Check> {
+        let mut checks = (self.0.gate.health)();
+        if !self.has(Role::Observe, Scope::Cluster) {
+            for check in &mut checks {
+                (check.trouble, check.note) = (check.trouble.as_ref().map(|_| "not ready".into()), None);
+            }
+        }
+        checks
+    }
+
+    /// Returns the metrics, which cover all contexts.
+    pub(crate) fn metrics(&self) -> Answer<&Metrics> {
+        let checked = self.check(Role::Observe, |rights| rights.need(&[Role::Observe], Scope::Cluster));
+        checked.map(|()| &self.0.gate.metrics).map_err(|error| self.denied(error))
+    }
+
+    /// Returns the memory budget that all requests share.
+    pub(crate) fn budget(&self) -> &Budget {
+        &self.0.gate.budget
+    }
+
+    /// Returns the token that is cancelled when the node stops serving clients.
+    pub(crate) fn stop(&self) -> &CancellationToken {
+        &self.0.gate.stop
+    }
+
+    fn node(&self) -> &dyn Answers {
+        &*self.0.gate.answers
+    }
+
+    fn pass(&self) -> Option<&Pass> {
+        if let Identity::Token(pass) = &self.0.identity { Some(pass) } else { None }
+    }
+
+    /// Applies a rule to its rights. `role` decides how recent the state must be.
+    fn check(&self, role: Role, rule: impl FnOnce(&Rights<'_>) -> Answer<()>) -> Answer<()> {
+        match &self.0.identity {
+            Identity::Trusted => Ok(()),
+            Identity::Token(pass) => pass.check(role, |state| rule(&Rights { state, token: &pass.token })),
+            Identity::Stranger(error) => Err(error.clone()),
+        }
+    }
+
+    /// Applies a rule, and again after catching up if it fails for lack of the latest state.
+    async fn permit(&self, role: Role, rule: impl Fn(&Rights<'_>) -> Answer<()>) -> Answer<()> {
+        let mut checked = self.check(role, &rule);
+        if let (Err(error), Some(pass)) = (&checked, self.pass())
+            && (error.may_repeat() || error.is(&codes::UNKNOWN_PROCESSOR))
+        {
+            checked = Box::pin(pass.guard.confirm()).await.and_then(|()| self.check(role, &rule));
+        }
+        checked.map_err(|error| self.denied(error))
+    }
+
+    fn denied(&self, error: ApiError) -> ApiError {
+        match self.pass() {
+            Some(pass) => pass.guard.denials.count(self.0.address, self.principal(), error),
+            None => error,
+        }
+    }
+
+    fn charge(&self, appends: usize) -> Answer<()> {
+        let Some(pass) = self.pass() else { return Ok(()) };
+        let unpaid = (appends as u32).saturating_sub(self.0.is_prepaid.swap(false, Relaxed).into());
+        pass.charge(unpaid, unpaid < appends as u32)
+    }
+
+    /// Checks a read again, since its context or processor may have changed meanwhile, and filters its reply.
+    fn filtered(&self, request: &Request, mut reply: Reply) -> Answer<Reply> {
+        let may_quote = self.pass().is_some_and(|pass| pass.guard.is_current(Role::Read));
+        self.check(request.verb().role(), |rights| {
+            rights.request(request).and_then(|()| visible::filter(rights, may_quote, &mut reply))
+        })?;
+        Ok(reply)
+    }
+
+    async fn change(&self, change: Change) -> Answer<Reply> {
+        let (verb, operation, is_dry_run) = (change.what.verb(), change.operation, change.dry_run);
+        let fields = wire::change::all_fields(&change);
+        let request = Request::Change(change).asked_by(self.principal().map(|name| Principal(name.to_owned())));
+        let permitted = async {
+            // A change is not checked again when it is applied, so it is checked against the latest state.
+            if let Some(pass) = self.pass() {
+                pass.guard.confirm().await?;
+            }
+            self.permit(verb.role(), |rights| rights.request(&request)).await
+        };
+        let (permitted, caller) = (permitted.await.map_err(|error| error.operation(operation)), self.clone());
+        let make = async move { caller.node().call(request).await };
+        self.audited(verb, (!is_dry_run).then_some(fields), permitted, make).await
+    }
+
+    /// Makes a change if it is permitted. A secure node records it beforehand, so that a crash leaves no change without
+    /// a trace, and records the outcome even if the client has gone.
+    async fn audited<T: Send + 'static>(
+        &self,
+        verb: Verb,
+        fields: Option<Value>,
+        permitted: Answer<()>,
+        make: impl Future<Output = Answer<T>> + Send + 'static,
+    ) -> Answer<T> {
+        let guard = self.0.gate.guard.as_ref().filter(|guard| permitted.is_ok() || guard.denials.has_room());
+        let (Some(guard), Some(Value::Object(fields))) = (guard, fields) else {
+            permitted?;
+            return make.await;
+        };
+        let (engine, record) = (guard.engine()?.clone(), audit::record(verb, fields, self.principal(), self.0.address));
+        let task = tokio::spawn(async move {
+            let answer = async {
+                permitted?;
+                engine.audit("change-requested", record.clone()).await;
+                make.await
+            };
+            let answer = answer.await;
+            engine.audit("change-answered", audit::with_outcome(record, answer.as_ref().err())).await;
+            answer
+        });
+        task.await.unwrap_or_else(|_| Err(ApiError::new(&codes::OUTCOME_UNKNOWN, "this node is stopping")))
+    }
+}
+
+impl Answers for Caller {
+    fn call(&self, request: Request) -> BoxFuture<'_, Answer<Reply>> {
+        Box::pin(async move {
+            if let Request::Change(change) = request {
+                return Box::pin(self.change(change)).await;
+            }
+            let verb = request.verb();
+            self.permit(verb.role(), |rights| rights.request(&request)).await?;
+            let reply = self.node().call_ref(&request).await?;
+            if verb.role() == Role::Append { Ok(reply) } else { self.filtered(&request, reply) }
+        })
+    }
+
+    fn call_json<'r>(&'r self, request: &'r JsonRequest) -> BoxFuture<'r, Answer<Value>> {
+        Box::pin(async move {
+            let (verb, fields) = request.parts();
+            let permitted = match self.0.identity {
+                // A token or an invitation would outlast the time in which the node is open to everyone.
+                Identity::Trusted if verb.role() == Role::Admin => {
+                    Err(ApiError::new(&codes::NEEDS_TLS, format!("`{}` needs a secure connection", verb.entry().words)))
+                }
+                _ => self.permit(verb.role(), |rights| rights.need(&[verb.role()], Scope::Cluster)).await,
+            };
+            let fields = Some(fields).filter(|fields| verb.entry().is_change() && fields["dry_run"] != true);
+            let (caller, request) = (self.clone(), request.clone());
+            self.audited(verb, fields, permitted, async move { caller.node().call_json(&request).await }).await
+        })
+    }
+
+    fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Answer<Appended>> {
+        Box::pin(async move {
+            self.permit(Role::Append, |rights| rights.append(request)).await?;
+            self.node().append(request).await
+        })
+    }
+
+    fn track<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Answer<Appended>> {
+        Box::pin(async move {
+            self.permit(Role::Append, |rights| rights.append(request)).await?;
+            self.node().track(request).await
+        })
+    }
+
+    fn append_borrowed<'r>(
+        &'r self,
+        requests: &'r [append::Request<BorrowedEvent<'r>>],
+    ) -> BoxFuture<'r, Answer<Reply>> {
+        if self.check(Role::Append, |rights| requests.iter().try_for_each(|request| rights.append(request))).is_err() {
+            let owned = requests.iter().map(|request| Ok(request.owned())).collect();
+            return Box::pin(async { self.append_each(owned).await.map(Reply::Many) });
+        }
+        match self.charge(requests.len()) {
+            Ok(()) => self.node().append_borrowed(requests),
+            Err(error) => Box::pin(async { Err(error) }),
+        }
+    }
+
+    fn packed_page<'r>(&'r self, request: &'r Request, size: PageSize) -> BoxFuture<'r, Answer<Page<PackedEvents>>> {
+        Box::pin(async move {
+            self.permit(Role::Read, |rights| rights.request(request)).await?;
+            let page = tokio::select! {
+                biased;
+                page = self.node().packed_page(request, size) => page?,
+                error = self.ended() => return Err(error),
+            };
+            self.check(Role::Read, |rights| rights.request(request)).map(|()| page)
+        })
+    }
+
+    fn cluster_report(&self) -> BoxFuture<'_, Answer<ClusterReport>> {
+        Box::pin(async move {
+            self.permit(Role::Observe, |rights| rights.request(&Request::ClusterStatus)).await?;
+            let report = self.node().cluster_report().await?;
+            match self.filtered(&Request::ClusterStatus, Reply::Cluster(Box::new(report.status)))? {
+                Reply::Cluster(status) => Ok(ClusterReport { status: *status, ..report }),
+                _ => Err(mismatch()),
+            }
+        })
+    }
+
+    fn applied_head(&self, context: ContextId) -> Option<Position> {
+        self.node().applied_head(context).filter(|_| self.has(Role::Append, Scope::Context(context)))
+    }
+
+    fn check_follows_log(&self) -> Answer<()> {
+        self.node().check_follows_log()
+    }
+
+    fn has_histories(&self) -> bool {
+        self.node().has_histories()
+    }
+
+    fn limits(&self) -> Limits {
+        self.node().limits()
+    }
+}

@@ -1,0 +1,163 @@
+//! What each request needs: the role from the table of verbs, in the scope that its arguments name.
+
+use evener_core::{
+    access::{AccessToken, Role},
+    append::{self, Expected},
+    processor::{DefinitionEdit, Handler},
+    state::{Scope, State},
+};
+
+use crate::{
+    api::{Request, What},
+    codes,
+    error::ApiError,
+};
+
+/// A token's view of the applied state.
+pub(super) struct Rights<'a> {
+    pub state: &'a State,
+    pub token: &'a AccessToken,
+}
+
+impl Rights<'_> {
+    /// Returns whether the token has one of these roles in the scope.
+    pub(super) fn has(&self, roles: &[Role], scope: Scope<'_>) -> bool {
+        roles.iter().any(|role| self.state.permits(&self.token.grant, *role, scope))
+    }
+
+    /// Checks that the token has one of these roles. The error says only what the caller knows already.
+    pub(super) fn need(&self, roles: &[Role], scope: Scope<'_>) -> Result<(), ApiError> {
+        if self.has(roles, scope) {
+            return Ok(());
+        }
+        let place = match scope {
+            _ if !self.has(roles, Scope::Anything) => "",
+            Scope::Anything | Scope::Cluster => " for the whole cluster",
+            Scope::Context(_) | Scope::ContextName(_) => " in this context",
+            Scope::Processor(_) => " for this processor",
+        };
+        let message = format!("token {} lacks the role {}{place}", self.token.name, roles[0].name());
+        Err(ApiError::new(&codes::FORBIDDEN, message))
+    }
+
+    /// Checks a request.
+    pub(super) fn request(&self, request: &Request) -> Result<(), ApiError> {
+        let role = request.verb().role();
+        match request {
+            Request::Append(append) => self.append(append),
+            Request::AppendMany(appends) => appends.iter().try_for_each(|append| self.append(append)),
+            Request::Read(read) | Request::Tail(read) => self.need(&[role], Scope::Context(read.context)),
+            Request::Tracked(context, _) => self.need(&[role], Scope::Context(*context)),
+            // Its answer tells which events the stream has.
+            Request::SaveSnapshot(save) => {
+                [role, Role::Read].into_iter().try_for_each(|role| self.need(&[role], Scope::Context(save.context)))
+            }
+            // Readers wait for a processor to catch up, and its programs compare their definitions with it.
+            Request::Processor(name) => self.processor(&[role, Role::Read, Role::Process], name),
+            Request::DeadLetters(name, _) | Request::Busiest(name) => self.processor(&[role], name),
+            Request::Contexts => self.need(&[role, Role::Read], Scope::Anything),
+            Request::ClusterStatus => self.need(&[role, Role::Backup], Scope::Anything),
+            Request::Processors | Request::Status | Request::Operation(_) => self.need(&[role], Scope::Anything),
+            // A filtered page would look like the last one.
+            Request::Operations(filter) => match &filter.processor {
+                Some(name) if !self.has(&[role], Scope::Cluster) => self.processor(&[role], name),
+                _ => self.need(&[role], Scope::Cluster),
+            },
+            Request::Backup(_) => self.need(&[role], Scope::Cluster),
+            Request::Change(change) => self.change(role, &change.what),
+        }
+    }
+
+    /// Checks an append. Whether a condition holds is information about the events, so it needs `read` too.
+    pub(super) fn append<E>(&self, append: &append::Request<E>) -> Result<(), ApiError> {
+        let scope = Scope::Context(append.context);
+        self.need(&[Role::Append], scope)?;
+        let expects = append.expect.iter().any(|expect| expect.at != Expected::Any);
+        if expects || !append.conditions.is_empty() || append.tracking.is_some() {
+            return self.need(&[Role::Read], scope).map_err(|error| error.doing("a conditional append also reads"));
+        }
+        Ok(())
+    }
+
+    /// Checks that a program may emit events. Those of a merged context are stored in `default`.
+    pub(super) fn emit(&self, processor: &str) -> Result<(), ApiError> {
+        self.need(&[Role::Process], Scope::Processor(processor))?;
+        let mut contexts =
+            self.state.all_versions(processor).filter_map(|it| self.state.contexts.get(&it.definition.context));
+        if contexts.all(|context| context.merges.is_empty()) {
+            return Ok(());
+        }
+        self.need(&[Role::Process], Scope::ContextName("default"))
+            .map_err(|error| error.doing("failed to emit to default"))
+    }
+
+    /// Checks a request about an existing processor. One of another context looks like one that does not exist.
+    pub(super) fn processor(&self, roles: &[Role], name: &str) -> Result<(), ApiError> {
+        self.need(roles, Scope::Anything)?;
+        let sees_all = self.has(&[Role::Observe], Scope::Cluster);
+        if sees_all || self.sees(Role::ALL, name) {
+            return self.need(roles, Scope::Processor(name));
+        }
+        let message = format!("there is no processor {name} that token {} may use", self.token.name);
+        Err(ApiError::new(&codes::UNKNOWN_PROCESSOR, message))
+    }
+
+    /// Returns whether a processor exists, and the token has one of these roles for it.
+    pub(super) fn sees(&self, roles: &[Role], name: &str) -> bool {
+        self.state.all_versions(name).next().is_some() && self.has(roles, Scope::Processor(name))
+    }
+
+    fn change(&self, role: Role, what: &What) -> Result<(), ApiError> {
+        match what {
+            What::Create(request) => {
+                let definition = &request.definition;
+                let roles = self.may_define(&definition.name, Some(&definition.handler), true);
+                self.need(roles, Scope::Processor(&definition.name))?;
+                self.need(roles, Scope::Context(definition.context))
+            }
+            What::EditProcessor(name, edit) => {
+                self.processor(&[role, Role::Process], name)?;
+                let is_policy = matches!(edit, DefinitionEdit { handler: None, concurrency: None, criteria: None, .. });
+                self.need(self.may_define(name, edit.handler.as_ref(), is_policy), Scope::Processor(name))
+            }
+            What::Delete(name)
+            | What::Pause(name)
+            | What::Resume(name)
+            | What::Throttle(name, _)
+            | What::Scale(name, ..)
+            | What::Reset(name, _)
+            | What::Split(name, _)
+            | What::Merge(name, _)
+            | What::Move(name, ..)
+            | What::Unpin(name, _)
+            | What::Release(name, _)
+            | What::Claim(name, ..)
+            | What::SkipEvent(name, ..)
+            | What::Promote(name, _)
+            | What::Edit(name, _)
+            | What::Retry(name, _)
+            | What::Skip(name, _)
+            | What::Drop(name, _) => self.processor(&[role], name),
+            What::CreateContext(name) | What::DeleteContext(name) => self.need(&[role], Scope::ContextName(name)),
+            What::MergeContexts(name, sources, _) => {
+                sources.iter().chain([name]).try_for_each(|name| self.need(&[role], Scope::ContextName(name)))
+            }
+            What::Join(_) | What::Leave(_) | What::Transfer(_) | What::SetLimit(..) => {
+                self.need(&[role], Scope::Cluster)
+            }
+        }
+    }
+
+    /// Returns the roles that may create or edit a processor. Programs and webhooks act with a node's own rights. A
+    /// client that handles events defines its processor, and sets its failure policy, when it starts.
+    fn may_define(&self, name: &str, handler: Option<&Handler>, is_for_clients: bool) -> &'static [Role] {
+        let handlers = || self.state.all_versions(name).map(|version| &version.definition.handler).chain(handler);
+        if !handlers().all(|handler| matches!(handler, Handler::Remote | Handler::Embedded)) {
+            &[Role::Admin]
+        } else if is_for_clients && handlers().all(|handler| *handler == Handler::Remote) {
+            &[Role::Operate, Role::Process]
+        } else {
+            &[Role::Operate]
+        }
+    }
+}

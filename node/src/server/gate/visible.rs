@@ -1,0 +1,119 @@
+//! Removes from a reply what its caller may not see: other contexts, and texts that may quote events.
+
+use evener_core::{access::Role, id::ContextId, state::Scope};
+
+use super::needs::Rights;
+use crate::{
+    api::{Operation, Processor, Reply, Status},
+    codes,
+    error::ApiError,
+};
+
+/// Replaces what a handler has reported.
+const HIDDEN: &str = "the cause is shown only with the role read";
+/// The roles that receive events.
+const READING: &[Role] = &[Role::Read, Role::Process];
+
+/// Filters a reply. If `may_quote` is false, no text that may quote events is left, whatever the caller's roles.
+pub(super) fn filter(rights: &Rights<'_>, may_quote: bool, reply: &mut Reply) -> Result<(), ApiError> {
+    let view = View { rights, may_quote, is_unlimited: rights.token.grant.contexts.is_empty() };
+    match reply {
+        Reply::Processors(all) => {
+            all.retain(|processor| view.sees(&processor.name));
+            all.iter_mut().for_each(|processor| view.processor(processor));
+        }
+        Reply::Processor(processor) => view.processor(processor),
+        Reply::Contexts(all) => all.retain(|context| rights.has(Role::ALL, Scope::ContextName(&context.name))),
+        Reply::Status(status) => view.status(status),
+        Reply::Cluster(cluster) => {
+            cluster.head = view.head(cluster.head);
+            cluster.unowned.retain(|segment| view.sees(&segment.processor));
+            cluster.members.iter_mut().for_each(|member| member.capabilities.retain(|name| view.sees(name)));
+        }
+        Reply::Operations(all) => all.retain_mut(|operation| view.operation(operation)),
+        Reply::Operation(operation) => {
+            if !view.operation(operation) {
+                let message = format!("there is no operation {}", operation.operation);
+                return Err(ApiError::new(&codes::UNKNOWN_OPERATION, message));
+            }
+        }
+        Reply::Appended(_)
+        | Reply::Many(_)
+        | Reply::Page(_)
+        | Reply::SavedSnapshot(_)
+        | Reply::Tracked(_)
+        | Reply::DeadLetters(_)
+        | Reply::Busiest(_)
+        | Reply::Backup(_) => {}
+    }
+    Ok(())
+}
+
+struct View<'a> {
+    rights: &'a Rights<'a>,
+    may_quote: bool,
+    is_unlimited: bool,
+}
+
+impl View<'_> {
+    fn sees(&self, processor: &str) -> bool {
+        self.is_unlimited || self.rights.sees(Role::ALL, processor)
+    }
+
+    fn reads(&self, processor: &str) -> bool {
+        self.may_quote && (self.rights.token.grant.has(Role::Admin) || self.rights.sees(READING, processor))
+    }
+
+    /// Returns the head of the default context, or 0 if that context is not the caller's.
+    fn head(&self, head: u64) -> u64 {
+        if self.rights.has(Role::ALL, Scope::Context(ContextId::DEFAULT)) { head } else { 0 }
+    }
+
+    fn processor(&self, processor: &mut Processor) {
+        processor.history.retain_mut(|operation| self.operation(operation));
+        if self.reads(&processor.name) {
+            return;
+        }
+        processor.replay.iter_mut().for_each(|replay| replay.context = None);
+        for segment in &mut processor.segments {
+            let has_failed =
+                segment.set_aside.sequences > 0 || segment.waits_with.is_some() || segment.attempt.is_some();
+            if has_failed || !matches!(segment.state.as_str(), "unowned" | "moving" | "running" | "caught-up") {
+                hide(&mut segment.reason);
+            }
+        }
+    }
+
+    fn status(&self, status: &mut Status) {
+        status.head = self.head(status.head);
+        status.segments_wanted.retain(|wanted| self.sees(&wanted.processor));
+        status.standstills.retain(|standstill| self.sees(&standstill.processor));
+        for standstill in status.standstills.iter_mut().filter(|standstill| !self.reads(&standstill.processor)) {
+            standstill.reason = HIDDEN.into();
+        }
+        status.actors.retain_mut(|actor| {
+            let is_of_processor = matches!(actor.kind.as_str(), "coordinator" | "worker");
+            let processor = actor.name.split('/').next().filter(|_| is_of_processor).unwrap_or_default();
+            if !self.reads(processor) {
+                hide(&mut actor.last_error);
+            }
+            self.sees(processor)
+        });
+    }
+
+    /// Returns whether the caller may see an operation. One without a note answers the caller's own change.
+    fn operation(&self, operation: &mut Operation) -> bool {
+        let Some(note) = &mut operation.note else { return true };
+        let processor = note.subject.processor.as_deref().unwrap_or_default();
+        // The name of a sequence comes from its events.
+        if note.subject.sequence.is_some() && !self.reads(processor) {
+            (note.subject.sequence, operation.why) = (Some(crate::text::masking::MASK.into()), None);
+        }
+        let context = note.subject.context.as_deref();
+        self.sees(processor) || context.is_some_and(|name| self.rights.has(Role::ALL, Scope::ContextName(name)))
+    }
+}
+
+fn hide(text: &mut Option<String>) {
+    text.iter_mut().for_each(|text| *text = HIDDEN.into());
+}

@@ -1,0 +1,56 @@
+//! How a request presents its token: in `Authorization`, or in the cookie that the page gets when a user logs in.
+//!
+//! The cookie holds the token itself, so that it works on every node behind a load balancer and ends with the token.
+
+use axum::{
+    Extension,
+    http::{HeaderMap, Method, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+
+use super::{Caller, answer::failed};
+use crate::api::{Role, SecretText};
+
+/// With this prefix, a browser accepts the cookie only over TLS and for this host.
+const COOKIE: &str = "__Host-evener=";
+/// How long a browser keeps the cookie.
+const LOGIN_SECONDS: u32 = 12 * 3_600;
+
+/// Returns the secret that a request presents.
+pub(crate) fn secret(method: &Method, headers: &HeaderMap) -> Option<SecretText> {
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    if let Some((scheme, secret)) = text("authorization").and_then(|value| value.split_once(' '))
+        && scheme.eq_ignore_ascii_case("bearer")
+    {
+        return Some(SecretText(secret.trim().to_owned()));
+    }
+    // Against CSRF, a request that may change something must name its origin, which the server has compared with its
+    // own. `SameSite` alone would trust other ports and sibling domains.
+    let is_safe = method.is_safe() || text("origin").is_some_and(|origin| origin.starts_with("https://"));
+    if !is_safe || text("sec-fetch-site").is_some_and(|site| !matches!(site, "same-origin" | "none")) {
+        return None;
+    }
+    let cookies = headers.get_all(header::COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
+    let encoded = cookies.map(<[u8]>::trim_ascii).find_map(|cookie| cookie.strip_prefix(COOKIE.as_bytes()))?;
+    String::from_utf8(URL_SAFE_NO_PAD.decode(encoded).ok()?).ok().map(SecretText)
+}
+
+/// Sets the cookie for the token of this request.
+pub(super) async fn log_in(Extension(caller): Extension<Caller>, headers: HeaderMap) -> Response {
+    match (caller.require(Role::Observe), secret(&Method::POST, &headers)) {
+        (Err(error), _) => failed(&error),
+        (Ok(()), Some(secret)) => cookie(&URL_SAFE_NO_PAD.encode(secret.0), LOGIN_SECONDS),
+        (Ok(()), None) => log_out().await,
+    }
+}
+
+/// Deletes the cookie.
+pub(super) async fn log_out() -> Response {
+    cookie("", 0)
+}
+
+fn cookie(value: &str, seconds: u32) -> Response {
+    let cookie = format!("{COOKIE}{value}; Max-Age={seconds}; Path=/; Secure; HttpOnly; SameSite=Strict");
+    (StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response()
+}
