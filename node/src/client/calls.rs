@@ -5,15 +5,16 @@ use evener_core::append::Appended;
 use tokio::time::{Instant, error::Elapsed, timeout, timeout_at};
 
 use super::{
-    ATTEMPT_TIMEOUT, CONNECT_TIMEOUT, Client,
+    ATTEMPT_TIMEOUT, Client,
     connection::{CallError, Connection, PageStream},
     foreign_answer,
     liveness::NoAnswer,
-    lost_answer, not_evener, root_cause,
+    lost_answer, not_evener,
+    transport::CONNECT_TIMEOUT,
 };
 use crate::{
     api::{Read, Verb, history::History},
-    codes,
+    connector::{root_cause, timed_out},
     error::ApiError,
 };
 
@@ -63,15 +64,9 @@ impl Client {
             return Ok(connection);
         }
         let latest = Instant::now() + CONNECT_TIMEOUT;
-        let why = match Box::pin(timeout_at(until.unwrap_or(latest).min(latest), Connection::open(server))).await {
-            Ok(Ok(connection)) => return Ok(connection),
-            Ok(Err(error)) => root_cause(&error),
-            Err(_) => {
-                self.servers.mark_unresponsive(server);
-                "the attempt timed out".to_owned()
-            }
-        };
-        Err(ApiError::new(&codes::NO_SERVER, format!("failed to connect to {server}: {why}")))
+        let opening = Box::pin(Connection::open(&self.transport, server));
+        let opened = timeout_at(until.unwrap_or(latest).min(latest), opening).await;
+        opened.unwrap_or_else(|_| Err(timed_out())).map_err(|error| self.connect_error(server, &error))
     }
 
     /// Returns the result of starting a call, which changes nothing.
@@ -79,7 +74,8 @@ impl Client {
         let is_broken = matches!(waited, Ok(Ok(Err(CallError::Broken(_)))));
         match self.result_of(server, Verb::Read, waited) {
             Err(error) if is_broken => {
-                Err(Box::pin(not_evener::without_grpc(&self.http, server, self.servers.ever_answered(), error)).await)
+                Err(Box::pin(not_evener::without_grpc(&self.transport, server, self.servers.ever_answered(), error))
+                    .await)
             }
             result => result,
         }

@@ -1,25 +1,26 @@
 //! A connection of the library's client, for appends and reads. It serves one batch or one read at a time: so an answer
 //! that is read slowly delays no other, and a connection that stops answering is dropped with its request.
 
-use std::{convert::Infallible, error::Error, io};
+use std::convert::Infallible;
 
 use bytes::Bytes;
 use evener_core::{append::Appended, id::Position};
 use futures::{FutureExt, StreamExt, channel::mpsc};
 use http_body_util::{Full, StreamBody};
 use hyper::{
-    Request, StatusCode, Uri,
+    Request, StatusCode,
     body::Frame,
     client::conn::http2::{Builder, SendRequest},
 };
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioExecutor;
 use prost::Message;
-use tokio::net::TcpStream;
 use tonic::{Status, Streaming, body::Body, codec::Codec as _};
 
+use super::transport::Transport;
 use crate::{
     api::{Page, Read, history::History},
     codes,
+    connector::BoxError,
     error::ApiError,
     event::PackedEvents,
     wire::protobuf::{
@@ -43,7 +44,7 @@ pub(crate) enum CallError {
     /// Another program has answered, with this status.
     Foreign(StatusCode),
     /// The connection or the call broke.
-    Broken(Box<dyn Error + Send + Sync>),
+    Broken(BoxError),
 }
 
 impl From<Status> for CallError {
@@ -63,13 +64,11 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// Connects to the server with this URL.
-    pub(crate) async fn open(server: &str) -> io::Result<Self> {
-        let url: Uri = server.parse().map_err(io::Error::other)?;
-        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-        let socket = TcpStream::connect((host, url.port_u16().unwrap_or(80))).await?;
-        socket.set_nodelay(true)?;
+    pub(super) async fn open(transport: &Transport, server: &str) -> Result<Self, BoxError> {
+        let url = server.parse()?;
+        let stream = transport.grpc.clone().connect(url).await?;
         let handshake = Builder::new(TokioExecutor::new()).max_frame_size(FRAME_BYTES_MAX).clone();
-        let (sender, driver) = handshake.handshake(TokioIo::new(socket)).await.map_err(io::Error::other)?;
+        let (sender, driver) = handshake.handshake(stream).await?;
         // It ends with the sender and its calls, which also report its errors.
         tokio::spawn(driver);
         Ok(Self { server: server.to_owned(), sender, appends: None })

@@ -72,6 +72,6 @@ impl Client {
 
     /// Returns whether a server confirms within this time that it is alive.
     async fn is_up(&self, server: &str, within: Duration) -> bool {
-        self.http.get(format!("{server}/livez")).timeout(within).send().await.is_ok()
+        self.transport.probe(server, within).await.is_ok()
     }
 }

@@ -5,6 +5,8 @@
 //! *unknown* with the same ids, so that its caller sees an error only when it has to decide something.
 
 mod address;
+mod transport;
+
 mod connection;
 mod liveness;
 mod not_evener;
@@ -29,15 +31,16 @@ use evener_core::{
     id::{ContextId, Position},
 };
 use futures::future::{BoxFuture, join_all};
-use reqwest::StatusCode;
+use hyper::{Method, Response, StatusCode, body::Incoming};
 use tokio::{
     sync::Semaphore,
-    time::{Instant, timeout_at},
+    time::{Instant, timeout, timeout_at},
 };
 
 use crate::{
     api::{Answers, Ask, ClusterReport, Consistency, Effect, JsonRequest, Read, Reply, Request, Verb},
     codes,
+    connector::{BoxError, is_timeout, root_cause},
     error::ApiError,
     wire::{Call, decode, protobuf::requests, read_answer},
 };
@@ -51,11 +54,8 @@ use liveness::{CHECK_AFTER, NoAnswer};
 use pool::Pool;
 use retries::{Retries, RetryTime};
 use servers::Servers;
+use transport::{ATTEMPT_TIMEOUT, HttpError, Transport, body_of};
 
-/// Timeout of one attempt. A server answers *unknown* by itself before that.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
-/// A server that does not accept a connection within this time is skipped.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Hint for a server that accepts requests and does not answer.
 const NO_ANSWER_HINT: &str = "its process may be stopped, or its machine overloaded: check it there; if --server names \
                            several, the next one is tried";
@@ -68,7 +68,7 @@ const LONE_APPENDS_MAX: usize = 64;
 /// Several servers of one cluster. A clone shares connections and batches.
 #[derive(Clone, Debug)]
 pub struct Client {
-    http: reqwest::Client,
+    transport: Arc<Transport>,
     pool: Pool,
     servers: Servers,
     retry_time: RetryTime,
@@ -83,15 +83,8 @@ impl Client {
     /// # Errors
     /// If one is not an `http://` address.
     pub fn connect(urls: &str) -> Result<Self, ApiError> {
-        let http = reqwest::Client::builder()
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(ATTEMPT_TIMEOUT)
-            .tcp_nodelay(true)
-            .no_proxy()
-            .build()
-            .map_err(|error| ApiError::new(&codes::BUG, format!("failed to set up the HTTP client: {error}")))?;
         Ok(Self {
-            http,
+            transport: Arc::new(Transport::new()),
             pool: Pool::default(),
             servers: Servers::parse(urls)?,
             retry_time: RetryTime::UpTo(RETRY_TIME),
@@ -209,17 +202,21 @@ impl Client {
     }
 
     async fn why_not_ready(&self, server: &str) -> Option<String> {
-        Some(match self.http.get(self.servers.with_credentials(server) + "/readyz").timeout(CHECK_AFTER).send().await {
-            Ok(answer) if answer.status().is_success() => return None,
-            Ok(answer) if answer.status() == StatusCode::SERVICE_UNAVAILABLE => {
-                format!("{server}: {}", answer.text().await.unwrap_or_default().trim())
-            }
-            Ok(answer) => not_evener::unexpected_status(server, answer.status()).message,
-            Err(error) if error.is_connect() => format!("{server}: {}", root_cause(&error)),
-            Err(error) if error.is_timeout() => {
+        let answer = timeout(CHECK_AFTER, async {
+            let response = self.request(server, Method::GET, "/readyz", Bytes::new()).await?;
+            Ok((response.status(), body_of(response).await.unwrap_or_default()))
+        });
+        Some(match answer.await.unwrap_or(Err(HttpError::Timeout)) {
+            Ok((status, _)) if status.is_success() => return None,
+            Ok((StatusCode::SERVICE_UNAVAILABLE, why)) => format!("{server}: {}", String::from_utf8_lossy(&why).trim()),
+            Ok((status, _)) => not_evener::unexpected_status(server, status).message,
+            Err(HttpError::Connect(error)) => format!("{server}: {}", root_cause(&*error)),
+            Err(HttpError::Timeout) => {
                 format!("{server}: it accepts connections and has not answered within {CHECK_AFTER:?}")
             }
-            Err(error) => format!("{server}: {}; {}", root_cause(&error), not_evener::port_hint(server)),
+            Err(HttpError::Broken(error)) => {
+                format!("{server}: {}; {}", root_cause(&*error), not_evener::port_hint(server))
+            }
         })
     }
 
@@ -229,10 +226,10 @@ impl Client {
             let server = self.servers.current();
             let until = retries.until();
             let error = match self.open(&server, until, verb, call).await {
-                Ok(response) => match self.answer_until(&server, until, verb, response.bytes()).await {
+                Ok(response) => match self.answer_until(&server, until, verb, body_of(response)).await {
                     Ok(Ok(body)) => return Ok(body),
                     // The request arrived; its outcome is not known.
-                    Ok(Err(error)) => self.lost_connection(&server, verb, &error),
+                    Ok(Err(error)) => self.http_error(&server, verb, error).await,
                     Err(no_answer) => self.no_answer(&server, verb, &no_answer),
                 },
                 Err(error) => error,
@@ -248,16 +245,13 @@ impl Client {
         until: Option<Instant>,
         verb: Verb,
         call: &Call,
-    ) -> Result<reqwest::Response, ApiError> {
-        let row = verb.entry();
-        let method = row.method.parse().expect("the table has valid methods");
-        let mut request = self.http.request(method, self.servers.with_credentials(server) + &call.target(verb));
-        if row.method != "GET" {
-            request = request.header("content-type", "application/json").body(call.body.clone());
-        }
-        let response = match self.answer_until(server, until, verb, request.send()).await {
+    ) -> Result<Response<Incoming>, ApiError> {
+        let method = verb.entry().method.parse().expect("the table has valid methods");
+        let target = call.target(verb);
+        let request = Box::pin(self.request(server, method, &target, call.body.clone().into()));
+        let response = match self.answer_until(server, until, verb, request).await {
             Ok(Ok(response)) => response,
-            Ok(Err(error)) => return Err(self.send_error(server, verb, &error).await),
+            Ok(Err(error)) => return Err(self.http_error(server, verb, error).await),
             Err(no_answer) => return Err(self.no_answer(server, verb, &no_answer)),
         };
         self.servers.mark_answered(server);
@@ -265,31 +259,39 @@ impl Client {
             return Ok(response);
         }
         let status = response.status();
-        let body = response.bytes().await.unwrap_or_default();
+        let body = body_of(response).await.unwrap_or_default();
         Err(serde_json::from_slice(&body).unwrap_or_else(|_| foreign_answer(server, verb, status)))
     }
 
-    async fn send_error(&self, server: &str, verb: Verb, error: &reqwest::Error) -> ApiError {
-        if error.is_connect() {
-            if error.is_timeout() {
-                self.servers.mark_unresponsive(server);
-            }
-            let message = format!("failed to connect to {server}: {}", root_cause(error));
-            return ApiError::new(&codes::NO_SERVER, message);
-        }
-        let has_answered = error.is_timeout() || self.servers.ever_answered();
-        if !has_answered && not_evener::speaks_no_http(&self.http, server).await {
-            return not_evener::no_http_error(server);
-        }
-        self.lost_connection(server, verb, error)
+    async fn request(
+        &self,
+        server: &str,
+        method: Method,
+        target: &str,
+        json: Bytes,
+    ) -> Result<Response<Incoming>, HttpError> {
+        let authorization = self.servers.basic_auth(server);
+        self.transport.send(method, format!("{server}{target}"), authorization, json).await
     }
 
-    /// Returns the error of a request that `server` accepted and did not answer.
-    fn lost_connection(&self, server: &str, verb: Verb, error: &reqwest::Error) -> ApiError {
-        if error.is_timeout() {
-            return self.no_answer(server, verb, &NoAnswer(ATTEMPT_TIMEOUT));
+    async fn http_error(&self, server: &str, verb: Verb, error: HttpError) -> ApiError {
+        match error {
+            HttpError::Connect(error) => self.connect_error(server, &error),
+            HttpError::Timeout => self.no_answer(server, verb, &NoAnswer(ATTEMPT_TIMEOUT)),
+            HttpError::Broken(error) => {
+                if !self.servers.ever_answered() && not_evener::speaks_no_http(&self.transport, server).await {
+                    return not_evener::no_http_error(server);
+                }
+                lost_answer(verb, format!("lost {server} before it had answered: {}", root_cause(&*error)))
+            }
         }
-        lost_answer(verb, format!("lost {server} before it had answered: {}", root_cause(error)))
+    }
+
+    fn connect_error(&self, server: &str, error: &BoxError) -> ApiError {
+        if is_timeout(&**error) {
+            self.servers.mark_unresponsive(server);
+        }
+        ApiError::new(&codes::NO_SERVER, format!("failed to connect to {server}: {}", root_cause(&**error)))
     }
 
     /// Returns the error of a request that timed out, and marks the server as unresponsive.
@@ -361,13 +363,4 @@ fn is_read_only(verb: Verb) -> bool {
 /// Returns the error of a request whose answer is lost.
 fn lost_answer(verb: Verb, message: String) -> ApiError {
     ApiError::new(if is_read_only(verb) { &codes::NO_SERVER } else { &codes::OUTCOME_UNKNOWN }, message)
-}
-
-/// Returns the message of an error's innermost source: the operating system's reason.
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut at = error;
-    while let Some(source) = at.source() {
-        at = source;
-    }
-    at.to_string()
 }

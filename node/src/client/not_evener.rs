@@ -1,15 +1,17 @@
 //! Detects an address that is not an Evener server's HTTP port: most often it is a node's peer port.
 
-use super::liveness::CHECK_TIMEOUT;
+use hyper::StatusCode;
+
+use super::{
+    liveness::CHECK_TIMEOUT,
+    transport::{HttpError, Transport},
+};
 use crate::{codes, error::ApiError};
 
 /// Returns whether `server` accepts a connection but does not speak HTTP. It is tried once more: a server that was
 /// only stopping when the request was lost now accepts no connection, or answers.
-pub(super) async fn speaks_no_http(http: &reqwest::Client, server: &str) -> bool {
-    match http.get(format!("{server}/livez")).timeout(CHECK_TIMEOUT).send().await {
-        Ok(_) => false,
-        Err(error) => !error.is_connect() && !error.is_timeout(),
-    }
+pub(super) async fn speaks_no_http(transport: &Transport, server: &str) -> bool {
+    matches!(transport.probe(server, CHECK_TIMEOUT).await, Err(HttpError::Broken(_)))
 }
 
 /// Returns the error for an address that does not speak HTTP.
@@ -19,13 +21,13 @@ pub(super) fn no_http_error(server: &str) -> ApiError {
 }
 
 /// Returns the error for a server that speaks HTTP but does not answer as Evener does.
-pub(super) fn unexpected_status(server: &str, status: reqwest::StatusCode) -> ApiError {
+pub(super) fn unexpected_status(server: &str, status: StatusCode) -> ApiError {
     ApiError::new(&codes::NOT_EVENER, format!("{server} answered {status}, but not as an Evener server"))
 }
 
 /// Adds the probable cause to the error of a gRPC call that broke before its answer began.
-pub(super) async fn without_grpc(http: &reqwest::Client, server: &str, is_known: bool, error: ApiError) -> ApiError {
-    if !is_known && speaks_no_http(http, server).await {
+pub(super) async fn without_grpc(transport: &Transport, server: &str, is_known: bool, error: ApiError) -> ApiError {
+    if !is_known && speaks_no_http(transport, server).await {
         return no_http_error(server);
     }
     error.hint(
@@ -36,10 +38,9 @@ pub(super) async fn without_grpc(http: &reqwest::Client, server: &str, is_known:
 
 /// Returns a hint with the probable address of the server.
 pub(super) fn port_hint(server: &str) -> String {
-    let lower = reqwest::Url::parse(server).ok().and_then(|mut url| {
-        let port = url.port()?.checked_sub(1)?;
-        url.set_port(Some(port)).ok()?;
-        Some(url.to_string().trim_end_matches('/').to_owned())
+    let lower = server.rsplit_once(':').and_then(|(host, port)| {
+        let port = port.parse::<u16>().ok()?.checked_sub(1)?;
+        Some(format!("{host}:{port}"))
     });
     let lower = lower.unwrap_or_else(|| "http://127.0.0.1:4750".to_owned());
     format!("it may be a node's peer port; the HTTP port is usually one lower: try --server {lower}")
@@ -50,7 +51,10 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::{api::Request, client::Client};
+    use crate::{
+        api::Request,
+        client::{Client, tests::closed},
+    };
 
     /// Accepts connections and closes them at once.
     async fn peer_port() -> String {
@@ -66,7 +70,7 @@ mod tests {
         let error = Client::connect(&server).unwrap().ask(&Request::Status).await.unwrap_err();
         assert!(error.is(&codes::NOT_EVENER), "{error}");
         assert!(error.message.contains(&server) && error.hint.contains("one lower"), "{error:?}");
-        assert!(speaks_no_http(&reqwest::Client::new(), &server).await);
+        assert!(speaks_no_http(&Client::connect(&server).unwrap().transport, &server).await);
     }
 
     #[tokio::test]
@@ -81,7 +85,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_closed_port_is_not_reported_as_another_protocol() {
-        assert!(!speaks_no_http(&reqwest::Client::new(), "http://127.0.0.1:1").await);
+        let (_socket, server) = closed();
+        assert!(!speaks_no_http(&Client::connect(&server).unwrap().transport, &server).await);
     }
 
     #[test]

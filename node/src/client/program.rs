@@ -1,5 +1,5 @@
-//! A program that handles the events of a processor without being a member of the cluster: the client of
-//! [`work`](crate::server::grpc::work).
+//! A program that handles the events of a processor without being a member of the cluster: the client of the gRPC
+//! call `Work`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +16,7 @@ use evener_core::{
 };
 use futures::{SinkExt, channel::mpsc};
 use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
+    client::legacy,
     rt::{TokioExecutor, TokioTimer},
 };
 use prost::Message;
@@ -24,14 +24,15 @@ use tokio::{sync::mpsc::unbounded_channel, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, body::Body};
 
+use super::Client;
 use crate::{
     codes,
+    connector::Connector,
     error::ApiError,
     handler::{
-        Delivery, EmittedEvents, Handlers, MissingComponent, OpenTransaction, Reset, Runner, SegmentCheckpoint,
-        SequenceGuard, Verdict, cause, sequence_of,
+        CREDITS_MAX, Delivery, EmittedEvents, Handlers, MissingComponent, OpenTransaction, Reset, Runner,
+        SegmentCheckpoint, SequenceGuard, Verdict, cause, sequence_of,
     },
-    runners::remote::CREDITS_MAX,
     wire::{
         APPEND_BYTES_MAX,
         protobuf::{
@@ -49,8 +50,6 @@ use crate::{
 
 /// The delay before a program connects again to a node that it has lost.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
-/// How long an attempt to connect may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most bytes that an answer takes in a request beside its own.
 const REQUEST_BYTES: usize = 16;
 /// How often a silent connection is checked, and how long an answer may take.
@@ -102,19 +101,21 @@ pub(crate) fn batches(runner: &dyn Runner, sequencing: &Sequencing) -> BTreeMap<
 ///
 /// # Errors
 /// If the server refuses the program permanently.
-pub(crate) async fn handle_events(server: &str, work: Work, stop: CancellationToken) -> Result<(), ApiError> {
+pub(crate) async fn handle_events(
+    client: &Client,
+    server: &str,
+    work: Work,
+    stop: CancellationToken,
+) -> Result<(), ApiError> {
     let origin = server.parse().map_err(|error| ApiError::new(&codes::USAGE, format!("{server}: {error}")))?;
-    let mut connect = HttpConnector::new();
-    connect.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    connect.set_nodelay(true);
-    let connector = Client::builder(TokioExecutor::new())
+    let channel = legacy::Client::builder(TokioExecutor::new())
         .timer(TokioTimer::new())
         .http2_only(true)
         .http2_keep_alive_interval(PING_EVERY)
         .http2_keep_alive_timeout(PING_EVERY)
-        .build::<_, Body>(connect);
+        .build::<_, Body>(client.transport.grpc.clone());
     let mut program = Program {
-        client: ProcessingClient::with_origin(connector, origin).max_decoding_message_size(usize::MAX),
+        client: ProcessingClient::with_origin(channel, origin).max_decoding_message_size(usize::MAX),
         work,
         stop,
         handlers: Handlers::current(),
@@ -141,7 +142,7 @@ pub(crate) async fn handle_events(server: &str, work: Work, stop: CancellationTo
 
 #[derive(Clone)]
 struct Program {
-    client: ProcessingClient<Client<HttpConnector, Body>>,
+    client: ProcessingClient<legacy::Client<Connector, Body>>,
     work: Work,
     stop: CancellationToken,
     handlers: Handlers,

@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use base64::{Engine, prelude::BASE64_STANDARD};
+use hyper::{header::HeaderValue, http::uri::Authority};
 use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
 use tokio::time::Instant;
 
 use super::address::without_secrets;
@@ -23,8 +26,8 @@ struct List {
 struct Server {
     /// Its URL without credentials, which messages may show.
     url: String,
-    /// Its URL as it was given. A proxy in front of it may need the credentials.
-    given: String,
+    /// The user and password of its URL, for a proxy in front of it.
+    basic_auth: Option<HeaderValue>,
     /// When it last left a request without an answer.
     unresponsive_since: Option<Instant>,
 }
@@ -39,7 +42,7 @@ impl Servers {
     /// Reads `URL[,URL…]`; `host:port` is short for `http://host:port`.
     pub(super) fn parse(urls: &str) -> Result<Self, ApiError> {
         let each = urls.split(',').map(str::trim).filter(|url| !url.is_empty());
-        let servers: Result<Vec<_>, _> = each.map(|url| server(url).map(Server::new)).collect();
+        let servers: Result<Vec<_>, _> = each.map(Server::parse).collect();
         // The error quotes a part of the list, which may be a part of a password.
         let servers = servers.map_err(|error| match without_secrets(urls) {
             shown if shown == urls || !error.is(&codes::USAGE) => error,
@@ -60,9 +63,9 @@ impl Servers {
         list.servers[list.current].url.clone()
     }
 
-    /// Returns the URL of a server for an HTTP request.
-    pub(super) fn with_credentials(&self, url: &str) -> String {
-        self.0.lock().servers.iter().find(|server| server.url == url).map_or(url, |server| &server.given).to_owned()
+    /// Returns the `Authorization` header for the user and password in the URL of a server.
+    pub(super) fn basic_auth(&self, url: &str) -> Option<HeaderValue> {
+        self.0.lock().servers.iter().find(|server| server.url == url)?.basic_auth.clone()
     }
 
     /// Returns all servers.
@@ -94,15 +97,15 @@ impl Servers {
 
     /// Selects the leader that the server `url` named, and adds it to the list.
     pub(super) fn follow_hint(&self, url: &str, leader: &str) {
-        let Ok(leader) = server(leader) else { return self.advance(url) };
+        let Ok(leader) = Server::parse(leader) else { return self.advance(url) };
         let mut list = self.0.lock();
-        match list.servers.iter().position(|server| server.url == leader) {
+        match list.servers.iter().position(|server| server.url == leader.url) {
             // It named itself and failed: another server may know a newer leader.
-            Some(_) if leader == url => {}
+            Some(_) if leader.url == url => {}
             Some(place) if list.servers[place].is_skipped() => {}
             Some(place) => return list.current = place,
             None if list.servers.len() < SERVERS_MAX => {
-                list.servers.push(Server::new(leader));
+                list.servers.push(leader);
                 return list.current = list.servers.len() - 1;
             }
             None => {}
@@ -155,9 +158,19 @@ impl List {
 }
 
 impl Server {
-    fn new(given: String) -> Self {
-        let url = given.rsplit_once('@').map_or_else(|| given.clone(), |(_, host)| format!("http://{host}"));
-        Self { url, given, unresponsive_since: None }
+    fn parse(url: &str) -> Result<Self, ApiError> {
+        let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+        let (scheme, rest) = (scheme.to_ascii_lowercase(), rest.trim_end_matches('/'));
+        if scheme == "https" {
+            return Err(ApiError::not_yet("a server over https").hint("use http:// inside a trusted network"));
+        }
+        if scheme != "http" || rest.contains(['/', '?', '#']) {
+            return Err(invalid(&format!("'{url}' is not a server: expected a form like http://127.0.0.1:4750")));
+        }
+        let (user, address) = rest.rsplit_once('@').unwrap_or(("", rest));
+        check_address(address).map_err(|why| invalid(&format!("'{scheme}://{rest}' is not an address: {why}")))?;
+        let basic_auth = (!user.is_empty()).then(|| basic_auth(user));
+        Ok(Self { url: format!("{scheme}://{address}"), basic_auth, unresponsive_since: None })
     }
 
     fn is_skipped(&self) -> bool {
@@ -165,18 +178,23 @@ impl Server {
     }
 }
 
-fn server(url: &str) -> Result<String, ApiError> {
-    let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
-    if url.starts_with("https://") {
-        return Err(ApiError::not_yet("a server over https").hint("use http:// inside a trusted network"));
+/// Checks `host[:port]`.
+fn check_address(address: &str) -> Result<(), &'static str> {
+    let authority: Authority = address.parse().map_err(|_| "invalid host or port")?;
+    let has_port = !matches!(&address[authority.host().len()..], "" | ":");
+    match authority.port() {
+        _ if authority.host().is_empty() => Err("empty host"),
+        None if has_port => Err("invalid port number"),
+        _ => Ok(()),
     }
-    let parsed = reqwest::Url::parse(&url).map_err(|error| invalid(&format!("'{url}' is not an address: {error}")))?;
-    let plain =
-        parsed.scheme() == "http" && parsed.host().is_some() && parsed.path() == "/" && parsed.query().is_none();
-    if !plain {
-        return Err(invalid(&format!("'{url}' is not a server: expected a form like http://127.0.0.1:4750")));
-    }
-    Ok(url.trim_end_matches('/').to_owned())
+}
+
+/// Converts the `user[:password]` of a URL to a header.
+fn basic_auth(user: &str) -> HeaderValue {
+    let pair: Vec<u8> = percent_decode_str(user).chain((!user.contains(':')).then_some(b':')).collect();
+    let mut value = HeaderValue::try_from(format!("Basic {}", BASE64_STANDARD.encode(pair))).expect("base64 is ASCII");
+    value.set_sensitive(true);
+    value
 }
 
 fn invalid(message: &str) -> ApiError {
@@ -246,16 +264,18 @@ mod tests {
 
     #[test]
     fn credentials_are_sent_but_not_shown() {
-        let servers = Servers::parse("me:secret@a:1").unwrap();
-        assert_eq!([servers.current(), servers.with_credentials(A)], [A, "http://me:secret@a:1"]);
+        let servers = Servers::parse("me:s%40 @@a:1,HTTP://me@b:2,[::1],my_host:").unwrap();
+        assert_eq!(servers.all(), [A, B, "http://[::1]", "http://my_host:"]);
+        assert_eq!([A, B].map(|url| servers.basic_auth(url).unwrap()), ["Basic bWU6c0AgQA==", "Basic bWU6"]);
+        assert!(!format!("{servers:?}").contains("bWU6"));
     }
 
     #[test]
     fn an_invalid_server_is_refused() {
         let code = |urls| Servers::parse(urls).unwrap_err().code.into_owned();
-        assert_eq!(code(""), "EV0600");
-        assert_eq!(code("ftp://a:1"), "EV0600");
-        assert_eq!(code("http://a:1/events"), "EV0600");
+        for urls in ["", "ftp://a:1", "http://a:1/events", "a:1?b", "a:65536", "a:b", ":1", "a b", "http://", "::1"] {
+            assert_eq!(code(urls), "EV0600", "{urls}");
+        }
         assert_eq!(code("https://a:1"), "EV0900");
     }
 }

@@ -6,7 +6,7 @@ use axum::{Router, routing::get};
 use evener_core::{append, event::Event, id::Position};
 use tokio::{
     io::{AsyncReadExt, copy},
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
     sync::{Barrier, Notify},
 };
 
@@ -25,6 +25,14 @@ async fn listener() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     (listener, url)
+}
+
+/// Reserves a port that refuses connections.
+pub(super) fn closed() -> (TcpSocket, String) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let url = format!("http://{}", socket.local_addr().unwrap());
+    (socket, url)
 }
 
 /// Accepts connections and does not answer.
@@ -110,7 +118,8 @@ async fn a_slow_server_that_is_alive_may_take_its_time() {
         "[]"
     };
     let slow = server(Router::new().route("/processors", get(slow)).route("/livez", get(|| async { "alive" }))).await;
-    let client = Client::connect(&format!("{slow},http://127.0.0.1:1")).unwrap();
+    let (_socket, closed) = closed();
+    let client = Client::connect(&format!("{slow},{closed}")).unwrap();
     assert!(client.ask(&Request::Processors).await.is_ok());
     assert_eq!(client.servers.current(), slow);
 }
@@ -215,7 +224,8 @@ fn a_client_outlives_the_runtime_on_which_it_was_first_used() {
 
 #[tokio::test]
 async fn an_unknown_outcome_stays_unknown_after_an_unreachable_server() {
-    let client = Client::connect(&format!("{},http://127.0.0.1:1", frozen().await)).unwrap();
+    let (_socket, closed) = closed();
+    let client = Client::connect(&format!("{},{closed}", frozen().await)).unwrap();
     let error = client.with_retry_time(CHECK_AFTER * 2).ask(&append()).await.unwrap_err();
     assert_eq!(error.exit_code(), 5, "{error}");
     assert!(error.message.contains("and then: failed to connect"), "{error}");
@@ -254,16 +264,18 @@ async fn an_exact_time_is_a_deadline() {
 
 #[tokio::test]
 async fn a_request_with_a_deadline_reports_why_no_server_answered() {
-    let client = Client::connect("127.0.0.1:1").unwrap().within(Duration::from_millis(100));
+    let (_socket, closed) = closed();
+    let client = Client::connect(&closed).unwrap().within(Duration::from_millis(100));
     let error = client.ask(&Request::Processors).await.unwrap_err();
     assert!(error.message.contains("Connection refused"), "{error}");
 }
 
 #[tokio::test]
 async fn not_ready_names_the_unresponsive_servers() {
-    let servers = format!("127.0.0.1:1,{}", frozen().await);
+    let (_socket, closed) = closed();
+    let servers = format!("{closed},{}", frozen().await);
     let why = Client::connect(&servers).unwrap().not_ready().await.unwrap();
-    for word in ["http://127.0.0.1:1: Connection refused", "; http://", "has not answered"] {
+    for word in [&format!("{closed}: Connection refused"), "; http://", "has not answered"] {
         assert!(why.contains(word), "all are named: {why}");
     }
 }

@@ -37,7 +37,7 @@ mod request;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use axum::{body::Bytes, http::Request};
 use evener_core::{
@@ -46,16 +46,11 @@ use evener_core::{
 };
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{
-    client::legacy::{
-        Client,
-        connect::{HttpConnector, capture_connection},
-    },
+    client::legacy::{Client, connect::capture_connection},
     rt::{TokioExecutor, TokioTimer},
 };
 use parking_lot::Mutex;
-use rustls::{ClientConfig, RootCertStore, crypto::ring};
 use tokio::{
     sync::Semaphore,
     time::{Instant, timeout_at},
@@ -66,6 +61,7 @@ use self::{
     outage::OutageDetector,
 };
 use crate::{
+    connector::{Connector, root_cause},
     event::LogEvent,
     handler::{Delivery, Runner, Verdict},
     model::webhook_target::Target,
@@ -110,7 +106,7 @@ struct Shared {
     batch: Option<usize>,
     /// How many events of a segment are posted at the same time.
     concurrency: usize,
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    client: Client<Connector, Full<Bytes>>,
     settings: Arc<Settings>,
     free: Semaphore,
     original: ReadOriginal,
@@ -216,39 +212,10 @@ impl Runner for WebhookRunner {
     }
 }
 
-fn root_cause(error: &(dyn Error + 'static)) -> String {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
-}
-
-fn client(connect_wait: Duration) -> Client<HttpsConnector<HttpConnector>, Full<Bytes>> {
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_nodelay(true);
-    tcp.set_connect_timeout(Some(connect_wait));
-    let connector = HttpsConnectorBuilder::new().with_tls_config(tls()).https_or_http().enable_http1();
+fn client(connect_wait: Duration) -> Client<Connector, Full<Bytes>> {
     Client::builder(TokioExecutor::new())
         .pool_idle_timeout(IDLE_WAIT)
         .pool_max_idle_per_host(REQUESTS_MAX)
         .pool_timer(TokioTimer::new())
-        .build(connector.wrap_connector(tcp))
-}
-
-/// Returns a configuration that trusts the certificate authorities of this machine.
-#[allow(deprecated, reason = "the provider with post-quantum algorithms is a large C library, compiled for minutes")]
-fn tls() -> ClientConfig {
-    let found = rustls_native_certs::load_native_certs();
-    if found.certs.is_empty() {
-        tracing::warn!(errors = ?found.errors, "found no certificate authorities: webhooks over https will fail");
-    }
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(found.certs);
-    ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("the provider supports the default versions")
-        .with_root_certificates(roots)
-        .with_no_client_auth()
+        .build(Connector::new(None, connect_wait))
 }

@@ -208,6 +208,7 @@ async fn a_receiver_that_cannot_be_reached_is_not_the_fault_of_an_event() {
     let url = format!("https://{}/", silent.local_addr().unwrap());
     let answer = runner(&url, Duration::from_millis(50)).run(delivery()).await;
     assert!(matches!(answer, Verdict::Unable { .. }), "its TLS does not answer: {answer:?}");
-    assert!(why("http://localhost:1/").await.contains("without localhost:1 in --webhook-hosts"));
+    let unlisted = format!("localhost:{}", address.port());
+    assert!(why(&format!("http://{unlisted}/")).await.contains(&format!("without {unlisted} in --webhook-hosts")));
     assert!(why("nowhere").await.contains("it must be a URL like"));
 }
