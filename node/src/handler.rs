@@ -75,3 +75,6 @@ pub use tags::{Tagged, tag_of};
 pub(crate) use watch::HandlerTimer;
 #[doc(hidden)]
 pub use watch::{BlockedThread, HandlerWatch};
+
+/// Maximum number of unanswered events of one program.
+pub(crate) const CREDITS_MAX: u32 = 1_024;

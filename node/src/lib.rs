@@ -131,6 +131,7 @@ extern crate self as evener;
 // Each module imports only those before it, which `tidy` checks. The hidden ones serve the command line and the tests.
 
 pub mod codes;
+pub(crate) mod connector;
 pub mod event;
 pub mod status;
 pub(crate) mod text;

@@ -123,7 +123,7 @@ impl Node {
             }
         }
         let servers = client.servers();
-        let handling = servers.iter().map(|server| handle_events(server, work.clone(), stop.clone()));
+        let handling = servers.iter().map(|server| handle_events(client, server, work.clone(), stop.clone()));
         try_join_all(handling).await.map(drop)
     }
 

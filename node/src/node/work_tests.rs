@@ -491,7 +491,8 @@ async fn a_function_of_programs_names_sequences_and_events_wait_while_none_is_co
     let (url, runner) = (served.node.url().unwrap().to_owned(), processor().into_parts().unwrap().1);
     let (functions, batches) = Default::default();
     let earlier = Work { processor: "accounts".into(), runner, functions, batches, emits: false };
-    let earlier = tokio::spawn(async move { handle_events(&url, earlier, CancellationToken::new()).await });
+    let client = crate::client::Client::connect(&url).unwrap();
+    let earlier = tokio::spawn(async move { handle_events(&client, &url, earlier, CancellationToken::new()).await });
     served.append(6..8).await;
     let waits = async || {
         let segments = served.node.processor("accounts").status().await.unwrap().segments;

@@ -43,12 +43,11 @@ use self::{
 use crate::{
     event::LogEvent,
     handler::{
-        Delivery, Reset, Result as Handled, Row, Runner, SequenceGuard, SequenceLocks, SequenceNames, Tables, Verdict,
+        CREDITS_MAX, Delivery, Reset, Result as Handled, Row, Runner, SequenceGuard, SequenceLocks, SequenceNames,
+        Tables, Verdict,
     },
 };
 
-/// Maximum number of unanswered events of one program.
-pub(crate) const CREDITS_MAX: u32 = 1_024;
 /// The permits for the events of a segment. An event takes an equal part of them: all, if its program handles one at a
 /// time. So programs that differ in that number can replace each other.
 const SEGMENT_PERMITS: u32 = CONCURRENCY_MAX;

@@ -126,6 +126,7 @@ async fn p5_p6_a_webhook_gets_every_event_in_order_once_it_can_be_reached() {
     let received = Received::default();
     let router = Router::new().route("/hook", post(receive)).with_state(received.clone());
     let listener = tokio::net::TcpListener::bind(address).await.unwrap();
+    let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move { axum::serve(listener, router).await });
     cluster.wait_passed("hooks").await;
     let expected = (0..5).map(|stream| (format!("s{stream}"), (0..4).map(|nth| stream + nth * 5).collect()));
@@ -134,9 +135,11 @@ async fn p5_p6_a_webhook_gets_every_event_in_order_once_it_can_be_reached() {
     assert_eq!((letters.len(), letters[0].sequence.as_str()), (1, "poison"));
     assert!(letters[0].cause.contains("answered 422 Unprocessable Entity"), "{}", letters[0].cause);
 
-    let (_, stderr) = cluster.run_err(&["processor", "create", "inside", "--webhook", "http://10.0.0.1/"]).await;
+    let unlisted = format!("localhost:{port}");
+    let (_, stderr) =
+        cluster.run_err(&["processor", "create", "inside", "--webhook", &format!("http://{unlisted}/")]).await;
     assert!(
-        stderr.contains("does not allow webhooks to 10.0.0.1:80") && stderr.contains("--webhook-hosts"),
+        stderr.contains(&format!("does not allow webhooks to {unlisted}")) && stderr.contains("--webhook-hosts"),
         "{stderr}"
     );
 }
