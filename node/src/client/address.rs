@@ -1,4 +1,4 @@
-//! The addresses of stores in messages, which must not show their passwords.
+//! The addresses of stores. Messages must not show their passwords.
 
 /// Returns a list of URLs, or a connection string, without user, password and parameters.
 ///
@@ -11,6 +11,11 @@ pub fn without_secrets(address: &str) -> String {
     let start = rest.rfind('@').map_or(0, |at| at + 1);
     let end = [rest.find('?'), rest.to_ascii_lowercase().find("password")].into_iter().flatten().min();
     format!("{scheme}{}", rest.get(start..end.unwrap_or(rest.len())).unwrap_or("***"))
+}
+
+/// Returns whether a server is reached over TLS.
+pub(super) fn is_https(server: &str) -> bool {
+    server.starts_with("https://")
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use hyper::{
     Request, StatusCode,
     body::Frame,
     client::conn::http2::{Builder, SendRequest},
+    header::{AUTHORIZATION, HeaderValue},
 };
 use hyper_util::rt::TokioExecutor;
 use prost::Message;
@@ -57,6 +58,7 @@ impl From<Status> for CallError {
 #[derive(Debug)]
 pub(crate) struct Connection {
     server: String,
+    bearer: Option<HeaderValue>,
     sender: SendRequest<Body>,
     /// The call `AppendStream`, which stays open between batches.
     appends: Option<(mpsc::UnboundedSender<Bytes>, Streaming<AppendStreamResponse>)>,
@@ -71,7 +73,7 @@ impl Connection {
         let (sender, driver) = handshake.handshake(stream).await?;
         // It ends with the sender and its calls, which also report its errors.
         tokio::spawn(driver);
-        Ok(Self { server: server.to_owned(), sender, appends: None })
+        Ok(Self { server: server.to_owned(), bearer: transport.bearer(server), sender, appends: None })
     }
 
     /// Returns the URL of its server.
@@ -138,7 +140,10 @@ impl Connection {
         method: &str,
         body: Body,
     ) -> Result<Streaming<M>, CallError> {
-        let request = Request::post(format!("{}/evener.v1.Events/{method}", self.server));
+        let mut request = Request::post(format!("{}/evener.v1.Events/{method}", self.server));
+        if let Some(bearer) = &self.bearer {
+            request = request.header(AUTHORIZATION, bearer);
+        }
         let request = request.header("content-type", "application/grpc").header("te", "trailers").body(body);
         let response = self.sender.send_request(request.map_err(|error| CallError::Broken(error.into()))?).await;
         let (head, body) = response.map_err(|error| CallError::Broken(error.into()))?.into_parts();

@@ -5,6 +5,8 @@
 //! *unknown* with the same ids, so that its caller sees an error only when it has to decide something.
 
 mod address;
+mod credentials;
+mod handshake;
 mod transport;
 
 mod connection;
@@ -22,6 +24,8 @@ mod reading;
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tls_tests;
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,7 +34,7 @@ use evener_core::{
     append::{self, Appended},
     id::{ContextId, Position},
 };
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, try_join_all};
 use hyper::{Method, Response, StatusCode, body::Incoming};
 use tokio::{
     sync::Semaphore,
@@ -47,8 +51,10 @@ use crate::{
 
 pub use address::without_secrets;
 pub use batch_queue::{BATCH_APPENDS, BATCH_BYTES, BATCHES_IN_FLIGHT};
+pub use credentials::Credentials;
 pub use reading::{Line, Reading};
 
+use address::is_https;
 use batch_queue::BatchQueue;
 use liveness::{CHECK_AFTER, NoAnswer};
 use pool::Pool;
@@ -81,16 +87,33 @@ impl Client {
     /// Returns a client of the cluster that these servers belong to: `URL[,URL…]`. Sends nothing yet.
     ///
     /// # Errors
-    /// If one is not an `http://` address.
+    /// If one is not an `http://` or `https://` address, or the [credentials](Credentials::from_env) cannot be read.
     pub fn connect(urls: &str) -> Result<Self, ApiError> {
+        Self::connect_with(urls, Credentials::from_env())
+    }
+
+    /// Returns a client as [`connect`](Self::connect) does, with these credentials instead of the environment's.
+    pub fn connect_with(urls: &str, credentials: Credentials) -> Result<Self, ApiError> {
+        let servers = Servers::parse(urls)?;
+        let credentials = if servers.all().iter().any(|url| is_https(url)) { credentials } else { Credentials::new() };
         Ok(Self {
-            transport: Arc::new(Transport::new()),
+            transport: Arc::new(Transport::new(&credentials)?),
             pool: Pool::default(),
-            servers: Servers::parse(urls)?,
+            servers,
             retry_time: RetryTime::UpTo(RETRY_TIME),
             queue: Arc::default(),
             alone: Arc::new(Semaphore::new(LONE_APPENDS_MAX)),
         })
+    }
+
+    /// Returns a client of one member, whose URL is from the status of the cluster. It gets the credentials only if
+    /// that status has certainly come over TLS.
+    pub fn of_member(&self, url: &str) -> Result<Self, ApiError> {
+        let mut member = Self::connect_with(url, Credentials::new())?;
+        if self.servers.all().iter().all(|url| is_https(url)) {
+            member.transport = self.transport.clone();
+        }
+        Ok(member)
     }
 
     /// Sets the time for which a request is retried before it fails.
@@ -195,29 +218,41 @@ impl Client {
     /// Returns which of the servers are not ready, and why; `None` if all are ready. All are checked concurrently, so
     /// that several unresponsive ones take no longer than one.
     pub async fn not_ready(&self) -> Option<String> {
-        let servers = self.servers.all();
-        let reasons = join_all(servers.iter().map(|server| self.why_not_ready(server))).await;
-        let reasons: Vec<String> = reasons.into_iter().flatten().collect();
-        (!reasons.is_empty()).then(|| reasons.join("; "))
+        self.readiness().await.unwrap_or_else(|error| Some(error.message))
     }
 
-    async fn why_not_ready(&self, server: &str) -> Option<String> {
+    /// Returns the same as [`not_ready`](Self::not_ready), but fails if waiting would not help, as with a wrong CA.
+    pub async fn readiness(&self) -> Result<Option<String>, ApiError> {
+        let servers = self.servers.all();
+        let reasons = try_join_all(servers.iter().map(|server| self.why_not_ready(server))).await?;
+        let reasons: Vec<String> = reasons.into_iter().flatten().collect();
+        Ok((!reasons.is_empty()).then(|| reasons.join("; ")))
+    }
+
+    async fn why_not_ready(&self, server: &str) -> Result<Option<String>, ApiError> {
         let answer = timeout(CHECK_AFTER, async {
             let response = self.request(server, Method::GET, "/readyz", Bytes::new()).await?;
             Ok((response.status(), body_of(response).await.unwrap_or_default()))
         });
-        Some(match answer.await.unwrap_or(Err(HttpError::Timeout)) {
-            Ok((status, _)) if status.is_success() => return None,
+        Ok(Some(match answer.await.unwrap_or(Err(HttpError::Timeout)) {
+            Ok((status, _)) if status.is_success() => return Ok(None),
             Ok((StatusCode::SERVICE_UNAVAILABLE, why)) => format!("{server}: {}", String::from_utf8_lossy(&why).trim()),
-            Ok((status, _)) => not_evener::unexpected_status(server, status).message,
-            Err(HttpError::Connect(error)) => format!("{server}: {}", root_cause(&*error)),
+            Ok((status, body)) => match serde_json::from_slice::<ApiError>(&body) {
+                Ok(error) if error.may_repeat() => format!("{server}: {}", error.message),
+                Ok(error) => return Err(error),
+                Err(_) => not_evener::unexpected_status(server, status).message,
+            },
+            Err(HttpError::Connect(error)) => match handshake::error(server, &*error) {
+                Some(error) => return Err(error),
+                None => format!("{server}: {}", root_cause(&*error)),
+            },
             Err(HttpError::Timeout) => {
                 format!("{server}: it accepts connections and has not answered within {CHECK_AFTER:?}")
             }
             Err(HttpError::Broken(error)) => {
                 format!("{server}: {}; {}", root_cause(&*error), not_evener::port_hint(server))
             }
-        })
+        }))
     }
 
     async fn send(&self, verb: Verb, call: &Call) -> Result<Bytes, ApiError> {
@@ -270,7 +305,7 @@ impl Client {
         target: &str,
         json: Bytes,
     ) -> Result<Response<Incoming>, HttpError> {
-        let authorization = self.servers.basic_auth(server);
+        let authorization = self.transport.bearer(server).or_else(|| self.servers.basic_auth(server));
         self.transport.send(method, format!("{server}{target}"), authorization, json).await
     }
 
@@ -288,6 +323,9 @@ impl Client {
     }
 
     fn connect_error(&self, server: &str, error: &BoxError) -> ApiError {
+        if let Some(error) = handshake::error(server, &**error) {
+            return error;
+        }
         if is_timeout(&**error) {
             self.servers.mark_unresponsive(server);
         }

@@ -15,6 +15,7 @@ use evener_core::{
     sequence::Sequencing,
 };
 use futures::{SinkExt, channel::mpsc};
+use hyper::header::AUTHORIZATION;
 use hyper_util::{
     client::legacy,
     rt::{TokioExecutor, TokioTimer},
@@ -22,9 +23,9 @@ use hyper_util::{
 use prost::Message;
 use tokio::{sync::mpsc::unbounded_channel, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, body::Body};
+use tonic::{Status, body::Body, metadata::MetadataMap};
 
-use super::Client;
+use super::{Client, handshake};
 use crate::{
     codes,
     connector::Connector,
@@ -114,8 +115,10 @@ pub(crate) async fn handle_events(
         .http2_keep_alive_interval(PING_EVERY)
         .http2_keep_alive_timeout(PING_EVERY)
         .build::<_, Body>(client.transport.grpc.clone());
+    let headers = client.transport.bearer(server).into_iter().map(|bearer| (AUTHORIZATION, bearer));
     let mut program = Program {
         client: ProcessingClient::with_origin(channel, origin).max_decoding_message_size(usize::MAX),
+        metadata: MetadataMap::from_headers(headers.collect()),
         work,
         stop,
         handlers: Handlers::current(),
@@ -130,6 +133,8 @@ pub(crate) async fn handle_events(
         if program.stop.is_cancelled() {
             return Ok(());
         }
+        // Another node has been accepted, so a bad certificate is the fault of this one, and may be replaced.
+        let error = error.or_else(|| handshake::error(server, &status));
         let why = error.map_or_else(|| status.message().to_owned(), |error| error.to_string());
         if known.as_ref() != Some(&why) {
             let processor = &*program.work.processor;
@@ -143,6 +148,7 @@ pub(crate) async fn handle_events(
 #[derive(Clone)]
 struct Program {
     client: ProcessingClient<legacy::Client<Connector, Body>>,
+    metadata: MetadataMap,
     work: Work,
     stop: CancellationToken,
     handlers: Handlers,
@@ -158,6 +164,7 @@ impl Program {
         let in_order = offer.in_order;
         let needed = (offer.checkpoint, offer.hooks);
         let _ = requests.send(request(Request::Offer(offer))).await;
+        let outgoing = tonic::Request::from_parts(self.metadata.clone(), tonic::Extensions::new(), outgoing);
         let stop = self.stop.clone();
         let Some(connected) = stop.run_until_cancelled(self.client.work(outgoing)).await else { return Ok(()) };
         let mut responses = connected?.into_inner();

@@ -36,7 +36,7 @@ pub(super) struct Retries {
     in_round: usize,
     /// Number of consecutive servers that are unreachable, or that asked to wait longer than the time left.
     too_late: usize,
-    /// Number of consecutive servers that are none of Evener.
+    /// Number of consecutive servers that are not Evener servers, or cannot prove it.
     foreign: usize,
     unknown: UnknownOutcome,
     /// The last error that a server answered with.
@@ -76,8 +76,9 @@ impl Retries {
     /// # Errors
     /// The error of the request if there is no further attempt.
     pub(super) async fn next(&mut self, error: ApiError, server: &str, servers: &Servers) -> Result<(), ApiError> {
-        // A proxy may answer for a server that restarts, or accept its connections.
-        let is_foreign = error.is(&codes::NOT_EVENER);
+        // A proxy may answer for a server that restarts, or accept its connections. TLS may fail on one server only.
+        let is_foreign =
+            [&codes::NOT_EVENER, &codes::UNTRUSTED_SERVER, &codes::NO_TLS].iter().any(|code| error.is(code));
         if error.may_repeat() || is_foreign {
             // Also if this request finally fails: the next request begins with another server.
             servers.failed(server, &error);

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use tokio::time::Instant;
 
-use super::address::without_secrets;
+use super::address::{is_https, without_secrets};
 use crate::{codes, error::ApiError};
 
 /// Servers of one cluster. A clone is the same list.
@@ -97,7 +97,9 @@ impl Servers {
 
     /// Selects the leader that the server `url` named, and adds it to the list.
     pub(super) fn follow_hint(&self, url: &str, leader: &str) {
-        let Ok(leader) = Server::parse(leader) else { return self.advance(url) };
+        // A hint must not turn TLS off, and one that has come in plaintext must not decide where the token goes.
+        let leader = Server::parse(leader).ok().filter(|leader| is_https(&leader.url) == is_https(url));
+        let Some(leader) = leader else { return self.advance(url) };
         let mut list = self.0.lock();
         match list.servers.iter().position(|server| server.url == leader.url) {
             // It named itself and failed: another server may know a newer leader.
@@ -161,10 +163,7 @@ impl Server {
     fn parse(url: &str) -> Result<Self, ApiError> {
         let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
         let (scheme, rest) = (scheme.to_ascii_lowercase(), rest.trim_end_matches('/'));
-        if scheme == "https" {
-            return Err(ApiError::not_yet("a server over https").hint("use http:// inside a trusted network"));
-        }
-        if scheme != "http" || rest.contains(['/', '?', '#']) {
+        if !matches!(&*scheme, "http" | "https") || rest.contains(['/', '?', '#']) {
             return Err(invalid(&format!("'{url}' is not a server: expected a form like http://127.0.0.1:4750")));
         }
         let (user, address) = rest.rsplit_once('@').unwrap_or(("", rest));
@@ -224,6 +223,16 @@ mod tests {
     }
 
     #[test]
+    fn a_hint_does_not_change_the_scheme() {
+        let secure = "https://a:1";
+        for (url, hint, next) in [(secure, B, secure), (B, secure, B), ("https://b:2", secure, secure)] {
+            let servers = Servers::parse(url).unwrap();
+            servers.follow_hint(url, hint);
+            assert_eq!(servers.current(), next);
+        }
+    }
+
+    #[test]
     fn only_the_first_of_many_concurrent_failures_advances() {
         let servers = Servers::parse("a:1,b:2,c:3").unwrap();
         servers.advance(A);
@@ -276,6 +285,5 @@ mod tests {
         for urls in ["", "ftp://a:1", "http://a:1/events", "a:1?b", "a:65536", "a:b", ":1", "a b", "http://", "::1"] {
             assert_eq!(code(urls), "EV0600", "{urls}");
         }
-        assert_eq!(code("https://a:1"), "EV0900");
     }
 }

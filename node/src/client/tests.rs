@@ -4,6 +4,7 @@ use std::{future::pending, time::Duration};
 
 use axum::{Router, routing::get};
 use evener_core::{append, event::Event, id::Position};
+use futures::future::join_all;
 use tokio::{
     io::{AsyncReadExt, copy},
     net::{TcpListener, TcpSocket, TcpStream},

@@ -15,7 +15,11 @@ use hyper_util::{
 };
 use tokio::time::{error::Elapsed, timeout};
 
-use crate::connector::{BoxError, Connector};
+use super::{address::is_https, credentials::Credentials};
+use crate::{
+    connector::{BoxError, Connector},
+    error::ApiError,
+};
 
 /// Timeout of one attempt. A server answers *unknown* by itself before that.
 pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -47,14 +51,20 @@ pub(super) struct Transport {
     http: Client<Connector, Full<Bytes>>,
     /// Opens connections for gRPC.
     pub grpc: Connector,
+    bearer: Option<HeaderValue>,
 }
 
 impl Transport {
-    pub(super) fn new() -> Self {
-        let connector = Connector::new(None, CONNECT_TIMEOUT);
+    pub(super) fn new(credentials: &Credentials) -> Result<Self, ApiError> {
+        let connector = Connector::new(credentials.roots()?, CONNECT_TIMEOUT);
         let grpc = connector.http2();
         let http = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector);
-        Self { http, grpc }
+        Ok(Self { http, grpc, bearer: credentials.bearer()? })
+    }
+
+    /// Returns the `Authorization` header with the token, unless it would be sent in plaintext.
+    pub(super) fn bearer(&self, server: &str) -> Option<HeaderValue> {
+        self.bearer.clone().filter(|_| is_https(server))
     }
 
     /// Checks that a server answers within this time, with any status.

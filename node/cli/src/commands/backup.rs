@@ -15,7 +15,7 @@ use super::{
 };
 use evener::{
     codes,
-    error::ApiError,
+    error::{ApiError, Class},
     settings::{Size, Value},
     storage::{Backup, backup, backup_and_keep, is_tar},
 };
@@ -72,8 +72,10 @@ impl Args {
             let wait = interval.saturating_sub(begun.elapsed());
             match result {
                 Ok(()) => {}
-                // Whoever has named the wrong directory is still there to correct it.
-                Err(error) if is_first && error.is(&codes::OTHER_BACKUP) => return Err(error),
+                // Whoever has named the wrong directory, CA or token is still there to correct it.
+                Err(error) if is_first && (error.is(&codes::OTHER_BACKUP) || error.class == Class::Unauthorized) => {
+                    return Err(error);
+                }
                 Err(error) => {
                     print_error(&error);
                     eprintln!("the next backup starts in {}s", wait.as_secs());

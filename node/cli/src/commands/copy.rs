@@ -2,18 +2,19 @@
 
 use std::{
     convert::Infallible,
+    path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use super::{
-    args::{ReadArgs, duration},
+    args::{ReadArgs, credentials, duration},
     block_on,
     left_out::{note_left_out, note_only_default},
     output::{count, some},
 };
 use evener::{
-    ContextId, Node,
+    ContextId, Credentials, Node,
     client::{Client, without_secrets},
     codes,
     error::ApiError,
@@ -36,6 +37,9 @@ evener copy http://node-1:4750 http://other-1:4750,http://other-2:4750 --type or
 ///
 /// With --follow and --into, the events of another cluster arrive continuously in a context of this one. `evener
 /// context merge` puts several such contexts into one order, for processors that handle all of them.
+///
+/// Each https:// cluster has its own CA and token. The defaults for all of them are EVENER_CA, and EVENER_TOKEN or
+/// EVENER_TOKEN_FILE.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLE)]
 pub(super) struct Args {
@@ -64,6 +68,24 @@ pub(super) struct Args {
     /// How long to wait for an earlier event from an idle store; events that arrive later are copied out of order
     #[arg(long, value_name = "TIME", default_value = "1s", requires = "others", value_parser = duration)]
     patience: Duration,
+    /// Trust the CA in this PEM file for the source
+    #[arg(long, value_name = "FILE")]
+    source_ca: Option<PathBuf>,
+    /// Send the token in this file to the source
+    #[arg(long, value_name = "FILE")]
+    source_token_file: Option<PathBuf>,
+    /// Trust the CA in this PEM file for the destination
+    #[arg(long, value_name = "FILE")]
+    destination_ca: Option<PathBuf>,
+    /// Send the token in this file to the destination
+    #[arg(long, value_name = "FILE")]
+    destination_token_file: Option<PathBuf>,
+    /// Trust the CA in this PEM file for a store of --and (repeatable)
+    #[arg(long, value_name = "NAME=FILE", value_parser = named_file)]
+    and_ca: Vec<(String, PathBuf)>,
+    /// Send the token in this file to a store of --and (repeatable)
+    #[arg(long, value_name = "NAME=FILE", value_parser = named_file)]
+    and_token_file: Vec<(String, PathBuf)>,
     #[command(flatten)]
     read_args: ReadArgs,
 }
@@ -71,10 +93,13 @@ pub(super) struct Args {
 impl Args {
     /// Copies the events, and reports how many.
     pub(super) fn run(self) -> Result<(), ApiError> {
+        self.check_names()?;
         let read = self.read_args.read()?;
         let mut history = self.read_args.history.unwrap_or_default();
         let copied = block_on(async {
-            let (source, mut destination) = (open(&self.source).await?, open(&self.destination).await?);
+            let source = open(&self.source, self.source_credentials()).await?;
+            let credentials = credentials(self.destination_ca.as_deref(), self.destination_token_file.as_deref());
+            let mut destination = open(&self.destination, credentials).await?;
             if let Some(context) = &self.into {
                 destination = Arc::new(InContext::new(destination, context));
             }
@@ -89,7 +114,7 @@ impl Args {
                     self.note_left_out().await;
                     let mut stores = vec![(name, source.clone())];
                     for (name, url) in &self.others {
-                        stores.push((name, open(url).await?));
+                        stores.push((name, open(url, self.credentials_of(name)).await?));
                     }
                     let sources = stores.iter().map(|(name, store)| Source {
                         name: String::clone(name),
@@ -119,7 +144,7 @@ impl Args {
                 }
             }
         });
-        // The hints of these codes are about --server, which this command does not have.
+        // The hints of these codes are about flags that this command does not have.
         let copied = copied.map_err(|error| match error.code.as_ref() {
             code if code == codes::NO_SERVER.id => {
                 error.hint("check that a server of the store answers at the URL in the message")
@@ -127,6 +152,10 @@ impl Args {
             code if code == codes::UNKNOWN_CONTEXT.id => error.hint(
                 "create it in the destination, `evener context create NAME --server DESTINATION`, or name one with \
                  --into",
+            ),
+            _ if error.hint.contains("--ca") || error.hint.contains("--token-file") => error.hint(
+                "give each cluster its CA and token: --source-ca, --source-token-file, --destination-ca and \
+                 --destination-token-file",
             ),
             _ => error,
         })?;
@@ -136,9 +165,32 @@ impl Args {
         Ok(())
     }
 
+    fn source_credentials(&self) -> Credentials {
+        credentials(self.source_ca.as_deref(), self.source_token_file.as_deref())
+    }
+
+    /// Returns the credentials for a store of --and.
+    fn credentials_of(&self, store: &str) -> Credentials {
+        let [ca, token_file] = [&self.and_ca, &self.and_token_file]
+            .map(|files| files.iter().rfind(|(name, _)| name == store).map(|(_, path)| path.as_path()));
+        credentials(ca, token_file)
+    }
+
+    /// Refuses a misspelled name, with which a store would get the token of the environment.
+    fn check_names(&self) -> Result<(), ApiError> {
+        for (name, _) in self.and_ca.iter().chain(&self.and_token_file) {
+            if self.others.iter().all(|(other, _)| other != name) {
+                let error = ApiError::new(&codes::USAGE, format!("no store of --and has the name '{name}'"));
+                return Err(error.hint("use the same name in --and, --and-ca and --and-token-file"));
+            }
+        }
+        Ok(())
+    }
+
     async fn note_left_out(&self) {
-        for url in self.others.iter().map(|(_, url)| url).chain([&self.source]) {
-            match Client::connect(url) {
+        let others = self.others.iter().map(|(name, url)| (url, self.credentials_of(name)));
+        for (url, credentials) in others.chain([(&self.source, self.source_credentials())]) {
+            match Client::connect_with(url, credentials) {
                 Ok(cluster) => note_left_out(&cluster, &self.read_args).await,
                 // A database has no list of contexts.
                 Err(_) if self.read_args.context.is_none() => note_only_default(),
@@ -160,6 +212,11 @@ fn named_store(text: &str) -> Result<(String, String), String> {
     let parts = text.split_once('=').filter(|(name, _)| !name.is_empty() && !name.contains("://"));
     let (name, url) = parts.ok_or("it must be a name and a store, such as paris=http://paris:4750")?;
     Ok((name.to_owned(), url.to_owned()))
+}
+
+fn named_file(text: &str) -> Result<(String, PathBuf), String> {
+    let (name, path) = text.split_once('=').ok_or("it must be the name of a store and a file, such as paris=FILE")?;
+    Ok((name.to_owned(), path.into()))
 }
 
 /// Prints from time to time how far the copy with this name has come, if it has, or why it waits.
@@ -190,11 +247,11 @@ async fn report(from: &dyn EventStore, to: &dyn EventStore, context: ContextId, 
 }
 
 /// Opens the store at a URL.
-async fn open(url: &str) -> Result<Arc<dyn EventStore>, ApiError> {
+async fn open(url: &str, credentials: Credentials) -> Result<Arc<dyn EventStore>, ApiError> {
     if url.starts_with("postgres://") || url.starts_with("postgresql://") {
         return database(url).await;
     }
-    Ok(Arc::new(Node::connect(url)?))
+    Ok(Arc::new(Node::connect_with(url, credentials)?))
 }
 
 #[cfg(feature = "postgres")]
