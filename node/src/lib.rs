@@ -184,6 +184,8 @@ pub use self::{
 };
 pub use aggregate::{Aggregate, Decision, DecisionError, Snapshots};
 pub use api::history::History;
+#[doc(inline)]
+pub use client::Credentials;
 pub use evener_core::{
     criteria::{Criteria, Criterion},
     event::Event as RawEvent,

@@ -36,7 +36,7 @@ use crate::{
     aggregate::{Aggregate, Decide, Decision, DecisionError},
     api::{Answers, Ask, Context, Operation, OperationFilter, Reply, Request, ask},
     backup::{self, Backup},
-    client::Client,
+    client::{Client, Credentials},
     codes,
     error::ApiError,
     handler::{self, Event},
@@ -104,10 +104,20 @@ impl Node {
     /// one is tried, for up to about 15 s; if a failed request may have taken effect, its error has the class unknown
     /// ([`Class::Unknown`](crate::error::Class::Unknown)).
     ///
+    /// For `https://` servers it takes the CA and the token [from the environment](Credentials::from_env).
+    ///
     /// # Errors
-    /// If a URL is not an `http://` address. Nothing is sent yet.
+    /// If a URL is not an `http://` or `https://` address, or the credentials cannot be read. Nothing is sent yet.
     pub fn connect(urls: &str) -> Result<Self, ApiError> {
-        let client = Client::connect(urls)?;
+        Self::connect_with(urls, Credentials::from_env())
+    }
+
+    /// Returns a handle as [`connect`](Self::connect) does, with these credentials instead of the environment's.
+    ///
+    /// # Errors
+    /// Those of [`connect`](Self::connect).
+    pub fn connect_with(urls: &str, credentials: Credentials) -> Result<Self, ApiError> {
+        let client = Client::connect_with(urls, credentials)?;
         let (answers, source) = (Arc::new(client.clone()), "/evener/client".to_owned());
         Ok(Self(Arc::new(Inner { client: Some(client), ..Inner::new(answers, source, Duration::ZERO) })))
     }

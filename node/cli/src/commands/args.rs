@@ -1,6 +1,11 @@
 //! Arguments that several commands share.
 
-use std::{borrow::Cow, io::IsTerminal, path::Path, time::Duration};
+use std::{
+    borrow::Cow,
+    io::IsTerminal,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use clap::Args;
 use evener_core::{
@@ -16,7 +21,7 @@ use super::{
     output::{Format, some},
 };
 use evener::{
-    client::Client,
+    client::{Client, Credentials},
     codes,
     engine::{Ask, Change, Consistency, Operation, OperationState, Read, What, ask},
     error::{ApiError, Class},
@@ -41,6 +46,12 @@ pub(crate) struct ServerArgs {
     #[arg(long, env = "EVENER_SERVER", value_name = "URL[,URL…]", default_value = DEFAULT_SERVER)]
     #[arg(hide_env_values = true)]
     pub server: String,
+    /// Trust the CA in this PEM file for https:// servers [default: EVENER_CA, else the CAs of this machine]
+    #[arg(long, value_name = "FILE")]
+    pub ca: Option<PathBuf>,
+    /// Send the token in this file to https:// servers [default: EVENER_TOKEN, else EVENER_TOKEN_FILE]
+    #[arg(long, value_name = "FILE")]
+    pub token_file: Option<PathBuf>,
     /// Output format
     #[arg(short, long, value_name = "FORMAT")]
     pub output: Option<Format>,
@@ -49,7 +60,7 @@ pub(crate) struct ServerArgs {
 impl Server {
     /// Returns a client of these servers.
     pub(crate) fn client(&self) -> Result<Client, ApiError> {
-        let client = Client::connect(self.server_args.servers())?;
+        let client = self.server_args.client()?;
         Ok(match self.timeout {
             Some(time) => client.within(time),
             None => client,
@@ -81,7 +92,24 @@ impl Server {
 /// The server if none is given.
 const DEFAULT_SERVER: &str = "http://127.0.0.1:4750";
 
+/// Returns the credentials in these files, and otherwise those of the environment.
+pub(super) fn credentials(ca: Option<&Path>, token_file: Option<&Path>) -> Credentials {
+    let mut credentials = Credentials::from_env();
+    if let Some(ca) = ca {
+        credentials = credentials.ca_file(ca);
+    }
+    if let Some(token_file) = token_file {
+        credentials = credentials.token_file(token_file);
+    }
+    credentials
+}
+
 impl ServerArgs {
+    /// Returns a client of these servers.
+    pub(crate) fn client(&self) -> Result<Client, ApiError> {
+        Client::connect_with(self.servers(), credentials(self.ca.as_deref(), self.token_file.as_deref()))
+    }
+
     /// Returns the servers. An empty variable counts as unset; an empty flag is an error.
     pub(crate) fn servers(&self) -> &str {
         let unset = std::env::var_os("EVENER_SERVER").is_some_and(|servers| servers.is_empty());

@@ -13,7 +13,6 @@ use super::{
     output::{count, maybe, some, table, wrapped},
 };
 use evener::{
-    client::Client,
     codes,
     engine::{Answers, ClusterReport, Member, Unowned, What},
     error::ApiError,
@@ -113,7 +112,8 @@ fn limits(server: &Server) -> Result<(), ApiError> {
 
 fn verify(server: &Server) -> Result<(), ApiError> {
     let cluster = read_status(server)?.status;
-    let clients = cluster.members.iter().map(|member| Ok((member.name.clone(), Client::connect(&member.http)?)));
+    let client = server.client()?;
+    let clients = cluster.members.iter().map(|member| Ok((member.name.clone(), client.of_member(&member.http)?)));
     let clients = clients.collect::<Result<Vec<_>, ApiError>>()?;
     let nodes: Vec<_> = clients.iter().map(|(name, client)| (name.clone(), client as &dyn Answers)).collect();
     let mut shown = Instant::now();

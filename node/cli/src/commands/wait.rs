@@ -93,7 +93,7 @@ impl Command {
         match self {
             Self::Ready(wait_args) => block_on(async {
                 let client = wait_args.client()?;
-                wait_args.wait(&client, "ready", async || Ok(client.not_ready().await.into())).await
+                wait_args.wait(&client, "ready", async || Ok(client.readiness().await?.into())).await
             }),
             Self::Alive(wait_args) => block_on(async {
                 let client = wait_args.client()?;
@@ -115,7 +115,7 @@ impl Command {
 impl WaitArgs {
     /// Returns a client that does not retry: the wait itself does, and reports the last reason when the time is over.
     fn client(&self) -> Result<Client, ApiError> {
-        Ok(Client::connect(self.server_args.servers())?.with_retry_time(Duration::ZERO))
+        Ok(self.server_args.client()?.with_retry_time(Duration::ZERO))
     }
 
     /// Checks until the condition holds; `what` describes it.
@@ -173,8 +173,11 @@ async fn leaderless(client: &Client) -> Result<Option<Condition>, ApiError> {
         let why = format!("{} knows no leader: a majority of the voters must be alive", status.node);
         return Ok(Some(Condition::Blocked(why + " and reach each other (see: evener cluster status)")));
     }
-    client.head(ContextId::DEFAULT, Consistency::Linearizable).await?;
-    Ok(None)
+    match client.head(ContextId::DEFAULT, Consistency::Linearizable).await {
+        // The token need not allow reads: a secure node that is cut off soon refuses every request.
+        Err(error) if error.status() != 403 => Err(error),
+        _ => Ok(None),
+    }
 }
 
 /// Returns the status of the cluster.
@@ -324,7 +327,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn no_check_outlasts_the_timeout() {
         let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let server_args = ServerArgs { server: frozen.local_addr().unwrap().to_string(), output: None };
+        let server_args =
+            ServerArgs { server: frozen.local_addr().unwrap().to_string(), ca: None, token_file: None, output: None };
         for (timeout, took) in [(Duration::ZERO, ATTEMPT_MIN), (ATTEMPT_MIN * 3, ATTEMPT_MIN * 3)] {
             let wait_args = WaitArgs { timeout, server_args: server_args.clone() };
             let (client, begun) = (wait_args.client().unwrap(), Instant::now());
