@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use evener_core::{
     command::{Command, HandOver, Outcome},
     coordinator::{Coordinator, Effect, Hook, Input, PREPARING, ProcessorView, STALLED, SegmentStatus, WorkerId},
-    id::{Generation, LogIndex, NodeId, Position, ProcessorId, SessionId},
+    id::{Epoch, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
     processor::{Definition, Handler, Processor},
     segment::{Segment, SegmentSet},
     state::State as Replicated,
@@ -23,6 +23,7 @@ use super::{
     NodeServices, TICK,
     coordinator_message::{CoordinatorMessage, SendError, SendResult},
     database_check::DatabaseCheck,
+    handling::LatestReset,
     progress_sender::{self, PendingProgress},
     routing::{Unrouted, route},
     runners::Runners,
@@ -92,9 +93,7 @@ pub(super) struct State {
     unnamed: Option<String>,
     /// The last usage of the set-aside limits, if this node reports it.
     limits: super::limits::LimitWatch,
-    /// The context of the processor's latest reset.
-    replay_context: Option<Arc<str>>,
-    generation: Generation,
+    reset: LatestReset,
     /// The task of a replay's hook that runs on this node.
     hook: Option<AbortOnDropHandle<()>>,
     database: DatabaseCheck,
@@ -130,8 +129,7 @@ impl Actor for CoordinatorActor {
             refusal: None,
             unnamed: None,
             limits: super::limits::LimitWatch::default(),
-            replay_context: None,
-            generation: Generation::default(),
+            reset: LatestReset::default(),
             hook: None,
             database: DatabaseCheck::default(),
             tasks,
@@ -176,7 +174,7 @@ impl Actor for CoordinatorActor {
     ) -> Result<(), ActorProcessingErr> {
         if let SupervisionEvent::ActorFailed(actor, error) = event {
             let failed = state.workers.iter().find(|(_, worker)| worker.get_id() == actor.get_id());
-            if let Some((id, _)) = failed.map(|(id, worker)| (*id, worker.clone())) {
+            if let Some((&id, _)) = failed {
                 state.workers.remove(&id);
                 tracing::error!(processor = %state.arguments.name, %error, "a worker failed; restarting it");
                 state.step(&me, Input::WorkerFailed(id, error.to_string())).await;
@@ -258,8 +256,7 @@ impl State {
                 self.definition = Some(Arc::new(table.definition.clone()));
                 self.update_runner(&table.definition);
             }
-            self.replay_context = table.replay_context.as_deref().map(Arc::from);
-            self.generation = table.generation;
+            self.reset = LatestReset::from(&table);
             self.tick = TICK.max(TICK_PER_SEQUENCE.mul_f64(table.set_aside.len() as f64));
             self.database.update(&services, (id, &table), &*self.arguments.runner, me);
             self.step(me, Input::ProcessorView(table)).await;
@@ -341,10 +338,7 @@ impl State {
                 let pending = PendingProgress { as_of, progress, emissions, from: me.clone() };
                 let _ = self.arguments.progress_sender.cast(progress_sender::Message::Send(pending));
             }
-            Effect::HandOver { segment, epoch, next, to } => {
-                let hand_over = (segment, epoch, next, to);
-                self.hand_over(me.clone(), hand_over);
-            }
+            Effect::HandOver { segment, epoch, next, to } => self.hand_over(me.clone(), (segment, epoch, next, to)),
             Effect::RunHook(hook) => self.run_hook(me.clone(), hook),
             Effect::StopHook => drop(self.hook.take()),
             Effect::WakeAt(at) => {
@@ -411,8 +405,7 @@ impl State {
             processor,
             processor_id: self.arguments.id,
             context: definition.context,
-            replay_context: self.replay_context.clone(),
-            generation: self.generation,
+            reset: self.reset.clone(),
             runner: self.arguments.runner.clone(),
             version: self.arguments.services.look(|state, _| version(state)),
             settings,
@@ -468,7 +461,7 @@ impl State {
     fn hand_over(
         &mut self,
         me: ActorRef<CoordinatorMessage>,
-        (segment, epoch, next, to): (evener_core::id::SegmentId, evener_core::id::Epoch, Position, Option<NodeId>),
+        (segment, epoch, next, to): (SegmentId, Epoch, Position, Option<NodeId>),
     ) {
         let Some((_, session, _)) = self.seen else { return };
         let (services, processor) = (self.arguments.services.clone(), self.arguments.id);

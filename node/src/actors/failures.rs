@@ -31,7 +31,7 @@ pub(super) enum Kind {
 
 /// Reports of a worker that are not logged yet.
 #[derive(Debug, Default)]
-pub(crate) struct Failures {
+pub(super) struct Failures {
     folds: BTreeMap<Kind, Fold>,
     /// The event that blocks the segment: further attempts at it are not logged.
     stalled: Option<Position>,
@@ -55,7 +55,7 @@ struct Occurrence {
 
 /// One line of the log.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Line {
+pub(super) struct Line {
     kind: Kind,
     count: u64,
     occurrence: Occurrence,
@@ -63,12 +63,12 @@ pub(crate) struct Line {
 
 impl Failures {
     /// Continues with the state of an earlier worker.
-    pub(crate) fn new(settings: &Settings) -> Self {
+    pub(super) fn new(settings: &Settings) -> Self {
         Self { stalled: settings.stalled.map(|stalled| stalled.position), ..Self::default() }
     }
 
     /// Adds a report.
-    pub(crate) fn add(&mut self, settings: &Settings, report: &Report) {
+    pub(super) fn add(&mut self, settings: &Settings, report: &Report) {
         for letter in &report.letters {
             if let Some((kind, occurrence)) = self.classify(settings.on_error, letter) {
                 let fold = self.folds.entry(kind).or_default();
@@ -79,7 +79,7 @@ impl Failures {
     }
 
     /// Returns the lines to log now; `last` if no further report follows.
-    pub(crate) fn due(&mut self, now: Moment, last: bool) -> Vec<Line> {
+    pub(super) fn due(&mut self, now: Moment, last: bool) -> Vec<Line> {
         let line = |(kind, fold): (&Kind, &mut Fold)| {
             let waits = fold.logged.is_some_and(|logged| now < logged.after(LINE_WAIT));
             let occurrence = if waits && !last { None } else { fold.latest.take() }?;
@@ -90,7 +90,7 @@ impl Failures {
     }
 
     /// Returns whether a line waits to be logged.
-    pub(crate) fn has_pending(&self) -> bool {
+    pub(super) fn has_pending(&self) -> bool {
         self.folds.values().any(|fold| fold.latest.is_some())
     }
 
@@ -128,7 +128,7 @@ impl Failures {
 
 impl Line {
     /// Logs it.
-    pub(crate) fn log(self, processor: &str, component: Option<&str>, segment: Option<u32>) {
+    pub(super) fn log(self, processor: &str, component: Option<&str>, segment: Option<u32>) {
         let Self { kind, count, occurrence: Occurrence { position, sequence, failure } } = self;
         let (position, (attempt, cause)) =
             (position.0, failure.map_or((None, None), |(n, cause)| (Some(n), Some(cause))));

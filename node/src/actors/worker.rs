@@ -2,42 +2,36 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
-    },
+    sync::Arc,
 };
 
 use evener_core::{
     command::Right,
     coordinator::{self, WorkerId},
-    id::{ComponentId, ContextId, Epoch, Generation, ProcessorId, SegmentId},
+    id::{ComponentId, ContextId, Epoch, ProcessorId, SegmentId},
     letter::SequenceKey,
     segment::Segment,
     sequence::Sequencing,
     time::Moment,
-    worker::{Effect, FLOODED, FaultKind, Input, Settings, Work, Worker},
+    worker::{Effect, FLOODED, Input, Settings},
 };
+use futures::FutureExt;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::task::JoinSet;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     NodeServices,
     coordinator_message::CoordinatorMessage,
     emitter::HandlingNode,
-    failures::{self, Failures},
+    failures,
+    handling::{Handling, LatestReset},
     reading,
-    skips::{self, Skips},
     status_row::StatusRow,
     timer::Timer,
 };
 use crate::{
     event::LogEvent,
-    handler::{
-        Delivery, EmittedEvents, Letters, MissingComponent, NextLetter, OpenTransaction, Ran, Run, Runner,
-        SegmentCheckpoint, SequenceGuard, SequenceLocks,
-    },
+    handler::{MissingComponent, NextLetter, Runner, SegmentCheckpoint},
     metrics::HandlerMetrics,
     status::Standstill,
 };
@@ -54,10 +48,7 @@ pub(super) struct Arguments {
     pub processor: Arc<str>,
     pub processor_id: ProcessorId,
     pub context: ContextId,
-    /// The context of the processor's latest reset, as JSON. A reset starts all workers again.
-    pub replay_context: Option<Arc<str>>,
-    /// The generation of the processor that this reset began.
-    pub generation: Generation,
+    pub reset: LatestReset,
     pub runner: Arc<dyn Runner>,
     pub version: u32,
     pub settings: Settings,
@@ -78,17 +69,9 @@ const LETTER_CHECKPOINTS_MAX: usize = 16;
 
 /// The state of a running worker.
 pub(super) struct State {
-    machine: Worker<Arc<LogEvent>>,
+    handling: Handling,
     arguments: Arguments,
     handler_metrics: HandlerMetrics,
-    /// The progress of the segment in the program's database, if its handlers write to one.
-    checkpoint: Arc<SegmentCheckpoint>,
-    /// Set to end a run after the current event.
-    stop: Arc<AtomicBool>,
-    /// The latest run. Dropping it cancels its handler.
-    run: Option<AbortOnDropHandle<()>>,
-    /// See [`Run::row_length`].
-    row_length: Arc<AtomicUsize>,
     tasks: JoinSet<()>,
     /// The checkpoints of the sequences tried last: each asks the database about all letters of the segment, once for a
     /// claim.
@@ -96,8 +79,6 @@ pub(super) struct State {
     /// The segments of the letters that were lent to this node.
     lent: BTreeSet<SegmentId>,
     timer: Timer,
-    skips: Skips,
-    failures: Failures,
     /// When the next combined log line is due.
     log_at: Option<Moment>,
     row: StatusRow,
@@ -109,15 +90,13 @@ impl Actor for WorkerActor {
     type Arguments = Arguments;
 
     async fn pre_start(&self, me: ActorRef<Self::Msg>, arguments: Arguments) -> Result<State, ActorProcessingErr> {
-        let services = &arguments.services;
-        let handler_metrics = services.metrics.handler_metrics(&arguments.processor);
-        let row =
-            StatusRow::new(&services.board, &arguments.name, "worker", Some(&arguments.processor), services.wall());
-        let machine = Worker::new(arguments.settings, &arguments.sequencing);
-        let (segment, epoch) = arguments.settings.claim.unwrap_or_default();
-        let checkpoint = arguments.checkpoint(segment, arguments.settings.mask, epoch);
-        let stop = Arc::default();
-        let (mut tasks, timer, skips) = (JoinSet::new(), Timer::default(), Skips::default());
+        let Arguments { services, processor, sequencing, settings, reset, .. } = &arguments;
+        let handler_metrics = services.metrics.handler_metrics(processor);
+        let row = StatusRow::new(&services.board, &arguments.name, "worker", Some(processor), services.wall());
+        let (segment, epoch) = settings.claim.unwrap_or_default();
+        let (handlers, checkpoint) = (services.handlers.clone(), arguments.checkpoint(segment, settings.mask, epoch));
+        let handling = Handling::new(processor.clone(), sequencing, *settings, reset.clone(), handlers, checkpoint);
+        let mut tasks = JoinSet::new();
         if let Some(mut available) = arguments.runner.available() {
             let runner = arguments.runner.clone();
             tasks.spawn(async move {
@@ -128,21 +107,14 @@ impl Actor for WorkerActor {
                 }
             });
         }
-        let failures = Failures::new(&arguments.settings);
         Ok(State {
-            machine,
+            handling,
             arguments,
             handler_metrics,
-            checkpoint,
-            stop,
-            run: None,
-            row_length: Arc::default(),
             tasks,
             letter_checkpoints: BTreeMap::new(),
             lent: BTreeSet::new(),
-            timer,
-            skips,
-            failures,
+            timer: Timer::default(),
             log_at: None,
             row,
         })
@@ -155,19 +127,7 @@ impl Actor for WorkerActor {
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
         let now = state.arguments.services.now();
-        if let Input::Ran { fault: Some(fault), .. } | Input::Tried { fault: Some(fault), .. } = &input
-            && fault.kind == FaultKind::Skip
-        {
-            state.skips.set_handler_cause(&fault.cause);
-        }
-        let effects = state.machine.step(now, input);
-        // Before the next run begins: its transactions pass these events.
-        for effect in &effects {
-            if let Effect::Report(report) = effect {
-                state.checkpoint.report(report);
-            }
-        }
-        for effect in effects {
+        for effect in state.handling.step(now, input) {
             state.perform(&me, effect);
         }
         while state.tasks.try_join_next().is_some() {}
@@ -177,18 +137,9 @@ impl Actor for WorkerActor {
     }
 
     async fn post_stop(&self, _: ActorRef<Self::Msg>, state: &mut State) -> Result<(), ActorProcessingErr> {
-        if state.run.as_ref().is_some_and(|run| !run.is_finished()) {
-            let (processor, segment) =
-                (&state.arguments.processor, state.arguments.id.segment.map(|segment| segment.0));
-            tracing::info!(%processor, segment, "cancelled a handler that was running");
-        }
-        state.run = None;
+        state.handling.cancel_run();
         state.tasks.shutdown().await;
-        let now = state.arguments.services.now();
-        let left = state.skips.flush(now);
-        state.log(left);
-        let left = state.failures.due(now, true);
-        state.log_all(left);
+        state.handling.log(state.arguments.services.now(), true);
         state.close();
         Ok(())
     }
@@ -196,81 +147,48 @@ impl Actor for WorkerActor {
 
 impl State {
     fn perform(&mut self, me: &ActorRef<Input<Arc<LogEvent>>>, effect: Effect<Arc<LogEvent>>) {
+        let me = me.clone();
+        let answer = move |input| drop(me.cast(input));
         match effect {
-            Effect::Run { works, attempt } => self.run(me.clone(), works, attempt),
-            Effect::StopRun => self.stop.store(true, Relaxed),
+            Effect::Run { works, attempt } => {
+                let (component, _) = self.arguments.sequencing.component_of(self.arguments.settings.segment());
+                self.handling.run(self.host(component), works, attempt, answer);
+            }
+            Effect::StopRun => self.handling.stop_run(),
             Effect::Try { sequence, position, attempt, right, mask, replaying } => {
                 if self.arguments.id.segment.is_none() {
                     self.lent.insert(right.claim().0);
                 }
                 let checkpoint = self.checkpoint_of_letters(&sequence, right, mask);
-                let deliver = self.delivery(right, mask, Some(checkpoint));
-                self.try_letters(me.clone(), right, sequence, NextLetter { position, attempt, replaying }, deliver);
+                let (host, first) = (self.host(sequence.component), NextLetter { position, attempt, replaying });
+                self.tasks.spawn(self.handling.try_letters(host, right, mask, checkpoint, sequence, first).map(answer));
             }
             Effect::List { sequence, from, last } => {
                 // The next one asks the database about the letters that are found.
                 self.letter_checkpoints.remove(&sequence);
                 let (services, runner) = (self.arguments.services.clone(), self.arguments.runner.clone());
-                let (processor, me) = (self.arguments.processor_id, me.clone());
+                let processor = self.arguments.processor_id;
                 self.tasks.spawn(async move {
                     let (to, found) = reading::list(&services, processor, &*runner, &sequence, (from, last)).await;
-                    let _ = me.cast(Input::Listed { sequence, to, found });
+                    answer(Input::Listed { sequence, to, found });
                 });
             }
-            Effect::Report(report) => {
-                let line = self.skips.add(self.arguments.services.now(), &self.arguments.settings, &report);
-                self.log(line);
-                self.failures.add(&self.arguments.settings, &report);
-                self.notify_coordinator(coordinator::Input::Report(self.arguments.id, report));
-            }
+            Effect::Report(report) => self.notify_coordinator(coordinator::Input::Report(self.arguments.id, report)),
             Effect::ReportPaused => {
                 // A paused program is ended: the operator may install another version before resuming.
                 self.close();
                 self.notify_coordinator(coordinator::Input::WorkerPaused(self.arguments.id));
             }
-            Effect::WakeAt(at) => {
-                let me = me.clone();
-                self.timer.wake_at(self.arguments.services.now(), at, move || {
-                    let _ = me.cast(Input::Woken);
-                });
-            }
-        }
-    }
-
-    fn log(&self, line: Option<skips::Line>) {
-        if let Some(line) = line {
-            line.log(
-                &self.arguments.processor,
-                self.component_name(),
-                self.arguments.id.segment.map(|segment| segment.0),
-            );
+            Effect::WakeAt(at) => self.timer.wake_at(self.arguments.services.now(), at, move || answer(Input::Woken)),
         }
     }
 
     /// Logs failures, and schedules a wake-up for combined lines.
     fn log_failures(&mut self, me: &ActorRef<Input<Arc<LogEvent>>>, now: Moment) {
         self.log_at.take_if(|at| *at <= now);
-        let lines = self.failures.due(now, false);
-        self.log_all(lines);
-        if self.failures.has_pending() && self.log_at.is_none() {
+        if self.handling.log(now, false) && self.log_at.is_none() {
             self.log_at = Some(now.after(failures::LINE_WAIT));
             me.send_after(failures::LINE_WAIT, || Input::Woken);
-        }
-    }
-
-    /// Returns the name of the component whose events the segment has, if there are several.
-    fn component_name(&self) -> Option<&str> {
-        let Arguments { sequencing, settings, .. } = &self.arguments;
-        sequencing.component_name(sequencing.component_of(settings.segment()).0)
-    }
-
-    fn log_all(&self, lines: Vec<failures::Line>) {
-        for line in lines {
-            line.log(
-                &self.arguments.processor,
-                self.component_name(),
-                self.arguments.id.segment.map(|segment| segment.0),
-            );
         }
     }
 
@@ -284,65 +202,15 @@ impl State {
         let _ = self.arguments.coordinator.cast(CoordinatorMessage::Input(input));
     }
 
-    /// Calls the handler with one event after the other, until one fails or the run is to end.
-    fn run(&mut self, me: ActorRef<Input<Arc<LogEvent>>>, works: Vec<Work<Arc<LogEvent>>>, attempt: u32) {
-        let stop = Arc::new(AtomicBool::new(false));
-        self.stop = stop.clone();
-        let (services, processor) = (self.arguments.services.clone(), self.arguments.processor.clone());
-        let (segment, epoch) = self.arguments.settings.claim.unwrap_or_default();
-        let (component, _) = self.arguments.sequencing.component_of(self.arguments.settings.segment());
-        let host = self.host(component);
-        let run = Run {
-            runner: host.runner.clone(),
-            host,
-            locks: services.handlers.sequence_locks().clone(),
-            processor: SequenceLocks::of_processor(&processor),
-            on_error: self.arguments.settings.on_error,
-            row_length: self.row_length.clone(),
-            stop,
-            deliver: self.delivery(Right::Claim(segment, epoch), self.arguments.settings.mask, None),
-        };
-        self.run = Some(services.handlers.spawn(processor, segment, |timer| async move {
-            let mut emitted = Vec::new();
-            let Ran { handled, fault, later } = run.handle(&timer, works, attempt, &mut emitted).await;
-            let _ = me.cast(Input::Ran { handled, fault, later, emitted });
-        }));
-    }
-
-    /// Tries letters of a sequence: the log learns of them together.
-    fn try_letters(
-        &mut self,
-        me: ActorRef<Input<Arc<LogEvent>>>,
-        right: Right,
-        sequence: SequenceKey,
-        first: NextLetter,
-        deliver: impl Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery + Send + Sync + 'static,
-    ) {
-        let host = self.host(sequence.component);
-        let letters = Letters {
-            runner: host.runner.clone(),
-            host,
-            handlers: self.arguments.services.handlers.clone(),
-            processor: self.arguments.processor.clone(),
-            right,
-            deliver,
-        };
-        self.tasks.spawn(async move {
-            let mut emitted = Vec::new();
-            let (positions, fault) = letters.handle(&sequence, first, &mut emitted).await;
-            let _ = me.cast(Input::Tried { sequence, positions, fault, emitted });
-        });
-    }
-
     /// Returns what runs the handlers of a component.
-    fn host(&self, component: ComponentId) -> HandlingNode {
+    fn host(&self, component: ComponentId) -> (Arc<dyn Runner>, HandlingNode) {
         let Arguments { services, processor, version, runner, sequencing, .. } = &self.arguments;
         let component = sequencing.component_name(component);
         let runner = match component {
             None => runner.clone(),
             Some(name) => runner.component(name).unwrap_or_else(|| Arc::new(MissingComponent)),
         };
-        HandlingNode {
+        let host = HandlingNode {
             component: component.unwrap_or_default().to_owned(),
             services: services.clone(),
             processor: processor.clone(),
@@ -352,7 +220,8 @@ impl State {
             runner,
             metrics: self.handler_metrics.clone(),
             session: *services.session().borrow(),
-        }
+        };
+        (host.runner.clone(), host)
     }
 
     /// Returns the checkpoint with which letters of a sequence are tried.
@@ -371,38 +240,8 @@ impl State {
         checkpoint
     }
 
-    /// `of_letters` is the checkpoint of events that are set aside.
-    fn delivery(
-        &self,
-        right: Right,
-        mask: u32,
-        of_letters: Option<Arc<SegmentCheckpoint>>,
-    ) -> impl Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery + use<> {
-        let (processor, replay_context) = (self.arguments.processor.clone(), self.arguments.replay_context.clone());
-        let ((segment, epoch), generation) = (right.claim(), self.arguments.generation);
-        let is_set_aside = of_letters.is_some();
-        let checkpoint = of_letters.unwrap_or_else(|| self.checkpoint.clone());
-        move |stored, attempt, replaying, guard| Delivery {
-            processor: processor.clone(),
-            segment,
-            mask,
-            epoch,
-            lent: right.is_lent(),
-            attempt,
-            is_set_aside,
-            replaying,
-            generation,
-            replay_context: replay_context.clone().filter(|_| replaying),
-            stored,
-            emitted: EmittedEvents::default(),
-            checkpoint: checkpoint.clone(),
-            transaction: OpenTransaction::default(),
-            guard,
-        }
-    }
-
     fn publish(&mut self) {
-        let status = self.machine.status();
+        let status = self.handling.machine.status();
         let services = &self.arguments.services;
         let flood = (status.phase == FLOODED).then_some(self.arguments.settings.claim).flatten();
         let still = flood.map(|(segment, epoch)| Standstill {

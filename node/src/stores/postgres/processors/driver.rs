@@ -30,10 +30,10 @@ use super::{
     rows::wanted,
     table::Known,
     timers::{Target, Timers},
-    worker::{Asked, Resets, RunningWorker},
+    worker::RunningWorker,
 };
 use crate::{
-    actors::TICK,
+    actors::{TICK, handling::LatestReset},
     api::Read,
     event::LogEvent,
     handler::{Reset, sequence_of},
@@ -72,7 +72,7 @@ pub(super) struct Driver {
     tasks: JoinSet<()>,
     /// The hook of a replay that runs in this program.
     hook: Option<AbortOnDropHandle<()>>,
-    resets: Resets,
+    reset: LatestReset,
     known: Option<Known>,
     /// The head of the store.
     head: Position,
@@ -94,7 +94,7 @@ impl Driver {
             requests,
             tasks: JoinSet::new(),
             hook: None,
-            resets: Resets::default(),
+            reset: LatestReset::default(),
             known: None,
             head: Position(0),
             follows: true,
@@ -167,8 +167,7 @@ impl Driver {
                         return;
                     };
                     view.paused |= self.is_stopping;
-                    let context = view.replay_context.as_deref().map(Arc::from);
-                    self.resets = Resets { generation: view.generation, context };
+                    self.reset = LatestReset::from(&view);
                     let has_followed = mem::replace(&mut self.follows, view.follows);
                     self.step(Input::ProcessorView(view));
                     if has_followed && !self.follows {
@@ -193,13 +192,8 @@ impl Driver {
     }
 
     fn step_worker(&mut self, id: WorkerId, input: worker::Input<Arc<LogEvent>>) {
-        let Some(worker) = self.workers.get_mut(&id) else { return };
-        for asked in worker.step(input) {
-            match asked {
-                Asked::Report(report) => self.queue.push_back(Message::Coordinator(Input::Report(id, report))),
-                Asked::Paused => self.queue.push_back(Message::Coordinator(Input::WorkerPaused(id))),
-                Asked::WakeAt(at) => self.timers.wake_at(Target::Worker(id), at),
-            }
+        if let Some(worker) = self.workers.get_mut(&id) {
+            worker.step(input, &mut self.queue, &mut self.timers);
         }
     }
 
@@ -211,7 +205,7 @@ impl Driver {
                 self.tasks.spawn(read(self.program.clone(), (from, to), events_max, segments));
             }
             Effect::Start(id, settings) => {
-                let worker = RunningWorker::new(id, settings, self.resets.clone(), self.program.clone());
+                let worker = RunningWorker::new(id, settings, self.reset.clone(), self.program.clone());
                 self.workers.insert(id, worker);
             }
             Effect::Feed(id, works) => self.step_worker(id, worker::Input::Feed(works)),

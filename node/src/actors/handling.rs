@@ -1,0 +1,214 @@
+//! A worker's state machine with its calls of the handler and its log lines: all that is the same in a cluster and with
+//! a PostgreSQL store.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+};
+
+use evener_core::{
+    command::Right,
+    coordinator::ProcessorView,
+    id::Generation,
+    letter::SequenceKey,
+    sequence::Sequencing,
+    time::Moment,
+    worker::{Effect, FaultKind, Input, Settings, Work, Worker},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{failures::Failures, skips::Skips};
+use crate::{
+    event::LogEvent,
+    handler::{
+        Delivery, EmittedEvents, Handlers, Host, LetterHost, Letters, NextLetter, OpenTransaction, Ran, Run, Runner,
+        SegmentCheckpoint, SequenceGuard, SequenceLocks,
+    },
+};
+
+/// See the [module](self).
+pub(crate) struct Handling {
+    pub machine: Worker<Arc<LogEvent>>,
+    settings: Settings,
+    processor: Arc<str>,
+    /// The component whose events the segment has, if there are several.
+    component: Option<String>,
+    reset: LatestReset,
+    handlers: Handlers,
+    /// The progress of the segment in the program's database, if its handlers write to one.
+    checkpoint: Arc<SegmentCheckpoint>,
+    /// Set to end a run after the current event.
+    stop: Arc<AtomicBool>,
+    /// The latest run. Dropping it cancels its handler.
+    run: Option<AbortOnDropHandle<()>>,
+    /// See [`Run::row_length`].
+    row_length: Arc<AtomicUsize>,
+    skips: Skips,
+    failures: Failures,
+}
+
+/// The latest reset of a processor. A reset starts all workers again.
+#[derive(Clone, Default)]
+pub(crate) struct LatestReset {
+    generation: Generation,
+    /// Its context, as JSON.
+    context: Option<Arc<str>>,
+}
+
+impl From<&ProcessorView> for LatestReset {
+    fn from(view: &ProcessorView) -> Self {
+        Self { generation: view.generation, context: view.replay_context.as_deref().map(Arc::from) }
+    }
+}
+
+impl Handling {
+    pub(crate) fn new(
+        processor: Arc<str>,
+        sequencing: &Sequencing,
+        settings: Settings,
+        reset: LatestReset,
+        handlers: Handlers,
+        checkpoint: Arc<SegmentCheckpoint>,
+    ) -> Self {
+        Self {
+            machine: Worker::new(settings, sequencing),
+            settings,
+            processor,
+            component: sequencing.component_name(sequencing.component_of(settings.segment()).0).map(str::to_owned),
+            reset,
+            handlers,
+            checkpoint,
+            stop: Arc::default(),
+            run: None,
+            row_length: Arc::default(),
+            skips: Skips::default(),
+            failures: Failures::new(&settings),
+        }
+    }
+
+    /// Takes one input, records its reports in the checkpoint and for the log, and returns all its effects.
+    pub(crate) fn step(&mut self, now: Moment, input: Input<Arc<LogEvent>>) -> Vec<Effect<Arc<LogEvent>>> {
+        if let Input::Ran { fault: Some(fault), .. } | Input::Tried { fault: Some(fault), .. } = &input
+            && fault.kind == FaultKind::Skip
+        {
+            self.skips.set_handler_cause(&fault.cause);
+        }
+        let effects = self.machine.step(now, input);
+        for effect in &effects {
+            let Effect::Report(report) = effect else { continue };
+            // Before the next run begins: its transactions pass these events.
+            self.checkpoint.report(report);
+            if let Some(line) = self.skips.add(now, &self.settings, report) {
+                line.log(&self.processor, self.component.as_deref(), self.segment());
+            }
+            self.failures.add(&self.settings, report);
+        }
+        effects
+    }
+
+    /// Logs the lines that are due, or all if this is the `last` call. Returns whether failures wait to be logged.
+    pub(crate) fn log(&mut self, now: Moment, last: bool) -> bool {
+        if last && let Some(line) = self.skips.flush(now) {
+            line.log(&self.processor, self.component.as_deref(), self.segment());
+        }
+        for line in self.failures.due(now, last) {
+            line.log(&self.processor, self.component.as_deref(), self.segment());
+        }
+        self.failures.has_pending()
+    }
+
+    /// Calls the handler with one event after the other, until one fails or the run is to end.
+    pub(crate) fn run(
+        &mut self,
+        (runner, host): (Arc<dyn Runner>, impl Host),
+        works: Vec<Work<Arc<LogEvent>>>,
+        attempt: u32,
+        answer: impl FnOnce(Input<Arc<LogEvent>>) + Send + 'static,
+    ) {
+        self.stop = Arc::default();
+        let (segment, epoch) = self.settings.claim.unwrap_or_default();
+        let run = Run {
+            host,
+            runner,
+            locks: self.handlers.sequence_locks().clone(),
+            processor: SequenceLocks::of_processor(&self.processor),
+            on_error: self.settings.on_error,
+            row_length: self.row_length.clone(),
+            stop: self.stop.clone(),
+            deliver: self.delivery(Right::Claim(segment, epoch), self.settings.mask, None),
+        };
+        self.run = Some(self.handlers.spawn(self.processor.clone(), segment, |timer| async move {
+            let mut emitted = Vec::new();
+            let Ran { handled, fault, later } = run.handle(&timer, works, attempt, &mut emitted).await;
+            answer(Input::Ran { handled, fault, later, emitted });
+        }));
+    }
+
+    /// Ends the run after the current event.
+    pub(crate) fn stop_run(&self) {
+        self.stop.store(true, Relaxed);
+    }
+
+    /// Cancels the handler of the run.
+    pub(super) fn cancel_run(&mut self) {
+        if self.run.take().is_some_and(|run| !run.is_finished()) {
+            let (processor, segment) = (&self.processor, self.segment());
+            tracing::info!(%processor, segment, "cancelled a handler that was running");
+        }
+    }
+
+    /// Tries letters of a sequence, and returns one input for all of them.
+    pub(crate) fn try_letters<H: LetterHost>(
+        &self,
+        (runner, host): (Arc<dyn Runner>, H),
+        right: Right,
+        mask: u32,
+        checkpoint: Arc<SegmentCheckpoint>,
+        sequence: SequenceKey,
+        first: NextLetter,
+    ) -> impl Future<Output = Input<Arc<LogEvent>>> + Send + use<H> {
+        let (handlers, processor) = (self.handlers.clone(), self.processor.clone());
+        let deliver = self.delivery(right, mask, Some(checkpoint));
+        let letters = Letters { host, handlers, runner, processor, right, deliver };
+        async move {
+            let mut emitted = Vec::new();
+            let (positions, fault) = letters.handle(&sequence, first, &mut emitted).await;
+            Input::Tried { sequence, positions, fault, emitted }
+        }
+    }
+
+    /// Returns the segment for log lines; the worker of lent letters has none.
+    fn segment(&self) -> Option<u32> {
+        self.settings.claim.map(|(segment, _)| segment.0)
+    }
+
+    /// `of_letters` is the checkpoint of events that are set aside.
+    fn delivery(
+        &self,
+        right: Right,
+        mask: u32,
+        of_letters: Option<Arc<SegmentCheckpoint>>,
+    ) -> impl Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery + Send + Sync + use<> {
+        let ((segment, epoch), processor) = (right.claim(), self.processor.clone());
+        let LatestReset { generation, context } = self.reset.clone();
+        let is_set_aside = of_letters.is_some();
+        let checkpoint = of_letters.unwrap_or_else(|| self.checkpoint.clone());
+        move |stored, attempt, replaying, guard| Delivery {
+            processor: processor.clone(),
+            segment,
+            mask,
+            epoch,
+            lent: right.is_lent(),
+            attempt,
+            is_set_aside,
+            replaying,
+            generation,
+            replay_context: context.clone().filter(|_| replaying),
+            stored,
+            emitted: EmittedEvents::default(),
+            checkpoint: checkpoint.clone(),
+            transaction: OpenTransaction::default(),
+            guard,
+        }
+    }
+}
