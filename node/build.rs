@@ -1,4 +1,4 @@
-//! Finds the commit that this crate is built from, for `evener::VERSION`.
+//! Sets `cfg(server)`, and finds the commit that this crate is built from, for `evener::VERSION`.
 
 use std::{env, fs, process::Command};
 
@@ -6,6 +6,8 @@ use std::{env, fs, process::Command};
 const COMMIT_DIGITS: usize = 8;
 
 fn main() {
+    println!("cargo::rustc-check-cfg=cfg(server)");
+    println!("cargo::rustc-cfg=server");
     println!("cargo::rerun-if-env-changed=EVENER_COMMIT");
     let given = env::var("EVENER_COMMIT").ok().filter(|commit| !commit.is_empty());
     let suffix = given.or_else(of_package).or_else(of_checkout).map_or_else(String::new, |commit| {

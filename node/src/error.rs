@@ -293,6 +293,7 @@ impl From<RefusalReason> for ApiError {
     }
 }
 
+#[cfg(server)]
 impl From<evener_cluster::Error> for ApiError {
     fn from(error: evener_cluster::Error) -> Self {
         use evener_cluster::{Class as Theirs, ErrorReason};

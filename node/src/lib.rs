@@ -126,9 +126,11 @@
 //! [`NodeBuilder::set`]: node::NodeBuilder::set
 
 // `#[derive(Event)]` refers to this crate by name, also inside the crate.
+#[cfg(server)]
 extern crate self as evener;
 
 // Each module imports only those before it, which `tidy` checks. The hidden ones serve the command line and the tests.
+// `evener-client` compiles these sources too, without `cfg(server)`.
 
 pub mod codes;
 pub(crate) mod connector;
@@ -148,25 +150,32 @@ pub(crate) mod process;
 pub(crate) mod api;
 pub mod handler;
 #[doc(hidden)]
+#[cfg(server)]
 pub mod metrics;
 
 pub mod aggregate;
+#[cfg(server)]
 pub(crate) mod runners;
 
 #[doc(hidden)]
+#[cfg(server)]
 pub mod actors;
 #[doc(hidden)]
+#[cfg(server)]
 pub mod backup;
+#[cfg(server)]
 pub mod engine;
 #[doc(hidden)]
 pub mod wire;
 
 #[doc(hidden)]
 pub mod client;
+#[cfg(server)]
 pub(crate) mod server;
 
 pub mod node;
 pub mod prelude;
+#[cfg(server)]
 pub mod stores;
 
 #[cfg(any(test, feature = "testing"))]
@@ -175,11 +184,12 @@ pub mod fuzz;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
+#[cfg(server)]
+#[doc(hidden)]
+pub use self::{backup as storage, process::logs};
 #[doc(hidden)]
 pub use self::{
-    backup as storage,
     model::{definition, definition_edit, promotion, reset, sequencing, start},
-    process::logs,
     text::{json_text, masking, printable},
 };
 pub use aggregate::{Aggregate, Decision, DecisionError, Snapshots};
@@ -213,4 +223,5 @@ pub use node::Node;
 /// The version of Evener and, if it is known, the commit that it was built from: `0.2.0+1a2b3c4d`.
 ///
 /// A build without the repository can name the commit in the environment variable `EVENER_COMMIT`.
+#[cfg(server)]
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("EVENER_VERSION_SUFFIX"));

@@ -1,6 +1,6 @@
 //! The handle on a node: append, read, follow, wait, and operate.
 //!
-//! A [`Node`] sends its requests to an implementation of [`Answers`]: the node in this process, or a client of remote
+//! A [`Node`] sends its requests to an implementation of `Answers`: the node in this process, or a client of remote
 //! servers. Both support the same requests.
 
 mod append;
@@ -15,12 +15,21 @@ mod tail;
 mod wait;
 mod work;
 
+#[cfg(server)]
 mod arguments;
+#[cfg(server)]
 mod client_listener;
+#[cfg(server)]
 mod definitions;
+#[cfg(server)]
 mod deprecated;
+#[cfg(server)]
 mod environment;
+#[cfg(server)]
+mod lifecycle;
+#[cfg(server)]
 mod running_node;
+#[cfg(server)]
 mod start;
 
 use std::{path::Path, sync::Arc, time::Duration};
@@ -35,11 +44,14 @@ use crate::{
     RawEvent,
     aggregate::{Aggregate, Decide, Decision, DecisionError},
     api::{Answers, Ask, Context, Operation, OperationFilter, Reply, Request, ask},
-    backup::{self, Backup},
     client::{Client, Credentials},
     codes,
     error::ApiError,
     handler::{self, Event},
+};
+#[cfg(server)]
+use crate::{
+    backup::{self, Backup},
     process::logs::Log,
 };
 
@@ -48,18 +60,22 @@ pub use context::ContextHandle;
 pub use decide::{DECISION_ATTEMPTS_MAX, Loaded};
 #[doc(hidden)]
 #[allow(deprecated, reason = "it is exported for earlier programs")]
+#[cfg(server)]
 pub use deprecated::Outside;
 #[doc(hidden)]
+#[cfg(server)]
 pub use environment::Environment;
 pub use operate::{DeadLetters, ProcessorHandle, caused_by, failed_before, of_type, sequence};
 pub use read::Reading;
 pub(crate) use read::limited_page;
 pub use snapshots::StreamSnapshots;
+#[cfg(server)]
 pub use start::NodeBuilder;
 pub use tail::Tail;
 
 use decide::Turns;
 use inline::InlineProcessors;
+#[cfg(server)]
 use running_node::RunningNode;
 
 /// How long a request is retried with the same ids if its outcome is unknown, the cluster is busy, or there is no
@@ -67,8 +83,6 @@ use running_node::RunningNode;
 pub(crate) const RETRY_TIME: Duration = Duration::from_secs(15);
 /// The name of the context that is used if none is named.
 const DEFAULT: &str = "default";
-/// Signals within this time count as one: a single Ctrl-C may reach both the process and its process group.
-const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(500);
 
 /// A handle on a node of the cluster, in this process or remote. Clones refer to the same node.
 #[derive(Clone)]
@@ -83,19 +97,32 @@ struct Inner {
     /// The client, if this is not a node of the cluster.
     client: Option<Client>,
     /// The node, if it runs in this process.
+    #[cfg(server)]
     running: Option<RunningNode>,
     /// The turns of decisions that have conflicted.
     turns: Turns,
     /// The processors for which its appends wait.
     inline: InlineProcessors,
     /// The last field, so that it also writes what the other fields log while they are dropped.
+    #[cfg(server)]
     _log: Option<Log>,
 }
 
 impl Inner {
     fn new(answers: Arc<dyn Answers>, source: String, retry_time: Duration) -> Self {
         let (turns, inline) = (Turns::default(), InlineProcessors::default());
-        Self { answers, source, retry_time, client: None, running: None, turns, inline, _log: None }
+        Self {
+            answers,
+            source,
+            retry_time,
+            client: None,
+            #[cfg(server)]
+            running: None,
+            turns,
+            inline,
+            #[cfg(server)]
+            _log: None,
+        }
     }
 }
 
@@ -126,116 +153,17 @@ impl Node {
         Self(Arc::new(Inner::new(answers, format!("/evener/{name}"), retry_time)))
     }
 
-    /// Runs until Ctrl-C or SIGTERM, then waits for running handlers, hands over the segments, and stops. A stopped
-    /// node remains a member of its cluster and continues when it is started again with its data directory. `evener
-    /// cluster leave` removes it permanently; this function then returns as well. A handle on remote servers only waits
-    /// for the signal.
-    ///
-    /// # Errors
-    /// If the node failed, for example because of its disk.
-    pub async fn run(self) -> handler::Result {
-        let Some(running) = &self.0.running else { return Ok(stop_signal().await?) };
-        let mut stopped = running.cluster.stopped();
-        enum End {
-            Asked,
-            Leaving,
-            Failed(String),
-        }
-        let end = tokio::select! {
-            asked = stop_signal() => asked.map(|()| End::Asked)?,
-            () = running.engine.asked_to_leave() => End::Leaving,
-            Ok(why) = stopped.wait_for(Option::is_some) => End::Failed(why.clone().unwrap_or_default()),
-        };
-        let ending = async {
-            match end {
-                End::Asked => {
-                    running.stop().await;
-                    tracing::info!(node = running.name, "stopped");
-                }
-                End::Leaving => running.leave().await?,
-                End::Failed(why) if running.cluster.was_removed() => {
-                    return Err(ApiError::new(&codes::REMOVED, why).into());
-                }
-                End::Failed(why) => return Err(ApiError::new(&codes::FAILED_NODE, why).into()),
-            }
-            Ok(())
-        };
-        tracing::info!(node = running.name, "stopping: finishing handlers and handing over segments");
-        tokio::select! {
-            ended = ending => ended,
-            again = second_stop_signal() => {
-                again?;
-                let message = "received a second stop signal before all segments were handed over";
-                Err(ApiError::new(&codes::INTERRUPTED, message).into())
-            }
-        }
-    }
-
-    /// Stops the node as [`Self::run`] does, without waiting for a signal. Running handlers have `hand_over_wait` (5 s
-    /// by default) to finish; events of cancelled handlers are handled again on another node.
-    pub async fn stop(self) {
-        if let Some(running) = &self.0.running {
-            running.stop().await;
-        }
-    }
-
-    /// Ends the node as a crash of its process does: nothing is handed over or written.
-    #[cfg(any(test, feature = "testing"))]
-    pub(crate) async fn kill(&self) {
-        if let Some(running) = &self.0.running {
-            running.kill().await;
-        }
-    }
-
-    /// Returns the URL for clients, `http://127.0.0.1:4750` by default; `None` if this process serves no HTTP.
-    #[must_use]
-    pub fn url(&self) -> Option<&str> {
-        Some(self.0.running.as_ref()?.listener.as_ref()?.url())
-    }
-
     /// Returns whether it sends its requests to remote servers.
     pub(crate) fn is_client(&self) -> bool {
         self.0.client.is_some()
     }
 
-    /// Returns the address for peers; `None` for a client.
-    #[must_use]
-    pub fn peer(&self) -> Option<&str> {
-        Some(self.0.running.as_ref()?.cluster.peer_addr())
-    }
-
-    /// Returns whether the node is ready. A learner that is about to be promoted is not ready yet: the cluster may
-    /// still depend on a single node.
-    #[must_use]
-    pub fn is_ready(&self) -> bool {
-        self.0.running.as_ref().is_none_or(|running| running.not_ready_reason().is_none())
-    }
-
-    /// Waits until the node is ready or has failed.
-    pub async fn ready(&self) {
-        if let Some(running) = &self.0.running {
-            running.ready().await;
+    /// Returns whether the node runs in this process.
+    fn is_embedded(&self) -> bool {
+        cfg_select! {
+            server => { self.0.running.is_some() }
+            _ => { false }
         }
-    }
-
-    /// Returns the JSON line that `evener serve` prints once the node is ready. If it is not ready, the line has the
-    /// reason.
-    #[must_use]
-    pub fn ready_line(&self) -> Option<String> {
-        let running = self.0.running.as_ref()?;
-        let trouble = running.not_ready_reason();
-        let mut line = serde_json::json!({
-            "ready": trouble.is_none(),
-            "node": running.name,
-            "cluster": running.cluster.id().to_string(),
-            "http": self.url(),
-            "peer": self.peer(),
-            "version": env!("CARGO_PKG_VERSION"),
-        });
-        if let Some(why) = trouble.or_else(|| running.engine.note()) {
-            line["why"] = why.into();
-        }
-        Some(line.to_string())
     }
 
     /// Appends events to a stream: all or none. Nothing happens until it is awaited. It completes once the events are
@@ -449,6 +377,7 @@ impl Node {
     ///
     /// # Errors
     /// If the directory contains other data, the file exists, the destination cannot be written, or no node answers.
+    #[cfg(server)]
     pub async fn backup(&self, target: impl AsRef<Path>) -> Result<Backup, ApiError> {
         backup::backup(&*self.0.answers, target.as_ref(), backup::BACKUP_RATE).await
     }
@@ -497,12 +426,6 @@ async fn stop_signal() -> std::io::Result<()> {
         ctrl_c = tokio::signal::ctrl_c() => ctrl_c,
         _ = terminate.recv() => Ok(()),
     }
-}
-
-/// Waits for a second stop signal.
-async fn second_stop_signal() -> std::io::Result<()> {
-    tokio::time::sleep(SIGNAL_DEBOUNCE).await;
-    stop_signal().await
 }
 
 #[cfg(test)]

@@ -37,3 +37,6 @@ pub use verbs::What;
 pub(crate) use verbs::verbs;
 #[doc(hidden)]
 pub use verbs::{Effect, TABLE, Verb, VerbEntry};
+
+/// The source of the events of named appends, the same in all programs.
+pub(crate) const NAMED_SOURCE: &str = "/evener/client";

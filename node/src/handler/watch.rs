@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+#[cfg(server)]
 use evener_cluster::transport::Clock;
 use evener_core::{id::SegmentId, time::Timestamp};
 use parking_lot::Mutex;
@@ -111,6 +112,7 @@ impl HandlerWatch {
 
     /// Publishes blocked threads on the status board and logs each once. Never returns; runs on other threads than the
     /// handlers' and sleeps while no handler runs.
+    #[cfg(server)]
     pub async fn watch(self, board: StatusBoard, clock: Arc<dyn Clock>) {
         let mut published = self.row(clock.wall());
         board.publish(published.clone());

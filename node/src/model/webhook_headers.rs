@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use hyper::http::{HeaderMap, HeaderName, HeaderValue};
 
 /// Values with references to secrets, by the names of their headers.
 pub(crate) type Headers = BTreeMap<String, String>;

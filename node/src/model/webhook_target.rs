@@ -12,7 +12,7 @@
 
 use std::{cmp::Reverse, fmt};
 
-use axum::http::{HeaderMap, Uri};
+use hyper::http::{HeaderMap, Uri};
 use percent_encoding::percent_decode_str;
 
 use super::webhook_headers::{self, Headers, Resolved};

@@ -14,8 +14,9 @@ use uuid::Uuid;
 
 use super::Node;
 use crate::{
-    RawEvent, cloudevent, codes,
-    engine::Engine,
+    RawEvent,
+    api::NAMED_SOURCE,
+    cloudevent, codes,
     error::ApiError,
     handler::{ContextRef, Event, encode},
 };
@@ -141,7 +142,7 @@ impl Append {
         for (number, event) in self.request.events.iter_mut().enumerate() {
             // By default it is the node, and each node would store the events once.
             if event.source == self.node.0.source {
-                event.source = Engine::NAMED_SOURCE.into();
+                event.source = NAMED_SOURCE.into();
             }
             event.given_id = Some(format!("{name}/{number}"));
             event.id = cloudevent::derived_id(&event.source, &format!("{name}/{number}"));
@@ -190,18 +191,20 @@ impl IntoFuture for Append {
                 return sent.await;
             }
             // An append with conditions may have to be checked several times.
-            let running = inner.running.as_ref().filter(|_| !is_needed && !request.is_guarded());
-            let Some(running) = running.filter(|running| running.engine.can_start_append(&request)) else {
-                cloudevent::identify_append(&mut request);
-                return Box::pin(node.append_prepared(&request, begun, None)).await;
-            };
-            let started = running.engine.start_append(begun, &cloudevent::Identified::append(&request));
-            // Freeing its many blocks takes longer once they have left the cache, or on another thread.
-            drop(request);
-            match started.await {
-                Ok(appended) => Ok(appended),
-                Err(failed) => Box::pin(node.append_prepared(&failed.0, begun, Some(&failed.1))).await,
+            #[cfg(server)]
+            if let Some(running) = inner.running.as_ref().filter(|_| !is_needed && !request.is_guarded())
+                && running.engine.can_start_append(&request)
+            {
+                let started = running.engine.start_append(begun, &cloudevent::Identified::append(&request));
+                // Freeing its many blocks takes longer once they have left the cache, or on another thread.
+                drop(request);
+                return match started.await {
+                    Ok(appended) => Ok(appended),
+                    Err(failed) => Box::pin(node.append_prepared(&failed.0, begun, Some(&failed.1))).await,
+                };
             }
+            cloudevent::identify_append(&mut request);
+            Box::pin(node.append_prepared(&request, begun, None)).await
         })
     }
 }

@@ -200,7 +200,7 @@ impl Reading {
             *left = left.saturating_sub(page.events.len() as u64);
         }
         self.is_finished = page.end || *limit == Some(0);
-        if !self.is_finished && self.node.0.running.is_some() {
+        if !self.is_finished && self.node.is_embedded() {
             let mut next = Box::pin(self.fetch(size));
             // Started here: a task may not run before the caller waits again.
             let first_poll = (&mut next).now_or_never();
@@ -234,7 +234,7 @@ impl IntoFuture for Reading {
 /// Returns the history that a reader begins with if its store can be replaced between two pages. That of an embedded
 /// node cannot.
 pub(super) fn initial_history(node: &Node) -> Option<History> {
-    (node.0.running.is_none() && node.0.answers.has_histories()).then_some(History::EMPTY)
+    (!node.is_embedded() && node.0.answers.has_histories()).then_some(History::EMPTY)
 }
 
 /// Checks a history after a page was read, and extends it to `end`.

@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Node, operate::Manner, stop_signal};
 use crate::{
-    api::{What, ask},
+    api::{self, What, ask},
     client::program::{Work, batches, handle_events},
-    codes, engine,
+    codes,
     error::ApiError,
     handler::{self, Processor, Ready},
     model::{
@@ -128,7 +128,7 @@ impl Node {
     }
 
     /// Gives an existing processor the `retry` and `on_error` of this program. Waits for a majority without a timeout.
-    async fn apply_failure_policy(&self, known: &engine::Processor, own: &Definition) -> Result<(), ApiError> {
+    async fn apply_failure_policy(&self, known: &api::Processor, own: &Definition) -> Result<(), ApiError> {
         // A name without a number stands for the present version, which may be that of a later program.
         let is_own = known.version == version::split(&own.name).1;
         let Some(edit) = failure_policy_edit(&known.definition, own).filter(|_| is_own) else { return Ok(()) };
@@ -151,7 +151,7 @@ impl Node {
 
     /// Returns a processor, if it exists. Waits for the first node that can be reached: this program may have been
     /// started before the cluster.
-    async fn known_processor(&self, name: &str) -> Result<Option<Box<engine::Processor>>, ApiError> {
+    async fn known_processor(&self, name: &str) -> Result<Option<Box<api::Processor>>, ApiError> {
         let mut is_waiting = false;
         loop {
             match self.get(ask::Processor(name.to_owned())).await {
@@ -174,7 +174,7 @@ impl Node {
 }
 
 /// Checks that a program with the definition `own` can handle the events of an existing processor.
-fn check_compatible(known: &engine::Processor, own: &Definition) -> Result<(), ApiError> {
+fn check_compatible(known: &api::Processor, own: &Definition) -> Result<(), ApiError> {
     let Some(differs) = differs_for_programs(&known.definition, own) else { return Ok(()) };
     let hint = "change the handlers, or the processor with `evener processor edit` once no earlier program is \
                 connected; or give the processor of this program another version";

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 
 use super::{
-    Secret, Value as _,
+    Secret, Value as _, nearest,
     table::{SecuritySettings, Setting, Settings, TABLE},
 };
 use crate::{codes, error::ApiError};
@@ -234,15 +234,6 @@ fn unknown(name: &str, origin: &str, known: impl Iterator<Item = String>) -> Api
         Some(near) => error.hint(format!("did you mean {near}? `evener config` lists all settings")),
         None => error,
     }
-}
-
-/// Returns the known word that is most similar to `word`, if any is.
-#[must_use]
-pub fn nearest(word: &str, known: impl Iterator<Item = String>) -> Option<String> {
-    let scored = known.enumerate().map(|(nth, candidate)| (strsim::jaro_winkler(word, &candidate), nth, candidate));
-    // The first one of several equally similar words, so that additions to the list change no suggestion.
-    let best = scored.max_by(|a, b| a.0.total_cmp(&b.0).then(b.1.cmp(&a.1)))?;
-    (best.0 > 0.75).then_some(best.2)
 }
 
 #[cfg(test)]

@@ -3,4 +3,5 @@
 pub(crate) mod describe;
 pub mod json_text;
 pub mod masking;
+pub(crate) mod nearest;
 pub mod printable;

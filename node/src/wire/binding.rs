@@ -14,8 +14,8 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
-use axum::http::{HeaderMap, header::CONTENT_TYPE};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use hyper::http::{HeaderMap, header::CONTENT_TYPE};
 use percent_encoding::percent_decode;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
@@ -198,8 +198,8 @@ impl Object {
 
 #[cfg(test)]
 mod tests {
-    use axum::http::{HeaderName, HeaderValue};
     use evener_core::event::{DataKind, Event};
+    use hyper::http::{HeaderName, HeaderValue};
 
     use super::*;
     use crate::wire;

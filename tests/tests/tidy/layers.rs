@@ -100,6 +100,19 @@ pub(crate) const LAYERS: &[Layer] = &[
             "tonic-prost",
         ]),
     },
+    Layer {
+        package: "evener-client",
+        folder: "node/client",
+        allowed: Allowed::AllExcept(&[
+            "evener-cluster",
+            "evener-cli",
+            "evener-tests",
+            "axum",
+            "ractor",
+            "rcgen",
+            "schemars",
+        ]),
+    },
     Layer { package: "evener-derive", folder: "node/derive", allowed: Allowed::Only(&["proc-macro2", "quote", "syn"]) },
     Layer { package: "evener-tests", folder: "tests", allowed: Allowed::AllExcept(&[]) },
 ];

@@ -48,7 +48,7 @@ fn files() -> BTreeMap<String, String> {
             let path = entry.unwrap().path();
             if path.is_dir() {
                 // Samples that must not compile are not checked, and neither is generated code.
-                let ours = !path.ends_with("tests/ui") && !path.ends_with("generated");
+                let ours = !path.ends_with("tests/ui") && !path.ends_with("generated") && !path.is_symlink();
                 folders.extend(Some(path).filter(|_| ours));
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let file = path.strip_prefix(top()).unwrap().to_string_lossy().into_owned();

@@ -17,15 +17,12 @@ use evener_store::{
     history::HistorySearch,
 };
 
-use crate::{cloudevent::derived_id, engine::local::Engine};
+use crate::{api::NAMED_SOURCE, cloudevent::derived_id, engine::local::Engine};
 
 /// The number of removed members whose names are tried, the oldest first. It bounds the lookups of an append.
 const REMOVED_MAX: usize = 16;
 
 impl Engine {
-    /// The source of the events of named appends, the same in all programs.
-    pub(crate) const NAMED_SOURCE: &str = "/evener/client";
-
     /// Returns whether this is a named append that may be stored under the source of a node.
     pub(crate) fn may_have_former_source(&self, request: &Request<impl EventContent>) -> bool {
         let Some(given) = first_named(request) else { return false };
@@ -43,7 +40,7 @@ impl Engine {
         let search = move |events: &EventReader| -> Result<Request, ReadError> {
             let Some(given) = first_named(&request) else { return Ok(request) };
             let Some(source) = former_source(events, request.context, given, sources)? else { return Ok(request) };
-            for event in request.events.iter_mut().filter(|event| event.source == Self::NAMED_SOURCE) {
+            for event in request.events.iter_mut().filter(|event| event.source == NAMED_SOURCE) {
                 if let Some(given) = &event.given_id {
                     (event.id, event.source) = (derived_id(&source, given), source.clone());
                 }
@@ -70,7 +67,7 @@ impl Engine {
 
 /// Returns the given id, `NAME/0`, of the first event of a named append; `None` for any other append.
 fn first_named(request: &Request<impl EventContent>) -> Option<&str> {
-    match request.events.first().filter(|event| event.source() == Engine::NAMED_SOURCE)?.given_id()? {
+    match request.events.first().filter(|event| event.source() == NAMED_SOURCE)?.given_id()? {
         GivenId::Text(given) if given.ends_with("/0") => Some(given),
         _ => None,
     }
@@ -86,5 +83,5 @@ fn former_source(
     let history = HistorySearch::new(events, 0);
     let is_stored = |source: &str| history.event_id(context, derived_id(source, given)).is_some();
     let found = sources.into_iter().find(|source| is_stored(source));
-    history.checked(found.filter(|_| !is_stored(Engine::NAMED_SOURCE)))
+    history.checked(found.filter(|_| !is_stored(NAMED_SOURCE)))
 }

@@ -110,7 +110,7 @@ impl SegmentCheckpoint {
     }
 
     /// Handles events in one transaction, except those of which the database has the effects already.
-    pub(in crate::handler) async fn handle<'a>(
+    pub(in super::super) async fn handle<'a>(
         &'a self,
         store: &'a dyn Store,
         deliveries: Vec<Delivery>,
@@ -166,7 +166,7 @@ impl SegmentCheckpoint {
 
     /// Prepares a replay from `from` on, in one transaction with its hook. Its claim fences off all handlers that may
     /// still run.
-    pub(in crate::handler) async fn prepare_replay<'a>(
+    pub(in super::super) async fn prepare_replay<'a>(
         &'a self,
         store: &'a dyn Store,
         from: Position,

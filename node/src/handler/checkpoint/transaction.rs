@@ -23,7 +23,7 @@ impl OpenTransaction {
 
     /// Returns a clone of the transaction, which stays in its place, if it has this type.
     #[cfg(feature = "testing")]
-    pub(in crate::handler) fn shared<T: Any + Clone>(&self) -> Option<T> {
+    pub(in super::super) fn shared<T: Any + Clone>(&self) -> Option<T> {
         self.0.as_ref()?.lock().as_ref()?.downcast_ref().cloned()
     }
 

@@ -38,7 +38,7 @@ impl<A> Deref for Loaded<A> {
 }
 
 /// See the [module](self).
-pub(in crate::node) struct OfStream<A> {
+pub(in super::super) struct OfStream<A> {
     context: ContextId,
     stream: String,
     loaded: Loaded<A>,
@@ -49,17 +49,17 @@ pub(in crate::node) struct OfStream<A> {
 }
 
 impl<A: Aggregate> OfStream<A> {
-    pub(in crate::node) fn new(context: ContextId, stream: String) -> Self {
+    pub(in super::super) fn new(context: ContextId, stream: String) -> Self {
         let loaded = Loaded { state: A::default(), revision: None, events: 0 };
         Self { context, stream, loaded, marker: Position(0), last: None, unsaved: Unsaved::default() }
     }
 
-    pub(in crate::node) fn state(&self) -> &A {
+    pub(in super::super) fn state(&self) -> &A {
         &self.loaded.state
     }
 
     /// Reads the aggregate without deciding on it.
-    pub(in crate::node) async fn load(mut self, node: &Node) -> Result<Loaded<A>, ApiError> {
+    pub(in super::super) async fn load(mut self, node: &Node) -> Result<Loaded<A>, ApiError> {
         self.update(node).await?;
         self.save_snapshot(node).await;
         Ok(self.loaded)

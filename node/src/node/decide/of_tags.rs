@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// See the [module](self).
-pub(in crate::node) struct OfTags<S, const N: usize> {
+pub(in super::super) struct OfTags<S, const N: usize> {
     context: ContextId,
     /// For each aggregate, its types with its tag.
     criteria: [Criterion; N],
@@ -35,7 +35,7 @@ pub(in crate::node) struct OfTags<S, const N: usize> {
 }
 
 impl<S: States<N>, const N: usize> OfTags<S, N> {
-    pub(in crate::node) fn new(context: ContextId, tags: [String; N]) -> Self {
+    pub(in super::super) fn new(context: ContextId, tags: [String; N]) -> Self {
         let mut unknown = S::declared_tag_names();
         for (names, tag) in unknown.iter_mut().zip(&tags) {
             names.take_if(|names| is_declared(tag, names));
@@ -43,7 +43,7 @@ impl<S: States<N>, const N: usize> OfTags<S, N> {
         Self { context, criteria: S::criteria(tags), unknown, states: S::default(), marker: Position(0) }
     }
 
-    pub(in crate::node) fn states(&self) -> &S {
+    pub(in super::super) fn states(&self) -> &S {
         &self.states
     }
 

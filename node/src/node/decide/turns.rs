@@ -9,7 +9,7 @@ use tokio::sync::{Mutex, MutexGuard};
 const QUEUES: usize = 64;
 
 /// The queues of one process.
-pub(in crate::node) struct Turns {
+pub(in super::super) struct Turns {
     queues: [Mutex<()>; QUEUES],
     hasher: RandomState,
 }

@@ -15,12 +15,9 @@ use super::generated::evener::{
     CheckpointChanges, CheckpointPart, CheckpointRecord, CheckpointRow, CheckpointSave, CheckpointTables,
     ClaimCheckpoint,
 };
-use crate::{
-    codes,
-    error::ApiError,
-    handler::Store,
-    runners::remote::{self, Reply},
-};
+#[cfg(server)]
+use crate::runners::remote::{self, Reply};
+use crate::{codes, error::ApiError, handler::Store};
 
 /// The most records of a message, which has less than a megabyte then.
 const RECORDS_MAX: usize = 50_000;
@@ -116,6 +113,7 @@ fn changes(changes: &CheckpointChanges) -> Result<Changes, ApiError> {
 }
 
 /// Returns a program's answer to a claim, or a part of it.
+#[cfg(server)]
 pub(crate) fn reply(tables: &CheckpointTables) -> Result<Reply, ApiError> {
     Ok(match tables {
         CheckpointTables { error, .. } if !error.is_empty() => Reply::Unusable(error.clone()),
