@@ -18,6 +18,7 @@ use crate::{
 #[must_use]
 pub fn decoders() -> Vec<Decoder> {
     vec![
+        crate::server::fuzz::HEAD,
         Decoder::new("http-body", bodies, body_samples),
         Decoder::new("http-query", queries, query_samples),
         Decoder::new("http-answer", answers, answer_samples),
@@ -65,6 +66,7 @@ fn bound(body: &[u8]) {
 }
 
 fn again(verb: Verb, call: &Call) {
+    _ = call.parse_json(verb);
     let Ok(request) = call.parse(verb) else { return };
     let (verb, call) = Call::of(&request);
     match call.parse(verb) {

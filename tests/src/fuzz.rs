@@ -1,5 +1,5 @@
 //! Hostile input for every decoder of external bytes: [`mutate`] derives it from valid samples, and [`run`] passes it
-//! to a decoder and checks the result. It is not guided by coverage (that needs a nightly toolchain), so the samples
+//! to a decoder and checks the result. It is not guided by coverage (`tests/guided` is), so the samples
 //! cover every form that a decoder accepts, and the mutations target lengths, varints and JSON.
 
 use evener_core::fuzz::Decoder;

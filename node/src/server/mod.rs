@@ -10,6 +10,8 @@ mod body;
 mod connections;
 mod event_source;
 mod forms;
+#[cfg(any(test, feature = "testing"))]
+pub(crate) mod fuzz;
 mod gate;
 mod grpc;
 mod health;
