@@ -1,6 +1,6 @@
 //! Detects a data directory that was replaced by an older copy, before its node votes (P8).
 //!
-//! Each [heartbeat](crate::liveness::heartbeat) says how many entries its sender has both synced and seen committed, and the term
+//! Each heartbeat says how many entries its sender has both synced and seen committed, and the term
 //! of its vote. Neither ever decreases, whatever leaders follow, and each member remembers the most that it was told.
 //! So a node asks every member once after its start, and reports nothing to a member before that has answered. How many
 //! answers it needs to vote is the rule of [`evener_core::election::guard`]. If no member has been running since the

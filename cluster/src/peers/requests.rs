@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn golden_messages_of_this_protocol_version() {
         const GOLDEN: &[(u16, &str)] = &[(2, include_str!("requests/golden-2.txt"))];
-        let changed = "a message between nodes has changed: raise PROTOCOL_VERSION in cluster/src/net/handshake.rs, and \
+        let changed = "a message between nodes has changed: raise PROTOCOL_VERSION in net/handshake.rs, and \
                        add the file cluster/src/messages/golden-VERSION.txt, which EVENER_GOLDEN=1 writes";
         let added = "a message between nodes is new: raise PROTOCOL_VERSION as for a changed one; or, if no older node \
                      receives it because of a feature level, add it to the file with EVENER_GOLDEN=1";

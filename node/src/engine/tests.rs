@@ -58,7 +58,10 @@ pub(super) async fn joined() -> (Engine, Engine) {
 async fn started(mut config: Config, seed: u64) -> Members {
     (config.seed, config.random_id) = (seed, Uuid::from_u128(seed.into()));
     config.capabilities.extend([RUNS_PROGRAMS, SENDS_WEBHOOKS].map(|ability| (ability.to_owned(), vec![1])));
-    let disk = Arc::new(MemoryDisk::new());
+    // The disk has no thread of its own, so that a test can pause the clock.
+    let runtime = Handle::current();
+    let scheduler = Arc::new(move |job: Box<dyn FnOnce() + Send>| drop(runtime.spawn(async move { job() })));
+    let disk = Arc::new(MemoryDisk::with(Default::default(), scheduler));
     let cluster = Members::start(config, disk, Arc::new(TcpTransport), Arc::new(SystemClock));
     cluster.await.expect("the node starts")
 }

@@ -13,7 +13,7 @@ use super::{
     answer::{failed, typed},
 };
 use crate::{
-    api::{Answers, Processor, Room, Status, ask},
+    api::{Processor, Room, Status, ask},
     metrics::{Form, LimitLabels, Metrics, ProcessorLabels, RequestLabels, RouteLabels, SegmentLabels},
 };
 

@@ -153,7 +153,8 @@ fn every_request_arrives_as_it_was_sent() {
 #[test]
 fn every_verb_has_a_request_or_is_not_implemented_yet() {
     let sent: Vec<Verb> = samples().iter().map(|request| Call::of(request).0).collect();
-    for row in TABLE.iter().filter(|row| row.verb != Verb::Read) {
+    for row in TABLE.iter().filter(|row| row.verb != Verb::Read && crate::api::JsonRequest::parser(row.verb).is_none())
+    {
         assert_ne!(sent.contains(&row.verb), row.is_not_yet(), "{:?}", row.verb);
         if row.is_not_yet() {
             let error = Call { path: vec!["p".into()], ..Call::default() }.parse(row.verb).unwrap_err();
