@@ -45,9 +45,8 @@ use crate::{
     aggregate::{Aggregate, Decide, Decision, DecisionError},
     api::{Answers, Ask, Context, Operation, OperationFilter, Reply, Request, ask},
     client::{Client, Credentials},
-    codes,
     error::ApiError,
-    handler::{self, Event},
+    handler::Event,
 };
 #[cfg(server)]
 use crate::{

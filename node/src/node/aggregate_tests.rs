@@ -8,6 +8,7 @@ use std::{
 use futures::future::{BoxFuture, join_all};
 
 use super::*;
+use crate::codes;
 use crate::{
     api::Page,
     prelude::{Deserialize, Revision, Serialize, Snapshots},

@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::*;
+use crate::codes;
 use crate::{
     api::{Change, Consistency, Operation, OperationState, Page, Processor, Read, Segment, SetAside, What},
     event::Stored,
