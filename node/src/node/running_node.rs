@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener_cluster::{Cluster, StartError, error::StartRefusal};
+use evener_cluster::{Cluster, Config, StartError, error::StartRefusal};
 use evener_core::processor::Definition;
 use tokio::{task::JoinHandle, time::timeout};
 
@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     actors::{Actors, NodeServices},
+    api::Security,
     codes,
     engine::{Engine, EngineCell, Permissions, measure_paces, report_system_events, segments_wanted, watch_unowned},
     error::ApiError,
@@ -22,8 +23,10 @@ use crate::{
     model::start::CreateRequest,
     process::{logs::Log, open_files, thread_progress::ThreadProgress, threads::Threads},
     runners::remote::RemotePrograms,
+    security::{Duties, Setup},
     settings::{SecuritySettings, Settings, Size, Value},
     status::StatusBoard,
+    text::describe::time_text,
 };
 
 /// Threads for Raft, links and sessions: one can respond while another computes. With one or two processors there is
@@ -34,6 +37,8 @@ const CLUSTER_THREADS: usize = 2;
 const NODE_THREADS: usize = 2;
 /// How long a starting node waits for its promotion to a voter, if one is due.
 const PROMOTION_WAIT: Duration = Duration::from_secs(30);
+/// How long a node that starts with TLS for the first time waits until its key and an admin token are in the log.
+const REGISTRATION_WAIT: Duration = Duration::from_secs(10);
 /// The time that actors need to stop, in addition to waiting for handlers.
 const DRAIN_MARGIN: Duration = Duration::from_secs(2);
 
@@ -72,14 +77,13 @@ pub(super) async fn start(
     let [cluster_threads, node_threads, request_threads] = &threads;
     let (cell, metrics, remote) = (EngineCell::default(), Metrics::default(), RemotePrograms::default());
     let progress = owns_threads.then(|| ThreadProgress::of(node_threads));
+    let setup = Setup::of(&settings, &security).filter(|_| owns_threads);
     let listener = match &progress {
         Some(progress) => {
+            let tls = setup.as_ref().map(Setup::client_port);
             let health = progress.clone().add_check_to(cell.health());
             let (cell, metrics, remote) = (cell.clone(), metrics.clone(), remote.clone());
-            Some(
-                ClientListener::open(&settings, &security, request_threads, cell, health, metrics, remote, None)
-                    .await?,
-            )
+            Some(ClientListener::open(&settings, &security, request_threads, cell, health, metrics, remote, tls).await?)
         }
         None => None,
     };
@@ -89,7 +93,7 @@ pub(super) async fn start(
     };
     let http = listener.as_ref().map(|listener| listener.url().to_owned()).unwrap_or_default();
     let (version, data, peer) = (crate::VERSION, settings.data.display(), &settings.peer_listen);
-    tracing::info!(version, node = settings.name, %data, http, %peer, secure = security.is_enabled(), "starting");
+    tracing::info!(version, node = settings.name, %data, http, %peer, secure = setup.is_some(), "starting");
     let programs = embedded.iter().map(|(CreateRequest { definition, .. }, _)| {
         let Definition { name, criteria, .. } = definition;
         (name.clone(), criteria.program())
@@ -97,8 +101,7 @@ pub(super) async fn start(
     let config = config(&settings, standalone, http, environment.seed, programs);
     let random_id = config.random_id;
 
-    let starting = Cluster::start(config, environment.disk, environment.transport, environment.clock.clone());
-    let cluster = cluster_threads.spawn(starting).await.map_err(start_panicked)?.map_err(not_started)?;
+    let (cluster, duties) = start_cluster(config, &environment, setup, cluster_threads).await?;
     if let Some(notice) = settings.chunk_bytes.and_then(|asked| chunk_size_notice(asked, cluster.chunk_bytes())) {
         tracing::warn!(node = settings.name, "{notice}");
     }
@@ -106,6 +109,7 @@ pub(super) async fn start(
     let permissions = Permissions { exec: settings.allow_exec, webhook_hosts: settings.webhook_hosts.clone() };
     let engine = Engine::new(cluster.clone(), board.clone(), metrics.clone(), permissions);
     engine.answer_members(node_threads.handle());
+    let securing = start_security(&engine, duties, &settings, &security, node_threads).await?;
     cell.set(engine.clone());
     let watch = handlers.watch().clone().watch(board.clone(), environment.clock.clone());
     let mut watching = vec![
@@ -114,6 +118,7 @@ pub(super) async fn start(
         node_threads.spawn(report_system_events(engine.clone())),
         node_threads.spawn(measure_paces(engine.clone())),
     ];
+    watching.extend(securing);
     let progress = progress.map(|progress| cluster_threads.spawn(progress.watch(cluster.clone())));
 
     // Embedded processors must exist in the log before the actors read it.
@@ -147,15 +152,55 @@ pub(super) async fn start(
         progress,
         _threads: threads,
     };
-    // Bounded, since the promotion may take long and the process supervisor is waiting.
-    if timeout(PROMOTION_WAIT, running.ready()).await.is_err() {
-        let why = running.not_ready_reason().unwrap_or_default();
-        tracing::warn!(node = running.name, "not ready after {PROMOTION_WAIT:?}, but serving requests: {why}");
-    }
-    if let Some(note) = running.engine.note() {
-        tracing::warn!(node = running.name, "{note}");
-    }
+    running.wait_and_warn().await;
     Ok(Node::of_running(running, asking.0.source.clone(), log))
+}
+
+/// Makes the node a member of its cluster. A secure one gets its certificate first.
+async fn start_cluster(
+    mut config: Config,
+    environment: &Environment,
+    setup: Option<Setup>,
+    threads: &Threads,
+) -> Result<(Cluster, Option<Duties>), ApiError> {
+    let Environment { disk, transport, clock, .. } = environment;
+    let mut duties = None;
+    if let Some(setup) = setup {
+        let incarnation = evener_cluster::incarnation(&config, &**disk).map_err(not_started)?;
+        let finishing = threads.spawn(setup.finish(disk.clone(), transport.clone(), incarnation));
+        config.authenticator = Some(duties.insert(finishing.await.map_err(start_panicked)??).authenticator());
+    }
+    let starting = Cluster::start(config, disk.clone(), transport.clone(), clock.clone());
+    Ok((threads.spawn(starting).await.map_err(start_panicked)?.map_err(not_started)?, duties))
+}
+
+/// Adds security to the status, and starts the task of a secure node.
+async fn start_security(
+    engine: &Engine,
+    duties: Option<Duties>,
+    settings: &Settings,
+    security: &SecuritySettings,
+    threads: &Threads,
+) -> Result<Option<JoinHandle<()>>, ApiError> {
+    let is_loopback = settings.listen.is_loopback() && settings.peer_listen.is_loopback();
+    let (tls, insecure_clients) = (duties.as_ref().map(Duties::status), duties.is_some() && security.insecure_clients);
+    engine.report_security(move || {
+        let (is_secure, expires) = tls.as_ref().map(|status| status()).unzip();
+        let mode = match is_secure {
+            Some(true) => "secure",
+            Some(false) => "migrating",
+            None if is_loopback => "loopback",
+            None => "insecure-listen",
+        };
+        Security { mode: mode.into(), insecure_clients, certificate_expires: expires.map(time_text) }
+    });
+    let Some(duties) = duties else { return Ok(None) };
+    let cluster = engine.cluster();
+    let registered = duties.registered(cluster.clone());
+    let task = threads.spawn(duties.run(cluster.clone(), engine.clone()));
+    let _ = timeout(REGISTRATION_WAIT, registered).await;
+    let stopped = cluster.stopped().borrow().clone();
+    stopped.map_or(Ok(Some(task)), |why| Err(ApiError::new(&codes::START, why)))
 }
 
 /// Returns a notice if the configured chunk size differs from the cluster's. This does not prevent the start: the
@@ -190,6 +235,21 @@ impl Node {
 }
 
 impl RunningNode {
+    /// Waits until it is ready, and logs what an operator should know about it.
+    async fn wait_and_warn(&self) {
+        // Bounded, since the promotion may take long and the process supervisor is waiting.
+        if timeout(PROMOTION_WAIT, self.ready()).await.is_err() {
+            let why = self.not_ready_reason().unwrap_or_default();
+            tracing::warn!(node = self.name, "not ready after {PROMOTION_WAIT:?}, but serving requests: {why}");
+        }
+        if let Some(note) = self.engine.note() {
+            tracing::warn!(node = self.name, "{note}");
+        }
+        for (reason, _, warning) in self.engine.security().iter().flat_map(Security::risks).filter(|risk| risk.1) {
+            tracing::warn!(node = self.name, reason, "{warning}");
+        }
+    }
+
     /// Waits until it is ready, or has failed.
     pub(super) async fn ready(&self) {
         let stopped = self.cluster.stopped();

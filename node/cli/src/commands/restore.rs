@@ -86,7 +86,8 @@ fn words(done: &Restore) -> String {
     }
     format!(
         "{directory}: cluster {cluster}, restored from {backup_of} as of {}\n  {} up to entry {} of the log\n\
-         {progress}\nStart its first node:\n\n  evener serve --data {directory} --name NAME\n",
+         {progress}\nStart its first node:\n\n  evener serve --data {directory} --name NAME\n\n\
+         If the old cluster was secure, add --secure or your --tls flags. Its tokens and its CA are not restored.\n",
         cut.recorded,
         stored_events(&cut.heads),
         count(cut.entry),

@@ -13,7 +13,7 @@ use evener::{
     handler::Processor,
     logs,
     node::NodeBuilder,
-    settings::{Loaded, Settings, Sources, TABLE},
+    settings::{Loaded, SecuritySettings, Settings, Sources, TABLE},
 };
 
 /// Run a node: create a cluster, join one, or restart from a data directory
@@ -96,12 +96,17 @@ impl Args {
         settings.check_with(&security)?;
         let log = logs::start(&settings)?;
         let first_start = evener::storage::is_unused(&settings.data);
-        let welcome_settings = settings.clone();
+        let (welcome_settings, login) = (settings.clone(), login_text(&settings, &security));
         block_on(async {
             let builder = processors.into_iter().fold(Node::with(settings), NodeBuilder::processor);
             let node = builder.security(|own| *own = security).start().await?;
             if first_start {
-                log.print(&welcome(&welcome_settings, node.url().unwrap_or_default(), node.peer().unwrap_or_default()));
+                log.print(&welcome(
+                    &welcome_settings,
+                    &login,
+                    node.url().unwrap_or_default(),
+                    node.peer().unwrap_or_default(),
+                ));
             }
             let ready = node.is_ready();
             let line = node.ready_line().unwrap_or_default();
@@ -148,8 +153,19 @@ fn print(line: &str) {
     }
 }
 
+/// Returns the command that gives clients the credentials of a secure node.
+fn login_text(settings: &Settings, security: &SecuritySettings) -> String {
+    if !security.is_enabled() {
+        return String::new();
+    }
+    let ca = security.tls_ca.clone().unwrap_or_else(|| settings.data.join("tls/ca.pem"));
+    let first = if settings.join.is_empty() { settings.data.clone() } else { "FIRST_NODE_DATA".into() };
+    let token = security.admin_token_file.clone().unwrap_or_else(|| first.join("admin.token"));
+    format!("    export EVENER_CA={ca:?} EVENER_TOKEN_FILE={token:?}\n")
+}
+
 /// Returns the text for the first start of a node.
-fn welcome(settings: &Settings, url: &str, peers: &str) -> String {
+fn welcome(settings: &Settings, login: &str, url: &str, peers: &str) -> String {
     let server = if url == "http://127.0.0.1:4750" { String::new() } else { format!(" --server {url}") };
     let data = std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone());
     let program = match settings.allow_exec {
@@ -170,7 +186,7 @@ fn welcome(settings: &Settings, url: &str, peers: &str) -> String {
 
   Try next:
 
-    evener append --type hello --data '{{"to":"world"}}'{server}
+{login}    evener append --type hello --data '{{"to":"world"}}'{server}
     evener read{server}
 {program}
 
