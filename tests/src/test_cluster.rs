@@ -1,5 +1,7 @@
 //! A test cluster: nodes as real processes with real sockets and files, used only through their public interfaces.
 
+mod secure;
+
 use std::{
     collections::BTreeMap,
     fs::File,
@@ -31,6 +33,8 @@ pub struct TestCluster {
     program: PathBuf,
     nodes: BTreeMap<String, NodeProcess>,
     ports: Vec<ReservedPort>,
+    /// The CA's file and the token, if the cluster is secure.
+    login: Option<(PathBuf, String)>,
 }
 
 struct NodeProcess {
@@ -87,7 +91,7 @@ impl TestCluster {
         let keep = std::env::var_os("EVENER_KEEP").is_some();
         let mut folder = tempfile::Builder::new();
         let folder = folder.prefix("evener-test-").disable_cleanup(keep).tempdir().expect("a folder can be made");
-        Self { folder, program: program.into(), nodes: BTreeMap::new(), ports: Vec::new() }
+        Self { folder, program: program.into(), nodes: BTreeMap::new(), ports: Vec::new(), login: None }
     }
 
     /// Returns the folder of all files.
@@ -112,6 +116,23 @@ impl TestCluster {
 
     /// Adds a node as [`add_node`](Self::add_node) does, run by a given program, which takes the flags of `serve`.
     pub async fn add_node_with(&mut self, name: &str, program: &Path, args: &[&str], env: &[(&str, &str)]) {
+        let invitation = if self.login.is_some() { Some(self.invite(name, &[]).await) } else { None };
+        self.define(name, program, args, env);
+        self.args(name).extend(invitation.into_iter().flat_map(|file| ["--invite-file".into(), file]));
+        self.start(name).await;
+    }
+
+    /// Adds a node without inviting or starting it.
+    pub fn define_node(&mut self, name: &str, args: &[&str]) {
+        self.define(name, &self.program.clone(), args, &[]);
+    }
+
+    /// Returns the arguments of a node's next start.
+    pub fn args(&mut self, name: &str) -> &mut Vec<String> {
+        &mut self.nodes.get_mut(name).expect("the node was added").args
+    }
+
+    fn define(&mut self, name: &str, program: &Path, args: &[&str], env: &[(&str, &str)]) {
         let ports = [(); 2].map(|()| ReservedPort::new().expect("a port is free"));
         let [http, peer] = ports.each_ref().map(ReservedPort::address);
         self.ports.extend(ports);
@@ -133,7 +154,6 @@ impl TestCluster {
             name.into(),
             NodeProcess { http, peer, args: all, env, program: program.into(), child: None, frozen: false },
         );
-        self.start(name).await;
     }
 
     /// Starts three nodes, `n1` to `n3`.
@@ -290,20 +310,20 @@ impl TestCluster {
     #[must_use]
     pub fn urls(&self) -> String {
         let running = self.nodes.values().filter(|node| node.child.is_some());
-        running.map(|node| format!("http://{}", node.http)).collect::<Vec<_>>().join(",")
+        running.map(|node| self.url_of(&node.http)).collect::<Vec<_>>().join(",")
     }
 
     /// Returns the URLs of all nodes, even stopped ones, except for frozen ones, which do not even refuse connections.
     #[must_use]
     pub fn all_urls(&self) -> String {
         let asked = self.nodes.values().filter(|node| !node.frozen);
-        asked.map(|node| format!("http://{}", node.http)).collect::<Vec<_>>().join(",")
+        asked.map(|node| self.url_of(&node.http)).collect::<Vec<_>>().join(",")
     }
 
     /// Returns the URL of a node.
     #[must_use]
     pub fn url(&self, name: &str) -> String {
-        format!("http://{}", self.nodes[name].http)
+        self.url_of(&self.nodes[name].http)
     }
 
     /// Returns the body of a node's answer to `GET path`.
@@ -328,13 +348,16 @@ impl TestCluster {
     /// Returns a client of all nodes.
     #[must_use]
     pub fn client(&self) -> Client {
-        Client::connect(&self.all_urls()).expect("the addresses are good")
+        self.client_of(&self.all_urls())
     }
 
     /// Runs a client command, and returns its output.
     pub async fn run(&self, args: &[&str]) -> Output {
         let mut command = Command::new(&self.program);
         command.args(args).env("EVENER_SERVER", self.all_urls()).stdin(Stdio::null()).kill_on_drop(true);
+        if let Some((ca, token)) = &self.login {
+            command.env("EVENER_CA", ca).env("EVENER_TOKEN", token);
+        }
         command.output().await.expect("the binary can be run")
     }
 

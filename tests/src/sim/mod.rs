@@ -29,6 +29,7 @@ pub mod client;
 pub mod fault_injector;
 pub mod handlers;
 pub mod operators;
+mod tokens;
 pub mod turnover;
 
 pub mod application;

@@ -26,6 +26,7 @@ use super::{
     settle::Settling,
     sim_cluster::{SimCluster, poll, until},
     sim_rng::SimRng,
+    tokens,
     trace::Trace,
     turnover,
 };
@@ -133,6 +134,7 @@ impl Run {
         load.push(tokio::spawn(turnover::run(self.cluster.clone(), self.plan.clone())));
         if self.plan.meddled {
             load.push(tokio::spawn(operators::run(context.clone(), rng.derive("people"))));
+            load.push(tokio::spawn(tokens::run(context.clone(), rng.derive("tokens"))));
         }
         load
     }
