@@ -469,6 +469,14 @@ codes! {
     UNKNOWN_TOKEN = "EV0710" Invalid 404 "there is no such token",
         "check the name with `evener token list`",
         "No token has this name. It may be revoked already, possibly by an earlier attempt of this request.";
+    CREDENTIALS = "EV0720" Invalid 400 "a node's certificate, key or token file is not usable",
+        "correct the file or the flag that the message names",
+        "A secure node checks its files before it starts. Its certificate must be valid now, come from the CA in \
+         --tls-ca, allow server and client authentication, and name the host of its peer address.";
+    NOT_ENROLLED = "EV0721" Refused 403 "the node did not get a certificate",
+        "run `evener cluster invite > FILE`, and start the node with --join and --invite-file FILE",
+        "An invitation admits one node to one cluster, until it expires. Only that node can use it again, with the \
+         same data directory.";
 
     NOT_YET = "EV0900" Refused 501 "this part is not implemented yet",
         "the README lists what is not implemented yet",

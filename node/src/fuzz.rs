@@ -10,6 +10,7 @@ use crate::{
     engine::peers,
     event::{PackedEvents, Stored},
     runners::exec,
+    security,
     settings::Sources,
     wire::{Call, append, binding, decode},
 };
@@ -27,6 +28,8 @@ pub fn decoders() -> Vec<Decoder> {
         Decoder::new("handler-answer", handler_answer, handler_answers),
         Decoder::new("settings", settings, settings_samples),
         Decoder::new("member-status", member_status, member_statuses),
+        security::fuzz::CERTIFICATE,
+        security::fuzz::ENROLMENT,
     ]
 }
 

@@ -156,6 +156,9 @@ pub mod metrics;
 pub mod aggregate;
 #[cfg(server)]
 pub(crate) mod runners;
+#[doc(hidden)]
+#[cfg(server)]
+pub mod security;
 
 #[doc(hidden)]
 #[cfg(server)]

@@ -142,6 +142,10 @@ pub struct Metrics {
     pub handler_time: Family<ProcessorLabels, Histogram, fn() -> Histogram>,
     /// Connections of clients.
     pub connections: Gauge,
+    /// The ways in which this node is open.
+    pub(crate) insecure: Family<[(&'static str, &'static str); 1], Gauge>,
+    /// When this node's certificate expires.
+    pub(crate) certificate_expiry: Gauge,
     /// Requests that were refused for their token or for lack of TLS.
     pub(crate) denied: Counter,
     /// Failed attempts on this node.
@@ -246,6 +250,8 @@ impl Default for Metrics {
             handled: Family::default(),
             handler_time: Family::new_with_constructor(long_histogram),
             connections: Gauge::default(),
+            insecure: Family::default(),
+            certificate_expiry: Gauge::default(),
             denied: Counter::default(),
             failures: Family::default(),
             emits_dropped: Family::default(),
@@ -307,6 +313,9 @@ impl Metrics {
         all.register_with_unit("handler", time, Unit::Seconds, self.handler_time.clone());
         all.register("http_connections", "open connections of clients", self.connections.clone());
         all.register("requests_denied", "requests refused for their token, or for lack of TLS", self.denied.clone());
+        all.register("insecure", "1 if this node can be used without credentials, by reason", self.insecure.clone());
+        let expiry = "Unix time at which this node's certificate expires; 0 without one";
+        all.register_with_unit("certificate_expiry_timestamp", expiry, Unit::Seconds, self.certificate_expiry.clone());
         let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
         all.register("build", "the version of this program", build);
         let tries = "failed attempts of handlers of this node to handle an event, by verdict";

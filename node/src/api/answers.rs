@@ -7,7 +7,9 @@ use evener_core::{
 };
 use futures::future::BoxFuture;
 
-use super::{Ask, BorrowedEvent, ClusterReport, JsonRequest, Page, PageSize, Reply, Request, ask, mismatch};
+use super::{
+    Ask, BorrowedEvent, ClusterReport, JsonRequest, Page, PageSize, Reply, Request, StatusReport, ask, mismatch,
+};
 use crate::{codes, error::ApiError, event::PackedEvents};
 
 /// Answers requests: the node itself, or a client of a remote node.
@@ -69,6 +71,12 @@ pub trait Answers: Send + Sync + 'static {
                 _ => Err(mismatch()),
             }
         })
+    }
+
+    /// Answers [`Request::Status`] with the node's security.
+    #[doc(hidden)]
+    fn status_report(&self) -> BoxFuture<'_, Result<StatusReport, ApiError>> {
+        Box::pin(async move { Ok(StatusReport { status: *ask::Status.send(self).await?, security: None }) })
     }
 
     /// Answers [`Request::ClusterStatus`] with the versions of the members.

@@ -24,8 +24,8 @@ pub use evener_core::access::Role;
 pub use reply::{
     Attempt, BackupPart, BusySequence, Cluster, ClusterReport, ComponentName, Context, Cut, DeadLetter, Disk,
     EditedPayload, Letter, Member, Note, Operation, OperationState, Page, Processor, Replay, Reply, Room,
-    SavedSnapshot, Segment, SetAside, StateHash, Status, Subject, Tracked, Unowned, Used, VerifiedChunk, VerifiedFiles,
-    WantedBy,
+    SavedSnapshot, Security, Segment, SetAside, StateHash, Status, StatusReport, Subject, Tracked, Unowned, Used,
+    VerifiedChunk, VerifiedFiles, WantedBy,
 };
 pub(crate) use request::HISTORY_OPERATIONS_MAX;
 #[doc(hidden)]

@@ -21,10 +21,12 @@ use crate::{
 mod backup;
 mod cluster_report;
 mod sequences;
+mod status_report;
 
 pub use backup::{BackupPart, Cut, VerifiedChunk, VerifiedFiles};
 pub use cluster_report::ClusterReport;
 pub use sequences::{Attempt, BusySequence, ComponentName, DeadLetter, EditedPayload, Letter};
+pub use status_report::{Security, StatusReport};
 
 /// A reply to a request.
 #[derive(Clone, Debug, PartialEq)]

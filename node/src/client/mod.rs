@@ -42,7 +42,7 @@ use tokio::{
 };
 
 use crate::{
-    api::{Answers, Ask, ClusterReport, Consistency, Effect, JsonRequest, Read, Reply, Request, Verb},
+    api::{Answers, Ask, ClusterReport, Consistency, Effect, JsonRequest, Read, Reply, Request, StatusReport, Verb},
     codes,
     connector::{BoxError, is_timeout, root_cause},
     error::ApiError,
@@ -365,6 +365,13 @@ impl Answers for Client {
 
     fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
         Box::pin(self.append(request))
+    }
+
+    fn status_report(&self) -> BoxFuture<'_, Result<StatusReport, ApiError>> {
+        Box::pin(async move {
+            let (verb, call) = Call::of(&Request::Status);
+            read_answer(&self.send(verb, &call).await?)
+        })
     }
 
     fn cluster_report(&self) -> BoxFuture<'_, Result<ClusterReport, ApiError>> {

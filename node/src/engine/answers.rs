@@ -17,7 +17,10 @@ use super::{
     node_status, operations, peers, read, snapshots,
 };
 use crate::{
-    api::{Answers, BorrowedEvent, ClusterReport, JsonRequest, Page, PageSize, Reply, Request, Status, mismatch},
+    api::{
+        Answers, BorrowedEvent, ClusterReport, JsonRequest, Page, PageSize, Reply, Request, Status, StatusReport,
+        mismatch,
+    },
     error::{ApiError, Class},
     event::PackedEvents,
 };
@@ -158,6 +161,10 @@ impl Answers for Engine {
             Request::Tail(request) => Box::pin(read::tail(self, request, size)),
             _ => Box::pin(async { Err(mismatch()) }),
         }
+    }
+
+    fn status_report(&self) -> BoxFuture<'_, Result<StatusReport, ApiError>> {
+        Box::pin(async { Ok(StatusReport { status: node_status::status(self), security: self.security() }) })
     }
 
     fn cluster_report(&self) -> BoxFuture<'_, Result<ClusterReport, ApiError>> {

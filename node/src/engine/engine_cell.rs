@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 
 use super::Engine;
 use crate::{
-    api::{Answers, BorrowedEvent, ClusterReport, JsonRequest, Page, PageSize, Reply, Request},
+    api::{Answers, BorrowedEvent, ClusterReport, JsonRequest, Page, PageSize, Reply, Request, StatusReport},
     codes,
     error::ApiError,
     event::PackedEvents,
@@ -84,6 +84,10 @@ impl Answers for EngineCell {
         size: PageSize,
     ) -> BoxFuture<'r, Result<Page<PackedEvents>, ApiError>> {
         self.engine().map_or_else(starting, |engine| engine.packed_page(request, size))
+    }
+
+    fn status_report(&self) -> BoxFuture<'_, Result<StatusReport, ApiError>> {
+        self.engine().map_or_else(starting, Answers::status_report)
     }
 
     fn cluster_report(&self) -> BoxFuture<'_, Result<ClusterReport, ApiError>> {

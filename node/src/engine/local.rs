@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
@@ -13,7 +13,7 @@ use tokio::{sync::Semaphore, time::Instant};
 
 use super::{lag_counter::LagCounter, pace::Paces, peers::Peers};
 use crate::{
-    api::Status,
+    api::{Security, Status},
     error::ApiError,
     metrics::Metrics,
     status::{SegmentsWanted, Standstill, StatusBoard},
@@ -50,6 +50,7 @@ struct Inner {
     /// The room for audit events that wait to be appended.
     audits: Arc<Semaphore>,
     begun: Instant,
+    security: OnceLock<Box<dyn Fn() -> Security + Send + Sync>>,
 }
 
 /// The permissions of processors that clients create on this node.
@@ -82,7 +83,29 @@ impl Engine {
     pub fn new(cluster: Cluster, board: StatusBoard, metrics: Metrics, permissions: Permissions) -> Self {
         let (peers, paces, lag_counter) = (Peers::default(), Paces::default(), LagCounter::default());
         let (audits, begun) = (Arc::new(Semaphore::new(AUDITS_PENDING_MAX)), Instant::now());
-        Self(Arc::new(Inner { cluster, board, metrics, peers, permissions, paces, lag_counter, audits, begun }))
+        let security = OnceLock::new();
+        Self(Arc::new(Inner {
+            cluster,
+            board,
+            metrics,
+            peers,
+            permissions,
+            paces,
+            lag_counter,
+            audits,
+            begun,
+            security,
+        }))
+    }
+
+    /// Sets the function that reports the protection of this node's ports.
+    pub(crate) fn report_security(&self, report: impl Fn() -> Security + Send + Sync + 'static) {
+        let _ = self.0.security.set(Box::new(report));
+    }
+
+    /// Returns the protection of this node's ports.
+    pub(crate) fn security(&self) -> Option<Security> {
+        self.0.security.get().map(|report| report())
     }
 
     /// Waits until this node is asked to leave the cluster. The caller then drains the node and leaves.

@@ -13,7 +13,7 @@ use super::{
     answer::{failed, typed},
 };
 use crate::{
-    api::{Processor, Room, Status, ask},
+    api::{Answers, Processor, Room, Security, Status, StatusReport, ask},
     metrics::{Form, LimitLabels, Metrics, ProcessorLabels, RequestLabels, RouteLabels, SegmentLabels},
 };
 
@@ -36,7 +36,8 @@ pub(super) async fn show(Extension(caller): Extension<Caller>, headers: HeaderMa
         Err(error) => return failed(&error),
     };
     let mut me = String::new();
-    if let Ok(status) = caller.get(ask::Status).await {
+    if let Ok(StatusReport { status, security }) = caller.status_report().await {
+        security.iter().for_each(|security| measure_security(metrics, security));
         measure(metrics, &status);
         me = status.node;
     }
@@ -47,6 +48,14 @@ pub(super) async fn show(Extension(caller): Extension<Caller>, headers: HeaderMa
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let form = Form::accepted(accept);
     typed(StatusCode::OK, form.content_type(), form.of(metrics.text()))
+}
+
+fn measure_security(metrics: &Metrics, security: &Security) {
+    for (reason, applies, _) in security.risks() {
+        metrics.insecure.get_or_create(&[("reason", reason)]).set(applies.into());
+    }
+    let expires = security.certificate_expires.as_ref().and_then(|time| time.parse().ok());
+    metrics.certificate_expiry.set(expires.map_or(0, jiff::Timestamp::as_second));
 }
 
 fn measure(metrics: &Metrics, status: &Status) {

@@ -120,6 +120,10 @@ async fn answered(caller: Caller, verb: Verb, mut call: Call, request: Request) 
             let begun = stream::tail(&caller, &call, &parts.headers).await;
             Ok(begun.unwrap_or_else(|error| event_source::failed(&parts.headers, &error)))
         }
+        Verb::Status => {
+            call.parse(verb)?;
+            Ok(axum::Json(caller.status_report().await?).into_response())
+        }
         Verb::ClusterStatus => {
             call.parse(verb)?;
             Ok(axum::Json(caller.cluster_report().await?).into_response())

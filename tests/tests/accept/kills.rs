@@ -32,12 +32,20 @@ async fn p1_p3_p5_p7_kills_under_load_lose_nothing_and_store_nothing_twice() {
     let path = receipt::write(input.path());
     for round in 1..=rounds() {
         eprintln!("round {round} of {}", rounds());
-        kill_in_the_middle(&path).await;
+        kill_in_the_middle(TestCluster::three_nodes(EVENER, &["--chunk-bytes", "64KiB"]).await, &path).await;
     }
 }
 
-async fn kill_in_the_middle(path: &Path) {
-    let mut cluster = TestCluster::three_nodes(EVENER, &["--chunk-bytes", "64KiB"]).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn p1_p3_p5_p7_kills_of_secure_nodes_lose_nothing_and_store_nothing_twice() {
+    let input = tempfile::tempdir().unwrap();
+    let path = receipt::write(input.path());
+    for _ in 0..rounds() {
+        kill_in_the_middle(TestCluster::three_secure_nodes(EVENER, &["--chunk-bytes", "64KiB"]).await, &path).await;
+    }
+}
+
+async fn kill_in_the_middle(mut cluster: TestCluster, path: &Path) {
     let folder = cluster.new_folder("seen");
     std::fs::write(folder.join("delay-us"), HANDLING_US).unwrap();
     let exec = format!("exec {RECORD} {}", folder.display());
@@ -123,7 +131,7 @@ async fn reach(cluster: &TestCluster, position: u64) {
 async fn stored_once_in_file_order(cluster: &TestCluster, path: &Path) {
     let lines = receipt::lines(path);
     for name in cluster.running() {
-        let client = evener::client::Client::connect(&cluster.url(&name)).unwrap();
+        let client = cluster.client_of(&cluster.url(&name));
         // The events of this node, up to all that were acknowledged before.
         let mut reading = client.read(Read::default());
         let mut stored = Vec::new();

@@ -48,6 +48,7 @@ mod recovery;
 mod replay;
 mod reshape;
 mod scripts;
+mod secure_peers;
 mod snapshots;
 mod typescript;
 mod unowned;

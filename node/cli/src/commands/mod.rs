@@ -19,6 +19,7 @@ mod left_out;
 mod read;
 mod tail;
 mod token;
+mod token_recover;
 mod tracking;
 
 mod context;

@@ -1,11 +1,11 @@
 //! `evener status`
 
 use super::{
-    Server,
+    Server, block_on,
     output::{count, maybe, span, table},
 };
 use evener::{
-    engine::{Status, ask, clock_words},
+    engine::{Answers, Security, StatusReport, clock_words},
     error::ApiError,
 };
 
@@ -19,12 +19,22 @@ pub(super) struct Args {
 impl Args {
     /// Shows the status.
     pub(super) fn run(self) -> Result<(), ApiError> {
-        let status = self.server.get("failed to read the status of the node", ask::Status)?;
+        let status = block_on(self.server.client()?.status_report());
+        let status = status.map_err(|error| error.doing("failed to read the status of the node"))?;
         self.server.format().show(&status, || text(&status))
     }
 }
 
-fn text(status: &Status) -> String {
+fn security_text(security: &Security) -> String {
+    let expires = security.certificate_expires.iter().map(|time| format!("; the certificate expires at {time}"));
+    let risks = security.risks().into_iter().filter(|(_, applies, _)| *applies);
+    let notes: String =
+        expires.chain(risks.map(|(name, _, warning)| format!("\nwarning ({name}): {warning}"))).collect();
+    format!("security: {}{notes}\n", security.mode)
+}
+
+fn text(StatusReport { status, security, .. }: &StatusReport) -> String {
+    let security = security.as_ref().map(security_text).unwrap_or_default();
     let rows = status.actors.iter().map(|actor| {
         [
             actor.name.clone(),
@@ -51,7 +61,7 @@ fn text(status: &Status) -> String {
     format!(
         "{trouble}{} {}, {} in term {}, leader {}, up {}\n\
          the next event gets position {}\n\
-         log index: applied {}, on disk {}, state {} at {}\n{room}\n{clock}{segments}\n{}",
+         log index: applied {}, on disk {}, state {} at {}\n{room}\n{security}{clock}{segments}\n{}",
         status.node,
         status.version,
         status.role,

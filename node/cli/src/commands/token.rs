@@ -17,6 +17,7 @@ pub(super) enum Command {
     /// List access tokens, without their secrets
     List(Server),
     Create(CreateArgs),
+    Recover(super::token_recover::Args),
     /// Revoke an access token, and end its open streams
     Revoke {
         /// Name of the token
@@ -80,6 +81,7 @@ impl Command {
     pub(super) fn run(self) -> Result<(), ApiError> {
         match self {
             Self::List(server) => list(&server),
+            Self::Recover(args) => args.run(),
             Self::Create(args) => args.run(),
             Self::Revoke { name, common: Common { reason, dry_run, server } } => {
                 let mut request = RevokeToken::default();

@@ -24,7 +24,7 @@ use super::{Gate, audit, guard::Pass, needs::Rights, visible};
 use crate::{
     api::{
         Answers, Ask, BorrowedEvent, Change, ClusterReport, JsonRequest, Page, PageSize, Read, Reply, Request, Role,
-        Verb, ask, mismatch,
+        StatusReport, Verb, ask, mismatch,
     },
     codes,
     error::ApiError,
@@ -331,6 +331,17 @@ impl Answers for Caller {
                 error = self.ended() => return Err(error),
             };
             self.check(Role::Read, |rights| rights.request(request)).map(|()| page)
+        })
+    }
+
+    fn status_report(&self) -> BoxFuture<'_, Result<StatusReport, ApiError>> {
+        Box::pin(async move {
+            self.permit(Role::Observe, |rights| rights.request(&Request::Status)).await?;
+            let report = self.node().status_report().await?;
+            match self.filtered(&Request::Status, Reply::Status(Box::new(report.status)))? {
+                Reply::Status(status) => Ok(StatusReport { status: *status, ..report }),
+                _ => Err(mismatch()),
+            }
         })
     }
 
