@@ -110,7 +110,7 @@ mod tests {
     fn golden_messages_of_this_protocol_version() {
         const GOLDEN: &[(u16, &str)] = &[(2, include_str!("requests/golden-2.txt"))];
         let changed = "a message between nodes has changed: raise PROTOCOL_VERSION in net/handshake.rs, and \
-                       add the file cluster/src/messages/golden-VERSION.txt, which EVENER_GOLDEN=1 writes";
+                       add cluster/src/peers/requests/golden-VERSION.txt, which EVENER_GOLDEN=1 writes";
         let added = "a message between nodes is new: raise PROTOCOL_VERSION as for a changed one; or, if no older node \
                      receives it because of a feature level, add it to the file with EVENER_GOLDEN=1";
         let hex = |message: &Vec<u8>| message.iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"));
@@ -128,7 +128,7 @@ mod tests {
             },
         );
         if std::env::var_os("EVENER_GOLDEN").is_some() {
-            let path = format!("{}/src/messages/golden-{PROTOCOL_VERSION}.txt", env!("CARGO_MANIFEST_DIR"));
+            let path = format!("{}/src/peers/requests/golden-{PROTOCOL_VERSION}.txt", env!("CARGO_MANIFEST_DIR"));
             let file = std::fs::OpenOptions::new().create(true).append(true).open(path);
             file.and_then(|mut file| io::Write::write_all(&mut file, new.as_bytes())).unwrap();
         }

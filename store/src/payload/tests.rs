@@ -137,8 +137,7 @@ fn all_commands() -> Vec<Command> {
         create(Handler::Embedded, Sequencing::Components(vec![component])),
         advance(vec![listed()]),
     ]);
-    [commands, later_commands::with_concurrency(), later_commands::of_level_13(), later_commands::of_level_14()]
-        .concat()
+    [commands, later_commands::since_level_10()].concat()
 }
 
 fn operate(change: Change) -> Command {

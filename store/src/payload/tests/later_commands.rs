@@ -37,6 +37,11 @@ pub(super) fn of_version_4() -> Vec<Command> {
     ]
 }
 
+/// Returns the commands that feature level 10 and later ones added.
+pub(super) fn since_level_10() -> Vec<Command> {
+    [with_concurrency(), of_level_13(), of_level_14()].concat()
+}
+
 /// Returns the commands that have a field for the events that are handled at the same time.
 pub(super) fn with_concurrency() -> Vec<Command> {
     let webhook = definition(Handler::Webhook("u".into()), Sequencing::Whole, OnError::SetAside);
@@ -49,7 +54,7 @@ pub(super) fn with_concurrency() -> Vec<Command> {
 }
 
 /// Returns the commands that feature level 13 added.
-pub(super) fn of_level_13() -> Vec<Command> {
+fn of_level_13() -> Vec<Command> {
     let spans = vec![Span { from: Position(4), until: Position(9), part: Segment { id: 1, mask: 3 } }];
     vec![
         Command::RaiseLevel(FeatureLevel::DRAINS),
@@ -59,7 +64,7 @@ pub(super) fn of_level_13() -> Vec<Command> {
 }
 
 /// Returns the commands that feature level 14 added.
-pub(super) fn of_level_14() -> Vec<Command> {
+fn of_level_14() -> Vec<Command> {
     let roles = Role::ALL.iter().copied().collect();
     let grant = Grant { roles, contexts: ["c".into()].into(), processor: Some("p".into()) };
     let (created, expires, incarnation) = (Timestamp(4), Timestamp(5), Incarnation(Uuid::from_u128(6)));
