@@ -49,6 +49,7 @@ mod replay;
 mod reshape;
 mod scripts;
 mod secure_peers;
+mod secure_port;
 mod snapshots;
 mod typescript;
 mod unowned;

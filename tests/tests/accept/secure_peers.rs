@@ -20,7 +20,7 @@ use super::EVENER;
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
-async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+pub(super) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     let begun = Instant::now();
     while !holds().await {
         assert!(begun.elapsed() < TIMEOUT, "timed out waiting until {what}");
@@ -49,7 +49,7 @@ async fn start_fails(cluster: &TestCluster, name: &str, why: &str) {
     assert!(!stderr.contains("evi_") && !stderr.contains("PRIVATE"), "{stderr}");
 }
 
-async fn one_node(args: &[&str]) -> TestCluster {
+pub(super) async fn one_node(args: &[&str]) -> TestCluster {
     let mut cluster = TestCluster::new(EVENER);
     cluster.add_node("n1", &[args, &["--secure"]].concat()).await;
     cluster.log_in_at("n1");
