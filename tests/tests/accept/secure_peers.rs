@@ -133,8 +133,7 @@ async fn invitations_and_renewals_continue_without_the_first_node() {
     let stopped = Instant::now();
     // The stopped node knows neither the next leader nor its key.
     cluster.add_node("n5", &[]).await;
-    remove(&cluster, "n2").await;
-    cluster.wait_exit("n2").await;
+    cluster.add_node("n6", &[]).await;
     until("n5 leads", async || cluster.run(&["cluster", "transfer", "n5"]).await.status.success()).await;
     until("the certificates have expired", async || stopped.elapsed().as_secs() > 10).await;
     let (old, new) = (cluster.peer("n3"), evener_cli::ReservedPort::new().unwrap());
