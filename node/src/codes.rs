@@ -416,7 +416,6 @@ codes! {
         "use the server's own page, or a client that is not a browser",
         "A browser sends the site of a page (`Origin`). A page from another site, open in the same browser, \
          must not be able to read or write here.";
-
     OTHER_HOST = "EV0702" Unauthorized 403 "the request is addressed to a name that is not this node's",
         "use an address that the node listens on or advertises, or start it with the name in http.allowed_hosts \
          (--allowed-hosts)",
@@ -443,17 +442,6 @@ codes! {
         "check the user, password and sslmode in the database URL, and the server's pg_hba.conf",
         "The database or its pooler refused the login, or the role lacks a privilege. Nothing was stored, and \
          repeating the request does not help.";
-    UNTRUSTED_SERVER = "EV0740" Unauthorized 502 "the certificate of a server is not trusted",
-        "name the cluster's CA with --ca FILE or EVENER_CA: it is tls/ca.pem in the data directory of a node",
-        "A client accepts a certificate that is signed by the given certificate authority (CA), or else by one of its \
-         machine, has not expired, and names the host in the URL. Neither the request nor the token was sent.";
-    NO_TLS = "EV0741" Invalid 502 "a server with an https:// address does not speak TLS",
-        "start the node with --secure, or use http:// if the cluster is meant to be without TLS",
-        "A client never falls back to plaintext by itself. Neither the request nor the token was sent.";
-    BAD_CREDENTIALS = "EV0742" Invalid 400 "the CA or the token of a client cannot be used",
-        "check --ca and --token-file, or EVENER_CA, EVENER_TOKEN and EVENER_TOKEN_FILE",
-        "A CA file has one or more certificates in PEM format, and a token file has only the token. Both are UTF-8, \
-         and at most 1 MiB long.";
     FORBIDDEN = "EV0707" Unauthorized 403 "the token does not allow this request",
         "use a token with that role and context: `evener token create NAME --role ROLE --context NAME`",
         "Whatever a token does not grant is denied. A merged context also needs the role in each of its sources, and \
@@ -477,6 +465,17 @@ codes! {
         "run `evener cluster invite > FILE`, and start the node with --join and --invite-file FILE",
         "An invitation admits one node to one cluster, until it expires. Only that node can use it again, with the \
          same data directory.";
+    UNTRUSTED_SERVER = "EV0740" Unauthorized 502 "the certificate of a server is not trusted",
+        "name the cluster's CA with --ca FILE or EVENER_CA: it is tls/ca.pem in the data directory of a node",
+        "A client accepts a certificate that is signed by the given certificate authority (CA), or else by one of its \
+         machine, has not expired, and names the host in the URL. Neither the request nor the token was sent.";
+    NO_TLS = "EV0741" Invalid 502 "a server with an https:// address does not speak TLS",
+        "start the node with --secure, or use http:// if the cluster is meant to be without TLS",
+        "A client never falls back to plaintext by itself. Neither the request nor the token was sent.";
+    BAD_CREDENTIALS = "EV0742" Invalid 400 "the CA or the token of a client cannot be used",
+        "check --ca and --token-file, or EVENER_CA, EVENER_TOKEN and EVENER_TOKEN_FILE",
+        "A CA file has one or more certificates in PEM format, and a token file has only the token. Both are UTF-8, \
+         and at most 1 MiB long.";
 
     NOT_YET = "EV0900" Refused 501 "this part is not implemented yet",
         "the README lists what is not implemented yet",
