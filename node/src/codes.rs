@@ -280,8 +280,8 @@ codes! {
          config --reference` lists the possible settings. Without --config it is evener.toml in the current \
          directory, if that exists.";
     OPEN_ADDRESS = "EV0503" Refused 422 "listening on a non-loopback address is not protected",
-        "listen on 127.0.0.1, or allow it with --insecure-listen inside a trusted network",
-        "There is no TLS and no authentication yet: every client that reaches the address can read and write \
+        "add --secure, listen on 127.0.0.1, or allow it with --insecure-listen inside a trusted network",
+        "Without --secure, or with --insecure-clients, every client that reaches the address can read and write \
          everything. So any address other than loopback must be allowed explicitly.";
     WILDCARD = "EV0504" Invalid 400 "a wildcard address cannot be used by other nodes",
         "set the addresses that others use: --advertise HOST:PORT and --peer-advertise HOST:PORT",

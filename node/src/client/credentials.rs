@@ -72,6 +72,11 @@ impl Credentials {
         Self { token: Some(Source::File(path.into())), ..self }
     }
 
+    /// Returns whether there is a CA or a token.
+    pub(super) const fn are_given(&self) -> bool {
+        self.ca.is_some() || self.token.is_some()
+    }
+
     /// Reads the CAs, if any are given.
     pub(super) fn roots(&self) -> Result<Option<RootCertStore>, ApiError> {
         let hint = "--ca or EVENER_CA must name a copy of tls/ca.pem in the data directory of a node";
@@ -190,5 +195,11 @@ mod tests {
             std::fs::write(&path, content).unwrap();
             check(causes);
         }
+    }
+
+    #[test]
+    fn an_address_without_a_scheme_uses_tls_if_there_are_credentials() {
+        let server = |credentials| crate::client::Client::connect_with("a:1", credentials).unwrap().server();
+        assert_eq!([Credentials::new(), Credentials::new().token("t")].map(server), ["http://a:1", "https://a:1"]);
     }
 }

@@ -94,7 +94,13 @@ impl Client {
 
     /// Returns a client as [`connect`](Self::connect) does, with these credentials instead of the environment's.
     pub fn connect_with(urls: &str, credentials: Credentials) -> Result<Self, ApiError> {
-        let servers = Servers::parse(urls)?;
+        // Whoever gives credentials does not mean plaintext by an address without a scheme.
+        let needs_scheme = |url: &str| credentials.are_given() && !url.is_empty() && !url.contains("://");
+        let urls = urls
+            .split(',')
+            .map(str::trim)
+            .map(|url| if needs_scheme(url) { format!("https://{url}") } else { url.into() });
+        let servers = Servers::parse(&Vec::from_iter(urls).join(","))?;
         let credentials = if servers.all().iter().any(|url| is_https(url)) { credentials } else { Credentials::new() };
         Ok(Self {
             transport: Arc::new(Transport::new(&credentials)?),
@@ -109,7 +115,9 @@ impl Client {
     /// Returns a client of one member, whose URL is from the status of the cluster. It gets the credentials only if
     /// that status has certainly come over TLS.
     pub fn of_member(&self, url: &str) -> Result<Self, ApiError> {
-        let mut member = Self::connect_with(url, Credentials::new())?;
+        // During a migration, members advertise TLS and still serve plaintext.
+        let url = if is_https(&self.server()) { url.to_owned() } else { url.replacen("https://", "http://", 1) };
+        let mut member = Self::connect_with(&url, Credentials::new())?;
         if self.servers.all().iter().all(|url| is_https(url)) {
             member.transport = self.transport.clone();
         }

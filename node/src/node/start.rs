@@ -60,7 +60,7 @@ impl Node {
     pub fn from_args<A: Into<OsString>>(arguments: impl IntoIterator<Item = A>) -> Result<NodeBuilder, ApiError> {
         match Arguments::parse(arguments.into_iter().map(Into::into))? {
             Arguments::Flags(Flags { config, given }) => {
-                let loaded = Sources::of_process(given, config.as_deref())?.load()?;
+                let loaded = Sources::of_process(given, config.as_deref())?.load_with_security()?;
                 Ok(NodeBuilder { standalone: true, security: loaded.security, ..Self::with(loaded.settings) })
             }
             Arguments::Help => {

@@ -13,7 +13,7 @@ pub(super) const CA: &str = "tls/ca.pem";
 pub(super) const CA_KEY: &str = "tls/ca.key";
 pub(super) const NODE_KEY: &str = "tls/node.key";
 /// The roster. A directory that has one belongs to a secure node.
-pub(super) const ROSTER: &str = "tls/members.json";
+pub(super) const ROSTER: &str = crate::settings::SecuritySettings::ROSTER;
 
 /// Reads a text without its byte order mark and the blanks around its lines.
 pub(super) fn read(path: &Path) -> Result<String, String> {

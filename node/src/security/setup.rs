@@ -57,7 +57,7 @@ impl ResolvesServerCert for Resolver {
 impl Setup {
     /// Returns `None` unless the settings or the data directory say that the node is secure.
     pub(crate) fn of(settings: &Settings, security: &SecuritySettings) -> Option<Self> {
-        let is_secure = security.is_enabled() || settings.data.join(files::ROSTER).exists();
+        let is_secure = security.applies_to(&settings.data);
         is_secure.then(|| Self { settings: settings.clone(), security: security.clone(), resolver: Arc::default() })
     }
 
@@ -92,6 +92,8 @@ impl Setup {
             invitation = Some(enrolled.map_err(|why| ApiError::new(&codes::NOT_ENROLLED, why))?);
         }
         let mut roster = Roster::read(data).map_err(unusable)?;
+        // A first start that has failed does not bind the directory to the CA that it has created.
+        roster.take_if(|it| identity.is_none() && it.index.0 == 0 && it.authority != Authority::External);
         match (&self.security.tls_ca, roster.as_ref().map(|roster| roster.authority)) {
             (None, None) if identity.is_none() && !join.is_empty() => {
                 let why = "a secure node with --join needs --invite-file, or the members' --tls flags";

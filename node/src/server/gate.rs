@@ -65,6 +65,9 @@ impl Gate {
         let stop = self.stop.clone();
         async move {
             stop.run_until_cancelled(guard.run()).await;
+            if let (Ok(engine), Some(summary)) = (guard.engine(), guard.denials.take_summary()) {
+                engine.audit("requests-denied", summary).await;
+            }
         }
     }
 

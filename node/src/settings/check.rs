@@ -1,6 +1,6 @@
 //! The checks that settings must pass before a node starts with them.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use super::{
     SecuritySettings, Settings,
@@ -19,10 +19,18 @@ const CERTIFICATE_LIFETIME_MIN: Duration = Duration::from_secs(6);
 const CERTIFICATE_LIFETIME_MAX: Duration = Duration::from_secs(800 * 86_400);
 
 impl SecuritySettings {
+    /// The file that the data directory of every secure node has.
+    pub(crate) const ROSTER: &str = "tls/members.json";
+
     /// Returns whether they ask for TLS and tokens.
     #[must_use]
     pub fn is_enabled(&self) -> bool {
         self.secure || self.invite_file.is_some() || self.tls_ca.is_some()
+    }
+
+    /// Returns whether the node with this data directory is secure. One that has been secure stays so.
+    pub(crate) fn applies_to(&self, data: &Path) -> bool {
+        self.is_enabled() || data.join(Self::ROSTER).exists()
     }
 
     fn check(&self) -> Result<(), ApiError> {
@@ -37,6 +45,8 @@ impl SecuritySettings {
             "security.certificate_lifetime must be 6s to 800d"
         } else if self.connections_per_address == 0 || self.handshake_wait.is_zero() {
             "security.connections_per_address and security.handshake_wait must be greater than 0"
+        } else if self.token_stale_max < Duration::from_secs(1) {
+            "security.token_stale_max must be at least 1s"
         } else {
             return Ok(());
         };
@@ -53,7 +63,8 @@ impl Settings {
     /// Checks the settings as [`Self::check`] does, for a node with these security settings.
     pub fn check_with(&self, security: &SecuritySettings) -> Result<(), ApiError> {
         security.check()?;
-        let (has_tls, needs_tokens) = (security.is_enabled(), security.is_enabled() && !security.insecure_clients);
+        let has_tls = security.applies_to(&self.data);
+        let needs_tokens = has_tls && !security.insecure_clients;
         self.check_address("--listen", &self.listen, "--advertise", self.advertise.as_ref(), needs_tokens)?;
         self.check_address(
             "--peer-listen",
@@ -189,5 +200,16 @@ mod tests {
         assert_eq!(code(|s| s.heartbeat = Duration::from_secs(1)).as_deref(), Some("EV0501"));
         assert_eq!(code(|s| s.lease = Duration::from_millis(500)).as_deref(), Some("EV0501"));
         assert_eq!(code(|s| s.name = "two words".into()).as_deref(), Some("EV0501"));
+    }
+
+    #[test]
+    fn a_secure_directory_needs_no_flag_and_tokens_need_some_time() {
+        let data = tempfile::tempdir().unwrap();
+        let settings =
+            Settings { data: data.path().into(), listen: "n1.invalid:1".parse().unwrap(), ..Settings::default() };
+        assert!(settings.check().unwrap_err().is(&codes::OPEN_ADDRESS));
+        std::fs::create_dir_all(data.path().join(SecuritySettings::ROSTER)).unwrap();
+        assert_eq!(settings.check(), Ok(()));
+        assert!(SecuritySettings { token_stale_max: Duration::ZERO, ..SecuritySettings::default() }.check().is_err());
     }
 }

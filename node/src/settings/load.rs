@@ -108,8 +108,21 @@ impl Sources {
         Ok(Self { flags, variables, file: file.map(read).transpose()? })
     }
 
-    /// Merges and parses them.
+    /// Merges and parses them. Fails if they make the node secure, since a program that passes on only
+    /// [`Loaded::settings`] would start an open one.
     pub fn load(self) -> Result<Loaded, ApiError> {
+        let loaded = self.load_with_security()?;
+        if loaded.security.is_enabled() {
+            return Err(ApiError::new(&codes::BAD_SETTING, "this program does not apply the settings in [security]")
+                .hint(
+                    "use `Node::from_env`, or pass those of `Sources::load_with_security` to `NodeBuilder::security`",
+                ));
+        }
+        Ok(loaded)
+    }
+
+    /// Merges and parses them, for a program that also applies [`Loaded::security`].
+    pub fn load_with_security(self) -> Result<Loaded, ApiError> {
         let mut loaded = Loaded {
             settings: Settings::default(),
             security: SecuritySettings::default(),
@@ -323,5 +336,11 @@ mod tests {
     fn a_broken_file_is_named_with_the_place() {
         let error = error(sources(&[], &[], "[node]\nname = "));
         assert!(error.message.contains("evener.toml") && error.message.contains("line 2"), "{}", error.message);
+    }
+
+    #[test]
+    fn security_is_never_ignored() {
+        let secure = || sources(&[], &[("EVENER_SECURITY__SECURE", "true")], "");
+        assert!(secure().load().is_err() && secure().load_with_security().unwrap().security.secure);
     }
 }

@@ -77,7 +77,7 @@ impl FromArgMatches for Flags {
 impl Flags {
     /// Returns the effective settings, with the origin of each.
     pub(super) fn load(self) -> Result<Loaded, ApiError> {
-        Sources::of_process(self.given, self.config.as_deref())?.load()
+        Sources::of_process(self.given, self.config.as_deref())?.load_with_security()
     }
 }
 

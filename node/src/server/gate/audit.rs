@@ -19,8 +19,8 @@ use crate::{
 pub(super) const SUMMARY_INTERVAL: Duration = Duration::from_secs(60);
 /// The most sources that a summary names.
 const SUMMARY_SOURCES_MAX: usize = 16;
-/// The most denied changes per second that get an event of their own. The summary counts the others.
-const DENIED_CHANGES_PER_SECOND: u32 = 100;
+/// The most denied changes per token and hour that get an event of their own. The summary counts the others.
+const DENIED_CHANGES_PER_HOUR: u32 = 100;
 /// The longest argument that an event repeats.
 const ARGUMENT_CHARS_MAX: usize = 1_024;
 /// The beginnings of the names of arguments that may hold secrets or payloads.
@@ -66,7 +66,7 @@ pub(super) struct Denials {
     /// Their number, and that of each of the first sources.
     counts: Mutex<(u64, BTreeMap<Source, u64>)>,
     begun: Instant,
-    events: Mutex<RateLimiter>,
+    events: Mutex<BTreeMap<Option<String>, RateLimiter>>,
 }
 
 impl Denials {
@@ -89,8 +89,15 @@ impl Denials {
     }
 
     /// Returns whether a denied change may have an event of its own.
-    pub(super) fn has_room(&self) -> bool {
-        self.events.lock().admit(self.begun.elapsed(), DENIED_CHANGES_PER_SECOND, 1).is_ok()
+    pub(super) fn has_room(&self, principal: Option<&str>) -> bool {
+        // A second of the limiter stands for an hour.
+        let now = self.begun.elapsed() / 3_600;
+        self.events
+            .lock()
+            .entry(principal.map(str::to_owned))
+            .or_default()
+            .admit(now, DENIED_CHANGES_PER_HOUR, 1)
+            .is_ok()
     }
 
     /// Returns the summary, if any request was denied, and begins the next one.
@@ -118,7 +125,9 @@ mod tests {
         assert_eq!(summary["count"], 200);
         assert_eq!(summary["sources"].as_array().unwrap().len(), SUMMARY_SOURCES_MAX);
         assert_eq!(denials.take_summary(), None);
-        assert_eq!((0..1_000).filter(|_| denials.has_room()).count(), DENIED_CHANGES_PER_SECOND as usize);
+        assert_eq!((0..1_000).filter(|_| denials.has_room(Some("a"))).count(), DENIED_CHANGES_PER_HOUR as usize);
+        tokio::time::advance(Duration::from_secs(10)).await;
+        assert_eq!([Some("a"), Some("b")].map(|principal| denials.has_room(principal)), [false, true]);
         let long = Map::from_iter([("reason".into(), "x".repeat(100_000).into())]);
         assert!(record(Verb::Pause, long, None, None).to_string().len() < 2 * ARGUMENT_CHARS_MAX);
     }

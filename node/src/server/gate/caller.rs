@@ -150,6 +150,10 @@ impl Caller {
             for check in &mut checks {
                 (check.trouble, check.note) = (check.trouble.as_ref().map(|_| "not ready".into()), None);
             }
+        } else if !self.has(Role::Admin, Scope::Cluster) {
+            // This note quotes handlers.
+            let notes = checks.iter_mut().filter(|check| check.name == "processors").flat_map(|check| &mut check.note);
+            notes.for_each(|note| *note = "a processor needs attention; see `evener processor list`".into());
         }
         checks
     }
@@ -198,6 +202,14 @@ impl Caller {
         checked.map_err(|error| self.denied(error))
     }
 
+    /// Applies a rule to the latest state, for a change: it is not checked again when it is applied.
+    async fn permit_now(&self, role: Role, rule: impl Fn(&Rights<'_>) -> Answer<()>) -> Answer<()> {
+        if let Some(pass) = self.pass() {
+            pass.guard.confirm().await?;
+        }
+        self.check(role, rule).map_err(|error| self.denied(error))
+    }
+
     fn denied(&self, error: ApiError) -> ApiError {
         match self.pass() {
             Some(pass) => pass.guard.denials.count(self.0.address, self.principal(), error),
@@ -224,15 +236,17 @@ impl Caller {
         let (verb, operation, is_dry_run) = (change.what.verb(), change.operation, change.dry_run);
         let fields = wire::change::all_fields(&change);
         let request = Request::Change(change).asked_by(self.principal().map(|name| Principal(name.to_owned())));
-        let permitted = async {
-            // A change is not checked again when it is applied, so it is checked against the latest state.
-            if let Some(pass) = self.pass() {
-                pass.guard.confirm().await?;
+        let permitted = self.permit_now(verb.role(), |rights| rights.request(&request)).await;
+        let (permitted, caller) = (permitted.map_err(|error| error.operation(operation)), self.clone());
+        let make = async move {
+            match caller.node().call(request).await {
+                // Its message describes another caller's change.
+                Err(error) if error.is(&codes::OTHER_CHANGE) && !caller.has(Role::Admin, Scope::Cluster) => {
+                    Err(ApiError { message: codes::OTHER_CHANGE.title.into(), ..error })
+                }
+                answer => answer,
             }
-            self.permit(verb.role(), |rights| rights.request(&request)).await
         };
-        let (permitted, caller) = (permitted.await.map_err(|error| error.operation(operation)), self.clone());
-        let make = async move { caller.node().call(request).await };
         self.audited(verb, (!is_dry_run).then_some(fields), permitted, make).await
     }
 
@@ -245,7 +259,8 @@ impl Caller {
         permitted: Answer<()>,
         make: impl Future<Output = Answer<T>> + Send + 'static,
     ) -> Answer<T> {
-        let guard = self.0.gate.guard.as_ref().filter(|guard| permitted.is_ok() || guard.denials.has_room());
+        let guard =
+            self.0.gate.guard.as_ref().filter(|guard| permitted.is_ok() || guard.denials.has_room(self.principal()));
         let (Some(guard), Some(Value::Object(fields))) = (guard, fields) else {
             permitted?;
             return make.await;
@@ -281,12 +296,14 @@ impl Answers for Caller {
     fn call_json<'r>(&'r self, request: &'r JsonRequest) -> BoxFuture<'r, Answer<Value>> {
         Box::pin(async move {
             let (verb, fields) = request.parts();
+            let rule = |rights: &Rights<'_>| rights.need(&[verb.role()], Scope::Cluster);
             let permitted = match self.0.identity {
                 // A token or an invitation would outlast the time in which the node is open to everyone.
                 Identity::Trusted if verb.role() == Role::Admin => {
                     Err(ApiError::new(&codes::NEEDS_TLS, format!("`{}` needs a secure connection", verb.entry().words)))
                 }
-                _ => self.permit(verb.role(), |rights| rights.need(&[verb.role()], Scope::Cluster)).await,
+                _ if verb.entry().is_change() => self.permit_now(verb.role(), rule).await,
+                _ => self.permit(verb.role(), rule).await,
             };
             let fields = Some(fields).filter(|fields| verb.entry().is_change() && fields["dry_run"] != true);
             let (caller, request) = (self.clone(), request.clone());

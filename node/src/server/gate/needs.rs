@@ -111,7 +111,7 @@ impl Rights<'_> {
         match what {
             What::Create(request) => {
                 let definition = &request.definition;
-                let roles = self.may_define(&definition.name, Some(&definition.handler), true);
+                let roles = self.may_define(&definition.name, Some(&definition.handler), !request.promote);
                 self.need(roles, Scope::Processor(&definition.name))?;
                 self.need(roles, Scope::Context(definition.context))
             }
@@ -119,6 +119,10 @@ impl Rights<'_> {
                 self.processor(&[role, Role::Process], name)?;
                 let is_policy = matches!(edit, DefinitionEdit { handler: None, concurrency: None, criteria: None, .. });
                 self.need(self.may_define(name, edit.handler.as_ref(), is_policy), Scope::Processor(name))
+            }
+            // Choosing the payload that a handler receives amounts to an append.
+            What::Edit(name, _) => {
+                self.processor(&[role], name).and_then(|()| self.need(&[Role::Append], Scope::Processor(name)))
             }
             What::Delete(name)
             | What::Pause(name)
@@ -134,7 +138,6 @@ impl Rights<'_> {
             | What::Claim(name, ..)
             | What::SkipEvent(name, ..)
             | What::Promote(name, _)
-            | What::Edit(name, _)
             | What::Retry(name, _)
             | What::Skip(name, _)
             | What::Drop(name, _) => self.processor(&[role], name),

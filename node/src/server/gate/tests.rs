@@ -128,7 +128,9 @@ async fn conditions_need_read_and_programs_need_admin() {
     ] {
         assert!(node.expect(403, "t", route, body).await.contains("role admin"));
     }
+    assert!(node.expect(200, "t", "GET /processors/x", "").await.contains(r#""exec":"***""#));
     node.token(json!({"name": "w", "roles": ["process"], "processor": "ship"})).await;
+    node.expect(403, "w", "POST /processors", json!({"name": "ship@2", "remote": true, "promote": true})).await;
     node.expect(200, "w", "GET /processors/ship", "").await;
     node.expect(404, "w", "GET /processors/pay", "").await;
     node.expect(403, "w", "POST /processors", json!({"name": "y", "remote": true})).await;
@@ -211,5 +213,20 @@ async fn plaintext_is_served_only_on_request_and_never_manages_access() {
             request.extensions_mut().insert(Origin::default());
             assert_eq!(text(node.send(request).await).await.contains("EV0709"), !is_served, "{route}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reused_name_or_operation_id_reveals_no_earlier_change() {
+    let node = Secure::start(&SecuritySettings::default()).await;
+    node.token(json!({"name": "t", "roles": ["operate"], "contexts": ["orders"]})).await;
+    let change = json!({"operation": uuid::Uuid::max(), "reason": "layoffs"});
+    node.expect(200, "admin", "DELETE /processors/pay", &change).await;
+    let reused = text(node.send(request("t", "POST /processors/ship/pause", change.to_string())).await).await;
+    assert!(reused.contains(codes::OTHER_CHANGE.id) && !reused.contains("pay"), "{reused}");
+    node.expect(200, "t", "POST /processors", json!({"name": "pay", "context": "orders", "remote": true})).await;
+    for route in ["GET /processors/pay", "GET /operations?processor=pay"] {
+        let shown = node.expect(200, "t", route, "").await;
+        assert!(shown.contains(r#""principal":"t""#) && !shown.contains("layoffs"), "{shown}");
     }
 }

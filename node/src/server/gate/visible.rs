@@ -7,6 +7,8 @@ use crate::{
     api::{Operation, Processor, Reply, Status},
     codes,
     error::ApiError,
+    model::reset::time,
+    text::masking::MASK,
 };
 
 /// Replaces what a handler has reported.
@@ -71,6 +73,12 @@ impl View<'_> {
 
     fn processor(&self, processor: &mut Processor) {
         processor.history.retain_mut(|operation| self.operation(operation));
+        // A command line may contain passwords.
+        if !self.rights.token.grant.has(Role::Admin)
+            && let Some(command) = processor.definition.get_mut("exec")
+        {
+            *command = MASK.into();
+        }
         if self.reads(&processor.name) {
             return;
         }
@@ -107,10 +115,15 @@ impl View<'_> {
         let processor = note.subject.processor.as_deref().unwrap_or_default();
         // The name of a sequence comes from its events.
         if note.subject.sequence.is_some() && !self.reads(processor) {
-            (note.subject.sequence, operation.why) = (Some(crate::text::masking::MASK.into()), None);
+            (note.subject.sequence, operation.why) = (Some(MASK.into()), None);
         }
         let context = note.subject.context.as_deref();
-        self.sees(processor) || context.is_some_and(|name| self.rights.has(Role::ALL, Scope::ContextName(name)))
+        // The name may have belonged to a processor of another context before.
+        let mut versions = self.rights.state.all_versions(processor);
+        let is_of_present = time(&note.recorded).is_ok_and(|at| versions.any(|version| version.created <= at));
+        self.is_unlimited
+            || (is_of_present && self.sees(processor))
+            || context.is_some_and(|name| self.rights.has(Role::ALL, Scope::ContextName(name)))
     }
 }
 

@@ -40,7 +40,7 @@ POST /processors/{name}/claim               | operate         | "segment":0
 POST /processors/{name}/skip-event          | operate         | "segment":0,"position":0
 POST /processors/{name}/promote             | operate
 GET /processors/{name}/dead-letters         | read
-POST /processors/{name}/dead-letters/edit   | operate         | "sequence":"a","position":0,"data":1
+POST /processors/{name}/dead-letters/edit   |                 | "sequence":"a","position":0,"data":1
 POST /processors/{name}/dead-letters/retry  | operate         | "all":true
 POST /processors/{name}/dead-letters/skip   | operate         | "all":true
 POST /processors/{name}/dead-letters/drop   | operate         | "all":true
