@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import threading
 import time
 import uuid
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import grpc
 
+from .credentials import handshake_failure, load_ca, load_token
 from .v1 import evener_pb2 as pb
 from .v1.evener_pb2_grpc import EventsStub
 
@@ -40,6 +42,8 @@ ANSWER_TIMEOUT = 15.0
 BYTES_PER_SECOND_MIN = 32 << 10
 #: How the details of a failed call begin if there was no connection to send it on.
 UNSENT = ("failed to connect", "DNS resolution failed")
+#: The codes of a failed TLS handshake, which may concern only one of the servers.
+HANDSHAKE_CODES = ("EV0740", "EV0741")
 #: The history of a reader that has seen nothing.
 EMPTY_HISTORY = "0"
 
@@ -162,9 +166,15 @@ class Reading(Iterator[Event]):
 class Server:
     """The connection to a server at `host:port`."""
 
-    def __init__(self, address: str):
-        self.address = address.removeprefix("http://").rstrip("/")
-        self.channel = grpc.insecure_channel(self.address, options=OPTIONS)
+    def __init__(self, address: str, credentials: grpc.ChannelCredentials | None = None):
+        if _is_https(address):
+            self.address = address.partition("://")[2].rstrip("/")
+            self.channel = grpc.secure_channel(self.address, credentials, options=OPTIONS)
+        else:
+            self.address = address.removeprefix("http://").rstrip("/")
+            self.channel = grpc.insecure_channel(self.address, options=OPTIONS)
+        #: Whether a TLS handshake ever failed.
+        self.handshake_failed = False
         #: Whether there ever was a connection.
         self.was_reached = False
 
@@ -177,22 +187,29 @@ class Server:
         if failed.code() not in REPEATABLE:
             return failed
         details = failed.details() or ""
-        if details.startswith(UNSENT):
+        hint = "check that a node runs there, and that it is the port for clients: by default 4750, not 4751"
+        if details.startswith(UNSENT) and (failure := handshake_failure(details)):
+            (code, hint), kind, self.handshake_failed = failure, "CLASS_UNAUTHORIZED", True
+        elif details.startswith(UNSENT):
             code, kind = "EV0601", "CLASS_OVERLOADED"
         else:
             # There was a connection, so the server may have received the call.
             code, kind, self.was_reached = "EV0401", "CLASS_UNKNOWN", True
         message = f"no answer from {self.address}: {details.rpartition('last error: ')[2]}"
-        hint = "check that a node runs there, and that it is the port for clients: by default 4750, not 4751"
         return EvenerError(pb.Error(code=code, message=message, hint=hint, **{"class": kind}))
 
 
 class Client:
-    """A client of the nodes at these addresses, as `127.0.0.1:4750`. A call uses the first one that answers."""
+    """A client of the nodes at these addresses, as `127.0.0.1:4750`. A call uses the first one that answers.
 
-    def __init__(self, *servers: str):
+    For `https://` addresses, `ca` is the path or the bytes of the cluster's CA, and `token` an access token. The
+    defaults are EVENER_CA, and EVENER_TOKEN or the content of EVENER_TOKEN_FILE. A token is never sent in plaintext.
+    """
+
+    def __init__(self, *servers: str, ca: str | os.PathLike[str] | bytes | None = None, token: str | None = None):
         servers = servers or ("127.0.0.1:4750",)
-        self._servers = [Server(address) for address in servers]
+        credentials = _credentials(load_ca(ca), load_token(token)) if any(map(_is_https, servers)) else None
+        self._servers = [Server(address, credentials) for address in servers]
         self._first = 0
 
     def append(
@@ -328,13 +345,27 @@ class Client:
                     unknown = error
                 is_absent = attempt >= len(self._servers) and not any(server.was_reached for server in self._servers)
                 is_late = is_absent and time.monotonic() - begun > FIRST_ANSWER_TIMEOUT
-                if not repeatable or is_late or attempt == ATTEMPTS:
+                if not repeatable or is_late or is_misconfigured(self._servers) or attempt == ATTEMPTS:
                     raise (unknown if repeatable and unknown else error) from failed
                 # Another thread may have moved on already.
                 if self._first == first:
                     self._first = (first + 1) % len(self._servers)
                 time.sleep(min(0.05 * 2 ** (attempt - 1), 1.0))
         raise AssertionError("the last attempt returns or raises")
+
+
+def is_misconfigured(servers: list[Server]) -> bool:
+    """Returns whether TLS has failed with every server from the start, so that retries will not help."""
+    return all(server.handshake_failed and not server.was_reached for server in servers)
+
+
+def _is_https(address: str) -> bool:
+    return address.lower().startswith("https://")
+
+
+def _credentials(ca: bytes | None, token: str | None) -> grpc.ChannelCredentials:
+    tls = grpc.ssl_channel_credentials(ca)
+    return tls if token is None else grpc.composite_channel_credentials(tls, grpc.access_token_call_credentials(token))
 
 
 def _texts(name: str, values: Iterable[str]) -> list[str]:

@@ -22,7 +22,7 @@ from typing import Any
 
 import grpc
 
-from .client import EvenerError, Event, Server
+from .client import HANDSHAKE_CODES, EvenerError, Event, Server, is_misconfigured
 from .v1 import evener_pb2 as pb
 from .v1.evener_pb2_grpc import ProcessingStub
 
@@ -126,7 +126,7 @@ def work(
     unfinished = _Unfinished()
     with ThreadPoolExecutor(len(servers)) as connections:
         ends = [
-            connections.submit(_connected, server, offer, handlers, stop, unfinished) for server in servers
+            connections.submit(_connected, server, servers, offer, handlers, stop, unfinished) for server in servers
         ]
         try:
             stop.wait()
@@ -137,15 +137,17 @@ def work(
         end.result()
 
 
-def _connected(server: Server, offer: pb.Offer, handlers, stop: threading.Event, unfinished) -> None:
+def _connected(
+    server: Server, servers: list[Server], offer: pb.Offer, handlers, stop: threading.Event, unfinished
+) -> None:
     try:
-        _reconnect(server, offer, handlers, stop, unfinished)
+        _reconnect(server, servers, offer, handlers, stop, unfinished)
     finally:
         # After an error the other connections end, too, and `work` raises it.
         stop.set()
 
 
-def _reconnect(server, offer, handlers, stop, unfinished) -> None:
+def _reconnect(server, servers, offer, handlers, stop, unfinished) -> None:
     # Each loss of the connection is logged once, and so is a server that does not answer from the beginning.
     connected = threading.Event()
     connected.set()
@@ -154,7 +156,8 @@ def _reconnect(server, offer, handlers, stop, unfinished) -> None:
             _serve(server, offer, handlers, stop, connected, unfinished)
         except grpc.RpcError as failed:
             error = server.error(failed)
-            if isinstance(error, EvenerError) and not error.is_temporary:
+            is_final = isinstance(error, EvenerError) and not error.is_temporary
+            if is_final and (error.code not in HANDSHAKE_CODES or is_misconfigured(servers)):
                 raise error from failed
             if connected.is_set():
                 log.warning("%s is not connected to %s, and tries again: %s", offer.processor, server.address, error)

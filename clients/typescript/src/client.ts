@@ -4,7 +4,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { type ClientReadableStream, type ServiceError } from "@grpc/grpc-js";
 
-import { converted, EvenerError, isRepeatable } from "./error.js";
+import { load, type Credentials } from "./credentials.js";
+import { converted, EvenerError, isMisconfigured, isRepeatable } from "./error.js";
 import { identified, message, type Event } from "./event.js";
 import type * as pb from "./messages.js";
 import { checkKnown } from "./options.js";
@@ -21,6 +22,7 @@ const ANSWER_TIMEOUT = 15_000;
 /** The slowest upload that an append waits for, in bytes per millisecond: half of what the server accepts. */
 const BYTES_PER_MS_MIN = 32;
 
+const HTTPS = /^https:\/\//i;
 const TAIL_OPTIONS = ["types", "tags", "criteria", "stream", "context", "from", "history", "to", "since", "limit"];
 const READ_OPTIONS = [...TAIL_OPTIONS, "until", "backwards", "consistency"];
 
@@ -71,9 +73,17 @@ export class Client {
   private readonly servers: Server[];
   private first = 0;
 
-  constructor(...addresses: string[]) {
+  /** The credentials for `https://` addresses may follow the last address. */
+  constructor(...args: (string | Credentials)[]) {
+    const addresses = args.filter((arg) => typeof arg === "string");
+    const credentials = args.find((arg) => typeof arg !== "string") ?? {};
+    if (addresses.length === 0 && args.length > 0) throw new TypeError("name the servers first, each as a string");
+    checkKnown("an option of Client", credentials, ["ca", "token"]);
+    const tls = addresses.some((url) => HTTPS.test(url)) ? load(credentials) : undefined;
     const given = addresses.length > 0 ? addresses : ["127.0.0.1:4750"];
-    this.servers = given.map((address) => connect(address.replace(/^http:\/\//, "")));
+    this.servers = given.map((url) =>
+      connect(url.replace(/^https?:\/\/|\/$/gi, ""), HTTPS.test(url) ? tls : undefined),
+    );
   }
 
   /** Appends events: all or none. */
@@ -170,7 +180,7 @@ export class Client {
         if (error instanceof EvenerError && error.code === "EV0401") unknown = error;
         const isAbsent = attempt >= this.servers.length && !this.servers.some(({ wasReached }) => wasReached);
         const isLate = isAbsent && Date.now() - begun > FIRST_ANSWER_TIMEOUT;
-        if (isLate || attempt === ATTEMPTS) throw unknown ?? error;
+        if (isLate || isMisconfigured(this.servers) || attempt === ATTEMPTS) throw unknown ?? error;
         // Another call may have moved on already.
         if (this.first === first) this.first = (first + 1) % this.servers.length;
         await sleep(Math.min(25 * 2 ** attempt, 1000));

@@ -2,6 +2,7 @@
 
 import { status, type ServiceError } from "@grpc/grpc-js";
 
+import { handshakeFailure } from "./credentials.js";
 import { type Event } from "./event.js";
 import type * as pb from "./messages.js";
 import { decodeError, type Server } from "./proto.js";
@@ -43,8 +44,18 @@ export function converted(error: ServiceError, server: Server): Error {
     ? { code: "EV0601", class: "CLASS_OVERLOADED" }
     : { code: "EV0401", class: "CLASS_UNKNOWN" };
   const message = `no answer from ${server.address}: ${error.details.replace(/\.? Resolution note:.*/, "")}`;
+  const failure = kind.code === "EV0601" && handshakeFailure(error.details);
+  if (failure) {
+    server.handshakeFailed = true;
+    return new EvenerError({ ...failure, class: "CLASS_UNAUTHORIZED", message });
+  }
   const hint = "check that a node runs there, and that it is the port for clients: by default 4750, not 4751";
   return new EvenerError({ ...kind, message, hint });
+}
+
+/** Returns whether TLS has failed with every server from the start, so that retries will not help. */
+export function isMisconfigured(servers: Server[]): boolean {
+  return servers.every(({ handshakeFailed, wasReached }) => handshakeFailed && !wasReached);
 }
 
 /** Returns whether a call that failed so is repeated. */

@@ -5,6 +5,7 @@ import { fileURLToPath } from "node:url";
 import * as grpc from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 
+import type { Tls } from "./credentials.js";
 import type { ProtoGrpcType } from "./generated/evener.js";
 import type { EventsClient } from "./generated/evener/v1/Events.js";
 import type { ProcessingClient } from "./generated/evener/v1/Processing.js";
@@ -33,19 +34,22 @@ export interface Server {
   address: string;
   /** Whether there ever was a connection. */
   wasReached: boolean;
+  /** Whether a TLS handshake ever failed. */
+  handshakeFailed?: boolean;
   events: EventsClient;
   processing: ProcessingClient;
 }
 
 /** Connects to `host:port` when the first call is made. */
-export function connect(address: string): Server {
+export function connect(address: string, tls?: Tls): Server {
+  const [credentials, tlsOptions] = tls?.(address) ?? [grpc.credentials.createInsecure(), {}];
   const options = {
+    ...tlsOptions,
     "grpc.max_receive_message_length": MESSAGE_BYTES_MAX,
     "grpc.max_reconnect_backoff_ms": RECONNECT_WAIT_MAX,
     "grpc.keepalive_time_ms": PING_WAIT,
     "grpc.keepalive_timeout_ms": PING_WAIT,
   };
-  const credentials = grpc.credentials.createInsecure();
   const events = new v1.Events(address, credentials, options);
   const processing = new v1.Processing(address, credentials, options);
   return { address, wasReached: false, events, processing };

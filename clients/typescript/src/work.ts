@@ -5,7 +5,7 @@ import { inspect } from "node:util";
 
 import { type ServiceError } from "@grpc/grpc-js";
 
-import { converted, EvenerError } from "./error.js";
+import { converted, EvenerError, isMisconfigured, isRepeatable } from "./error.js";
 import { stored, type StoredEvent } from "./event.js";
 import type * as pb from "./messages.js";
 import { reachable, received, type Server } from "./proto.js";
@@ -97,7 +97,7 @@ export async function work(
   try {
     const offer: pb.Offer = { processor, credits, concurrency, hooks: Boolean(beforeReplay ?? afterReplay) };
     const handlers = { event: handler, beforeReplay, afterReplay };
-    await Promise.all(servers.map((server) => connected(server, offer, handlers, stop.signal, unfinished)));
+    await Promise.all(servers.map((server) => connected(server, servers, offer, handlers, stop.signal, unfinished)));
     await Promise.all(unfinished.values());
   } finally {
     // After a permanent error of one server, the others end too.
@@ -109,6 +109,7 @@ export async function work(
 
 async function connected(
   server: Server,
+  servers: Server[],
   offer: pb.Offer,
   handlers: Handlers,
   stop: AbortSignal,
@@ -123,7 +124,9 @@ async function connected(
       if (!stop.aborted) await serve(server, offer, handlers, stop, answered, unfinished);
     } catch (failed) {
       const error = converted(failed as ServiceError, server);
-      if (error instanceof Unsupported || (error instanceof EvenerError && !error.isTemporary)) throw error;
+      // A failed handshake is repeatable, since it may concern only this server.
+      const isFinal = error instanceof EvenerError && !error.isTemporary && !isRepeatable(failed as ServiceError);
+      if (error instanceof Unsupported || isFinal || isMisconfigured(servers)) throw error;
       const why = `${offer.processor} is not connected to ${server.address}, and tries again: ${error.message}`;
       if (!isReported) console.warn(why);
       isReported = true;
