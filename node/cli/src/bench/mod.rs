@@ -64,6 +64,8 @@ pub(crate) struct Options {
     pub streams: u64,
     /// Numbers of server processes; 0 for a node in this process.
     pub nodes: Vec<usize>,
+    /// Whether the servers use TLS and tokens.
+    pub secure: bool,
     /// Bytes of a payload.
     pub bytes: usize,
     /// The directory in which the data is created.
@@ -95,7 +97,7 @@ pub(crate) async fn run(options: &Options, mut report: impl FnMut(&ResultLine)) 
         let folder = tempfile::Builder::new().prefix("evener-bench-").tempdir_in(&options.folder);
         let folder = folder.map_err(|error| format!("failed to create a directory for the data: {error}"))?;
         let embedded = (*count == 0).then(|| folder.path());
-        let mut nodes = Nodes::new(&options.program, folder.path(), *count)?;
+        let mut nodes = Nodes::new(&options.program, folder.path(), *count)?.secure(options.secure);
         let measured = tokio::select! {
             measured = measure_rows(options, &mut nodes, embedded, &mut results, &mut report) => measured.map(Some),
             () = interrupt.next() => Ok(None),
@@ -123,7 +125,7 @@ async fn measure_rows(
     };
     let mut target = match &embedded {
         Some(node) => append::Target::embedded(node.clone()),
-        None => append::Target::remote(nodes, options.clients)?,
+        None => append::Target::remote(nodes, options.clients).await?,
     };
     let singles = options.writers.iter().map(|writers| (*writers, 1));
     let batches = [(1, options.batch), (16, options.batch)].into_iter().filter(|_| options.batch > 1);

@@ -89,6 +89,9 @@ pub(super) struct Args {
     /// Run one node in the writers' process instead of starting servers
     #[arg(long, conflicts_with_all = ["nodes", "clients"])]
     embedded: bool,
+    /// Start secure nodes: TLS for clients and peers, and a token for the writers
+    #[arg(long, conflicts_with = "embedded")]
+    secure: bool,
     /// Number of clients that the writers share; they are spread over the nodes
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = bounded::<512>)]
     clients: usize,
@@ -371,11 +374,12 @@ fn process_text(decoding: f64, row: Option<&ProcessRow>) -> String {
 
 impl Args {
     fn run(self) -> Result<(), ApiError> {
-        let Self { time, writers, batch, nodes, embedded, clients, streams, bytes, output, folder } = self;
+        let Self { time, writers, batch, nodes, embedded, secure, clients, streams, bytes, output, folder } = self;
         let (nodes, streams) = (if embedded { vec![0] } else { nodes }, streams as u64);
         check_append_size(batch, bytes)?;
         let folder = folder.unwrap_or_else(std::env::temp_dir);
-        let options = Options { time, clients, streams, writers, batch, nodes, bytes, folder, program: program()? };
+        let options =
+            Options { time, clients, streams, writers, batch, nodes, secure, bytes, folder, program: program()? };
         let format = output.unwrap_or(Format::Table);
         let is_table = matches!(format, Format::Table);
         let report = |line: &ResultLine| {

@@ -8,7 +8,9 @@ use std::{
     time::Duration,
 };
 
+use evener::Credentials;
 use rustix::process::Signal;
+use tempfile::NamedTempFile;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, ChildStdin, Command},
@@ -21,6 +23,9 @@ use super::{parent_watch, port::ReservedPort};
 const READY_MAX: Duration = Duration::from_secs(120);
 /// How long a node may take to exit after SIGTERM.
 const STOP_MAX: Duration = Duration::from_secs(15);
+/// The CA and the admin token of a secure cluster, in its folder.
+const CA: &str = "n1/tls/ca.pem";
+const ADMIN_TOKEN: &str = "n1/admin.token";
 
 /// The nodes of one cluster.
 pub(crate) struct Nodes {
@@ -29,6 +34,7 @@ pub(crate) struct Nodes {
     command: Vec<OsString>,
     folder: PathBuf,
     nodes: Vec<Node>,
+    is_secure: bool,
     _ports: Vec<ReservedPort>,
 }
 
@@ -71,7 +77,28 @@ impl Nodes {
             child: None,
             stdin: None,
         });
-        Ok(Self { program: program.into(), command, folder: folder.into(), nodes: nodes.collect(), _ports: ports })
+        Ok(Self {
+            program: program.into(),
+            command,
+            folder: folder.into(),
+            nodes: nodes.collect(),
+            is_secure: false,
+            _ports: ports,
+        })
+    }
+
+    /// Sets whether the nodes use TLS and tokens.
+    pub(crate) fn secure(self, is_secure: bool) -> Self {
+        Self { is_secure, ..self }
+    }
+
+    /// Creates the credentials of a client that appends to and reads the default context.
+    pub(crate) async fn writer_credentials(&self) -> Result<Credentials, String> {
+        if !self.is_secure {
+            return Ok(Credentials::new());
+        }
+        let token = self.run_as_admin("token create writer --role append --role read --context default").await?;
+        Ok(Credentials::new().ca_file(self.folder.join(CA)).token(token))
     }
 
     /// Starts every node that does not run: the first bootstraps the cluster, the others join it. If this fails or is
@@ -91,12 +118,12 @@ impl Nodes {
 
     /// Returns all URLs, separated by commas, for a client.
     pub(crate) fn urls(&self) -> String {
-        self.nodes.iter().map(|node| format!("http://{}", node.http)).collect::<Vec<_>>().join(",")
+        self.nodes.iter().map(|node| self.url(node)).collect::<Vec<_>>().join(",")
     }
 
     /// Returns the name and URL of each node.
     pub(crate) fn each_url(&self) -> Vec<(String, String)> {
-        self.nodes.iter().map(|node| (node.name.clone(), format!("http://{}", node.http))).collect()
+        self.nodes.iter().map(|node| (node.name.clone(), self.url(node))).collect()
     }
 
     /// Returns the name of the n-th node, from 0.
@@ -171,6 +198,30 @@ impl Nodes {
         }
     }
 
+    fn url(&self, node: &Node) -> String {
+        format!("{}://{}", if self.is_secure { "https" } else { "http" }, node.http)
+    }
+
+    /// Runs a command on a secure cluster, and returns its output.
+    async fn run_as_admin(&self, line: &str) -> Result<String, String> {
+        let mut command = Command::new(&self.program);
+        command.args(line.split(' ')).args(["--server", &self.urls()]).kill_on_drop(true);
+        command.arg("--ca").arg(self.folder.join(CA)).arg("--token-file").arg(self.folder.join(ADMIN_TOKEN));
+        let output = command.output().await.map_err(|error| format!("cannot run `{line}`: {error}"))?;
+        if !output.status.success() {
+            return Err(format!("`{line}` failed: {}", String::from_utf8_lossy(&output.stderr)));
+        }
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Returns a file with a new invitation, which only this user can read.
+    async fn invitation(&self) -> Result<NamedTempFile, String> {
+        let invitation = self.run_as_admin("cluster invite").await?;
+        let file =
+            NamedTempFile::new_in(&self.folder).and_then(|file| std::fs::write(&file, invitation).map(|()| file));
+        file.map_err(|error| format!("cannot write an invitation: {error}"))
+    }
+
     async fn start_node(&mut self, nth: usize) -> Result<(), String> {
         let (folder, node) = (&self.folder, &self.nodes[nth]);
         let log = folder.join(format!("{}.log", node.name));
@@ -192,6 +243,11 @@ impl Nodes {
             0 => command.arg("--bootstrap"),
             _ => command.args(["--join", &self.nodes[0].peer]),
         };
+        command.args(self.is_secure.then_some("--secure"));
+        let invitation = if self.is_secure && nth > 0 { Some(self.invitation().await?) } else { None };
+        if let Some(file) = &invitation {
+            command.arg("--invite-file").arg(file.path());
+        }
         // In a process group of its own: Ctrl-C reaches only the parent, which then stops the nodes.
         command
             .arg(parent_watch::FLAG)
