@@ -2,8 +2,9 @@
 
 use std::error::Error;
 
-use rustls::CertificateError;
+use rustls::{AlertDescription, CertificateError};
 
+use super::not_evener::no_http_error;
 use crate::{codes, connector::causes, error::ApiError};
 
 /// Returns the error for a connection that failed because of TLS; `None` if it has another cause.
@@ -11,6 +12,7 @@ pub(super) fn error(server: &str, error: &(dyn Error + 'static)) -> Option<ApiEr
     Some(match causes(error).find_map(|cause| cause.downcast_ref::<rustls::Error>())? {
         rustls::Error::InvalidCertificate(why) => untrusted(server, why),
         rustls::Error::InvalidMessage(_) => ApiError::new(&codes::NO_TLS, format!("{server} does not speak TLS")),
+        rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol) => no_http_error(server),
         _ => return None,
     })
 }

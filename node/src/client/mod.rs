@@ -6,7 +6,6 @@
 
 mod address;
 mod credentials;
-mod handshake;
 mod transport;
 
 mod connection;
@@ -17,6 +16,7 @@ pub(crate) mod program;
 mod servers;
 
 mod calls;
+mod handshake;
 mod retries;
 
 mod batch_queue;
