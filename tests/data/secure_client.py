@@ -1,0 +1,34 @@
+"""Uses a secure node with the credentials of the environment, and prints the outcome of each step."""
+
+import os
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+from evener import Client, EvenerError, Event
+
+url, plain_url, other_url, other_ca = sys.argv[1:]
+
+
+def code(call: Callable[..., object], *args: object) -> str:
+    try:
+        call(*args)
+    except EvenerError as error:
+        return "temporary" if error.is_temporary else error.code
+    return "ok"
+
+
+for refused in [
+    Client(url, ca=other_ca),
+    Client(plain_url.replace("http:", "https:")),
+    Client(url.replace("https:", "http:")),
+    Client(url, token="unknown"),
+]:
+    print(code(refused.append, Event("t")), code(refused.work, "p", print))
+token = Path(os.environ["EVENER_TOKEN_FILE"]).read_text()
+print(code(Client(other_url, url, ca=Path(os.environ["EVENER_CA"]).read_bytes(), token=token).append, Event("t")))
+client = Client(url)
+print(code(list, client.read(context="system")))
+tail = client.tail()
+print(next(tail).type)
+print(code(client.work, "p", lambda _: print("handled", flush=True)), code(list, tail))
