@@ -124,7 +124,11 @@ impl<'s> Destination<'s> {
             history.check(context, |read| store.read(read)).await.map_err(unstored)?;
         }
         let new = store_all(store, context, events, record).await?;
-        self.observe().await.map(|()| new)
+        match self.observe().await {
+            // A token that may only append cannot see the history.
+            Err(error) if error.is(&codes::FORBIDDEN) && record.is_none() => Ok(new),
+            observed => observed.map(|()| new),
+        }
     }
 }
 

@@ -48,6 +48,7 @@ mod recovery;
 mod replay;
 mod reshape;
 mod scripts;
+mod secure_clients;
 mod secure_peers;
 mod secure_port;
 mod snapshots;

@@ -39,7 +39,8 @@ evener copy http://node-1:4750 http://other-1:4750,http://other-2:4750 --type or
 /// context merge` puts several such contexts into one order, for processors that handle all of them.
 ///
 /// Each https:// cluster has its own CA and token. The defaults for all of them are EVENER_CA, and EVENER_TOKEN or
-/// EVENER_TOKEN_FILE.
+/// EVENER_TOKEN_FILE. The source needs the role read, and the destination append. The destination also needs read for
+/// --follow, and to detect that it was restored during the copy.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLE)]
 pub(super) struct Args {

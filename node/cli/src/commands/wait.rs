@@ -167,15 +167,18 @@ impl WaitArgs {
 /// Returns a blocked condition if the server knows no leader; the next check goes to another server. Returns `None` if
 /// the server has a majority: then its data is current, and not that of a partitioned node.
 async fn leaderless(client: &Client) -> Result<Option<Condition>, ApiError> {
-    let status = client.get(ask::Status).await?;
+    // The token need not allow these checks: a secure node that is cut off soon refuses requests by itself.
+    let status = match client.get(ask::Status).await {
+        Err(error) if error.is(&codes::FORBIDDEN) => return Ok(None),
+        status => status?,
+    };
     if status.leader.is_none() {
         client.use_next_server();
         let why = format!("{} knows no leader: a majority of the voters must be alive", status.node);
         return Ok(Some(Condition::Blocked(why + " and reach each other (see: evener cluster status)")));
     }
     match client.head(ContextId::DEFAULT, Consistency::Linearizable).await {
-        // The token need not allow reads: a secure node that is cut off soon refuses every request.
-        Err(error) if error.status() != 403 => Err(error),
+        Err(error) if !error.is(&codes::FORBIDDEN) => Err(error),
         _ => Ok(None),
     }
 }
