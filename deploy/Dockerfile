@@ -7,15 +7,17 @@ ARG EVENER_COMMIT
 RUN cargo build --profile dist --locked --bin evener
 
 FROM debian:bookworm-slim
+# compose.yaml creates its CA with openssl.
+RUN apt-get update && apt-get install -y --no-install-recommends openssl && rm -rf /var/lib/apt/lists/*
 RUN useradd --system --uid 4750 --home-dir /var/lib/evener --create-home evener
 COPY --from=build /src/target/dist/evener /usr/local/bin/evener
 # For webhooks over https.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 USER evener
 WORKDIR /var/lib/evener
-# Inside of a container loopback is unreachable from outside, so it listens on every address. There is no TLS and no authentication
-# yet: publish the port on loopback only, or within a trusted network.
-#   docker run -p 127.0.0.1:4750:4750 -v evener:/var/lib/evener evener serve --bootstrap
+# Inside of a container loopback is unreachable from outside, so it listens on every address. Without --secure,
+# publish the port on loopback only, or within a trusted network.
+#   docker run -p 127.0.0.1:4750:4750 -v evener:/var/lib/evener evener serve --bootstrap --secure
 # Further nodes need addresses that others can reach: EVENER_NODE__ADVERTISE and EVENER_NODE__PEER_ADVERTISE, as in
 # compose.yaml.
 ENV EVENER_NODE__DATA=/var/lib/evener \

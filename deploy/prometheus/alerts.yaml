@@ -92,3 +92,10 @@ groups:
         annotations:
           summary: one append in a hundred takes longer than half a second
           runbook: docs/operations.md#appends-are-slow
+      - alert: EvenerCertificateExpires
+        expr: (evener_certificate_expiry_timestamp_seconds > 0) - time() < 3 * 86400
+        for: 15m
+        labels: { severity: warn }
+        annotations:
+          summary: "the certificate of {{ $labels.instance }} expires within three days"
+          runbook: docs/operations.md#a-certificate-is-about-to-expire

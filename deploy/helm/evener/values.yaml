@@ -12,6 +12,17 @@ storageClass: null
 spreadOver: kubernetes.io/hostname
 # Additional host names in clients' requests (NAME.NAMESPACE.svc, an ingress), separated by commas.
 allowedHosts: ""
+security:
+  # TLS and tokens. With null, a new release is secure and an existing one stays as it is. `helm template` and Argo CD
+  # cannot tell the two apart, so they need true or false.
+  enabled: null
+  # A secret with a CA for this cluster alone (tls.crt, tls.key), such as that of a cert-manager Certificate with isCA,
+  # and a secret with the first admin token (token). The chart generates those that are not named. Name both for
+  # `helm template` and Argo CD, which would generate new ones each time.
+  caSecret: ""
+  adminSecret: ""
+  # Also serve clients without TLS and tokens, while you migrate them.
+  insecureClients: false
 # Whether nodes run handler programs, which must be in the image, and clients may create processors that do.
 allowExec: false
 # Provide handler programs in your own image (FROM evener, with the interpreter and the programs), or put them into a

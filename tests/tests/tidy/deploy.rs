@@ -72,51 +72,6 @@ pub(crate) fn documents(text: &str) -> Result<Vec<Value>, String> {
     documents.map(|document| Value::deserialize(document).map_err(|e| e.to_string())).collect()
 }
 
-/// Renders a chart's template with its values, for the part of Helm's language that this chart uses. A `range` must be
-/// over a list that exists and is empty by default.
-pub(crate) fn render(template: &str, values: &Value) -> Result<String, String> {
-    let mut out = String::new();
-    let mut template = template.to_owned();
-    while let Some((before, after)) = template.split_once("{{- range ") {
-        let (list, after) = after.split_once("}}").ok_or("a range without its }}")?;
-        let (_, after) = after.split_once("{{- end }}").ok_or("a range without its end")?;
-        if lookup(&format!("{} | toJson", list.trim()), values)? != "[]" {
-            return Err(format!("{list} is not an empty list"));
-        }
-        template = format!("{}{after}", before.trim_end());
-    }
-    let mut rest = template.as_str();
-    while let Some((before, after)) = rest.split_once("{{") {
-        let (name, after) = after.split_once("}}").ok_or("a {{ without its }}")?;
-        out.push_str(before);
-        out.push_str(&lookup(name.trim(), values)?);
-        rest = after;
-    }
-    out.push_str(rest);
-    Ok(out)
-}
-
-fn lookup(name: &str, values: &Value) -> Result<String, String> {
-    let missing = || format!("the template names {name}, and values.yaml has no such value");
-    if let Some((value, other)) = name.strip_prefix("eq (int ").and_then(|rest| rest.split_once(") ")) {
-        return Ok((lookup(value, values)? == other).to_string());
-    }
-    let (path, json) = name.strip_suffix(" | toJson").map_or((name, false), |path| (path, true));
-    match path {
-        ".Release.Name" => Ok("evener".into()),
-        _ => {
-            let path = path.strip_prefix(".Values.").ok_or_else(missing)?;
-            match path.split('.').try_fold(values, |value, key| value.get(key)).ok_or_else(missing)? {
-                value if json => serde_json::to_string(value).map_err(|error| error.to_string()),
-                Value::String(text) => Ok(text.clone()),
-                Value::Number(number) => Ok(number.to_string()),
-                Value::Bool(yes) => Ok(yes.to_string()),
-                _ => Err(missing()),
-            }
-        }
-    }
-}
-
 /// Returns the entries of a systemd unit: `(section, key, value)`.
 pub(crate) fn unit(text: &str) -> Result<Vec<(String, String, String)>, String> {
     let mut section = None;

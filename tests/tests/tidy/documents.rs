@@ -79,6 +79,7 @@ fn settings_named_in_deploy_exist() {
 fn the_compose_file_runs_three_nodes_of_one_cluster() {
     let mut compose: serde_yaml_ng::Value = serde_yaml_ng::from_str(&read("deploy/compose.yaml")).unwrap();
     compose.apply_merge().unwrap();
+    compose["services"].as_mapping_mut().unwrap().remove("credentials").unwrap();
     let services = compose["services"].as_mapping().unwrap();
     assert_eq!(services.len(), 3);
     let founders = services.values().filter(|node| node["environment"].get("EVENER_CLUSTER__BOOTSTRAP").is_some());
@@ -127,9 +128,13 @@ fn backups_have_a_timer_and_a_place_to_write() {
 fn the_sample_has_every_setting_and_each_can_be_used() {
     let sample = read("deploy/evener.toml");
     let used = sample.lines().map(|line| line.strip_prefix('#').filter(|rest| !rest.starts_with(' ')).unwrap_or(line));
-    for text in [sample.clone(), used.collect::<Vec<_>>().join("\n")] {
-        let sources = Sources { file: Some(("evener.toml".into(), text)), ..Sources::default() };
-        sources.load().unwrap().settings.check().unwrap();
+    let [plain, full] = [sample.clone(), used.collect::<Vec<_>>().join("\n")].map(|text| {
+        Sources { file: Some(("evener.toml".into(), text)), ..Sources::default() }.load_with_security().unwrap()
+    });
+    assert!(plain.security.secure);
+    // The ways to get certificates exclude each other.
+    for settings in [plain.settings, full.settings] {
+        settings.check_with(&plain.security).unwrap();
     }
     for setting in TABLE {
         let key = setting.name.rsplit('.').next().unwrap();
@@ -150,19 +155,31 @@ fn a_container_can_be_reached_at_its_published_port() {
 }
 
 #[test]
-fn the_chart_renders_with_its_values() {
-    let values: serde_yaml_ng::Value = serde_yaml_ng::from_str(&read("deploy/helm/evener/values.yaml")).unwrap();
-    let template = read("deploy/helm/evener/templates/nodes.yaml");
-    let objects = deploy::documents(&deploy::render(&template, &values).unwrap()).unwrap();
-    let kinds: Vec<_> = objects.iter().map(|object| object["kind"].as_str().unwrap()).collect();
-    assert_eq!(kinds, ["StatefulSet", "Service", "Service", "PodDisruptionBudget"]);
-    assert_eq!(objects[0]["spec"]["replicas"], 3);
-    let pod = &objects[0]["spec"]["template"]["spec"];
-    assert!(pod["affinity"]["podAntiAffinity"].is_mapping() && pod["volumes"].is_sequence());
-    let notes = read("deploy/helm/evener/templates/NOTES.txt");
-    assert!(deploy::render(&notes, &values).unwrap().starts_with("3 nodes of evener start"));
-    assert!(deploy::render("{{ .Values.nothing }}", &values).is_err());
-    deploy::documents(&read("deploy/helm/evener/Chart.yaml")).unwrap();
+#[ignore = "needs Helm"]
+fn the_chart_is_secure_unless_it_upgrades_an_insecure_release() {
+    let render = |flag: &str| {
+        let mut helm = std::process::Command::new("helm");
+        let output = helm.args(["template", "evener", flag]).arg(top().join("deploy/helm/evener")).output();
+        let output = output.expect("helm is installed");
+        String::from_utf8(if output.status.success() { output.stdout } else { output.stderr }).unwrap()
+    };
+    for (flag, secrets) in [
+        ("--set=security.enabled=true", 2),
+        ("--set=security.caSecret=mine", 1),
+        ("--set=security.enabled=false", 0),
+        ("--is-upgrade", 0),
+    ] {
+        let text = render(flag);
+        let objects = deploy::documents(&text).unwrap();
+        let count = |kind: &str| objects.iter().filter(|object| object["kind"] == kind).count();
+        assert_eq!(
+            ["StatefulSet", "Service", "PodDisruptionBudget", "Secret"].map(count),
+            [1, 2, 1, secrets],
+            "{text}"
+        );
+        assert_eq!((text.contains("HTTPS"), text.contains("--insecure-listen")), (secrets > 0, secrets == 0), "{text}");
+    }
+    assert!(render("--set=replicas=5").contains("set security.enabled"));
 }
 
 #[test]

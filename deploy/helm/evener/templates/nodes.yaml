@@ -1,3 +1,6 @@
+{{- $secure := include "evener.secure" . }}
+{{- $open := or (not $secure) (.Values.security).insecureClients }}
+{{- $scheme := empty $secure | ternary "HTTP" "HTTPS" }}
 # The nodes. Only they reach each other's peer port; clients come through the service below.
 apiVersion: apps/v1
 kind: StatefulSet
@@ -25,7 +28,18 @@ spec:
                 topologyKey: {{ .Values.spreadOver }}
                 labelSelector: { matchLabels: { app: {{ .Release.Name }} } }
       initContainers: {{ .Values.initContainers | toJson }}
-      volumes: {{ .Values.extraVolumes | toJson }}
+      volumes:
+        {{- range .Values.extraVolumes }}
+        - {{ . | toJson }}
+        {{- end }}
+        {{- if $secure }}
+        - name: credentials
+          projected:
+            defaultMode: 0440
+            sources:
+              - secret: { name: {{ include "evener.caSecret" . }} }
+              - secret: { name: {{ include "evener.adminSecret" . }} }
+        {{- end }}
       containers:
         - name: evener
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
@@ -38,7 +52,7 @@ spec:
               join="{{ .Release.Name }}-0.$PEERS:4751"
               {{ eq (int .Values.replicas) 1 }} || join="$join,{{ .Release.Name }}-1.$PEERS:4751"
               exec /usr/local/bin/evener serve --name "$NAME" \
-                --listen 0.0.0.0:4750 --peer-listen 0.0.0.0:4751 --insecure-listen \
+                --listen 0.0.0.0:4750 --peer-listen 0.0.0.0:4751 {{ if $open }}--insecure-listen {{ end }}\
                 --advertise "$NAME.$PEERS:4750" --peer-advertise "$NAME.$PEERS:4751" \
                 --join "$join"
           env:
@@ -50,11 +64,20 @@ spec:
             - name: EVENER_HTTP__ALLOWED_HOSTS
               value: "{{ .Release.Name }},{{ .Values.allowedHosts }}"
             - { name: EVENER_PROCESSING__ALLOW_EXEC, value: "{{ .Values.allowExec }}" }
+            {{- if $secure }}
+            - { name: EVENER_SECURITY__TLS_CA, value: /credentials/tls.crt }
+            - { name: EVENER_SECURITY__TLS_CA_KEY, value: /credentials/tls.key }
+            - { name: EVENER_SECURITY__ADMIN_TOKEN_FILE, value: /credentials/token }
+            - { name: EVENER_SECURITY__INSECURE_CLIENTS, value: "{{ not (empty $open) }}" }
+            {{- $service := print .Release.Name "." .Release.Namespace }}
+            - name: EVENER_SECURITY__TLS_NAMES
+              value: "{{ $service }},{{ $service }}.svc,{{ $service }}.svc.cluster.local"
+            {{- end }}
           ports:
             - { name: http, containerPort: 4750 }
             - { name: peer, containerPort: 4751 }
-          livenessProbe: { httpGet: { path: /livez, port: http }, periodSeconds: 5 }
-          readinessProbe: { httpGet: { path: /readyz, port: http }, periodSeconds: 2 }
+          livenessProbe: { httpGet: { path: /livez, port: http, scheme: {{ $scheme }} }, periodSeconds: 5 }
+          readinessProbe: { httpGet: { path: /readyz, port: http, scheme: {{ $scheme }} }, periodSeconds: 2 }
           resources:
             requests: { cpu: {{ .Values.resources.requests.cpu }}, memory: {{ .Values.resources.requests.memory }} }
             limits: { memory: {{ .Values.resources.limits.memory }} }
@@ -65,6 +88,9 @@ spec:
           workingDir: {{ .Values.workingDir }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/evener }
+            {{- if $secure }}
+            - { name: credentials, mountPath: /credentials, readOnly: true }
+            {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ . | toJson }}
             {{- end }}
