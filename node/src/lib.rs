@@ -94,13 +94,15 @@
 //! Start the same program on three machines. The first one bootstraps the cluster, the others join it:
 //!
 //! ```sh
-//! program --name n1 --listen 10.0.0.1:4750 --peer-listen 10.0.0.1:4751 --insecure-listen --bootstrap
-//! program --name n2 --listen 10.0.0.2:4750 --peer-listen 10.0.0.2:4751 --insecure-listen --join 10.0.0.1:4751
-//! program --name n3 --listen 10.0.0.3:4750 --peer-listen 10.0.0.3:4751 --insecure-listen --join 10.0.0.1:4751
+//! program --name n1 --listen 10.0.0.1:4750 --peer-listen 10.0.0.1:4751 --secure --bootstrap
+//! program --name n2 --listen 10.0.0.2:4750 --peer-listen 10.0.0.2:4751 --invite-file invite --join 10.0.0.1:4751
+//! program --name n3 --listen 10.0.0.3:4750 --peer-listen 10.0.0.3:4751 --invite-file invite --join 10.0.0.1:4751
 //! ```
 //!
-//! There is no TLS and no authentication yet: every client that reaches these addresses can read and write everything,
-//! which `--insecure-listen` accepts. A node whose directory belongs to a member continues as that member and ignores
+//! The first node writes `tls/ca.pem` and `admin.token` to its data directory. With these, `evener cluster invite`
+//! prints an invitation for each further node.
+//!
+//! A node whose directory belongs to a member continues as that member and ignores
 //! `--bootstrap` and `--join`. The folder `deploy` of the repository has a systemd unit, an image, a chart and alerts,
 //! and `docs` has the manual. The binary `evener` (package `evener-cli`) is both a node without handlers and the
 //! command line for any node (`evener processor show total`).

@@ -143,6 +143,12 @@ async fn the_page_on_other_languages_works_when_pasted() {
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
+async fn the_pages_on_security_work_when_pasted() {
+    paste(&["docs/security.md", "docs/certificates.md"].map(blocks).concat()).await;
+}
+
+#[tokio::test]
 async fn the_routine_commands_of_the_runbook_work_when_pasted() {
     let mut routine = blocks(RUNBOOK);
     routine.retain(|block| !INCIDENTS.iter().any(|(headings, _)| headings.contains(&&*block.heading)));
