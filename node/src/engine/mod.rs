@@ -46,6 +46,4 @@ pub(crate) use letters::of_processor as dead_letters_of;
 #[doc(hidden)]
 pub use local::{Engine, Permissions};
 pub(crate) use node_status::segments_wanted;
-#[doc(hidden)]
-pub use operations::kinds;
 pub(crate) use system_events::report as report_system_events;

@@ -13,7 +13,7 @@ use super::{change::waits_for, local::Engine};
 use crate::{
     api::{
         HISTORY_OPERATIONS_MAX, Note, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, Operation, OperationFilter, OperationState,
-        Subject, TABLE,
+        Subject, kinds,
     },
     codes,
     error::ApiError,
@@ -135,33 +135,5 @@ fn subject(state: &State, kind: ChangeKind, of: &state::Subject) -> Subject {
         node_id: of.node.map(|node| node.0),
         address: of.address.clone(),
         context: context.clone(),
-    }
-}
-
-/// Returns the kinds of operations as they are written in requests. Changes to different things may have one word.
-#[must_use]
-pub fn kinds() -> Vec<&'static str> {
-    let mut kinds: Vec<ChangeKind> = TABLE.iter().filter_map(|row| row.verb.kind()).collect();
-    kinds.sort_unstable();
-    kinds.dedup();
-    let mut words: Vec<&str> = Vec::new();
-    for word in kinds.into_iter().map(kind_word) {
-        if !words.contains(&word) {
-            words.push(word);
-        }
-    }
-    words
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_kind_is_named_like_its_verb() {
-        for row in TABLE {
-            assert!(row.verb.kind().is_none_or(|kind| kind_word(kind) == row.word()), "{}", row.words);
-        }
-        assert_eq!(kinds().iter().filter(|kind| **kind == "create").count(), 1);
     }
 }
