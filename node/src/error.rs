@@ -23,6 +23,7 @@ pub use crate::codes::Class;
 
 /// An error as HTTP, the command line and the library show it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Error"))]
 pub struct ApiError {
     /// The error code, such as `EV0123`; `evener explain EV0123` describes it.
     pub code: Cow<'static, str>,
@@ -48,6 +49,7 @@ pub struct ApiError {
 
 /// Machine-readable details of a conflicting append or change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Conflict {
     /// The index of the condition that does not hold, from 0.
@@ -75,6 +77,7 @@ pub struct Conflict {
 
 /// The position of an id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct StoredId {
     /// The event's id if it is a UUID in lower case; else the UUID derived from it.
     pub id: Uuid,

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// The status of one actor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct ActorStatus {
     /// The name, unique on the node: `balances/3`.
     pub name: String,
@@ -25,11 +26,13 @@ pub struct ActorStatus {
     /// The last error.
     pub last_error: Option<String>,
     /// When it entered this phase, in milliseconds since the Unix epoch.
+    #[cfg_attr(server, schemars(with = "u64"))]
     pub since: Timestamp,
 }
 
 /// A segment that is not progressing, for a reason that only its owner knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Standstill {
     /// The processor.
     pub processor: String,
@@ -42,11 +45,13 @@ pub struct Standstill {
     /// The reason.
     pub reason: String,
     /// When it is retried, in milliseconds since the Unix epoch.
+    #[cfg_attr(server, schemars(with = "Option<u64>"))]
     pub retry_at: Option<Timestamp>,
 }
 
 /// A processor for which the program on this node requests a different number of segments than it was created with.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct SegmentsWanted {
     /// The processor.
     pub processor: String,

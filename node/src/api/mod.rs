@@ -36,7 +36,7 @@ pub use request::{
 pub use verbs::What;
 pub(crate) use verbs::verbs;
 #[doc(hidden)]
-pub use verbs::{Effect, TABLE, Verb, VerbEntry};
+pub use verbs::{Effect, TABLE, Verb, VerbEntry, kinds};
 
 /// The source of the events of named appends, the same in all programs.
 pub(crate) const NAMED_SOURCE: &str = "/evener/client";

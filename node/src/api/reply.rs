@@ -65,6 +65,7 @@ pub enum Reply {
 
 /// How far a source has been processed, as recorded by appends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Tracked {
     /// The name of the source.
     pub source: String,
@@ -74,6 +75,7 @@ pub struct Tracked {
 
 /// A snapshot that is stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct SavedSnapshot {
     /// Its stream.
     pub stream: String,
@@ -129,6 +131,7 @@ impl Page {
 
 /// A context: a separate event store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Context {
     /// Its name.
     pub name: String,
@@ -143,6 +146,7 @@ pub struct Context {
 
 /// A processor.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Processor {
     /// The name that commands take: `NAME`, or `NAME@VERSION` if another version is in place.
     pub name: String,
@@ -162,6 +166,7 @@ pub struct Processor {
     /// The number of sequences and events that it has set aside.
     pub set_aside: SetAside,
     /// The definition it was created with.
+    #[cfg_attr(server, schemars(schema_with = "crate::model::schema::open::<crate::model::definition::Fields>"))]
     pub definition: Value,
     /// How this version relates to the others, and what an operator can do; `None` if the plain name refers to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -208,6 +213,7 @@ impl Processor {
 
 /// The latest replay of a processor.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Replay {
     /// `preparing` while the `before_replay` hook runs, then `running`, `ending` while the `after_replay` hook runs,
     /// and `ended`.
@@ -231,6 +237,7 @@ pub struct Replay {
 
 /// A node whose program requests a different number of segments than a processor was created with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct WantedBy {
     /// The node's name.
     pub node: String,
@@ -242,6 +249,7 @@ pub struct WantedBy {
 
 /// How much of a processor's limits on set-aside events is used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Room {
     /// Set-aside sequences, limited by `sequences_max`. At the limit, all segments stall if another sequence fails.
     pub sequences: Used,
@@ -254,6 +262,7 @@ pub struct Room {
 
 /// How much of a limit is used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Used {
     /// The amount in use.
     pub used: u64,
@@ -263,6 +272,7 @@ pub struct Used {
 
 /// A segment of a processor.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Segment {
     /// Its id.
     pub id: u32,
@@ -314,6 +324,7 @@ pub struct Segment {
 
 /// The number of sequences and events that are set aside.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct SetAside {
     /// Sequences.
     pub sequences: u64,
@@ -325,6 +336,7 @@ pub struct SetAside {
 
 /// The status of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Status {
     /// Its name.
     pub node: String,
@@ -371,6 +383,7 @@ pub struct Status {
 
 /// The space on the disk of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Disk {
     /// Free bytes.
     pub free_bytes: u64,
@@ -390,6 +403,7 @@ pub struct Disk {
 
 /// The hash of the replicated state after an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct StateHash {
     /// The Raft index of the entry.
     pub index: u64,
@@ -399,6 +413,7 @@ pub struct StateHash {
 
 /// The status of the cluster as one node sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Cluster {
     /// Its id.
     pub cluster: String,
@@ -419,11 +434,13 @@ pub struct Cluster {
     /// Segments without an owner, with the reasons.
     pub unowned: Vec<Unowned>,
     /// The limits in force.
+    #[cfg_attr(server, schemars(with = "std::collections::BTreeMap<String, u32>"))]
     pub limits: Limits,
 }
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Member {
     /// Its name.
     pub name: String,
@@ -453,6 +470,7 @@ pub struct Member {
 
 /// A segment without an owner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Unowned {
     /// The processor's name.
     pub processor: String,
@@ -464,6 +482,7 @@ pub struct Unowned {
 
 /// The outcome of a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Operation {
     /// Its operation id.
     pub operation: Uuid,
@@ -487,8 +506,10 @@ pub struct Operation {
 
 /// The recorded details of a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Note {
     /// The time at which it was made, in RFC 3339.
+    #[cfg_attr(server, schemars(extend("format" = "date-time")))]
     pub recorded: String,
     /// The Raft index of its entry, which may contain several changes.
     #[serde(default)]
@@ -512,6 +533,7 @@ pub struct Note {
 
 /// What a change was made to. Several fields may be set, such as the processor, the segment and the node of a claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(inline))]
 #[serde(default)]
 pub struct Subject {
     /// The name of the processor.
@@ -545,6 +567,7 @@ pub struct Subject {
 
 /// The state of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "kebab-case")]
 pub enum OperationState {
     /// It is done.

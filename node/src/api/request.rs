@@ -53,6 +53,7 @@ pub enum Request {
 
 /// The part of the log that a backup copies next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct BackupRequest {
     /// The last entry of the backup. `None` begins a backup: it has everything that is acknowledged now.
@@ -100,6 +101,7 @@ pub struct Read {
 
 /// How fresh the answer of a read must be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "kebab-case")]
 pub enum Consistency {
     /// The read sees everything that was acknowledged before it began. Needs a majority.
@@ -135,16 +137,21 @@ pub(crate) const HISTORY_OPERATIONS_MAX: usize = 5;
 
 /// Selects the operations to list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct OperationFilter {
     /// Only those on this processor.
     pub processor: Option<String>,
     /// Only those that name this node.
     pub node: Option<String>,
     /// Only those of this kind: the last word of the command, such as `pause` or `skip-event`.
+    #[cfg_attr(server, schemars(extend("enum" = super::kinds())))]
     pub kind: Option<String>,
-    /// Only those made before this one.
+    /// Only those made before this one. To get the next page, set it to the last id of a page.
     pub before: Option<Uuid>,
-    /// The maximum number to return, at most [`OPERATIONS_PAGE_MAX`](super::OPERATIONS_PAGE_MAX).
+    /// The maximum number to return. The cluster keeps only the latest `operations_max`.
+    ///
+    /// It is at most [`OPERATIONS_PAGE_MAX`](super::OPERATIONS_PAGE_MAX).
+    #[cfg_attr(server, schemars(range(max = OPERATIONS_PAGE_MAX), extend("default" = OPERATIONS_PAGE)))]
     pub limit: Option<u64>,
 }
 

@@ -11,7 +11,10 @@ use evener_core::{
     state::ChangeKind,
 };
 
-use crate::model::{promotion::Promotion, reset::ResetRequest, start::CreateRequest};
+use crate::{
+    model::{promotion::Promotion, reset::ResetRequest, start::CreateRequest},
+    text::describe::kind_word,
+};
 
 /// Passes the table of verbs to a macro. Each verb has its effect, the role that it needs, its route, and one of three
 /// descriptions of its request and reply:
@@ -22,7 +25,7 @@ use crate::model::{promotion::Promotion, reset::ResetRequest, start::CreateReque
 /// Verb: … asks (fields of its `Request` variant) -> ReplyVariant(ReplyType);
 /// Verb: … {
 ///     /// Documentation of its `What` variant and of its method.
-///     takes: [path parameter: type] { field: type = "JSON type", … } by module: type,
+///     takes: [path parameter: type] { field: type, … } by module: type,
 ///     kind: its kind in the replicated state, counts: "what it changes",
 ///     method: its method on the handle;
 /// };
@@ -30,8 +33,8 @@ use crate::model::{promotion::Promotion, reset::ResetRequest, start::CreateReque
 ///
 /// A new verb uses `json`, because `Request`, `Reply` and `What` are released as exhaustive enums. The third form is a
 /// change, whose reply is an `Operation`. `takes` lists its arguments, all of them optional: the path parameter, the
-/// fields of the body, and the module of `wire` that reads, writes and describes the whole body. `method` is omitted if
-/// no handle has one.
+/// fields of the body, and the module of `wire` that reads and writes the whole body, as its `Fields`. `method` is
+/// omitted if no handle has one.
 macro_rules! verbs {
     ($then:ident) => {
         $then! {
@@ -91,7 +94,7 @@ macro_rules! verbs {
                     "limit how many events a processor handles per second" {
                     /// Limits how many events the processor handles per second, on all nodes together; without a rate,
                     /// it is no longer limited.
-                    takes: [name: String] { rate: Option<u32> = "integer" },
+                    takes: [name: String] { rate: Option<u32> },
                     kind: Throttle, counts: "processor",
                     method: throttle;
                 };
@@ -99,7 +102,7 @@ macro_rules! verbs {
                     "split and merge the segments of a processor automatically" {
                     /// Splits the segments of the processor while it is behind and merges them once it keeps up,
                     /// between these numbers of segments; without them, the number no longer changes automatically.
-                    takes: [name: String] { min: Option<u32> = "integer", max: Option<u32> = "integer" },
+                    takes: [name: String] { min: Option<u32>, max: Option<u32> },
                     kind: Scale, counts: "processor",
                     method: scale;
                 };
@@ -114,7 +117,7 @@ macro_rules! verbs {
                 Split: Changes(Operate) POST "/processors/{name}/split", "processor split", "split a segment in two" {
                     /// Splits a segment in two. If none is given, the log picks the one that covers the most keys, and
                     /// of these the one that is furthest behind.
-                    takes: [name: String] { segment: Option<SegmentId> = "integer" },
+                    takes: [name: String] { segment: Option<SegmentId> },
                     kind: Split, counts: "segment",
                     method: split;
                 };
@@ -125,28 +128,28 @@ macro_rules! verbs {
                     "merge a segment with its sibling" {
                     /// Merges a segment with its sibling, the other half of the segment that was split. If none is
                     /// given, the log picks the pair that covers the fewest keys.
-                    takes: [name: String] { segment: Option<SegmentId> = "integer" },
+                    takes: [name: String] { segment: Option<SegmentId> },
                     kind: Merge, counts: "pair",
                     method: merge;
                 };
                 Move: Changes(Operate) POST "/processors/{name}/move", "processor move",
                     "move a segment to a node and pin it there" {
                     /// Moves a segment to the node with this name and pins it there.
-                    takes: [name: String] { segment: SegmentId = "integer", node: String = "string" },
+                    takes: [name: String] { segment: SegmentId, node: String },
                     kind: Move, counts: "segment",
                     method: move_segment;
                 };
                 Unpin: Changes(Operate) POST "/processors/{name}/unpin", "processor unpin",
                     "remove the pin of a segment" {
                     /// Removes the pin of a segment, so that the balancer may move it again.
-                    takes: [name: String] { segment: SegmentId = "integer" },
+                    takes: [name: String] { segment: SegmentId },
                     kind: Unpin, counts: "segment",
                     method: unpin;
                 };
                 Release: Changes(Operate) POST "/processors/{name}/release", "processor release",
                     "release a segment from its owner" {
                     /// Releases a segment from its owner, which cannot claim it again for two leases.
-                    takes: [name: String] { segment: SegmentId = "integer" },
+                    takes: [name: String] { segment: SegmentId },
                     kind: Release, counts: "segment",
                     method: release;
                 };
@@ -154,7 +157,7 @@ macro_rules! verbs {
                     "assign a segment to a node and pin it there" {
                     /// Assigns a segment to the node with this name and pins it there. Without a name, this is the node
                     /// that receives the request.
-                    takes: [name: String] { segment: SegmentId = "integer", node: Option<String> = "string" },
+                    takes: [name: String] { segment: SegmentId, node: Option<String> },
                     kind: Claim, counts: "segment",
                     method: claim;
                 };
@@ -162,7 +165,7 @@ macro_rules! verbs {
                     "skip the event that blocks a segment" {
                     /// Skips the event that blocks a segment, which must be the one at this position: see
                     /// [`waits_with`](super::Segment::waits_with).
-                    takes: [name: String] { segment: SegmentId = "integer", position: Position = "integer" },
+                    takes: [name: String] { segment: SegmentId, position: Position },
                     kind: SkipEvent, counts: "event",
                     method: skip_event;
                 };
@@ -215,7 +218,7 @@ macro_rules! verbs {
                     asks -> Contexts(Vec<api::Context>);
                 CreateContext: Changes(Operate) POST "/contexts", "context create", "create a context" {
                     /// Creates a context: an event store with its own positions, streams and event ids.
-                    takes: { name: String = "string" },
+                    takes: { name: String },
                     kind: CreateContext, counts: "context";
                 };
                 MergeContexts: Changes(Operate) POST "/contexts/{name}/merge", "context merge",
@@ -223,7 +226,7 @@ macro_rules! verbs {
                     /// Merges other contexts into the named one, which contains their events in the order of the log.
                     /// The positions of earlier events stay as they are if the sources change. An existing source is
                     /// removed only with `remove`.
-                    takes: [name: String] { sources: Vec<String> = "array", remove: Option<bool> = "boolean" },
+                    takes: [name: String] { sources: Vec<String>, remove: Option<bool> },
                     kind: MergeContexts, counts: "context";
                 };
                 DeleteContext: Changes(Operate) DELETE "/contexts/{name}", "context delete",
@@ -241,25 +244,25 @@ macro_rules! verbs {
                     asks -> Cluster(Box<api::Cluster>);
                 Join: Changes(Admin) POST "/cluster/join", "cluster join", "admit a node to the cluster" {
                     /// Admits the node with this peer address.
-                    takes: { peer: String = "string" },
+                    takes: { peer: String },
                     kind: Expect, counts: "member";
                 };
                 Leave: Destroys(Admin) POST "/cluster/leave", "cluster leave",
                     "remove a member from the cluster permanently" {
                     /// Removes a member from the cluster permanently.
-                    takes: { node: String = "string" },
+                    takes: { node: String },
                     kind: Leave, counts: "member";
                 };
                 Transfer: Changes(Operate) POST "/cluster/transfer", "cluster transfer",
                     "transfer leadership to another member" {
                     /// Transfers leadership to another member. Without a name, the cluster chooses one.
-                    takes: { node: Option<String> = "string" },
+                    takes: { node: Option<String> },
                     kind: Lead, counts: "member";
                 };
                 SetLimit: Changes(Operate) POST "/cluster/limits", "cluster set-limit",
                     "change a limit of the cluster" {
                     /// Changes the limit of this name on all nodes. The status of the cluster lists the limits.
-                    takes: { limit: String = "string", value: u32 = "integer" },
+                    takes: { limit: String, value: u32 },
                     kind: SetLimits, counts: "limit";
                 };
             }
@@ -342,11 +345,31 @@ impl VerbEntry {
         matches!(self.effect, Effect::NotYet)
     }
 
+    /// Returns the names of its path parameters.
+    pub(crate) fn parameters(&self) -> impl Iterator<Item = &'static str> {
+        self.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
+    }
+
     /// Returns the last of its words, such as `skip-event`.
     #[must_use]
     pub fn word(&self) -> &'static str {
         self.words.rsplit(' ').next().unwrap_or(self.words)
     }
+}
+
+/// Returns the kinds of operations as they are written in requests. Changes to different things may have one word.
+#[must_use]
+pub fn kinds() -> Vec<&'static str> {
+    let mut kinds: Vec<ChangeKind> = TABLE.iter().filter_map(|row| row.verb.kind()).collect();
+    kinds.sort_unstable();
+    kinds.dedup();
+    let mut words: Vec<&str> = Vec::new();
+    for word in kinds.into_iter().map(kind_word) {
+        if !words.contains(&word) {
+            words.push(word);
+        }
+    }
+    words
 }
 
 /// An argument of a change, with the parts that the change's log line shows.
@@ -433,7 +456,7 @@ macro_rules! define {
         $verb:ident: $effect:ident($role:ident) $method:ident $path:literal, $words:literal, $about:literal
         $(asks $(($($arguments:tt)*))? -> $variant:ident $reply:tt)? $(json $request:ident -> $answer:ty)? $({
             $(#[$doc:meta])*
-            takes: $([$name:ident: $name_type:ty])? $({ $($field:ident: $type:ty = $json:literal),* })?
+            takes: $([$name:ident: $name_type:ty])? $({ $($field:ident: $type:ty),* })?
                 $(by $body:ident: $body_type:ty)?,
             kind: $kind:ident, counts: $counts:literal $(, method: $call:ident)?;
         })?;
@@ -510,6 +533,14 @@ verbs!(define);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_kind_is_named_like_its_verb() {
+        for row in TABLE {
+            assert!(row.verb.kind().is_none_or(|kind| kind_word(kind) == row.word()), "{}", row.words);
+        }
+        assert_eq!(kinds().iter().filter(|kind| **kind == "create").count(), 1);
+    }
 
     #[test]
     fn routes_and_words_are_unique() {

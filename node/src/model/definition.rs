@@ -34,6 +34,7 @@ pub const SEGMENTS: u32 = 16;
 
 /// The fields of a definition.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(extend("required" = ["name"])))]
 #[serde(deny_unknown_fields, default)]
 pub struct Fields {
     /// The name, which is unique in the cluster.
@@ -80,6 +81,7 @@ pub struct Fields {
     pub tags: Vec<String>,
     /// Replaces `types` and `tags`: an event must match any of these items.
     #[serde(skip_serializing_if = "Criteria::is_any")]
+    #[cfg_attr(server, schemars(with = "super::schema::Criteria"))]
     pub criteria: Criteria,
     /// The sequencing policy: `key-else-stream`, `key`, `stream`, `tag:NAME`, `extension:NAME`, `payload:POINTER`,
     /// `whole` or `none`; of a list, the first that applies to an event. `function:NAME` is a function of the programs
@@ -91,6 +93,7 @@ pub struct Fields {
     pub components: BTreeMap<String, Words>,
     /// What to do with events that fail: `set-aside`, `stop` or `skip`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(server, schemars(with = "Option<super::schema::OnError>"))]
     pub on_error: Option<OnError>,
     /// The retry policy for failed events.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -99,6 +102,7 @@ pub struct Fields {
 
 /// Retry policy for failed events; omitted fields have their defaults.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "RetryPolicy"))]
 #[serde(deny_unknown_fields, default)]
 pub struct RetryFields {
     /// The wait after the first failure, such as `1s`.

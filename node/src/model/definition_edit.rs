@@ -14,6 +14,7 @@ use crate::{codes, error::ApiError};
 
 /// The fields of an edit. Those that are left out stay as they are.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct EditFields {
     /// The program, run by `sh -c`.
@@ -40,24 +41,30 @@ pub struct EditFields {
     pub tags: Option<Vec<String>>,
     /// In place of types and tags: any of these items; all events if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(server, schemars(with = "Option<super::schema::Criteria>"))]
     pub criteria: Option<Criteria>,
     /// `set-aside`, `stop` or `skip`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(server, schemars(with = "Option<super::schema::OnError>"))]
     pub on_error: Option<OnError>,
     /// How failed work is tried again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryFields>,
     /// Always refused.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(server, schemars(skip))]
     pub sequencing: Option<Value>,
     /// Always refused.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(server, schemars(skip))]
     pub segments: Option<Value>,
     /// Always refused.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(server, schemars(skip))]
     pub start: Option<Value>,
     /// Always refused.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(server, schemars(skip))]
     pub context: Option<Value>,
 }
 

@@ -4,6 +4,8 @@ pub mod definition;
 pub mod definition_edit;
 pub mod promotion;
 pub mod reset;
+#[cfg(server)]
+pub(crate) mod schema;
 pub mod sequencing;
 pub(crate) mod snapshot;
 pub mod start;

@@ -15,18 +15,21 @@ const AS_NEW: &str = "evener/as-new";
 /// Every event that the processor had passed is a replay afterwards, even one that it skipped or that precedes its
 /// start. Only events that were set aside are not. [`as_new`](Self::as_new) turns that off.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ResetRequest {
     /// The place to which the processor is reset.
     pub to: ResetAt,
-    /// Any JSON: handlers of replayed events and the hooks of the replay receive it. [`as_new`](Self::as_new)
-    /// keeps its flag here too, so use [`with_context`](Self::with_context) to combine them.
+    /// Any JSON: handlers of replayed events and the hooks of the replay receive it.
+    ///
+    /// [`as_new`](Self::as_new) keeps its flag here too, so use [`with_context`](Self::with_context) to combine them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<Value>,
 }
 
 /// The place to which a processor is reset.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum ResetAt {
     /// The first event of the log.
@@ -41,7 +44,7 @@ pub enum ResetAt {
     /// where the restored log ended. All others stay.
     TokensBeyondHead,
     /// The first event that was recorded at this time or later: RFC 3339.
-    Time(String),
+    Time(#[cfg_attr(server, schemars(extend("format" = "date-time")))] String),
 }
 
 impl ResetRequest {

@@ -13,6 +13,7 @@ use crate::{codes, error::ApiError, text::describe::sequencing_words};
 
 /// The words of a policy in JSON: a text, or a list of texts.
 #[derive(Clone, Debug, Deserialize, Serialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Sequencing"))]
 #[serde(untagged)]
 pub enum Words {
     /// One word.

@@ -66,7 +66,8 @@ macro_rules! methods {
     };
     ($handle:ident {$(
         $verb:ident: $effect:ident($role:ident) $method:ident $path:literal, $words:literal, $about:literal
-        $(asks $(($($arguments:tt)*))? -> $variant:ident $reply:tt)? $(json $request:ident -> $answer:ty)? $({ $($change:tt)* })?;
+        $(asks $(($($arguments:tt)*))? -> $variant:ident $reply:tt)?
+        $(json $request:ident -> $answer:ty)? $({ $($change:tt)* })?;
     )*}) => {
         impl $handle {
             $($(method!($verb { $($change)* });)?)*
@@ -78,7 +79,7 @@ macro_rules! methods {
 macro_rules! method {
     ($verb:ident {
         $(#[$doc:meta])*
-        takes: [$name:ident: $name_type:ty] $({ $($field:ident: $type:ty = $json:literal),* })?
+        takes: [$name:ident: $name_type:ty] $({ $($field:ident: $type:ty),* })?
             $(by $body:ident: $body_type:ty)?,
         kind: $kind:ident, counts: $counts:literal, method: $call:ident;
     }) => {

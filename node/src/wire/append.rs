@@ -20,21 +20,26 @@ use crate::{cloudevent, codes, error::ApiError};
 pub const BATCH_APPENDS_MAX: usize = 4_096;
 
 #[derive(Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Append"))]
 #[serde(deny_unknown_fields)]
-struct Body<'a> {
+pub(super) struct Body<'a> {
     request_id: Option<Uuid>,
     context: Option<String>,
     #[serde(borrow)]
+    #[cfg_attr(server, schemars(with = "Vec<crate::model::schema::CloudEvent>"))]
     events: Vec<&'a RawValue>,
     #[serde(default)]
+    #[cfg_attr(server, schemars(with = "Vec<crate::model::schema::Condition>"))]
     conditions: Vec<Condition>,
     #[serde(default)]
     expect: Vec<Expectation>,
+    #[cfg_attr(server, schemars(with = "Option<crate::model::schema::Tracking>"))]
     tracking: Option<Tracking>,
 }
 
 /// The expected revision of a stream, in JSON.
 #[derive(Clone, Debug, Deserialize, Serialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(inline))]
 #[serde(deny_unknown_fields)]
 struct Expectation {
     stream: String,
@@ -42,6 +47,7 @@ struct Expectation {
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(inline))]
 #[serde(untagged, expecting = "a revision is a number, \"none\" or \"any\"")]
 enum At {
     Number(u64),
@@ -49,6 +55,7 @@ enum At {
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "kebab-case")]
 enum Word {
     None,

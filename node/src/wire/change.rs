@@ -2,7 +2,7 @@
 
 use evener_core::id::{Position, SegmentId};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::{
@@ -21,7 +21,8 @@ use crate::{
 
 /// The fields that every change may have.
 #[derive(Default, Deserialize, Serialize)]
-struct Common {
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Change"))]
+pub(super) struct Common {
     #[serde(skip_serializing_if = "Option::is_none")]
     operation: Option<Uuid>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -30,13 +31,13 @@ struct Common {
     dry_run: bool,
 }
 
-/// Generates the functions that read, write and describe the body of each change.
+/// Generates the functions that read and write the body of each change.
 macro_rules! bodies {
     ($($section:ident {$(
         $verb:ident: $effect:ident($role:ident) $method:ident $route:literal, $words:literal, $about:literal
         $(asks $(($($arguments:tt)*))? -> $variant:ident $reply:tt)? $(json $request:ident -> $answer:ty)? $({
             $(#[$doc:meta])*
-            takes: $([$path:ident: $path_type:ty])? $({ $($field:ident: $type:ty = $json:literal),* })?
+            takes: $([$path:ident: $path_type:ty])? $({ $($field:ident: $type:ty),* })?
                 $(by $body:ident: $body_type:ty)?,
             kind: $kind:ident, counts: $counts:literal $(, method: $call:ident)?;
         })?;
@@ -70,21 +71,6 @@ macro_rules! bodies {
                     $(let fields = Map::from_iter($body::write($body).into_iter().chain(fields));)?
                     (None$(.or(Some($path)))?, fields)
                 })?)*)*
-            }
-        }
-
-        /// Returns the JSON schema of each field of the body of a change.
-        #[must_use]
-        pub fn properties(verb: Verb) -> Value {
-            match verb {
-                $($($(Verb::$verb => {
-                    let properties: &[(&str, &str)] = &[$($((stringify!($field), $json)),*)?];
-                    let properties = properties.iter().map(|(name, of)| ((*name).to_owned(), json!({"type": of})));
-                    let properties: Map<_, _> = properties.collect();
-                    $(let properties = Map::from_iter($body::properties().into_iter().chain(properties));)?
-                    Value::Object(properties)
-                })?)*)*
-                _ => json!({}),
             }
         }
     };

@@ -22,7 +22,10 @@ impl Call {
         if query.flag("dry_run")? {
             fields.insert("dry_run".into(), true.into());
         }
-        let texts = query.rest()?.into_iter().chain(parameters(verb).map(str::to_owned).zip(self.path.iter().cloned()));
+        let texts = query
+            .rest()?
+            .into_iter()
+            .chain(verb.entry().parameters().map(str::to_owned).zip(self.path.iter().cloned()));
         fields.extend(texts.map(|(name, text)| (name, text.into())));
         parse(fields.into()).map(Some).map_err(|error| wrong(&format!("failed to read the request: {error}")))
     }
@@ -32,7 +35,7 @@ impl Call {
         let (verb, Value::Object(mut fields)) = request.parts() else { unreachable!("requests are structs") };
         let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         fields.retain(|_, value| !value.is_null());
-        let path = parameters(verb).filter_map(|name| fields.remove(name)).map(text).collect();
+        let path = verb.entry().parameters().filter_map(|name| fields.remove(name)).map(text).collect();
         let mut call = Self { path, ..Self::default() };
         if verb.entry().method == "POST" {
             call.body = Value::from(fields).to_string().into_bytes();
@@ -41,10 +44,6 @@ impl Call {
         }
         (verb, call)
     }
-}
-
-fn parameters(verb: Verb) -> impl Iterator<Item = &'static str> {
-    verb.entry().path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
 }
 
 #[cfg(test)]

@@ -8,14 +8,15 @@ use evener_core::{
     letter::{LetterEdit, Payload, SequenceKey},
 };
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json, value::RawValue};
+use serde_json::{Map, Value, value::RawValue};
 
 use super::fields::{rest, value, wrong};
 use crate::error::ApiError;
 
 #[derive(Deserialize, Serialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct Fields {
+pub(super) struct Fields {
     sequence: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     component: Option<u16>,
@@ -23,6 +24,7 @@ struct Fields {
     position: Option<u64>,
     /// JSON as a text: see [`take_data`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(server, schemars(with = "Value", description = "Any JSON."))]
     data: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     data_base64: Option<String>,
@@ -67,14 +69,6 @@ pub(super) fn write(edit: &LetterEdit) -> Map<String, Value> {
         data_base64: of(DataKind::Binary).map(|bytes| BASE64_STANDARD.encode(bytes)),
         original: payload.is_none(),
     })
-}
-
-/// Returns the JSON schema of each field.
-pub(super) fn properties() -> Map<String, Value> {
-    value(json!({
-        "sequence": {"type": "string"}, "component": {"type": "integer"}, "position": {"type": "integer"}, "data": {},
-        "data_base64": {"type": "string"}, "original": {"type": "boolean"},
-    }))
 }
 
 /// Makes the field `data` of a body, which is any JSON, the text that it is in the body.

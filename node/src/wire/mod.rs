@@ -17,6 +17,8 @@ pub mod query;
 pub mod read;
 mod reply;
 mod reset;
+#[cfg(server)]
+pub(crate) mod schema;
 mod selection;
 pub mod snapshot;
 

@@ -18,26 +18,34 @@ use crate::{
 };
 
 #[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Read"))]
 #[serde(deny_unknown_fields, default)]
-struct Body {
+pub(super) struct Body {
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
     from: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     to: Option<u64>,
+    /// Start with the first event that was recorded at this time or later.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(server, schemars(extend("format" = "date-time")))]
     since: Option<String>,
+    /// End before the first event that was recorded at this time or later.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(server, schemars(extend("format" = "date-time")))]
     until: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     limit: Option<u64>,
+    #[cfg_attr(server, schemars(with = "crate::model::schema::Criteria"))]
     criteria: Criteria,
     #[serde(skip_serializing_if = "Option::is_none")]
     stream: Option<String>,
+    /// Begin with the newest snapshot of the stream that has this name, and return only the events after it.
     #[serde(skip_serializing_if = "Option::is_none")]
     snapshot: Option<String>,
     backwards: bool,
     consistency: Consistency,
+    /// `0`, or the `history` of the read that this one resumes.
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<String>,
 }

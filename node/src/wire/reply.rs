@@ -11,11 +11,15 @@ use crate::{
 };
 
 #[derive(Deserialize, Serialize)]
-struct AppendedBody {
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Appended"))]
+pub(super) struct AppendedBody {
     first: u64,
     next: u64,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     repeated: bool,
+    /// Attributes that are probably mistakes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// Encodes a reply; `None` for a page of events.
@@ -96,7 +100,7 @@ fn not_evener(why: &str) -> ApiError {
 
 impl From<Appended> for AppendedBody {
     fn from(appended: Appended) -> Self {
-        Self { first: appended.first.0, next: appended.next.0, repeated: appended.repeated }
+        Self { first: appended.first.0, next: appended.next.0, repeated: appended.repeated, warnings: Vec::new() }
     }
 }
 

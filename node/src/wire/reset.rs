@@ -1,9 +1,20 @@
 //! The body of `POST /processors/{name}/reset`.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::fields::{rest, value, wrong};
 use crate::{error::ApiError, model::reset::ResetRequest};
+
+#[cfg(server)]
+#[derive(schemars::JsonSchema)]
+#[schemars(deny_unknown_fields)]
+#[allow(dead_code, reason = "serde cannot refuse unknown fields beside flattened ones, so this is only a schema")]
+pub(super) struct Fields {
+    #[schemars(flatten)]
+    reset: ResetRequest,
+    /// Whether events are delivered as new instead of as replays.
+    as_new: Option<bool>,
+}
 
 /// Reads a reset.
 ///
@@ -23,19 +34,4 @@ pub(super) fn write(reset: &ResetRequest) -> Map<String, Value> {
     let (reset, as_new) = reset.clone().unwrapped();
     // Older nodes refuse the field.
     value(reset).into_iter().chain(as_new.then(|| ("as_new".to_owned(), Value::Bool(true)))).collect()
-}
-
-/// Returns the JSON schema of each field.
-pub(super) fn properties() -> Map<String, Value> {
-    let to = place(&["beginning", "head", "replay-end", "tokens-beyond-head"]);
-    value(json!({"to": to, "context": {}, "as_new": {"type": "boolean"}}))
-}
-
-/// Returns the JSON schema of a place in the log, which may be one of these words.
-pub(super) fn place(words: &[&str]) -> Value {
-    json!({"oneOf": [
-        {"enum": words},
-        {"type": "object", "properties": {"position": {"type": "integer"}}, "required": ["position"]},
-        {"type": "object", "properties": {"time": {"type": "string", "format": "date-time"}}, "required": ["time"]},
-    ]})
 }

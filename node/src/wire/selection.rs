@@ -2,14 +2,15 @@
 
 use evener_core::{command::Selection, id::ComponentId};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::fields::{rest, value, wrong};
 use crate::{error::ApiError, model::reset::time, text::describe::time_text};
 
 #[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct Fields {
+pub(super) struct Fields {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sequence: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -17,6 +18,7 @@ struct Fields {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cause: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(server, schemars(extend("format" = "date-time")))]
     failed_before: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     r#type: Option<String>,
@@ -58,16 +60,4 @@ pub(super) fn write(selection: &Selection) -> Map<String, Value> {
             Fields { sequence: Some(name.clone()), component, ..Fields::default() }
         }
     })
-}
-
-/// Returns the JSON schema of each field.
-pub(super) fn properties() -> Map<String, Value> {
-    value(json!({
-        "sequence": {"type": "string"},
-        "component": {"type": "integer"},
-        "cause": {"type": "string"},
-        "failed_before": {"type": "string", "format": "date-time"},
-        "type": {"type": "string"},
-        "all": {"type": "boolean"},
-    }))
 }

@@ -12,12 +12,16 @@ use serde_json::{json, value::RawValue};
 use crate::{api::SaveSnapshot, cloudevent, codes, error::ApiError, model::snapshot::Snapshot};
 
 #[derive(Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Snapshot"))]
 #[serde(deny_unknown_fields)]
-struct Body<'a> {
+pub(super) struct Body<'a> {
     context: Option<String>,
     stream: String,
+    /// Includes the version of the data, such as `account.v1`.
     name: String,
+    /// The last event of the stream that it includes.
     position: u64,
+    /// Any JSON.
     #[serde(borrow)]
     data: Option<&'a RawValue>,
     data_base64: Option<String>,

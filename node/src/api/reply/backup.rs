@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 /// A part of a chunk of the log, for a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct BackupPart {
     /// The id of the cluster.
     pub cluster: Uuid,
@@ -39,6 +40,7 @@ pub struct BackupPart {
 
 /// The result of verifying a chunk of a running node's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct VerifiedChunk {
     /// The XXH3-128 of its bytes up to `end`: the same on every node.
     pub hash: String,
@@ -49,6 +51,7 @@ pub struct VerifiedChunk {
 
 /// The result of verifying some of a running node's files that are not chunks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct VerifiedFiles {
     /// The names of those that were damaged, and have been written again.
     pub repaired: Vec<String>,
@@ -58,6 +61,7 @@ pub struct VerifiedFiles {
 
 /// A moment of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 pub struct Cut {
     /// The last entry of the log.
     pub entry: u64,

@@ -4,8 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use super::Status;
 
-/// The answer to `GET /status`. Programs may construct a [`Status`], so new fields are added here.
+/// The answer to `GET /status`.
+///
+/// Programs may construct a [`Status`], so new fields are added here.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct StatusReport {
     /// The node and its actors.
@@ -18,6 +21,7 @@ pub struct StatusReport {
 
 /// The protection of a node's ports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Security {
     /// `secure`; `migrating` until all members have certificates; without TLS, `insecure-listen` or `loopback`.
