@@ -167,6 +167,10 @@ pub fn without_bom(text: &[u8]) -> &[u8] {
 pub(crate) fn json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, ApiError> {
     let body = without_bom(body);
     let body = if body.trim_ascii().is_empty() { b"{}".as_slice() } else { body };
+    // serde would take the items of an array as the fields of a struct, in order.
+    if body.trim_ascii_start().starts_with(b"[") {
+        return Err(fields::wrong("failed to read the body: it is an array, but must be an object"));
+    }
     serde_json::from_slice(body)
         .map_err(|error| ApiError::new(&codes::BAD_BODY, format!("failed to read the body: {error}")))
 }
