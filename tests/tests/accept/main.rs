@@ -37,6 +37,7 @@ mod older_api;
 mod older_data;
 mod older_names;
 mod older_release;
+mod openapi;
 mod page;
 mod poison;
 mod program;
