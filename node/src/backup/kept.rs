@@ -20,7 +20,7 @@ use std::{
 use evener_store::{Disk, FileDisk, chunk::CHUNK_DIR, disk::Op};
 
 use super::{
-    backup::{Backup, backup_to, check_target},
+    create::{Backup, backup_to, check_target},
     manifest::{MANIFEST, Manifest},
     not_read, open_backup,
 };

@@ -2,8 +2,8 @@
 //! the data of a stopped node; and accepting what a crash has destroyed of that.
 
 mod accept_loss;
-mod backup;
 mod compare;
+mod create;
 mod directory;
 mod files;
 mod kept;
@@ -29,8 +29,8 @@ use manifest::{MANIFEST, Manifest};
 use tar_file::TarFile;
 
 pub use accept_loss::{AcceptedLoss, accept_loss};
-pub use backup::{BACKUP_RATE, Backup, backup};
 pub use compare::{Comparison, Difference, compare};
+pub use create::{BACKUP_RATE, Backup, backup};
 pub use directory::is_unused;
 pub use evener_cluster::restore::{RestorePoint, RestoredProcessor};
 pub use kept::backup_and_keep;

@@ -8,7 +8,7 @@ use evener_store::Disk;
 
 use super::{
     Backup, Restore,
-    backup::backup_to,
+    create::backup_to,
     manifest::Manifest,
     restore::{check_backup, restore_as},
 };

@@ -24,7 +24,7 @@ use evener_store::{
 use futures::future::BoxFuture;
 use uuid::Uuid;
 
-use super::{backup::backup_to, manifest::Manifest, restore::restore_to, verify::verify_backup, *};
+use super::{create::backup_to, manifest::Manifest, restore::restore_to, verify::verify_backup, *};
 use crate::{
     Node,
     api::{Answers, Reply, Request},
