@@ -280,7 +280,7 @@ codes! {
          config --reference` lists the possible settings. Without --config it is evener.toml in the current \
          directory, if that exists.";
     OPEN_ADDRESS = "EV0503" Refused 422 "listening on a non-loopback address is not protected",
-        "add --secure, listen on 127.0.0.1, or allow it with --insecure-listen inside a trusted network",
+        "add --secure (to join: --invite-file), listen on 127.0.0.1, or add --insecure-listen in a trusted network",
         "Without --secure, or with --insecure-clients, every client that reaches the address can read and write \
          everything. So any address other than loopback must be allowed explicitly.";
     WILDCARD = "EV0504" Invalid 400 "a wildcard address cannot be used by other nodes",
@@ -443,7 +443,7 @@ codes! {
         "The database or its pooler refused the login, or the role lacks a privilege. Nothing was stored, and \
          repeating the request does not help.";
     FORBIDDEN = "EV0707" Unauthorized 403 "the token does not allow this request",
-        "use a token with that role and context: `evener token create NAME --role ROLE --context NAME`",
+        "check the context of the request (--context), or get a token with that role: see `evener token create`",
         "Whatever a token does not grant is denied. A merged context also needs the role in each of its sources, and \
          the events of `system` must be granted by name. Nothing was changed.";
     RATE = "EV0708" Overloaded 429 "the token has exceeded its rate",

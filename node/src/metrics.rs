@@ -143,7 +143,7 @@ pub struct Metrics {
     /// Connections of clients.
     pub connections: Gauge,
     /// The ways in which this node is open.
-    pub(crate) insecure: Family<[(&'static str, &'static str); 1], Gauge>,
+    pub insecure: Family<[(&'static str, &'static str); 1], Gauge>,
     /// When this node's certificate expires.
     pub(crate) certificate_expiry: Gauge,
     /// Requests that were refused for their token or for lack of TLS.

@@ -76,7 +76,9 @@ impl Engine {
         } else {
             super::change::propose(self, Command::Access(change)).await?
         };
-        if let Outcome::Refused(why) = outcome { Err(why.into()) } else { Ok(()) }
+        let Outcome::Refused(why) = outcome else { return Ok(()) };
+        let error = ApiError::from(why);
+        Err(if error.is(&codes::EXISTS) { error.hint("choose another name; see `evener token list`") } else { error })
     }
 }
 

@@ -10,7 +10,7 @@ use crate::{api::SecretText, codes, error::ApiError};
 const TOKEN: &str = "admin.token";
 /// The secret that this node has proposed as the first token. Another node may have been faster.
 const PROPOSED: &str = "tls/admin.proposed";
-/// The hash of a token that is to replace the admin token.
+/// The secret that is to replace the admin token. The old one keeps its file for as long as it is valid.
 const RECOVERY: &str = "tls/admin.recovery";
 /// The shortest secret that an operator may choose: 128 bits in hex.
 const SECRET_BYTES_MIN: usize = 32;
@@ -26,9 +26,7 @@ pub fn recover_admin_token(data: &Path) -> Result<PathBuf, ApiError> {
             .hint("set --data to the directory of a secure node, and run this as its user")
     };
     files::read(&data.join(files::ROSTER)).map_err(failed)?;
-    let secret = SecretText::new_token();
-    files::write(data, TOKEN, &secret.0).map_err(failed)?;
-    files::write(data, RECOVERY, &serde_json::json!(secret.sha256()).to_string()).map_err(failed)?;
+    files::write(data, RECOVERY, &SecretText::new_token().0).map_err(failed)?;
     Ok(data.join(TOKEN))
 }
 
@@ -39,14 +37,16 @@ pub fn is_recovery_pending(data: &Path) -> bool {
 }
 
 pub(super) fn pending_recovery(data: &Path) -> Result<Option<Sha256>, String> {
-    let damaged = |_| format!("{RECOVERY} is damaged: run `evener token recover` again");
-    let read = || serde_json::from_str(&files::read_private(&data.join(RECOVERY))?).map_err(damaged);
-    is_recovery_pending(data).then(read).transpose()
+    is_recovery_pending(data).then(|| Ok(read(&data.join(RECOVERY))?.sha256())).transpose()
 }
 
-/// Ends a recovery, unless another one has been requested meanwhile.
+/// Publishes the recovered token, unless another one has been requested meanwhile.
 pub(super) fn finish_recovery(data: &Path, hash: Sha256) -> Result<(), String> {
-    if pending_recovery(data)? == Some(hash) { files::remove(&data.join(RECOVERY)) } else { Ok(()) }
+    let secret = read(&data.join(RECOVERY))?;
+    if secret.sha256() != hash {
+        return Ok(());
+    }
+    files::write(data, TOKEN, &secret.0).and_then(|()| files::remove(&data.join(RECOVERY)))
 }
 
 /// Reads a token's file.

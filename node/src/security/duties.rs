@@ -186,7 +186,7 @@ impl Duties {
             }
             _ => return Err(no_quorum()),
         }
-        audit.record("node-enrolled", json!({"incarnation": incarnation, "from": from})).await;
+        audit.record("node-enrolled", json!({"incarnation": incarnation, "address": from})).await;
         let roster = Roster::of(&cluster.state()).ok_or_else(no_quorum)?;
         self.peers.adopt(roster.clone());
         let read = move |data: &Path| {

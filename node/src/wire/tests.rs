@@ -187,5 +187,5 @@ fn a_misspelt_field_is_refused() {
     check(Verb::Release, "{}", "missing field `segment`");
     check(Verb::Retry, "{}", "one of `sequence`, `cause`");
     check(Verb::Create, r#"{"name":"p","exce":"cat"}"#, "unknown field `exce`");
-    check(Verb::Leave, "[]", "invalid type");
+    check(Verb::Leave, "[]", "must be an object");
 }

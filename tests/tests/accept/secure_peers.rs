@@ -300,10 +300,14 @@ async fn a_lost_admin_token_is_replaced_on_a_running_and_on_a_stopped_node() {
         if is_stopped {
             cluster.stop("n1").await;
         }
+        let file = path(&cluster, "n1/admin.token");
+        let old = fs::read(&file).unwrap();
         cluster.run_ok(&["token", "recover", "--data", &path(&cluster, "n1")]).await;
         if is_stopped {
+            assert_eq!(fs::read(&file).unwrap(), old, "the valid token keeps its file");
             cluster.start("n1").await;
         }
+        until("the file has the new token", async || fs::read(&file).unwrap() != old).await;
         until("the old token is refused", async || !cluster.run(&["status"]).await.status.success()).await;
         cluster.log_in_at("n1");
         all_append(&cluster).await;

@@ -44,6 +44,7 @@ pub(crate) fn exposition() -> String {
     }
     drop(metrics.handled.get_or_create(&of));
     drop(metrics.limits.get_or_create(&LimitLabels { limit: "letters_max" }));
+    drop(metrics.insecure.get_or_create(&[("reason", "migrating")]));
     metrics.handler_metrics(&processor).failed("retry");
     let of = SegmentLabels { processor, segment: 0 };
     drop(metrics.lag_events.get_or_create(&of));

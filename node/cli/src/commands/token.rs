@@ -132,9 +132,12 @@ fn role() -> impl TypedValueParser<Value = Role> {
 fn list(server: &Server) -> Result<(), ApiError> {
     let tokens = server.get("failed to list tokens", ListTokens::default())?;
     let row = |token: Token| {
-        let contexts = if token.contexts.is_empty() { "any".into() } else { token.contexts.join(", ") };
+        let contexts = if token.contexts.is_empty() { "not limited".into() } else { token.contexts.join(", ") };
         let rate = token.rate.map(|rate| format!("{rate}/s")).unwrap_or_default();
-        let expires = token.expires.unwrap_or_else(|| "never".into());
+        let mut expires = token.expires.unwrap_or_else(|| "never".into());
+        if expires.parse().is_ok_and(|at: jiff::Timestamp| at <= jiff::Timestamp::now()) {
+            expires += " (expired)";
+        }
         [token.name, token.roles.join(", "), contexts, token.processor.unwrap_or_default(), rate, expires]
     };
     let columns = ["name", "roles", "contexts", "processor", "rate", "expires"];

@@ -40,7 +40,7 @@ impl Args {
             sleep(ACTIVATION_CHECK);
         }
         let active = !is_recovery_pending(&self.data);
-        let when = if active { "is active" } else { "becomes active once this node runs and has a quorum" };
+        let when = if active { "is new and active" } else { "will be replaced once this node runs and has a quorum" };
         self.output
             .show_done(&json!({"file": file, "active": active}), || format!("the admin token in {file} {when}\n"))
     }

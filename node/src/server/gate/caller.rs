@@ -288,6 +288,9 @@ impl Answers for Caller {
             }
             let verb = request.verb();
             self.permit(verb.role(), |rights| rights.request(&request)).await?;
+            if let (Verb::Backup, Some(pass)) = (verb, self.pass()) {
+                Box::pin(pass.audit_backup(self.0.address)).await;
+            }
             let reply = self.node().call_ref(&request).await?;
             if verb.role() == Role::Append { Ok(reply) } else { self.filtered(&request, reply) }
         })

@@ -3,7 +3,12 @@
 //! A node that is cut off or far behind would miss revocations. So it confirms its state with the quorum every second,
 //! and refuses tokens if that has not succeeded for `token_stale_max`.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, hash_map::Entry},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
 
 use evener_core::{
     access::{AccessToken, RateLimiter, Role, Sha256},
@@ -11,6 +16,7 @@ use evener_core::{
 };
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
+use serde_json::json;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep, timeout},
@@ -32,6 +38,8 @@ const CONFIRM_PAUSE: Duration = Duration::from_millis(10);
 const CONFIRM_WAIT: Duration = Duration::from_secs(2);
 /// How long a node without a quorum still shows its status and metrics: operators need them most in an outage.
 const OBSERVE_STALE_MAX: Duration = Duration::from_secs(3_600);
+/// A backup is many requests, which share one audit event for this time.
+const BACKUP_AUDIT_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The checks of a secure node.
 pub(super) struct Guard {
@@ -42,6 +50,8 @@ pub(super) struct Guard {
     confirmed: watch::Sender<Option<Instant>>,
     wanted: Notify,
     rates: Mutex<HashMap<Sha256, RateLimiter>>,
+    /// When the backups of each token were last audited.
+    backups: Mutex<HashMap<Sha256, Instant>>,
     pub denials: Denials,
 }
 
@@ -55,8 +65,17 @@ pub(super) struct Pass {
 
 impl Guard {
     pub(super) fn new(cell: EngineCell, stale_max: Duration, denied: Counter) -> Self {
-        let (confirmed, wanted, rates) = Default::default();
-        Self { cell, stale_max, begun: Instant::now(), confirmed, wanted, rates, denials: Denials::new(denied) }
+        let (confirmed, wanted, rates, backups) = Default::default();
+        Self {
+            cell,
+            stale_max,
+            begun: Instant::now(),
+            confirmed,
+            wanted,
+            rates,
+            backups,
+            denials: Denials::new(denied),
+        }
     }
 
     /// Returns the engine, once the node has started.
@@ -152,6 +171,17 @@ impl Pass {
         }
     }
 
+    /// Records that the token reads the files of the log.
+    pub(super) async fn audit_backup(&self, address: Option<IpAddr>) {
+        {
+            let mut audited = self.guard.backups.lock();
+            audited.retain(|_, at| at.elapsed() < BACKUP_AUDIT_INTERVAL);
+            let Entry::Vacant(entry) = audited.entry(self.hash) else { return };
+            entry.insert(Instant::now());
+        }
+        self.engine.audit("backup-requested", json!({"principal": self.token.name, "address": address})).await;
+    }
+
     /// Counts requests against the token's rate. The rest of a batch whose request `is_admitted` is never refused.
     pub(super) fn charge(&self, count: u32, is_admitted: bool) -> Result<(), ApiError> {
         let Some(rate) = self.token.rate else { return Ok(()) };
@@ -170,12 +200,12 @@ impl Pass {
 
 fn invalid() -> ApiError {
     ApiError::new(&codes::UNAUTHORIZED, "the access token is unknown, expired or revoked")
-        .hint("check that it is a token of this cluster; an administrator issues a new one with `evener token create`")
+        .hint("get a new one with `evener token create`; `evener token recover` replaces a lost admin token")
 }
 
 fn stale() -> ApiError {
     ApiError::new(&codes::NO_LEADER, "this node cannot check the access token, because it is cut off or catching up")
-        .hint("continue on another node; see `evener cluster status`")
+        .hint("use another node, or restore the quorum; --token-stale-max sets how long a node serves without one")
 }
 
 #[cfg(test)]

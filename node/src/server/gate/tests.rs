@@ -230,3 +230,13 @@ async fn a_reused_name_or_operation_id_reveals_no_earlier_change() {
         assert!(shown.contains(r#""principal":"t""#) && !shown.contains("layoffs"), "{shown}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_requests_of_a_backup_share_an_audit_event() {
+    let node = Secure::start(&SecuritySettings::default()).await;
+    for (pause, events) in [(0, 1), (1, 1), (600, 2)] {
+        sleep(Duration::from_secs(pause)).await;
+        node.send(request("admin", "POST /backup", "")).await;
+        assert_eq!(node.audited("backup-requested").await.len(), events);
+    }
+}

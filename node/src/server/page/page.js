@@ -246,7 +246,7 @@ function show(live) {
   document.querySelectorAll('section').forEach((section) => { section.hidden = false; });
   table($('contexts'), CONTEXTS, live.contexts);
   // Most clusters have only the two that are always there.
-  $('contexts-section').hidden = live.contexts.length <= 2;
+  $('contexts-section').hidden = live.contexts.every(({ name }) => name === 'default' || name === 'system');
   children($('processors'), 'article', processors, (article, p) =>
     showProcessor(article, p, letters[p.name], history?.[p.name]));
 }
