@@ -37,7 +37,6 @@ const COMMANDS: &[(&str, &str)] = &[
     ("operations", "resume"),
     ("cluster verify", "n1"),
     ("backup backup.tar", ""),
-    ("verify backup.tar", ""),
     ("processor delete p --yes", ""),
 ];
 
@@ -84,6 +83,10 @@ async fn the_previous_cli_operates_a_new_server() {
         assert!(output.status.success(), "{command}: {output:?}");
         assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{command}: {output:?}");
     }
+    // Its backup is whole, but only a build that knows the log's feature level can read it.
+    cluster.run_ok(&["verify", cluster.folder().join("backup.tar").to_str().unwrap()]).await;
+    let verified = run(&["verify", "backup.tar"]).await;
+    assert!(String::from_utf8_lossy(&verified.stdout).contains("start a newer build"), "{verified:?}");
     let refused = run(&["append", "good", "--type", "credited", "--expect", "none"]).await;
     assert!(String::from_utf8_lossy(&refused.stderr).contains("EV0201"), "{refused:?}");
 }
