@@ -164,7 +164,7 @@ macro_rules! verbs {
                 SkipEvent: Changes(Operate) POST "/processors/{name}/skip-event", "processor skip-event",
                     "skip the event that blocks a segment" {
                     /// Skips the event that blocks a segment, which must be the one at this position: see
-                    /// [`waits_with`](super::Segment::waits_with).
+                    /// [`waits_with`](crate::engine::Segment::waits_with).
                     takes: [name: String] { segment: SegmentId, position: Position },
                     kind: SkipEvent, counts: "event",
                     method: skip_event;
