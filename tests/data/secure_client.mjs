@@ -11,7 +11,7 @@ const code = (call) => call.then(() => "ok", (error) => (error.isTemporary ? "te
 
 for (const refused of [
   new Client(url, { ca: otherCa }),
-  new Client(plainUrl.replace("http:", "https:")),
+  new Client(plainUrl.replace("http://", "")),
   new Client(url.replace("https:", "http:")),
   new Client(url, { token: "unknown" }),
 ]) {

@@ -20,7 +20,7 @@ def code(call: Callable[..., object], *args: object) -> str:
 
 for refused in [
     Client(url, ca=other_ca),
-    Client(plain_url.replace("http:", "https:")),
+    Client(plain_url.replace("http://", "")),
     Client(url.replace("https:", "http:")),
     Client(url, token="unknown"),
 ]:

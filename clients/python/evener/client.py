@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import grpc
 
-from .credentials import handshake_failure, load_ca, load_token
+from .credentials import are_given, handshake_failure, load_ca, load_token
 from .v1 import evener_pb2 as pb
 from .v1.evener_pb2_grpc import EventsStub
 
@@ -208,6 +208,8 @@ class Client:
 
     def __init__(self, *servers: str, ca: str | os.PathLike[str] | bytes | None = None, token: str | None = None):
         servers = servers or ("127.0.0.1:4750",)
+        if are_given(ca, token):
+            servers = tuple(address if "://" in address else f"https://{address}" for address in servers)
         credentials = _credentials(load_ca(ca), load_token(token)) if any(map(_is_https, servers)) else None
         self._servers = [Server(address, credentials) for address in servers]
         self._first = 0

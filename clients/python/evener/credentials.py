@@ -12,6 +12,12 @@ _CA_HINT = "`ca` or EVENER_CA must name a copy of tls/ca.pem in the data directo
 _TOKEN_HINT = "use the line that `evener token create` prints"
 
 
+def are_given(ca: object, token: str | None) -> bool:
+    """Returns whether the arguments or the environment have a CA or a token."""
+    variables = ("EVENER_CA", "EVENER_TOKEN", "EVENER_TOKEN_FILE")
+    return ca is not None or token is not None or any(os.environ.get(name) for name in variables)
+
+
 def load_ca(ca: str | os.PathLike[str] | bytes | None) -> bytes | None:
     """Returns the CAs in a file or in PEM bytes: by default those in EVENER_CA, or else those of the machine."""
     if ca is None:

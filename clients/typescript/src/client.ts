@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { type ClientReadableStream, type ServiceError } from "@grpc/grpc-js";
 
-import { load, type Credentials } from "./credentials.js";
+import { areGiven, load, type Credentials } from "./credentials.js";
 import { converted, EvenerError, isMisconfigured, isRepeatable } from "./error.js";
 import { identified, message, type Event } from "./event.js";
 import type * as pb from "./messages.js";
@@ -79,8 +79,10 @@ export class Client {
     const credentials = args.find((arg) => typeof arg !== "string") ?? {};
     if (addresses.length === 0 && args.length > 0) throw new TypeError("name the servers first, each as a string");
     checkKnown("an option of Client", credentials, ["ca", "token"]);
-    const tls = addresses.some((url) => HTTPS.test(url)) ? load(credentials) : undefined;
-    const given = addresses.length > 0 ? addresses : ["127.0.0.1:4750"];
+    const given = (addresses.length > 0 ? addresses : ["127.0.0.1:4750"]).map((url) =>
+      areGiven(credentials) && !url.includes("://") ? `https://${url}` : url,
+    );
+    const tls = given.some((url) => HTTPS.test(url)) ? load(credentials) : undefined;
     this.servers = given.map((url) =>
       connect(url.replace(/^https?:\/\/|\/$/gi, ""), HTTPS.test(url) ? tls : undefined),
     );

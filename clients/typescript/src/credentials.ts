@@ -21,6 +21,12 @@ export interface Credentials {
 /** Returns the settings of a channel with TLS to `host:port`. */
 export type Tls = (address: string) => [ChannelCredentials, ChannelOptions];
 
+/** Returns whether the options or the environment have a CA or a token. */
+export function areGiven({ ca, token }: Credentials): boolean {
+  const variables = ["EVENER_CA", "EVENER_TOKEN", "EVENER_TOKEN_FILE"].map(variable);
+  return [ca, token, ...variables].some((value) => value !== undefined);
+}
+
 /** Reads the CA and the token. */
 export function load({ ca = variable("EVENER_CA"), token }: Credentials): Tls {
   const roots = ca === undefined ? null : loadCa(ca);

@@ -82,7 +82,7 @@ async fn check(urls: &str, ca: &str, code: &str, words: &str) {
 async fn the_token_is_sent_only_over_tls() {
     let (url, ca) = secure("127.0.0.1", 3000).await;
     check(&url, &ca, "EV0700", "Bearer canary").await;
-    check(&format!("{},{url}", echo(None).await), &ca, "EV0700", "nothing").await;
+    check(&format!("http://{},{url}", echo(None).await), &ca, "EV0700", "nothing").await;
 }
 
 #[tokio::test]
