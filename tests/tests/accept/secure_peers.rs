@@ -258,6 +258,7 @@ async fn a_cluster_becomes_secure_under_appends_and_never_falls_back() {
         done.cancel();
     };
     let (appended, ()) = tokio::join!(appending, migrating);
+    cluster.run_ok(&["cluster", "verify", "--server", &urls]).await;
     for name in NODES {
         cluster.stop(name).await;
         let args = cluster.args(name);
@@ -366,4 +367,17 @@ async fn secrets_stay_in_their_files_and_a_restore_replaces_them() {
         restored.add_node("r2", &[]).await;
         all_append(&restored).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_first_start_binds_a_directory_to_no_ca() {
+    let mut cluster = one_node(&[]).await;
+    let peer = cluster.peer("n1");
+    cluster.define_node("n2", &["--secure"]);
+    cluster.args("n2").retain(|arg| arg != "--join" && *arg != peer);
+    start_fails(&cluster, "n2", "--bootstrap").await;
+    cluster.define_node("n2", &["--secure"]);
+    start_fails(&cluster, "n2", "needs --invite-file").await;
+    cluster.add_node("n2", &[]).await;
+    all_append(&cluster).await;
 }

@@ -134,3 +134,13 @@ async fn a_user_logs_in_to_the_page_until_the_token_is_revoked() {
     cluster.run_ok(&["token", "revoke", "night-shift"]).await;
     holds("document.title == 'Log in to Evener'").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_access_is_never_authorized_by_an_unconfirmed_state() {
+    let mut cluster = TestCluster::three_secure_nodes(EVENER, &["--token-stale-max", "1h"]).await;
+    cluster.kill("n2").await;
+    cluster.kill("n3").await;
+    cluster.run_ok(&["read", "--local"]).await;
+    let refused = cluster.run(&["token", "create", "t", "--role", "admin", "--dry-run", "--timeout", "3s"]).await;
+    assert!(!refused.status.success(), "{refused:?}");
+}

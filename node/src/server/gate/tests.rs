@@ -23,6 +23,7 @@ const EVENT: &str = r#"{"events":[{"id":"1","source":"/s","type":"t","subject":"
 struct Secure {
     engine: Engine,
     router: Router,
+    stop: CancellationToken,
 }
 
 /// Returns a request with a token, which in these tests is its own name.
@@ -46,7 +47,7 @@ impl Secure {
         let (remote, metrics, hosts) = Default::default();
         let mut gate = Gate::open(Arc::new(cell.clone()), remote, metrics, cell.health(), hosts);
         tokio::spawn(gate.secure(cell, settings));
-        let node = Self { engine, router: router(gate) };
+        let node = Self { engine, stop: gate.stop.clone(), router: router(gate) };
         node.token(json!({"name": "admin", "roles": ["admin"]})).await;
         for name in ["orders", "wages"] {
             node.expect(200, "admin", "POST /contexts", json!({"name": name})).await;
@@ -239,4 +240,13 @@ async fn the_requests_of_a_backup_share_an_audit_event() {
         node.send(request("admin", "POST /backup", "")).await;
         assert_eq!(node.audited("backup-requested").await.len(), events);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn denied_requests_are_reported_when_the_node_stops() {
+    let node = Secure::start(&SecuritySettings::default()).await;
+    node.expect(401, "", "GET /events", "").await;
+    node.stop.cancel();
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(node.audited("requests-denied").await.len(), 1);
 }
