@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use evener_tests::test_cluster::{TestCluster, balanced_over, pause};
+use evener_tests::test_cluster::{TIMEOUT, TestCluster, balanced_over, pause};
 
 use super::{EVENER, RECORD};
 
@@ -90,22 +90,26 @@ async fn a_stuck_reader_of_stderr_blocks_neither_the_node_nor_the_cluster() {
     assert_eq!(cluster.stop(&stuck).await, Some(0), "SIGTERM stops it");
 }
 
-/// Returns the number of log lines that contain all these words.
-fn logged(cluster: &TestCluster, name: &str, words: &[&str]) -> usize {
-    let log = std::fs::read_to_string(cluster.log(name)).unwrap();
-    log.lines().filter(|line| words.iter().all(|word| line.contains(word))).count()
+/// Checks that these nodes log one line with all these words. A separate thread writes it, so it may follow the answer.
+async fn logged_once(cluster: &TestCluster, names: &[&str], words: &[&str]) {
+    let count = || {
+        let log: String = names.iter().map(|name| std::fs::read_to_string(cluster.log(name)).unwrap()).collect();
+        log.lines().filter(|line| words.iter().all(|word| line.contains(word))).count()
+    };
+    let begun = Instant::now();
+    while count() == 0 && begun.elapsed() < TIMEOUT {
+        pause().await;
+    }
+    assert_eq!(count(), 1, "{words:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn state_changes_are_logged_once_with_cause_and_reason() {
     let mut cluster = TestCluster::three_nodes(EVENER, &TIMES).await;
     cluster.run_ok(&["wait", "voters", "3"]).await;
-    let all = |cluster: &TestCluster, words: &[&str]| -> usize {
-        ["n1", "n2", "n3"].iter().map(|name| logged(cluster, name, words)).sum()
-    };
-    let data = cluster.folder().join("n1").display().to_string();
-    assert_eq!(logged(&cluster, "n1", &["starting", "version", "node=\"n1\"", "data=", "http=", "peer="]), 1, "{data}");
-    assert_eq!(logged(&cluster, "n1", &["recovered the log", "cluster=", "fresh=true", "frames=0", "took_ms="]), 1);
+    let all = ["n1", "n2", "n3"];
+    logged_once(&cluster, &["n1"], &["starting", "version", "node=\"n1\"", "data=", "http=", "peer="]).await;
+    logged_once(&cluster, &["n1"], &["recovered the log", "cluster=", "fresh=true", "frames=0", "took_ms="]).await;
 
     let answer = |rest: &str| format!("echo \"{{\\\"delivery\\\":$n,{}}}\"", rest.replace('"', "\\\""));
     let fails = format!(
@@ -114,25 +118,23 @@ async fn state_changes_are_logged_once_with_cause_and_reason() {
         answer(r#""ok":true"#)
     );
     cluster.run_ok(&["processor", "create", "mail", "--exec", &fails, "--reason", "for the spring"]).await;
-    assert_eq!(all(&cluster, &["a change was made", "create", "mail", "for the spring"]), 1);
+    logged_once(&cluster, &all, &["a change was made", "create", "mail", "for the spring"]).await;
     for position in 0..20 {
         cluster.run_ok(&["append", "poison", "--type", "t.v1", "--data", &position.to_string()]).await;
     }
     cluster.wait_for("mail", "dead", |mail| mail.set_aside.dead == 1 && mail.set_aside.letters == 20).await;
-    assert_eq!(all(&cluster, &["sequences are dead", "mail", "no such address", "sequence=\"poison\""]), 1);
+    logged_once(&cluster, &all, &["sequences are dead", "mail", "no such address", "sequence=\"poison\""]).await;
 
     for (noun, verb, reason) in
         [("dead-letter", "retry", "moved"), ("processor", "pause", "night"), ("processor", "resume", "day")]
     {
         let which: &[&str] = if verb == "retry" { &["--all"] } else { &[] };
         cluster.run_ok(&[&[noun, verb, "mail", "--reason", reason], which].concat()).await;
-        assert_eq!(all(&cluster, &["a change was made", verb, "mail", reason]), 1, "{verb}");
+        logged_once(&cluster, &all, &["a change was made", verb, "mail", reason]).await;
     }
 
     cluster.stop("n1").await;
     cluster.start("n1").await;
-    assert_eq!(
-        logged(&cluster, "n1", &["recovered the log", "fresh=false", "checkpoint=", "events_in_checkpoint=20"]),
-        1
-    );
+    logged_once(&cluster, &["n1"], &["recovered the log", "fresh=false", "checkpoint=", "events_in_checkpoint=20"])
+        .await;
 }

@@ -375,7 +375,10 @@ async fn a_failed_first_start_binds_a_directory_to_no_ca() {
     let peer = cluster.peer("n1");
     cluster.define_node("n2", &["--secure"]);
     cluster.args("n2").retain(|arg| arg != "--join" && *arg != peer);
+    // An empty directory would be refused before the CA is created.
+    fs::create_dir_all(path(&cluster, "n2/tls")).unwrap();
     start_fails(&cluster, "n2", "--bootstrap").await;
+    assert!(cluster.folder().join("n2/tls/members.json").exists());
     cluster.define_node("n2", &["--secure"]);
     start_fails(&cluster, "n2", "needs --invite-file").await;
     cluster.add_node("n2", &[]).await;
