@@ -1,13 +1,13 @@
 //! Changes in JSON. Each may have an operation id, a reason, and a dry-run flag.
 
 use evener_core::id::{Position, SegmentId};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::{
     Call, definition, definition_edit,
-    fields::{plain, rest, value},
+    fields::{Common, plain, rest, value},
     letter_edit::{self, take_data, with_data},
     promotion,
     query::Query,
@@ -18,18 +18,6 @@ use crate::{
     codes,
     error::ApiError,
 };
-
-/// The fields that every change may have.
-#[derive(Default, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Change"))]
-pub(super) struct Common {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    operation: Option<Uuid>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<String>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    dry_run: bool,
-}
 
 /// Generates the functions that read and write the body of each change.
 macro_rules! bodies {
@@ -77,6 +65,18 @@ macro_rules! bodies {
 }
 
 verbs!(bodies);
+
+/// Returns the JSON schema of each field of the body of a change, except those that all changes have.
+#[cfg(server)]
+#[deprecated(since = "0.2.0", note = "read the schema from `/openapi.json`")]
+#[must_use]
+pub fn properties(verb: Verb) -> Value {
+    let inlined = schemars::generate::SchemaSettings::default().with(|settings| settings.inline_subschemas = true);
+    let schema = super::schema::request(verb, &mut inlined.into_generator());
+    let mut fields = schema["properties"].as_object().cloned().unwrap_or_default();
+    fields.retain(|name, _| verb.entry().is_change() && !["operation", "reason", "dry_run"].contains(&name.as_str()));
+    fields.into()
+}
 
 /// Parses a change.
 pub fn parse(verb: Verb, call: &Call) -> Result<Change, ApiError> {

@@ -1,7 +1,8 @@
 //! The fields of JSON bodies.
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
+use uuid::Uuid;
 
 use crate::{codes, error::ApiError};
 
@@ -26,4 +27,16 @@ pub(super) fn value(fields: impl Serialize) -> Map<String, Value> {
 /// Returns the error of a malformed body.
 pub(super) fn wrong(message: &str) -> ApiError {
     ApiError::new(&codes::BAD_BODY, message)
+}
+
+/// The fields that every change may have.
+#[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Change"))]
+pub(super) struct Common {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub operation: Option<Uuid>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
 }

@@ -3,7 +3,7 @@
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
-use super::{append, change::Common, read, reply::AppendedBody as Appended, snapshot};
+use super::{append, fields::Common, read, reply::AppendedBody as Appended, snapshot};
 use crate::{
     api::{Verb, verbs},
     error::ApiError,

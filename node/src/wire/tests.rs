@@ -189,3 +189,13 @@ fn a_misspelt_field_is_refused() {
     check(Verb::Create, r#"{"name":"p","exce":"cat"}"#, "unknown field `exce`");
     check(Verb::Leave, "[]", "must be an object");
 }
+
+#[test]
+#[allow(deprecated, reason = "earlier programs call it")]
+fn the_fields_of_a_change_are_still_described() {
+    let fields = change::properties(Verb::Move);
+    assert_eq!(Vec::from_iter(fields.as_object().unwrap().keys()), ["node", "segment"]);
+    assert_eq!([&fields["node"]["type"], &fields["segment"]["type"]], ["string", "integer"]);
+    assert!(change::properties(Verb::Create)["exec"].is_object());
+    assert_eq!(change::properties(Verb::Read), serde_json::json!({}));
+}
