@@ -375,9 +375,9 @@ async fn authenticate<'a>(
 
 /// Tells an unauthenticated peer why it is refused, without parsing its hello or revealing this node's identity.
 pub async fn refuse(mut stream: BoxedStream, addr: &str, refused: Refused) -> HandshakeError {
-    let nobody = Identity { cluster: None, node: None, incarnation: Incarnation::default(), level: FeatureLevel(0) };
+    let unknown = Identity { cluster: None, node: None, incarnation: Incarnation::default(), level: FeatureLevel(0) };
     let telling = async {
-        stream.write_all(&reply(&nobody, Some(&refused))).await?;
+        stream.write_all(&reply(&unknown, Some(&refused))).await?;
         stream.shutdown().await?;
         // Closing with unread bytes would reset the connection, and the reply could be lost.
         let mut hello = stream.take((HELLO_BYTES + PRINCIPAL_BYTES_MAX) as u64);

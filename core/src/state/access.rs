@@ -94,7 +94,7 @@ impl State {
         remember(&mut self.access.revoked_tokens, hash);
     }
 
-    /// Ignores `tokens_max`, so that a full table locks nobody out.
+    /// Ignores `tokens_max`, so that recovery works even if the table is full.
     fn replace_admin(&mut self, hash: Sha256) {
         if let Some((lost, _)) = self.access.token_named(ADMIN) {
             self.revoke_token(lost);

@@ -94,7 +94,7 @@ impl Client {
 
     /// Returns a client as [`connect`](Self::connect) does, with these credentials instead of the environment's.
     pub fn connect_with(urls: &str, credentials: Credentials) -> Result<Self, ApiError> {
-        // Whoever gives credentials does not mean plaintext by an address without a scheme.
+        // With credentials, an address without a scheme defaults to TLS.
         let needs_scheme = |url: &str| credentials.are_given() && !url.is_empty() && !url.contains("://");
         let urls = urls
             .split(',')

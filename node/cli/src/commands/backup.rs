@@ -72,7 +72,7 @@ impl Args {
             let wait = interval.saturating_sub(begun.elapsed());
             match result {
                 Ok(()) => {}
-                // Whoever has named the wrong directory, CA or token is still there to correct it.
+                // Fail on the first run, while the user can still correct the directory, CA or token.
                 Err(error) if is_first && (error.is(&codes::OTHER_BACKUP) || error.class == Class::Unauthorized) => {
                     return Err(error);
                 }
