@@ -19,6 +19,8 @@ pub(crate) enum Allowed {
     AllExcept(&'static [&'static str]),
 }
 
+const INTEGRATION: Allowed = Allowed::AllExcept(&["evener-cli", "evener-tests", "bincode", "openraft", "ractor"]);
+
 pub(crate) const LAYERS: &[Layer] = &[
     Layer { package: "evener-core", folder: "core", allowed: Allowed::Only(&["serde", "uuid", "xxhash-rust"]) },
     Layer {
@@ -114,6 +116,9 @@ pub(crate) const LAYERS: &[Layer] = &[
         ]),
     },
     Layer { package: "evener-derive", folder: "node/derive", allowed: Allowed::Only(&["proc-macro2", "quote", "syn"]) },
+    Layer { package: "evener-brokers", folder: "integrations/brokers", allowed: INTEGRATION },
+    Layer { package: "evener-mongodb", folder: "integrations/mongodb", allowed: INTEGRATION },
+    Layer { package: "evener-otlp", folder: "integrations/otlp", allowed: INTEGRATION },
     Layer { package: "evener-tests", folder: "tests", allowed: Allowed::AllExcept(&[]) },
 ];
 

@@ -55,7 +55,8 @@ impl Pem {
         let mut roots = RootCertStore::empty();
         roots.add(der(self)).unwrap();
         #[allow(deprecated, reason = "ring is the only provider in this build")]
-        let config = ClientConfig::builder().with_root_certificates(roots);
+        let config = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+        let config = config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
         let config = match own.map(|own| (der(own), PrivateKeyDer::from_pem_slice(own.key.as_bytes()).unwrap())) {
             Some((certificate, key)) => config.with_client_auth_cert(vec![certificate], key).unwrap(),
             None => config.with_no_client_auth(),

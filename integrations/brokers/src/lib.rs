@@ -1,0 +1,1 @@
+//! Bridges between Evener and Kafka or AMQP brokers.

@@ -1,0 +1,1 @@
+//! An Evener event store in MongoDB.

@@ -1,0 +1,1 @@
+//! Exports the traces of Evener over OTLP.
