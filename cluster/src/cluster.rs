@@ -2,6 +2,7 @@
 
 mod append;
 mod append_batches;
+mod awaited;
 mod backup;
 mod emit;
 mod member_status;
@@ -37,7 +38,7 @@ use crate::{
     config::Config,
     error::Error,
     liveness::{
-        disk_reserve::DiskStatus,
+        disk_reserve::{DiskStatus, has_majority_room},
         heartbeat::{Heartbeat, Heartbeats, Replica},
         isolation::{Isolation, Promise},
         leadership::Leadership,
@@ -118,6 +119,10 @@ pub struct Inner {
     pub(crate) removed: OnceLock<String>,
     /// Encodes this node's status for other members.
     pub(crate) status_provider: OnceLock<StatusProvider>,
+    /// Until when a client waits for the progress of this node.
+    pub(crate) awaited: watch::Sender<Option<Instant>>,
+    /// When this node last told the others of such a client.
+    pub(crate) awaited_sent: Mutex<Option<Instant>>,
     /// Whether it has had nearly all of the log since its start.
     pub(crate) has_caught_up: AtomicBool,
 }
@@ -311,6 +316,20 @@ impl Cluster {
             append_refusal: self.append_refusal().map(|why| why.to_string()),
             stopped,
         }
+    }
+
+    /// Returns the median time until a recent write to this node's log was durable.
+    #[must_use]
+    pub fn sync_time(&self) -> Option<Duration> {
+        self.consensus.sync_time()
+    }
+
+    /// Returns whether this node's disk is full while other nodes still accept appends.
+    #[must_use]
+    pub fn is_full_alone(&self) -> bool {
+        let low = self.blocking_disks.borrow().clone();
+        let (_, unresponsive) = self.heartbeats.low_disks(self.config.lease);
+        low.contains(&self.me()) && has_majority_room(&self.consensus.status(), &low, &unresponsive)
     }
 
     /// Describes damage in the log that no member could repair so far: where it is, on which nodes, and what to do.

@@ -47,6 +47,8 @@ pub struct Config {
     pub lease: Duration,
     /// The maximum number of voters; further members are learners.
     pub voters_max: usize,
+    /// How long a voter may be down before a learner gets its vote; zero for ever.
+    pub replace_voter_after: Duration,
     /// The limits of proposals to the log.
     pub proposer: Proposer,
     /// The limits of long searches.
@@ -191,6 +193,7 @@ impl Config {
             raft: Raft::default(),
             lease: Duration::from_secs(5),
             voters_max: 5,
+            replace_voter_after: Duration::from_secs(60),
             proposer: Proposer::default(),
             searches: Searches::default(),
             checkpoint: Checkpoint::default(),

@@ -392,6 +392,8 @@ impl Parts {
             stopped: watch::Sender::new(None),
             removed: OnceLock::new(),
             status_provider: OnceLock::new(),
+            awaited: watch::Sender::default(),
+            awaited_sent: Mutex::default(),
             has_caught_up: Default::default(),
             config,
         });

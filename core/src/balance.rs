@@ -6,6 +6,7 @@
 //! ```text
 //!   per processor   |segments of a node - its weighted share| < 1, among nodes that can run it and are not leaving
 //!   over all        the same for the totals: the remainders of the processors are distributed evenly
+//!   workers         multiply the weight of their node for their processor, so that they get equal shares
 //!   pins            take precedence over both, while the pinned node is active
 //!   load            a node that is behind while others are not has a smaller share, and gives up busy segments first,
 //!                   see [`Loads`]
@@ -73,6 +74,8 @@ pub struct ProcessorClaims {
     pub processor: ProcessorId,
     /// Nodes that can run it.
     pub capable: BTreeSet<NodeId>,
+    /// The number of its workers on each node that has any.
+    pub workers: BTreeMap<NodeId, u32>,
     /// The claims of its segments.
     pub claims: BTreeMap<SegmentId, Claim>,
     /// The segments that leave their node before or after others, if it has to give some up.
@@ -102,6 +105,7 @@ impl State {
         let table = |processor: &Processor| ProcessorClaims {
             processor: processor.id,
             capable: capable(processor),
+            workers: self.workers(processor.id).collect(),
             leaves: BTreeMap::new(),
             claims: {
                 // Segments that are handed over to be split or merged are left alone until that is done.

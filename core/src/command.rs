@@ -90,6 +90,8 @@ pub enum Command<E = Event> {
     Surveyed(Surveyed),
     /// Tokens, invitations or keys change.
     Access(AccessChange),
+    /// This many workers of a processor are connected to a node in its session.
+    Announce(NodeId, SessionId, ProcessorId, u16),
 }
 
 impl Command {

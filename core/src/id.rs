@@ -130,8 +130,10 @@ impl FeatureLevel {
     pub const DRAINS: Self = Self(13);
     /// From this level on a cluster can have access tokens and certificates.
     pub const ACCESS: Self = Self(14);
+    /// From this level on nodes announce their connected workers, and segments go only to nodes that have one.
+    pub const WORKERS: Self = Self(15);
     /// The level of this build.
-    pub const CURRENT: Self = Self::ACCESS;
+    pub const CURRENT: Self = Self::WORKERS;
 }
 
 /// A cluster, chosen once when it is created.

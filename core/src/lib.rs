@@ -53,6 +53,7 @@ pub mod replay;
 pub mod scale;
 pub mod session;
 pub mod version;
+pub mod voters;
 
 pub mod access;
 pub mod command;
@@ -69,6 +70,8 @@ pub mod worker;
 pub mod coordinator;
 
 pub mod checkpoint;
+
+pub mod health;
 
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;

@@ -6,7 +6,7 @@ use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::id::{LogIndex, NodeId, SessionId};
+use crate::id::{LogIndex, NodeId, ProcessorId, SessionId};
 
 /// The capability of a process that runs the programs of `exec` handlers. No processor can have this name.
 pub const RUNS_PROGRAMS: &str = "/exec";
@@ -16,6 +16,10 @@ pub const SENDS_WEBHOOKS: &str = "/webhook";
 /// The capability of a process that takes a limited number of segments, which it has as its only version. No processor
 /// can have this name.
 pub const TAKES_SEGMENTS: &str = "/segments";
+/// The prefix of the capability that names the zone of a process.
+pub const IN_ZONE: &str = "/zone/";
+/// The capability of a process with connected workers. Its numbers are pairs: a processor, and how many it has.
+const HAS_WORKERS: &str = "/workers";
 
 /// One run of a node's process, as the log knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +42,23 @@ pub struct Session {
 }
 
 impl Session {
+    /// Returns how many workers of a processor are connected to this process.
+    #[must_use]
+    pub fn workers(&self, processor: ProcessorId) -> u32 {
+        self.all_workers().find(|[id, _]| *id == processor.0).map_or(0, |[_, workers]| workers)
+    }
+
+    /// Sets the number of a processor's workers, and forgets those of processors that no longer exist.
+    pub(crate) fn set_workers(&mut self, processor: ProcessorId, workers: u32, exists: impl Fn(ProcessorId) -> bool) {
+        let others = self.all_workers().filter(|[id, _]| *id != processor.0 && exists(ProcessorId(*id)));
+        let all = others.chain([[processor.0, workers]]).flatten().collect();
+        self.capabilities.insert(HAS_WORKERS.into(), all);
+    }
+
+    fn all_workers(&self) -> impl Iterator<Item = [u32; 2]> {
+        self.capabilities.get(HAS_WORKERS).into_iter().flat_map(|numbers| numbers.as_chunks().0).copied()
+    }
+
     /// Returns the names of the processors that this process has the handlers of.
     pub fn embedded(&self) -> impl Iterator<Item = &String> {
         self.capabilities.keys().filter(|name| !name.starts_with('/'))

@@ -58,6 +58,7 @@ mod restore;
 #[cfg(test)]
 mod tests;
 mod versions;
+mod workers;
 
 pub use crate::subject::{ChangeKind, Subject};
 pub use operation::Operation;
@@ -216,6 +217,9 @@ impl State {
             Command::RaiseLevel(level) => self.raise_level(index, *level),
             Command::HookDone(done) => self.hook_done(index, done),
             Command::Surveyed(surveyed) => self.surveyed(index, surveyed),
+            Command::Announce(node, session, processor, workers) => {
+                self.announce(index, (*node, *session), *processor, *workers)
+            }
             Command::Access(change) => self.change_access(index, change),
             Command::Emit(emit) => self.emit(index, context, emit),
             Command::Restore(cluster) => self.restore(index, *cluster),
@@ -312,7 +316,8 @@ impl State {
         match processor.definition.handler {
             Handler::Exec(_) => is_able(RUNS_PROGRAMS),
             Handler::Webhook(_) | Handler::WebhookBatch(..) => is_able(SENDS_WEBHOOKS),
-            Handler::Remote => true,
+            // Without any worker the segments keep their owners, which report what they wait for.
+            Handler::Remote => session.workers(processor.id) > 0 || self.workers(processor.id).next().is_none(),
             Handler::Embedded => session
                 .capabilities
                 .get(&processor.definition.name)

@@ -71,12 +71,21 @@ pub(crate) fn blocking(
     low: &BTreeSet<NodeId>,
     unresponsive: &BTreeSet<NodeId>,
 ) -> BTreeSet<NodeId> {
-    let has_room = |voter: &&NodeId| !low.contains(voter) && !unresponsive.contains(voter);
-    let enough = |quorum: &BTreeSet<NodeId>| quorum.iter().filter(has_room).count() * 2 > quorum.len();
-    if low.contains(&me) || (!low.is_empty() && !raft_status.quorums.iter().all(enough)) {
+    if low.contains(&me) || (!low.is_empty() && !has_majority_room(raft_status, low, unresponsive)) {
         return low.clone();
     }
     BTreeSet::new()
+}
+
+/// Returns whether a majority of the voters answers and has space.
+pub(crate) fn has_majority_room(
+    raft_status: &RaftStatus,
+    low: &BTreeSet<NodeId>,
+    unresponsive: &BTreeSet<NodeId>,
+) -> bool {
+    let has_room = |voter: &&NodeId| !low.contains(voter) && !unresponsive.contains(voter);
+    let enough = |quorum: &BTreeSet<NodeId>| quorum.iter().filter(has_room).count() * 2 > quorum.len();
+    raft_status.quorums.iter().all(enough)
 }
 
 /// Returns the message that refuses an append because of the disks of the nodes with these names; `room` is this node's

@@ -2,8 +2,7 @@
 //!
 //! The replicated state has the members of the cluster; the Raft group follows it, one step at a time. A member is
 //! added to the group at once as a learner, and may vote when it has caught up. The number of voters stays odd, so
-//! learners are promoted in pairs: an even number of voters tolerates no more failures than one less, and needs a
-//! larger majority.
+//! learners are promoted in pairs: see [`evener_core::voters`].
 
 use std::collections::BTreeMap;
 
@@ -11,6 +10,7 @@ use evener_core::{
     id::{LogIndex, NodeId},
     member::Member,
     state::State,
+    voters::{Eligible, Rank, choose, odd},
 };
 
 use crate::raft::{RaftMember, RaftStatus};
@@ -50,8 +50,14 @@ impl MembershipStep {
     }
 }
 
-/// Returns the leader's next step, if there is one.
-pub(crate) fn plan(me: NodeId, raft_status: &RaftStatus, state: &State, voters_max: usize) -> Option<MembershipStep> {
+/// Returns the leader's next step, if there is one. Learners may replace the voters in `dead`.
+pub(crate) fn plan(
+    me: NodeId,
+    raft_status: &RaftStatus,
+    state: &State,
+    dead: &[NodeId],
+    voters_max: usize,
+) -> Option<MembershipStep> {
     let members = &state.members;
     let raft_members = members.iter().map(|(node, member)| (*node, raft_member(member)));
     let wrong: BTreeMap<_, _> =
@@ -59,7 +65,16 @@ pub(crate) fn plan(me: NodeId, raft_status: &RaftStatus, state: &State, voters_m
     if !wrong.is_empty() {
         return Some(MembershipStep::SetMembers(wrong));
     }
-    let voters = voters(me, raft_status, state, voters_max);
+    let voters = choose(eligible(me, raft_status, state, dead), voters_max);
+    // A new leader does not know yet how far the learners are, and one of them may keep the number of voters up.
+    let is_unknown = |node: &NodeId| {
+        !raft_status.voters.contains(node)
+            && stays(state, node)
+            && raft_status.matched.get(node).is_none_or(Option::is_none)
+    };
+    if !raft_status.joint && voters.len() < raft_status.voters.len() && members.keys().any(is_unknown) {
+        return None;
+    }
     // A joint membership is left by a leader that exited before it completed the change.
     if !voters.is_empty() && (raft_status.joint || voters != raft_status.voters) {
         return Some(MembershipStep::SetVoters(voters));
@@ -68,27 +83,18 @@ pub(crate) fn plan(me: NodeId, raft_status: &RaftStatus, state: &State, voters_m
     (!removed.is_empty()).then_some(MembershipStep::RemoveMembers(removed))
 }
 
-/// Returns the nodes that should vote: the current voters that are members, and members that are up and have caught up,
-/// truncated to an odd number.
-fn voters(me: NodeId, raft_status: &RaftStatus, state: &State, voters_max: usize) -> Vec<NodeId> {
-    let members = &state.members;
-    let caught_up = |node: &NodeId| has_caught_up(raft_status, *node);
-    let member = |node: &&NodeId| members.contains_key(node);
-    let mut ordered: Vec<NodeId> = raft_status.voters.iter().filter(member).copied().collect();
-    // The leader comes first, so that it stays a voter, and voters that are down come last: they would only enlarge the
-    // majority.
-    ordered.sort_by_key(|node| (*node != me, !stays(state, node), *node));
-    // The position of an exited member stays known, and counts as caught up while the log does not grow. As a voter, it
-    // would only enlarge the majority.
-    let learners =
-        members.keys().filter(|node| !raft_status.voters.contains(node) && stays(state, node) && caught_up(node));
-    ordered.extend(learners.copied());
-    // A member that a new node replaces votes until that one does.
-    ordered.sort_by_key(|node| state.replacements.contains_key(node));
-    let count = odd(ordered.len().min(voters_max).min(members.len()));
-    ordered.truncate(count);
-    ordered.sort();
-    ordered
+/// Returns the members that may vote: the current voters, and learners that are up and have caught up.
+fn eligible<'s>(me: NodeId, raft_status: &RaftStatus, state: &'s State, dead: &[NodeId]) -> Vec<Eligible<'s>> {
+    let rank = |node: &NodeId| match (raft_status.voters.contains(node), stays(state, node)) {
+        // The position of an exited member stays known, and counts as caught up while the log does not grow.
+        (false, is_up) => (is_up && has_caught_up(raft_status, *node)).then_some(Rank::Learner),
+        _ if state.replacements.contains_key(node) => Some(Rank::Replaced),
+        _ if *node == me => Some(Rank::Leader),
+        (true, true) => Some(Rank::Voter),
+        (true, false) => Some(if dead.contains(node) { Rank::Dead } else { Rank::Absent }),
+    };
+    let member = |node: &NodeId| Some(Eligible { node: *node, rank: rank(node)?, zone: state.zone_of(*node) });
+    state.members.keys().filter_map(member).collect()
 }
 
 /// Returns whether a node has the log, but for a few entries.
@@ -103,11 +109,6 @@ pub(crate) fn replaced(raft_status: &RaftStatus, state: &State) -> Option<NodeId
         !raft_status.voters.contains(lost) && stays(state, by) && has_caught_up(raft_status, **by)
     };
     state.replacements.iter().find(is_replaced).map(|(lost, _)| *lost)
-}
-
-/// Returns the greatest odd number that is at most `count`, or 0 for 0.
-const fn odd(count: usize) -> usize {
-    if count.is_multiple_of(2) { count.saturating_sub(1) } else { count }
 }
 
 /// Returns whether a node has a session and is not draining.
@@ -214,7 +215,7 @@ mod tests {
             ..RaftStatus::default()
         };
         for _ in 0..10 {
-            match plan(NodeId(1), &raft_status, &state, 5) {
+            match plan(NodeId(1), &raft_status, &state, &[], 5) {
                 Some(MembershipStep::SetMembers(raft_members)) => raft_status.raft_members.extend(raft_members),
                 Some(MembershipStep::SetVoters(voters)) => raft_status.voters = voters,
                 Some(MembershipStep::RemoveMembers(nodes)) => {
@@ -316,6 +317,12 @@ mod tests {
     fn if_a_voter_leaves_the_others_that_are_up_stay_voters() {
         let (five, four) = ([1, 2, 3, 4, 5], [1, 2, 3, 4]);
         assert_eq!(settle_with(&five, &five, &[1, 4], &four, &[1, 4]).0, vec![1, 2, 4], "and not 3 instead of 4");
+    }
+
+    #[test]
+    fn the_voters_do_not_shrink_before_the_progress_of_a_live_learner_is_known() {
+        let voters = |known: &[u64]| settle_with(&[1, 2, 3], &[1, 2, 3, 4], known, &[1, 2, 4], &[1, 4]).0;
+        assert_eq!([voters(&[1]), voters(&[1, 4])], [[1, 2, 3], [1, 2, 4]]);
     }
 
     #[test]

@@ -71,6 +71,7 @@ fn repeatable(command: &Command) -> bool {
         | Command::Remove(_)
         | Command::Drain(..)
         | Command::Access(_)
+        | Command::Announce(..)
         | Command::RaiseLevel(_) => true,
         // The second one would be rejected as stale, although the first one succeeded.
         Command::Advance(_)

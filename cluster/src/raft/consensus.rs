@@ -34,6 +34,7 @@ use super::{
     machine::Machine,
     network::{Call, ConnectionClass, Network, Peers},
     polling::Polling,
+    sync_times::SyncTimes,
     types::{Payload, RaftMember, Types, Vote, seeded},
 };
 use crate::{applied::recovery::AppliedState, config::Raft as Settings};
@@ -212,6 +213,7 @@ pub(crate) struct Consensus {
     seed: u64,
     network: Network,
     polling: Arc<Polling>,
+    sync_times: Arc<SyncTimes>,
     journal: Journal,
     /// The committed entry that a leader has contradicted.
     diverged: Arc<watch::Sender<Option<LogIndex>>>,
@@ -236,7 +238,7 @@ impl Consensus {
         let machine = Machine::new(applied_state);
         let network = Network::new(peers, guard);
         let mut log = Log::new(journal.clone());
-        let polled = journal.clone();
+        let (polled, sync_times) = (journal.clone(), log.sync_times.clone());
         let polling = Arc::new(Polling::new(settings.poll_time, move |time| polled.set_poll_time(time)));
         log.raise_vote().await.map_err(|error| format!("failed to start consensus: {error}"))?;
         let raft = seeded(seed, Raft::new(me.0, Arc::new(config), network.clone(), log, machine)).await;
@@ -244,8 +246,8 @@ impl Consensus {
         // Until the core runs, the status has no members.
         let running = raft.with_raft_state(|_| ()).await;
         running.map_err(|fatal| format!("failed to start consensus: {}", describe(&fatal)))?;
-        let consensus =
-            Self { raft, me, seed, network, polling, journal, diverged: Arc::default(), candidacies: Arc::default() };
+        let (diverged, candidacies) = Default::default();
+        let consensus = Self { raft, me, seed, network, polling, sync_times, journal, diverged, candidacies };
         let own = consensus.standing();
         consensus.guard().update(|rule| rule.on_answer(me, Some(own)));
         let members = consensus.status().raft_members.into_keys().collect();
@@ -288,6 +290,11 @@ impl Consensus {
     /// Returns the term of the last vote that is synced.
     pub(crate) fn synced_term(&self) -> Term {
         Term(self.raft.metrics().borrow_watched().vote.leader_id.term)
+    }
+
+    /// Returns the median time of the recent writes to the log.
+    pub(crate) fn sync_time(&self) -> Option<Duration> {
+        self.sync_times.median()
     }
 
     /// Returns this member's node id.

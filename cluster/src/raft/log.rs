@@ -7,6 +7,7 @@ use std::{
     fmt::Debug,
     io,
     ops::{Bound, RangeBounds, RangeInclusive},
+    sync::Arc,
     time::Duration,
 };
 
@@ -25,6 +26,7 @@ use tokio::{
 
 use super::{
     layout::Layout,
+    sync_times::SyncTimes,
     types::{Entry, LogId, Membership, Payload, Types, Vote, log_id},
 };
 use crate::blocking;
@@ -41,11 +43,12 @@ const REPAIR_CHECK: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(super) struct Log {
     journal: Journal,
+    pub sync_times: Arc<SyncTimes>,
 }
 
 impl Log {
     pub(super) fn new(journal: Journal) -> Self {
-        Self { journal }
+        Self { journal, sync_times: Arc::default() }
     }
 
     /// Raises the vote to the term of the last entry. It is lower if the entries were copied as files, or if the file
@@ -217,7 +220,12 @@ impl RaftLogStorage<Types> for Log {
         I::IntoIter: OptionalSend,
     {
         let frames = entries.into_iter().map(frame_of).collect();
-        self.journal.append(frames, Box::new(move |result| callback.io_completed(result)))
+        let (sync_times, begun) = (self.sync_times.clone(), Instant::now());
+        let done = move |result| {
+            callback.io_completed(result);
+            sync_times.record(begun);
+        };
+        self.journal.append(frames, Box::new(done))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {

@@ -13,6 +13,7 @@ mod machine;
 mod network;
 mod pace;
 mod polling;
+mod sync_times;
 mod types;
 
 #[cfg(any(test, feature = "testing"))]

@@ -1,7 +1,7 @@
 //! The duties of the leader, and what a voter does when the leader's process has exited. The leader counts the leases,
 //! keeps the Raft group in step with the members, and raises the feature level.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
     command::Command,
@@ -84,10 +84,10 @@ async fn until_leading(node: &Cluster) -> Term {
 pub(crate) async fn reconcile(node: Cluster) {
     loop {
         let term = until_leading(&node).await;
-        let mut changes = node.applied_state.view.changes();
+        let (mut changes, mut down_since) = (node.applied_state.view.changes(), BTreeMap::new());
         while node.leads_in(term) {
             changes.mark_unchanged();
-            match step(&node).await {
+            match step(&node, &dead(&node, &mut down_since)).await {
                 Ok(true) => {}
                 // Nothing to do until an entry changes the state or a learner catches up.
                 Ok(false) => {
@@ -102,8 +102,16 @@ pub(crate) async fn reconcile(node: Cluster) {
     }
 }
 
+/// Returns the members that this leader has seen without a session for so long that they may lose their votes.
+fn dead(node: &Cluster, down_since: &mut BTreeMap<NodeId, Instant>) -> Vec<NodeId> {
+    let (state, now, wait) = (node.state(), Instant::now(), node.config.replace_voter_after);
+    let down = state.members.keys().filter(|member| !state.sessions.contains_key(member) && !wait.is_zero());
+    *down_since = down.map(|member| (*member, down_since.get(member).copied().unwrap_or(now))).collect();
+    down_since.iter().filter(|(_, since)| now - **since >= wait).map(|(member, _)| *member).collect()
+}
+
 /// Performs the next step, if there is one; returns whether there was.
-async fn step(node: &Cluster) -> Result<bool, String> {
+async fn step(node: &Cluster, dead: &[NodeId]) -> Result<bool, String> {
     // Before the cluster is created there are no members, and without a majority no step can succeed.
     if !node.is_bootstrapped() || node.cannot_decide() {
         return Ok(false);
@@ -111,7 +119,7 @@ async fn step(node: &Cluster) -> Result<bool, String> {
     let raft_status = node.consensus.status();
     let (step, replaced, least, level) = {
         let state = node.applied_state.view.state();
-        let step = membership::plan(node.me(), &raft_status, &state, node.config.voters_max);
+        let step = membership::plan(node.me(), &raft_status, &state, dead, node.config.voters_max);
         let replaced = membership::replaced(&raft_status, &state);
         (step, replaced, state.members.values().map(|member| member.level).min(), state.level)
     };

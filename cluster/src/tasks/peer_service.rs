@@ -143,6 +143,10 @@ impl Service for PeerService {
                     rollback::check_asker(&node, &from).await;
                     Ok(node.heartbeat(from.node(), Promise::decode(&payload)).encode())
                 }
+                Kind::STATUS if payload == Cluster::AWAITED => {
+                    node.on_awaited();
+                    Ok(Bytes::new())
+                }
                 Kind::STATUS => status(&node).await,
                 Kind::LEAD => {
                     let TransferLeadership { to } = read(&payload)?;

@@ -74,7 +74,8 @@ pub(super) fn fit(demands: &mut [Demand], limits: &[u64]) {
             if reduced < most {
                 fits = false;
                 let weights = demands.iter_mut().map(|demand| &mut demand.weights[node]);
-                weights.filter(|weight| **weight > 0).for_each(|weight| *weight = reduced);
+                let scaled = |weight: u64| (u128::from(weight) * u128::from(reduced)).div_ceil(most.into()) as u64;
+                weights.for_each(|weight| *weight = scaled(*weight));
             }
         }
         if fits {
@@ -83,7 +84,7 @@ pub(super) fn fit(demands: &mut [Demand], limits: &[u64]) {
     }
 }
 
-/// Returns the weight of a node, which is the same for all processors that it can run.
+/// Returns the greatest weight that a node has for any processor.
 fn weight(demands: &[Demand], node: usize) -> u64 {
     demands.iter().map(|demand| demand.weights[node]).max().unwrap_or(0)
 }

@@ -245,6 +245,7 @@ mod tests {
                 processor: ProcessorId(1),
                 capable: (0..3).map(NodeId).collect(),
                 claims: (0..SEGMENTS).map(|id| (SegmentId(id), crate::claim::Claim::default())).collect(),
+                workers: BTreeMap::new(),
                 leaves: BTreeMap::new(),
             };
             let view = BalanceView { nodes, processors: vec![table], ..BalanceView::default() };

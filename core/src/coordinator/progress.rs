@@ -2,14 +2,31 @@
 
 use alloc::vec::Vec;
 
-use super::{Coordinator, Effect, Room};
+use super::{Coordinator, Effect, Room, owned_segment::Phase};
 use crate::{
     command::{Emission, Progress, TokenMove},
     id::Position,
     time::Moment,
 };
 
+/// The number of handled events from which on progress does not wait, because a crash repeats them.
+const ROUTINE_EVENTS_MAX: usize = 32;
+
 impl Coordinator {
+    /// Returns whether the unsent progress may wait: it only moves tokens past a few events, and no feed, hand-over,
+    /// pause or promotion depends on it.
+    #[must_use]
+    pub fn is_progress_routine(&self) -> bool {
+        let is_steady = self.view.as_ref().is_some_and(|view| !view.paused && !view.follows && view.rate.is_none());
+        let mut handled = 0;
+        let are_routine = self.segments.values().all(|owned| {
+            handled += owned.outbox.unacknowledged_events();
+            owned.phase == Phase::Owned && owned.has_room(self.bounds) && !owned.outbox.has_letters()
+        });
+        let has_more = self.first_unsent.is_some() || self.loans.outbox.has_letters();
+        is_steady && are_routine && !has_more && handled < ROUTINE_EVENTS_MAX
+    }
+
     /// Sends progress to the log, if there is any and it may be sent now.
     pub(super) fn send_progress<T>(&mut self, now: Moment, tick: bool, effects: &mut Vec<Effect<T>>) {
         let Some(view) = &self.view else { return };

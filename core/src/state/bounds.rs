@@ -146,7 +146,7 @@ impl Begin {
     pub(super) fn within(&self, limits: &Limits) -> Result<(), LimitExceeded> {
         name(limits, &self.peer, Measured::PeerAddress)?;
         name(limits, &self.http, Measured::HttpAddress)?;
-        // What else a process can do is announced as capabilities, too: at most three.
+        // What else a process can do is announced as capabilities, too.
         let count = self.capabilities.keys().filter(|name| !name.starts_with('/')).count();
         LimitExceeded::check(LimitName::Processors, limits.processors_max, count, || Measured::Capabilities)?;
         for (processor, versions) in &self.capabilities {

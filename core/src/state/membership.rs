@@ -11,13 +11,19 @@ use crate::{
     member::Member,
     reason::{Existing, Invalid, LimitReached, NotFound},
     removal::{REMOVALS_MAX, Removal},
-    session::Session,
+    session::{IN_ZONE, Session},
 };
 
 /// The greatest weight of a node relative to another's: a greater one would leave the others nothing to do.
 const WEIGHT_MAX: u32 = 1_000;
 
 impl State {
+    /// Returns the zone in which a member ran last, if it has named one.
+    #[must_use]
+    pub fn zone_of(&self, node: NodeId) -> Option<&str> {
+        self.programs.get(&node)?.keys().find_map(|name| name.strip_prefix(IN_ZONE))
+    }
+
     /// Admits a node as a member.
     pub(super) fn admit(&mut self, index: LogIndex, admit: &Admit) -> Outcome {
         if let Err(exceeded) = admit.within(&self.limits) {

@@ -17,6 +17,7 @@ mod reset;
 mod reshape;
 mod restore;
 mod versions;
+mod workers;
 
 use std::{string::String, vec, vec::Vec};
 

@@ -19,6 +19,7 @@
 //! | 15 | `Restore` | the cluster |
 //! | 16 | `Surveyed` | the value |
 //! | 17 | `Access` | the value |
+//! | 18 | `Announce` | the node, its session, the processor and the number of workers |
 //!
 //! ```text
 //! version 0           [body]
@@ -62,8 +63,8 @@ use crate::{
     varint,
 };
 
-/// The kind number of a change of access, the latest kind.
-const KIND_ACCESS: u16 = 17;
+/// The kind number of an announcement of workers, the latest kind.
+const KIND_ANNOUNCE: u16 = 18;
 const EMIT_HEAD: &str = "the head of emitted events";
 
 /// The version from which on a body has fields.
@@ -101,6 +102,7 @@ pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) -> u16 {
         Command::Restore(cluster) => put(out, cluster),
         Command::Surveyed(surveyed) => put(out, surveyed),
         Command::Access(change) => put(out, change),
+        Command::Announce(node, session, processor, workers) => put(out, &(node, session, processor, workers)),
         Command::Unreadable { body, .. } => out.extend_from_slice(body),
     }
     put_fields(out, from, &fields, kind, version_needed(command))
@@ -207,7 +209,8 @@ const fn number_of(command: &Command) -> u16 {
         Command::Emit(_) => KIND_EMIT,
         Command::Restore(_) => 15,
         Command::Surveyed(_) => 16,
-        Command::Access(_) => KIND_ACCESS,
+        Command::Access(_) => 17,
+        Command::Announce(..) => KIND_ANNOUNCE,
         Command::Unreadable { kind, .. } => *kind,
     }
 }
@@ -239,7 +242,7 @@ pub(super) fn take_command<'p, E: From<EncodedEvent<'p>>>(
     body: &'p [u8],
 ) -> Result<Command<E>, DecodeError> {
     let kind = kind_of(row);
-    if !(1..=KIND_ACCESS).contains(&kind) {
+    if !(1..=KIND_ANNOUNCE).contains(&kind) {
         return Err(DecodeError::UnknownKind { number, kind });
     }
     let (fields, body) = fields_and_body(row, body)?;
@@ -273,7 +276,11 @@ pub(super) fn take_command<'p, E: From<EncodedEvent<'p>>>(
         }
         15 => Command::Restore(take_body("a restore", body)?),
         16 => Command::Surveyed(take_body("the result of a survey", body)?),
-        _ => Command::Access(take_body("a change of access", body)?),
+        17 => Command::Access(take_body("a change of access", body)?),
+        _ => {
+            let (node, session, processor, workers) = take_body("an announcement of workers", body)?;
+            Command::Announce(node, session, processor, workers)
+        }
     })
 }
 

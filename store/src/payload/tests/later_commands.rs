@@ -39,7 +39,8 @@ pub(super) fn of_version_4() -> Vec<Command> {
 
 /// Returns the commands that feature level 10 and later ones added.
 pub(super) fn since_level_10() -> Vec<Command> {
-    [with_concurrency(), of_level_13(), of_level_14()].concat()
+    let of_level_15 = vec![Command::Announce(NodeId(1), SessionId(2), ProcessorId(3), 4)];
+    [with_concurrency(), of_level_13(), of_level_14(), of_level_15].concat()
 }
 
 /// Returns the commands that have a field for the events that are handled at the same time.

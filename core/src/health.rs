@@ -1,0 +1,228 @@
+//! The verdict on a cluster: [`assess`] turns what a node knows into findings, each with a command as its remedy.
+//!
+//! No text here quotes an event or a handler, so every caller that may observe the cluster may read it.
+
+mod members;
+mod nodes;
+mod processors;
+#[cfg(test)]
+mod tests;
+
+use alloc::{format, string::String, vec::Vec};
+use core::{cmp::Reverse, time::Duration};
+
+pub use members::MemberFacts;
+pub use nodes::NodeFacts;
+pub use processors::{ProcessorFacts, SegmentFacts, Wait};
+
+/// The most subjects that a folded finding names.
+const SUBJECTS_MAX: usize = 5;
+
+/// What a node knows of its cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// Why nothing can be committed, if that is so.
+    pub trouble: Option<String>,
+    /// The members.
+    pub members: Vec<MemberFacts>,
+    /// The processors.
+    pub processors: Vec<ProcessorFacts>,
+    /// The age of the last backup.
+    pub backup_age: Option<Duration>,
+    /// The age of the first event.
+    pub log_age: Option<Duration>,
+}
+
+/// The values at which a measurement becomes a finding.
+#[derive(Clone, Debug)]
+pub struct Thresholds {
+    /// The longest time that an event may wait for its handler.
+    pub lag_max: Duration,
+    /// The longest median time of a write to the log.
+    pub fsync_max: Duration,
+    /// The least time until a disk is full.
+    pub disk_time_min: Duration,
+    /// The least time until a certificate expires.
+    pub certificate_time_min: Duration,
+    /// The greatest age of the last backup.
+    pub backup_age_max: Duration,
+    /// The findings that are not reported.
+    pub ignored: Vec<Code>,
+}
+
+/// How bad a finding is. The verdict is the worst of them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// Nothing needs attention.
+    #[default]
+    Ok,
+    /// The cluster works, but needs attention.
+    Warning,
+    /// Events cannot be stored, read or handled.
+    Critical,
+}
+
+impl Severity {
+    /// Returns its name.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        ["ok", "warning", "critical"][self as usize]
+    }
+}
+
+macro_rules! codes {
+    ($($code:ident $name:literal $severity:ident;)*) => {
+        /// The kind of a finding.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        #[non_exhaustive]
+        pub enum Code {
+            $(#[doc = concat!("`", $name, "`.")] $code,)*
+        }
+
+        impl Code {
+            /// All kinds.
+            pub const ALL: &[Self] = &[$(Self::$code),*];
+
+            /// Returns its name, which is part of the contract.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                [$($name),*][self as usize]
+            }
+
+            /// Returns its severity.
+            #[must_use]
+            pub const fn severity(self) -> Severity {
+                [$(Severity::$severity),*][self as usize]
+            }
+        }
+    };
+}
+
+codes! {
+    NoLeader "no-leader" Critical;
+    Damage "damage" Critical;
+    DiskFull "disk-full" Critical;
+    TokenBeyondHead "token-beyond-head" Critical;
+    Stalled "segments-stalled" Critical;
+    Unowned "segments-unowned" Critical;
+    SingleVoter "single-voter" Warning;
+    MemberDown "member-down" Warning;
+    DeadSequences "dead-sequences" Warning;
+    Lagging "segments-lagging" Warning;
+    Hot "segment-hot" Warning;
+    DiskLow "disk-low" Warning;
+    SlowFsync "slow-fsync" Warning;
+    Clock "clock-skew" Warning;
+    Restarts "actor-restarts" Warning;
+    Certificate "certificate-expiring" Warning;
+    Insecure "insecure" Warning;
+    Zone "zone-majority" Warning;
+    Versions "mixed-versions" Warning;
+    Backup "backup-overdue" Warning;
+}
+
+/// Something that needs attention.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    /// Its kind.
+    pub code: Code,
+    /// What it applies to: `cluster`, `node/NAME` or `processor/NAME`.
+    pub subjects: Vec<String>,
+    /// What is wrong, and what the remedy does.
+    pub message: String,
+    /// A command for a shell. If there are several subjects, it is that of the first.
+    pub remedy: String,
+}
+
+impl Finding {
+    fn new(code: Code, subject: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { code, subjects: [subject.into()].into(), message: message.into(), remedy: remedy.into() }
+    }
+
+    /// Returns its first subjects in one line.
+    #[must_use]
+    pub fn subject(&self) -> String {
+        match self.subjects.split_at(self.subjects.len().min(SUBJECTS_MAX)) {
+            (all, []) => all.join(", "),
+            (first, rest) => format!("{}, and {} more", first.join(", "), rest.len()),
+        }
+    }
+}
+
+/// The verdict with its reasons.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assessment {
+    /// The severity of the worst finding.
+    pub verdict: Severity,
+    /// One line about the cluster.
+    pub summary: String,
+    /// The findings, the worst first.
+    pub findings: Vec<Finding>,
+}
+
+/// Returns the verdict on a cluster. Findings with the same message are folded into one.
+#[must_use]
+pub fn assess(facts: &Facts, thresholds: &Thresholds) -> Assessment {
+    let mut all = members::findings(facts);
+    for member in &facts.members {
+        all.extend(member.node.iter().flat_map(|node| node.findings(&member.name, thresholds)));
+    }
+    // Without a leader every processor waits, for that one reason.
+    for processor in facts.processors.iter().filter(|_| facts.trouble.is_none()) {
+        all.extend(processor.findings(thresholds));
+    }
+    all.extend(backup(facts, thresholds));
+    all.retain(|finding| !thresholds.ignored.contains(&finding.code));
+    all.sort_by_cached_key(|finding| (Reverse(finding.code.severity()), finding.code, finding.message.clone()));
+    all.dedup_by(|next, kept| {
+        let is_equal = (next.code, &next.message) == (kept.code, &kept.message);
+        if is_equal {
+            kept.subjects.append(&mut next.subjects);
+        }
+        is_equal
+    });
+    let verdict = all.first().map_or(Severity::Ok, |worst| worst.code.severity());
+    Assessment { verdict, summary: summary(facts, &all), findings: all }
+}
+
+fn backup(facts: &Facts, thresholds: &Thresholds) -> Option<Finding> {
+    let age = facts.backup_age.or(facts.log_age).filter(|age| *age > thresholds.backup_age_max)?;
+    let message = match facts.backup_age {
+        Some(_) => format!("The last backup was made {} ago.", span(age)),
+        None => format!("No backup is known, and the first event was stored {} ago.", span(age)),
+    };
+    Some(Finding::new(Code::Backup, "cluster", message, "evener backup evener-backup"))
+}
+
+fn summary(facts: &Facts, findings: &[Finding]) -> String {
+    let critical = findings.iter().filter(|finding| finding.code.severity() == Severity::Critical).count() as u64;
+    let found = match (critical, findings.len() as u64 - critical) {
+        (0, 0) => "Nothing needs attention".into(),
+        (0, warnings) => some(warnings, "warning"),
+        (_, 0) => some(critical, "critical finding"),
+        (_, warnings) => format!("{} and {}", some(critical, "critical finding"), some(warnings, "warning")),
+    };
+    let (up, all) = (facts.members.iter().filter(|member| member.is_up()).count(), facts.members.len() as u64);
+    format!("{found}. {up} of {} up; {}.", some(all, "member"), members::tolerance(facts))
+}
+
+/// Formats a count with its noun.
+fn some(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Formats a duration in a suitable unit.
+fn span(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ 0..120 => some(seconds, "second"),
+        seconds @ 120..7_200 => some(seconds / 60, "minute"),
+        seconds @ 7_200..172_800 => some(seconds / 3_600, "hour"),
+        seconds => some(seconds / 86_400, "day"),
+    }
+}
+
+/// Quotes a text as one word for a POSIX shell.
+fn quoted(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@,".contains(c));
+    if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}

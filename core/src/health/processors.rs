@@ -1,0 +1,187 @@
+//! Findings about a processor, and what each of its segments waits for.
+
+use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
+use core::time::Duration;
+
+use super::{Code, Finding, Thresholds, quoted, some, span};
+
+/// A lagging segment is hot if it has this many waiting events, and [`HOT_FACTOR`] times as many as all others together.
+const HOT_EVENTS_MIN: u64 = 100;
+const HOT_FACTOR: u64 = 2;
+
+/// What is known of a processor.
+#[derive(Clone, Debug, Default)]
+pub struct ProcessorFacts {
+    /// The name that commands take.
+    pub name: String,
+    /// Its segments.
+    pub segments: Vec<SegmentFacts>,
+    /// Its sequences that wait for an operator.
+    pub dead: u64,
+    /// Whether an operator has limited its rate.
+    pub is_throttled: bool,
+}
+
+/// What is known of a segment.
+#[derive(Clone, Debug, Default)]
+pub struct SegmentFacts {
+    /// Its id.
+    pub id: u32,
+    /// What it waits for.
+    pub wait: Wait,
+    /// The events that it has to handle.
+    pub lag_events: u64,
+    /// The age of the oldest of them.
+    pub lag: Duration,
+}
+
+/// What a segment waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Wait {
+    /// New events: it has caught up.
+    #[default]
+    Events,
+    /// Its handler, which is running.
+    Handler,
+    /// The end of a replay, or of the catch-up of a new version.
+    Replay,
+    /// Its next owner, which the cluster is about to give it.
+    Move,
+    /// Nothing: another version has replaced the processor.
+    Replaced,
+    /// An operator who resumes the processor.
+    Resume,
+    /// A leader.
+    Leader,
+    /// A node that can own it; there is none for this reason.
+    Owner(String),
+    /// A worker that connects.
+    Worker,
+    /// The success of the event at this position.
+    Event(u64),
+    /// Room for more set-aside sequences.
+    Room,
+    /// An operator who accepts that its database is ahead of the log.
+    Reset,
+    /// The end of a pause after many failures.
+    Flood,
+    /// A handler that can be called.
+    Callable,
+}
+
+impl ProcessorFacts {
+    /// Returns what a segment waits for, and the command that helps, if one is needed.
+    #[must_use]
+    pub fn explain(&self, segment: &SegmentFacts) -> (String, Option<String>) {
+        let name = quoted(&self.name);
+        let run = |words: &str, flags: &str| Some(format!("evener {words} {name}{flags}"));
+        let (text, remedy) = match &segment.wait {
+            Wait::Events => ("new events", None),
+            Wait::Handler if self.is_throttled => {
+                ("the rate limit that an operator has set", run("processor throttle", " --unlimited"))
+            }
+            Wait::Handler => ("the handler to finish the waiting events", None),
+            Wait::Replay => ("the replay to finish", None),
+            Wait::Move => ("the next owner to take over", None),
+            Wait::Replaced => ("nothing, because another version is in place", None),
+            Wait::Resume => ("an operator to resume the processor", run("processor resume", "")),
+            Wait::Leader => ("the cluster to elect a leader", Some("evener doctor".into())),
+            Wait::Owner(why) => return (format!("an owner; {why}"), Some("evener cluster status".into())),
+            Wait::Worker => {
+                ("a worker, and none is connected to any node. Start one, then wait for it", run("wait caught-up", ""))
+            }
+            Wait::Event(position) => (
+                "an event that keeps failing (on_error is stop). Fix the handler, or skip that event for good",
+                run("processor skip-event", &format!(" --segment {} --position {position}", segment.id)),
+            ),
+            Wait::Room => (
+                "room to set more events aside. Fix the cause and retry, or raise sequences_max",
+                run("dead-letter retry", " --all"),
+            ),
+            Wait::Reset => (
+                "a reset, because the token in the handler's database is beyond the head of the log, as after a \
+                 restore. Remove the effects of the lost events if necessary, then continue at the head",
+                run("processor reset", " --to head --tokens-beyond-head"),
+            ),
+            Wait::Flood => {
+                ("the end of a pause, because many sequences fail. Find the common cause", run("dead-letter why", ""))
+            }
+            Wait::Callable => (
+                "the handler, its hook or its database to work again. Fix the reported cause; it is retried automatically",
+                run("processor show", ""),
+            ),
+        };
+        (text.into(), remedy)
+    }
+
+    /// Returns the command that retries its set-aside sequences.
+    #[must_use]
+    pub fn retry(&self) -> String {
+        format!("evener dead-letter retry {} --all", quoted(&self.name))
+    }
+
+    pub(super) fn findings(&self, thresholds: &Thresholds) -> Vec<Finding> {
+        let mut blocked = BTreeMap::new();
+        for segment in &self.segments {
+            let code = match segment.wait {
+                Wait::Owner(_) => Code::Unowned,
+                Wait::Reset => Code::TokenBeyondHead,
+                Wait::Worker | Wait::Event(_) | Wait::Room | Wait::Flood | Wait::Callable => Code::Stalled,
+                _ => continue,
+            };
+            let (text, remedy) = self.explain(segment);
+            blocked.entry((code, text)).or_insert((0, remedy.unwrap_or_default())).0 += 1;
+        }
+        let blocked = blocked.into_iter().map(|((code, text), (count, remedy))| {
+            (code, format!("{} waiting for {text}.", self.share(count)), remedy)
+        });
+        let dead = (self.dead > 0).then(|| {
+            let advice = "`evener dead-letter why` shows the causes; fix them, then retry.";
+            (
+                Code::DeadSequences,
+                format!("{} will not be tried again. {advice}", some(self.dead, "dead sequence")),
+                self.retry(),
+            )
+        });
+        let (subject, all) = (format!("processor/{}", self.name), blocked.chain(dead).chain(self.lag(thresholds)));
+        all.map(|(code, message, remedy)| Finding::new(code, &subject, message, remedy)).collect()
+    }
+
+    fn lag(&self, thresholds: &Thresholds) -> Option<(Code, String, String)> {
+        let is_late = |it: &&SegmentFacts| {
+            matches!(it.wait, Wait::Handler | Wait::Move | Wait::Resume) && it.lag > thresholds.lag_max
+        };
+        let (late, name) = (self.segments.iter().filter(is_late), quoted(&self.name));
+        let (worst, oldest) = (late.clone().max_by_key(|it| it.lag_events)?, late.clone().map(|it| it.lag).max()?);
+        let (events, count): (u64, _) = (self.segments.iter().map(|it| it.lag_events).sum(), self.segments.len());
+        let state = format!(
+            "{} behind by up to {}, with {} to handle",
+            self.share(late.count()),
+            span(oldest),
+            some(events, "event")
+        );
+        if let (text, Some(remedy)) = self.explain(worst) {
+            return Some((Code::Lagging, format!("{state}, and waiting for {text}."), remedy));
+        }
+        let id = worst.id;
+        Some(if events < HOT_EVENTS_MIN {
+            (Code::Lagging, format!("{state}. A handler is slow or hangs."), format!("evener why {name}/{id}"))
+        } else if count > 1 && worst.lag_events >= HOT_EVENTS_MIN.max(HOT_FACTOR * (events - worst.lag_events)) {
+            let message = format!(
+                "{state}, {} of them in segment {id}. Split it, unless `evener processor busiest` shows that they \
+                 belong to one sequence.",
+                worst.lag_events
+            );
+            (Code::Hot, message, format!("evener processor split {name} --segment {id}"))
+        } else {
+            let remedy =
+                format!("evener processor scale {name} --min {count} --max {}", (count * 4).min(256).max(count));
+            (Code::Lagging, format!("{state}. Add segments, or nodes or workers if theirs are busy."), remedy)
+        })
+    }
+
+    /// Formats `2 of 16 segments are`.
+    fn share(&self, count: usize) -> String {
+        format!("{count} of {} {}", some(self.segments.len() as u64, "segment"), if count == 1 { "is" } else { "are" })
+    }
+}

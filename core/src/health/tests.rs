@@ -1,0 +1,62 @@
+//! The thresholds, the folding and the quoting of findings.
+
+use super::*;
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+fn assessed(ignored: &[Code], change: impl FnOnce(&mut Facts)) -> Assessment {
+    let node = Some(NodeFacts::default());
+    let member = MemberFacts { votes: true, is_alive: true, node, ..MemberFacts::default() };
+    let members = (1..=3).map(|nth| MemberFacts { name: format!("n{nth}"), ..member.clone() }).collect();
+    let mut facts = Facts { members, ..Facts::default() };
+    change(&mut facts);
+    let [lag_max, fsync_max, disk_time_min, certificate_time_min, backup_age_max] = [LIMIT; 5];
+    let ignored = ignored.into();
+    assess(&facts, &Thresholds { lag_max, fsync_max, disk_time_min, certificate_time_min, backup_age_max, ignored })
+}
+
+fn node(facts: &mut Facts) -> &mut NodeFacts {
+    facts.members[0].node.as_mut().unwrap()
+}
+
+fn lagging(facts: &mut Facts, lag: Duration, events: [u64; 2]) {
+    let segments = events.map(|lag_events| SegmentFacts { id: 0, wait: Wait::Handler, lag_events, lag }).into();
+    facts.processors.push(ProcessorFacts { segments, ..ProcessorFacts::default() });
+}
+
+#[test]
+fn a_measurement_is_a_finding_only_beyond_its_threshold() {
+    let check = |code, beyond, set: fn(&mut Facts, Duration)| {
+        assert_eq!(assessed(&[], |facts| set(facts, LIMIT)).verdict, Severity::Ok, "{code:?}");
+        let beyond = |facts: &mut Facts| set(facts, Duration::from_secs(beyond));
+        assert_eq!(assessed(&[], beyond).findings[0].code, code);
+        assert_eq!(assessed(&[code], beyond).verdict, Severity::Ok);
+    };
+    check(Code::SlowFsync, 61, |facts, time| node(facts).fsync = Some(time));
+    check(Code::DiskLow, 59, |facts, time| node(facts).disk_time = Some(time));
+    check(Code::Certificate, 59, |facts, time| node(facts).certificate_time = Some(time));
+    check(Code::Backup, 61, |facts, time| facts.log_age = Some(time));
+    check(Code::Backup, 61, |facts, time| (facts.backup_age, facts.log_age) = (Some(time), Some(Duration::MAX)));
+    check(Code::Hot, 61, |facts, time| lagging(facts, time, [100, 50]));
+    check(Code::Lagging, 61, |facts, time| lagging(facts, time, [100, 51]));
+    check(Code::Lagging, 61, |facts, time| lagging(facts, time, [99, 0]));
+}
+
+#[test]
+fn equal_findings_are_folded_and_the_worst_comes_first() {
+    let Assessment { verdict, summary, findings } = assessed(&[], |facts| {
+        let dead = |nth| ProcessorFacts { name: format!("it's-$p{nth}"), dead: 1, ..ProcessorFacts::default() };
+        facts.processors.extend((0..SUBJECTS_MAX + 2).map(dead));
+        node(facts).is_full = true;
+    });
+    assert_eq!((verdict, findings.len(), findings[0].code), (Severity::Critical, 2, Code::DiskFull));
+    assert_eq!(summary, "1 critical finding and 1 warning. 3 of 3 members up; the cluster tolerates 1 failure.");
+    assert!(findings[1].subject().ends_with("$p4, and 2 more"), "{findings:?}");
+    assert_eq!(findings[1].remedy, r"evener dead-letter retry 'it'\''s-$p0' --all");
+}
+
+#[test]
+fn an_election_among_live_voters_does_not_lead_to_a_restore() {
+    let findings = assessed(&[], |facts| facts.trouble = Some("no leader is known".into())).findings;
+    assert_eq!(findings[0].remedy, "evener wait ready");
+}
