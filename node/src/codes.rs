@@ -218,7 +218,7 @@ codes! {
          stores nothing new and waits again.";
 
     NO_LEADER = "EV0400" Overloaded 503 "the cluster has no leader or no majority at the moment",
-        "try again; if it persists, see which nodes are down: `evener cluster status`",
+        "try again; if it persists, run `evener doctor`; if a majority is lost for good, see `evener restore --help`",
         "Writing needs a majority of the voting nodes. While only a minority can reach each other, nothing is \
          written; reading with `consistency=local` still works. Nothing was changed.";
     OUTCOME_UNKNOWN = "EV0401" Unknown 504 "the outcome of the request is unknown",
@@ -407,6 +407,10 @@ codes! {
         "Dropping, skipping, deleting and removing cannot be undone. So the command shows what would be \
          lost and asks for confirmation at the terminal; in a script, --yes confirms in advance. Nothing \
          was changed. HTTP requests need no confirmation.";
+    UNHEALTHY = "EV0611" Refused 422 "the cluster needs attention",
+        "read each finding before you run its command",
+        "`evener doctor` exits with status 0 only if the verdict is `ok`. The settings in [health] have the \
+         thresholds, and `health.ignore` accepts a kind of finding.";
 
     UNAUTHORIZED = "EV0700" Unauthorized 401 "the request is not authenticated",
         "set EVENER_TOKEN or --token-file, or send `Authorization: Bearer TOKEN`; the first token is DATA/admin.token",
@@ -478,8 +482,8 @@ codes! {
          and at most 1 MiB long.";
 
     NOT_YET = "EV0900" Refused 501 "this part is not implemented yet",
-        "the README lists what is not implemented yet",
-        "Its name and form are part of the contract, so that scripts can rely on them, but it does nothing yet.";
+        "upgrade the server",
+        "Only an earlier release answers with this code.";
     BROKEN = "EV0901" Refused 500 "a promise is broken",
         "please report it with what the command printed and the folder that it kept",
         "The demo compares the acknowledgements of its load, the events read back from each node, and what \

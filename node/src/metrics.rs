@@ -1,6 +1,7 @@
 //! The metrics of a node, for Prometheus. The registry is a value, so that several nodes can run in one process.
 
 mod exposition;
+mod overview;
 
 use std::{
     fmt,
@@ -24,6 +25,7 @@ use prometheus_client::{
 use crate::process::log_writer;
 
 pub use exposition::Form;
+pub use overview::OverviewMetrics;
 
 /// A floating-point gauge.
 pub type FloatGauge = Gauge<f64, std::sync::atomic::AtomicU64>;
@@ -80,6 +82,8 @@ pub struct SegmentLabels {
 #[derive(Clone)]
 pub struct Metrics {
     registry: Arc<Mutex<Registry>>,
+    /// The verdict, the members and the process.
+    pub overview: OverviewMetrics,
     /// Answered requests.
     pub requests: Family<RequestLabels, Counter>,
     /// The time from the head of a request to the head of its response.
@@ -219,6 +223,7 @@ impl Default for Metrics {
     fn default() -> Self {
         Self {
             registry: Arc::default(),
+            overview: OverviewMetrics::default(),
             requests: Family::default(),
             request_time: Family::new_with_constructor(short_histogram),
             appended: Counter::default(),
@@ -266,6 +271,7 @@ impl Metrics {
     fn registered(self) -> Self {
         let registry = self.registry.clone();
         let mut registry = registry.lock();
+        self.overview.register(&mut registry);
         let all = registry.sub_registry_with_prefix("evener");
         all.register("http_requests", "requests answered", self.requests.clone());
         let time = "time from the head of a request to the head of its response";

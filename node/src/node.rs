@@ -450,6 +450,8 @@ mod lag_tests;
 #[cfg(feature = "sqlite")]
 mod long_sequence_tests;
 #[cfg(test)]
+mod operating_tests;
+#[cfg(test)]
 mod replay_tests;
 #[cfg(test)]
 mod running_node_tests;

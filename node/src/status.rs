@@ -81,6 +81,8 @@ pub struct StatusBoard(Arc<Board>);
 #[derive(Debug, Default)]
 struct Board {
     actors: Mutex<BTreeMap<String, ActorStatus>>,
+    /// The number of restarts of all actors.
+    restarts: Mutex<u64>,
     /// By the actor that reports them.
     standstills: Mutex<BTreeMap<String, Vec<Standstill>>>,
     /// By the processor for which this node's program has handlers.
@@ -91,6 +93,17 @@ impl StatusBoard {
     /// Replaces the status of an actor.
     pub fn publish(&self, status: ActorStatus) {
         self.0.actors.lock().insert(status.name.clone(), status);
+    }
+
+    /// Counts the restart of an actor that has failed.
+    pub fn count_restart(&self) {
+        *self.0.restarts.lock() += 1;
+    }
+
+    /// Returns the number of restarts of all actors.
+    #[must_use]
+    pub fn restarts(&self) -> u64 {
+        *self.0.restarts.lock()
     }
 
     /// Replaces the standstills that an actor reports.

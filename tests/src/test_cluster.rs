@@ -132,6 +132,23 @@ impl TestCluster {
         &mut self.nodes.get_mut(name).expect("the node was added").args
     }
 
+    /// Sets the program and the environment of a node's next start.
+    pub fn set_program(&mut self, name: &str, program: &Path, env: &[(&str, &str)]) {
+        let node = self.nodes.get_mut(name).expect("the node was added");
+        (node.program, node.env) =
+            (program.into(), env.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect());
+    }
+
+    /// Compiles a library in `tests/data` for `LD_PRELOAD`. `cc` is the linker that Rust needs anyway.
+    #[must_use]
+    pub fn preload(&self, name: &str) -> String {
+        let library = format!("{}/{name}.so", self.folder().display());
+        let source = format!("{}/data/{name}.c", env!("CARGO_MANIFEST_DIR"));
+        let built = std::process::Command::new("cc").args(["-shared", "-fPIC", &source, "-o", &library]).status();
+        assert!(built.is_ok_and(|status| status.success()), "failed to compile {source}");
+        library
+    }
+
     fn define(&mut self, name: &str, program: &Path, args: &[&str], env: &[(&str, &str)]) {
         let ports = [(); 2].map(|()| ReservedPort::new().expect("a port is free"));
         let [http, peer] = ports.each_ref().map(ReservedPort::address);
@@ -328,7 +345,7 @@ impl TestCluster {
 
     /// Returns the body of a node's answer to `GET path`.
     pub async fn get(&self, name: &str, path: &str) -> String {
-        let answer = reqwest::get(format!("{}{path}", self.url(name))).await.expect("the node answers");
+        let answer = self.request(&format!("{}{path}", self.url(name))).send().await.expect("the node answers");
         answer.text().await.expect("the body is text")
     }
 

@@ -15,7 +15,7 @@ use evener_core::{
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::{
     task::JoinSet,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -31,8 +31,9 @@ use super::{
     status_row::StatusRow,
     stop_children,
     takeover::KnownOwners,
+    tick::Tick,
     timer::Timer,
-    watch::watch,
+    watch::watch_log,
     worker::WorkerActor,
 };
 use crate::{
@@ -84,7 +85,9 @@ pub(super) struct State {
     seen: Option<(LogIndex, SessionId, bool)>,
     owners: KnownOwners,
     definition: Option<Arc<Definition>>,
-    ticking: bool,
+    ticking: Tick,
+    /// Whether the progress of the last tick was routine.
+    is_routine: bool,
     /// The wait before the next tick.
     tick: Duration,
     /// Why the log refuses the progress, and the number of refusals.
@@ -116,7 +119,7 @@ impl Actor for CoordinatorActor {
         let mut row = StatusRow::new(&services.board, &arguments.name, "coordinator", Some("node"), services.wall());
         row.restarted(arguments.restarts, arguments.last_error.clone());
         let mut tasks = JoinSet::new();
-        tasks.spawn(watch_log(services.clone(), me));
+        tasks.spawn(watch_log(services.clone(), me, CoordinatorMessage::Refresh));
         Ok(State {
             machine: Coordinator::new(arguments.id, arguments.runners.settings.bounds),
             arguments,
@@ -124,7 +127,8 @@ impl Actor for CoordinatorActor {
             seen: None,
             owners: KnownOwners::default(),
             definition: None,
-            ticking: false,
+            ticking: Tick::default(),
+            is_routine: false,
             tick: TICK,
             refusal: None,
             unnamed: None,
@@ -153,7 +157,7 @@ impl Actor for CoordinatorActor {
             }
             CoordinatorMessage::Input(input) => {
                 match &input {
-                    Input::Tick => state.ticking = false,
+                    Input::Tick => (state.ticking, state.tick) = (Tick::default(), TICK),
                     Input::Unnamed { cause, .. } => state.log_unnamed(cause),
                     Input::Block { from, to, .. } if from < to => state.unnamed = None,
                     _ => {}
@@ -194,22 +198,6 @@ impl Drop for State {
     fn drop(&mut self) {
         self.arguments.services.set_busy(self.arguments.id, false);
     }
-}
-
-/// Sends a refresh whenever the log or the session changes.
-async fn watch_log(services: Arc<NodeServices>, me: ActorRef<CoordinatorMessage>) {
-    let (mut applied, mut session, mut stopping) =
-        (services.applied(), services.session(), services.stopping.subscribe());
-    let seen = (applied.clone(), session.clone(), stopping.clone());
-    let seen = move || (seen.0.borrow().index, *seen.1.borrow(), *seen.2.borrow());
-    let moved = async move || {
-        tokio::select! {
-            moved = applied.changed() => moved.is_ok(),
-            moved = session.changed() => moved.is_ok(),
-            moved = stopping.changed() => moved.is_ok(),
-        }
-    };
-    watch(me, CoordinatorMessage::Refresh, seen, moved).await;
 }
 
 impl State {
@@ -307,6 +295,9 @@ impl State {
     }
 
     async fn step(&mut self, me: &ActorRef<CoordinatorMessage>, input: Input<Arc<LogEvent>>) {
+        if let Input::WorkerFailed(..) = input {
+            self.arguments.services.board.count_restart();
+        }
         let now = self.arguments.services.now();
         for effect in self.machine.step(now, input) {
             self.perform(me, effect).await;
@@ -329,13 +320,10 @@ impl State {
                     worker.stop(None);
                 }
             }
-            Effect::RequestTick if self.ticking => {}
-            Effect::RequestTick => {
-                self.ticking = true;
-                me.send_after(std::mem::replace(&mut self.tick, TICK), || CoordinatorMessage::Input(Input::Tick));
-            }
+            Effect::RequestTick => self.request_tick(me.clone()),
             Effect::SendProgress { as_of, progress, emissions } => {
-                let pending = PendingProgress { as_of, progress, emissions, from: me.clone() };
+                let pending =
+                    PendingProgress { as_of, progress, emissions, is_routine: self.is_routine, from: me.clone() };
                 let _ = self.arguments.progress_sender.cast(progress_sender::Message::Send(pending));
             }
             Effect::HandOver { segment, epoch, next, to } => self.hand_over(me.clone(), (segment, epoch, next, to)),
@@ -347,6 +335,15 @@ impl State {
                     let _ = me.cast(CoordinatorMessage::Input(Input::Woken));
                 });
             }
+        }
+    }
+
+    fn request_tick(&mut self, me: ActorRef<CoordinatorMessage>) {
+        let soon = Instant::now() + self.tick;
+        if !self.ticking.comes_by(soon) {
+            self.is_routine = self.machine.is_progress_routine();
+            let at = if self.is_routine { self.arguments.services.routine_slot(soon) } else { soon };
+            self.ticking.request(at, move || drop(me.cast(CoordinatorMessage::Input(Input::Tick))));
         }
     }
 

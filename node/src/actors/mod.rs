@@ -12,6 +12,7 @@
 //! own task and its result returns as an input. Each actor publishes its status on the
 //! [`StatusBoard`](crate::status::StatusBoard) and is never queried.
 
+mod announcer;
 mod balancer;
 mod coordinator;
 mod coordinator_message;
@@ -30,6 +31,7 @@ mod services;
 mod skips;
 mod status_row;
 mod takeover;
+mod tick;
 mod timer;
 mod watch;
 mod worker;

@@ -1,7 +1,7 @@
 //! The progress sender: the progress of all processors is sent together, in as few commands as the size limit allows.
 //! An error in the progress of one processor does not affect the others.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_cluster::{Class, Error, ErrorReason};
 use evener_core::{
@@ -27,6 +27,8 @@ use crate::text::describe;
 const ADVANCE_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of processors in one command.
 const ADVANCE_ITEMS_MAX: usize = 1_024;
+/// How long routine progress waits for that of the other processors in the same slot.
+const GATHER_WAIT: Duration = Duration::from_millis(1);
 
 /// See the [module](self).
 pub(super) struct ProgressSender;
@@ -39,6 +41,8 @@ pub(super) struct PendingProgress {
     pub progress: Progress,
     /// Events that handlers emitted.
     pub emissions: Vec<Emission>,
+    /// Whether it may wait a moment.
+    pub is_routine: bool,
     /// The coordinator that receives the result.
     pub from: ActorRef<CoordinatorMessage>,
 }
@@ -53,7 +57,7 @@ type Propose = dyn Fn(Vec<Progress>) -> BoxFuture<'static, ProposeResult> + Send
 pub(super) enum Message {
     /// A coordinator sends progress.
     Send(PendingProgress),
-    /// The proposals under way were answered.
+    /// The proposals under way were answered, or the wait for more progress is over.
     Answered,
 }
 
@@ -82,7 +86,12 @@ impl Actor for ProgressSender {
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            Message::Send(pending) => state.waiting.push(pending),
+            Message::Send(pending) => {
+                if pending.is_routine && !std::mem::replace(&mut state.is_sending, true) {
+                    me.send_after(GATHER_WAIT, || Message::Answered);
+                }
+                state.waiting.push(pending);
+            }
             Message::Answered => state.is_sending = false,
         }
         if !state.is_sending && !state.waiting.is_empty() {
@@ -106,7 +115,7 @@ async fn send(services: Arc<NodeServices>, waiting: Vec<PendingProgress>, me: Ac
     let mut groups = BTreeMap::<LogIndex, Vec<(Progress, ActorRef<CoordinatorMessage>)>>::new();
     let mut emitted = Vec::new();
     services.look(|state, index| {
-        for PendingProgress { as_of, progress, emissions, from } in waiting {
+        for PendingProgress { as_of, progress, emissions, from, .. } in waiting {
             let processor = state.processors.get(&progress.processor);
             if !emissions.is_empty() {
                 let own = processor.map_or(ContextId::DEFAULT, |processor| processor.definition.context);

@@ -68,6 +68,7 @@ impl Actor for Root {
         let services = arguments.services.clone();
         let row = StatusRow::new(&services.board, "node", "node", None, services.wall());
         let mut tasks = JoinSet::new();
+        tasks.spawn(super::announcer::run(services.clone(), arguments.runners.settings.remote.clone()));
         tasks.spawn(watch_state(services, me.clone()));
         let mut state = State {
             arguments,
@@ -114,6 +115,7 @@ impl Actor for Root {
             && let Some((child, _)) = state.children.remove(&actor_cell.get_id())
         {
             let (restarts, last_error) = state.restarts.entry(child).or_default();
+            state.arguments.services.board.count_restart();
             *restarts += 1;
             *last_error = Some(error.to_string());
             let doubled = RESTART_DELAY.saturating_mul(1 << (*restarts - 1).min(16));

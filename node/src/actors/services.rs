@@ -23,10 +23,12 @@ use tokio::{
 };
 use uuid::{Builder, Uuid};
 
+use super::tick::Slots;
 use crate::{
     event::{LogEvent, Stored},
     handler::{Handlers, SegmentCheckpoint},
     metrics::Metrics,
+    settings::OperatingSettings,
     status::StatusBoard,
 };
 
@@ -48,6 +50,7 @@ pub struct NodeServices {
     pub stopping: watch::Sender<bool>,
     /// Processors whose coordinator has running handlers or unsent progress.
     busy: watch::Sender<BTreeSet<ProcessorId>>,
+    slots: Slots,
     started: Instant,
     rng: Mutex<SmallRng>,
 }
@@ -71,9 +74,21 @@ impl NodeServices {
             metrics,
             stopping: watch::Sender::new(false),
             busy: watch::Sender::new(BTreeSet::new()),
+            slots: Slots::new(OperatingSettings::default().progress_wait),
             started: Instant::now(),
             rng: Mutex::new(SmallRng::seed_from_u64(seed)),
         }
+    }
+
+    /// Sets the interval between reports of routine progress.
+    pub(crate) fn with_progress_wait(self, wait: Duration) -> Self {
+        Self { slots: Slots::new(wait), ..self }
+    }
+
+    /// Returns when routine progress is sent: at `earliest` if a client waits for it.
+    pub(super) fn routine_slot(&self, earliest: Instant) -> Instant {
+        let is_awaited = self.cluster.awaited().borrow().is_some_and(|until| until > earliest);
+        if is_awaited { earliest } else { self.slots.next(earliest) }
     }
 
     /// Returns the node's id.

@@ -50,3 +50,23 @@ pub(super) async fn watch_as_leader<M: ractor::Message>(
     };
     watch(me, look, seen, moved).await;
 }
+
+/// Casts `look` whenever the log or the session changes, the node stops, or a client waits for progress.
+pub(super) async fn watch_log<M: ractor::Message>(
+    services: Arc<NodeServices>,
+    me: ActorRef<M>,
+    look: fn(OwnedSemaphorePermit) -> M,
+) {
+    let seen = (services.applied(), services.session(), services.stopping.subscribe(), services.cluster().awaited());
+    let (mut applied, mut session, mut stopping, mut awaited) = seen.clone();
+    let seen = move || (seen.0.borrow().index, *seen.1.borrow(), *seen.2.borrow(), *seen.3.borrow());
+    let moved = async move || {
+        tokio::select! {
+            moved = applied.changed() => moved.is_ok(),
+            moved = session.changed() => moved.is_ok(),
+            moved = stopping.changed() => moved.is_ok(),
+            moved = awaited.changed() => moved.is_ok(),
+        }
+    };
+    watch(me, look, seen, moved).await;
+}

@@ -82,9 +82,10 @@ pub trait Answers: Send + Sync + 'static {
     /// Answers [`Request::ClusterStatus`] with the versions of the members.
     #[doc(hidden)]
     fn cluster_report(&self) -> BoxFuture<'_, Result<ClusterReport, ApiError>> {
-        Box::pin(
-            async move { Ok(ClusterReport { status: *ask::ClusterStatus.send(self).await?, versions: [].into() }) },
-        )
+        Box::pin(async move {
+            let (versions, zones, workers) = Default::default();
+            Ok(ClusterReport { status: *ask::ClusterStatus.send(self).await?, versions, zones, workers })
+        })
     }
 
     /// Checks that new events of the cluster would arrive here.

@@ -6,6 +6,7 @@ mod answers;
 pub mod ask;
 mod borrowed_event;
 pub(crate) mod history;
+mod overview;
 pub(crate) mod reply;
 mod request;
 pub(crate) mod unknown_outcome;
@@ -21,11 +22,15 @@ pub(crate) use ask::{Answer, mismatch};
 #[doc(hidden)]
 pub use borrowed_event::BorrowedEvent;
 pub use evener_core::access::Role;
+pub use overview::{
+    Explain, Explanation, Finding, GetHealth, GetOverview, Health, ListActors, ListSettings, NodeActors, NodeSettings,
+    NodeSummary, Overview, ProcessorSummary, Sample, Vitals,
+};
 pub use reply::{
     Attempt, BackupPart, BusySequence, Cluster, ClusterReport, ComponentName, Context, Cut, DeadLetter, Disk,
     EditedPayload, Letter, Member, Note, Operation, OperationState, Page, Processor, Replay, Reply, Room,
     SavedSnapshot, Security, Segment, SetAside, StateHash, Status, StatusReport, Subject, Tracked, Unowned, Used,
-    VerifiedChunk, VerifiedFiles, WantedBy,
+    VerifiedChunk, VerifiedFiles, WantedBy, Worker,
 };
 pub(crate) use request::HISTORY_OPERATIONS_MAX;
 #[doc(hidden)]

@@ -24,7 +24,7 @@ mod sequences;
 mod status_report;
 
 pub use backup::{BackupPart, Cut, VerifiedChunk, VerifiedFiles};
-pub use cluster_report::ClusterReport;
+pub use cluster_report::{ClusterReport, Worker};
 pub use sequences::{Attempt, BusySequence, ComponentName, DeadLetter, EditedPayload, Letter};
 pub use status_report::{Security, StatusReport};
 

@@ -266,6 +266,18 @@ macro_rules! verbs {
                     kind: SetLimits, counts: "limit";
                 };
             }
+            health {
+                Health: Reads(Observe) GET "/health", "doctor", "show the verdict on the cluster, with its findings"
+                    json GetHealth -> api::Health;
+                Overview: Reads(Observe) GET "/overview", "top", "show the verdict, the nodes and the processors"
+                    json GetOverview -> api::Overview;
+                Why: Reads(Observe) GET "/processors/{name}/why", "why", "explain what a processor's segments wait for"
+                    json Explain -> Vec<api::Explanation>;
+                Actors: Reads(Observe) GET "/actors", "actors", "list the actors of all nodes"
+                    json ListActors -> Vec<api::NodeActors>;
+                Settings: Reads(Operate) GET "/settings", "bundle", "list the settings of all nodes, without secrets"
+                    json ListSettings -> api::NodeSettings;
+            }
             access {
                 Tokens: Reads(Admin) GET "/tokens", "token list", "list access tokens, without their secrets"
                     json ListTokens -> Vec<api::Token>;

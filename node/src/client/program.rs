@@ -49,8 +49,10 @@ use crate::{
     },
 };
 
-/// The delay before a program connects again to a node that it has lost.
-const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// The first and the longest delay before a program connects again. Behind a load balancer, another node answers at
+/// once.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The most bytes that an answer takes in a request beside its own.
 const REQUEST_BYTES: usize = 16;
 /// How often a silent connection is checked, and how long an answer may take.
@@ -123,8 +125,9 @@ pub(crate) async fn handle_events(
         stop,
         handlers: Handlers::current(),
     };
-    let mut known = None;
+    let (mut known, mut delay) = (None, RECONNECT_DELAY / 2);
     loop {
+        let begun = tokio::time::Instant::now();
         let Err(status) = program.serve().await else { return Ok(()) };
         let error = error_of(&status);
         if let Some(refused) = error.as_ref().filter(|error| !error.may_repeat()) {
@@ -141,7 +144,9 @@ pub(crate) async fn handle_events(
             tracing::warn!(processor, server, why, "disconnected from a node; connecting again");
             known = Some(why);
         }
-        let _ = program.stop.run_until_cancelled(sleep(RECONNECT_DELAY)).await;
+        delay =
+            if begun.elapsed() > RECONNECT_DELAY_MAX { RECONNECT_DELAY } else { RECONNECT_DELAY_MAX.min(delay * 2) };
+        let _ = program.stop.run_until_cancelled(sleep(delay)).await;
     }
 }
 

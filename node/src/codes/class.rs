@@ -54,7 +54,7 @@ pub const EXIT_CODES: &[(u8, &str)] = &[
     (1, "a promise is broken, or Evener has a bug"),
     (2, "the request or the command line is wrong"),
     (3, "a conflict: the state differs from what the request expects"),
-    (4, "refused, or not implemented yet"),
+    (4, "refused, or a check has failed"),
     (5, "unknown outcome: the request may have taken effect"),
     (6, "overloaded, or no leader at the moment: nothing was changed"),
     (7, "no server answers"),

@@ -1,8 +1,6 @@
 //! Answers requests from the cluster's log, the replicated state as applied on this node, and the status that actors
 //! publish.
 
-use std::sync::Arc;
-
 use evener_core::{
     append::{self, Appended},
     id::{ContextId, Position},
@@ -17,10 +15,7 @@ use super::{
     node_status, operations, peers, read, snapshots,
 };
 use crate::{
-    api::{
-        Answers, BorrowedEvent, ClusterReport, JsonRequest, Page, PageSize, Reply, Request, Status, StatusReport,
-        mismatch,
-    },
+    api::{Answers, BorrowedEvent, ClusterReport, JsonRequest, Page, PageSize, Reply, Request, StatusReport, mismatch},
     error::{ApiError, Class},
     event::PackedEvents,
 };
@@ -32,7 +27,7 @@ impl Engine {
         let engine = self.downgrade();
         self.cluster().provide_status(Box::new(move || {
             let engine = engine.clone();
-            let written = threads.spawn(async move { Some(peers::write(node_status::status(&engine.upgrade()?))) });
+            let written = threads.spawn(async move { Some(peers::write(node_status::report(&engine.upgrade()?))) });
             Box::pin(async move { written.await.ok().flatten() })
         }));
     }
@@ -51,6 +46,8 @@ impl Engine {
                 Ok(Reply::Processors(lag::processors(self, &reported).await))
             }
             Request::Processor(name) => {
+                // This is how clients wait for a processor.
+                self.cluster().await_progress();
                 let reported = self.reported_by_owners(Some(&name)).await;
                 self.found(|| lag::find(self, &name)).await?;
                 let mut found = lag::processor(self, &name, &reported).await?;
@@ -90,10 +87,11 @@ impl Engine {
         let reported = reported.await;
         let wanted = node_status::segments_wanted(&self.cluster().state(), self.board());
         let here = (self.cluster().status().name, self.board().standstills(), wanted);
-        let there =
-            |status: &Arc<Status>| (status.node.clone(), status.standstills.clone(), status.segments_wanted.clone());
+        let there = |peers::Report { status, .. }: &peers::Report| {
+            (status.node.clone(), status.standstills.clone(), status.segments_wanted.clone())
+        };
         let mut of = OfProcessors::default();
-        for (node, standstills, wanted) in reported.values().map(there).chain([here]) {
+        for (node, standstills, wanted) in reported.values().map(AsRef::as_ref).map(there).chain([here]) {
             of.standstills.extend(standstills);
             of.segments_wanted.extend(wanted.into_iter().map(|wanted| (node.clone(), wanted)));
         }

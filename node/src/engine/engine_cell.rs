@@ -52,6 +52,9 @@ impl Answers for EngineCell {
     }
 
     fn call_json<'r>(&'r self, request: &'r JsonRequest) -> BoxFuture<'r, Result<serde_json::Value, ApiError>> {
+        if let (None, JsonRequest::Health(_)) = (self.engine(), request) {
+            return Box::pin(async { Ok(serde_json::json!(super::overview::while_starting())) });
+        }
         self.engine().map_or_else(starting, |engine| engine.call_json(request))
     }
 

@@ -11,6 +11,8 @@ use crate::{
 
 /// The check of processors.
 const PROCESSORS: &str = "processors";
+/// The check of the free space.
+const DISK: &str = "disk";
 
 /// Returns why a node that has started is not ready yet, if it lacks this many entries of the log.
 fn behind(entries: u64) -> Option<String> {
@@ -60,13 +62,10 @@ impl Engine {
         let cluster = self.cluster();
         let stopped = cluster.stopped().borrow().clone();
         let session = *cluster.session().borrow();
-        let disk = Check {
-            name: "disk",
-            vital: false,
-            trouble: None,
-            // Reads, progress and operations continue, so the node stays ready.
-            note: cluster.status().append_refusal.map(|why| format!("appends are refused: {why}")),
-        };
+        let refusal = cluster.status().append_refusal.map(|why| format!("appends are refused: {why}"));
+        // A load balancer should prefer the nodes that accept appends. If none does, all stay ready for reads.
+        let trouble = refusal.clone().filter(|_| cluster.is_full_alone());
+        let disk = Check { name: DISK, vital: false, trouble, note: refusal };
         // Dropped log lines do not make it refuse requests.
         let log = Check { name: "log", vital: false, trouble: None, note: log_writer::trouble() };
         // Other processors continue, and this node can answer.
@@ -91,7 +90,9 @@ impl Engine {
     /// Returns why this node is not ready, in one line; `None` if it is.
     #[must_use]
     pub fn trouble(&self) -> Option<String> {
-        self.health().into_iter().find_map(|check| Some(format!("{}: {}", check.name, check.trouble?)))
+        // A node with a full disk still finishes starting.
+        let mut checks = self.health().into_iter().filter(|check| check.name != DISK);
+        checks.find_map(|check| Some(format!("{}: {}", check.name, check.trouble?)))
     }
 
     /// Returns the notes of all checks.

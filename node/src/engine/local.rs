@@ -11,9 +11,14 @@ use evener_cluster::Cluster;
 use evener_core::{id::NodeId, state::State, time::Timestamp};
 use tokio::{sync::Semaphore, time::Instant};
 
-use super::{lag_counter::LagCounter, pace::Paces, peers::Peers};
+use super::{
+    lag_counter::LagCounter,
+    monitor::Monitor,
+    pace::Paces,
+    peers::{Peers, Report},
+};
 use crate::{
-    api::{Security, Status},
+    api::Security,
     error::ApiError,
     metrics::Metrics,
     status::{SegmentsWanted, Standstill, StatusBoard},
@@ -50,6 +55,7 @@ struct Inner {
     /// The room for audit events that wait to be appended.
     audits: Arc<Semaphore>,
     begun: Instant,
+    monitor: OnceLock<Monitor>,
     security: OnceLock<Box<dyn Fn() -> Security + Send + Sync>>,
 }
 
@@ -94,6 +100,7 @@ impl Engine {
             lag_counter,
             audits,
             begun,
+            monitor: OnceLock::new(),
             security,
         }))
     }
@@ -101,6 +108,15 @@ impl Engine {
     /// Sets the function that reports the protection of this node's ports.
     pub(crate) fn report_security(&self, report: impl Fn() -> Security + Send + Sync + 'static) {
         let _ = self.0.security.set(Box::new(report));
+    }
+
+    /// Sets what the verdict needs beside the cluster. It has no effect after the first request.
+    pub(crate) fn set_monitor(&self, monitor: Monitor) {
+        let _ = self.0.monitor.set(monitor);
+    }
+
+    pub(super) fn monitor(&self) -> &Monitor {
+        self.0.monitor.get_or_init(Monitor::default)
     }
 
     /// Returns the protection of this node's ports.
@@ -148,7 +164,7 @@ impl Engine {
         &self.0.lag_counter
     }
 
-    pub(super) fn board(&self) -> &StatusBoard {
+    pub(crate) fn board(&self) -> &StatusBoard {
         &self.0.board
     }
 
@@ -161,14 +177,13 @@ impl Engine {
         self.0.begun.elapsed()
     }
 
-    /// Returns the status of the other active members that `meant` selects and that answer.
-    pub(super) async fn status_of(&self, meant: impl Fn(&State, NodeId) -> bool) -> BTreeMap<NodeId, Arc<Status>> {
+    /// Returns the status of the other members that `meant` selects and that answer.
+    pub(super) async fn status_of(&self, meant: impl Fn(&State, NodeId) -> bool) -> BTreeMap<NodeId, Arc<Report>> {
         let me = self.cluster().me();
         let others = {
             let state = self.cluster().state();
             let meant = |node: &&NodeId| **node != me && meant(&state, **node);
-            let others = state.sessions.keys().filter(meant).filter(|node| state.members.contains_key(node));
-            others.copied().collect()
+            state.members.keys().filter(meant).copied().collect()
         };
         self.0.peers.ask(self.cluster(), others).await
     }

@@ -12,22 +12,28 @@ mod backup;
 mod busiest;
 
 mod change;
+mod facts;
 mod health;
 mod invitations;
 mod lag;
+mod last_backup;
 mod leader;
 mod letters;
+mod monitor;
 mod node_status;
 mod operations;
+mod overview;
 mod pace;
 pub(crate) mod peers;
 mod read;
 mod replay;
+mod sampler;
 mod snapshots;
 mod system_events;
 mod tokens;
 mod versions;
 mod votes;
+mod why;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -45,5 +51,7 @@ pub use leader::clock_words;
 pub(crate) use letters::of_processor as dead_letters_of;
 #[doc(hidden)]
 pub use local::{Engine, Permissions};
+pub(crate) use monitor::Monitor;
 pub(crate) use node_status::segments_wanted;
+pub(crate) use sampler::take_samples;
 pub(crate) use system_events::report as report_system_events;

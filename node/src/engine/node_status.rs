@@ -1,6 +1,10 @@
 //! The status of this node, and of the cluster as seen from it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use evener_cluster::Role;
 use evener_core::{
@@ -9,15 +13,79 @@ use evener_core::{
     processor::{Handler, Processor, Share},
     session::Session,
     state::State,
-    version,
+    version, voters,
 };
 
-use super::{leader, local::Engine, votes};
+use super::{
+    leader,
+    local::Engine,
+    peers::{Details, Report},
+    votes,
+};
 use crate::{
-    api::{Cluster, ClusterReport, Context, Disk, Member, StateHash, Status, Unowned},
+    api::{Cluster, ClusterReport, Context, Disk, Member, NodeActors, StateHash, Status, Unowned, Vitals},
+    process::usage,
     status::{SegmentsWanted, StatusBoard},
     text::describe::time_text,
 };
+
+/// The most actors that a node reports to the others.
+const ACTORS_MAX: usize = 256;
+/// Why a segment has no owner, if nothing prevents it from having one.
+pub(super) const BEING_ASSIGNED: &str = "the balancer will assign it with its next plan";
+
+/// Returns what this node tells the others.
+pub(super) fn report(engine: &Engine) -> Report {
+    let (mut status, monitor) = (status(engine), engine.monitor());
+    let mut actors = std::mem::take(&mut status.actors);
+    actors.sort_by_key(|actor| (actor.kind == "worker", actor.last_error.is_none(), Reverse(actor.queue)));
+    let omitted = actors.drain(actors.len().min(ACTORS_MAX)..).len() as u64;
+    actors.sort_by(|a, b| a.name.cmp(&b.name));
+    let vitals = Vitals {
+        days_left: monitor.days_left(status.disk.free_bytes.saturating_sub(status.disk.reserve_bytes)),
+        fsync_ms: engine.cluster().sync_time().map(|time| time.as_micros() as f64 / 1_000.0),
+        cpu_seconds: monitor.is_real.then(usage::cpu_seconds),
+        memory_bytes: monitor.is_real.then(usage::memory_bytes).flatten(),
+        restarts: monitor.recent_restarts(engine.board().restarts()),
+        security: engine.security(),
+        ..basic_vitals(&status)
+    };
+    let mut workers = monitor.remote.list(&status.node);
+    engine.cluster().with_state(|state, _| {
+        workers.retain_mut(|worker| {
+            state.defined(&worker.processor).map(|of| worker.processor = state.address(of)).is_some()
+        });
+    });
+    let details = Details {
+        vitals,
+        is_full: engine.cluster().status().disk.low,
+        data: monitor.data.clone(),
+        last_backup: monitor.last_backup.time(),
+        workers,
+        actors: NodeActors { node: status.node.clone(), actors: Some(actors), omitted },
+        settings: monitor.values.clone(),
+    };
+    Report { status, details: Some(details) }
+}
+
+/// Returns the vitals that nodes of all versions report.
+pub(super) fn basic_vitals(status: &Status) -> Vitals {
+    Vitals {
+        version: status.version.clone(),
+        uptime_s: status.uptime_s,
+        disk: status.disk.clone(),
+        ..Vitals::default()
+    }
+}
+
+/// Returns the reports of this node and of all members that answer.
+pub(super) async fn reports(engine: &Engine) -> BTreeMap<NodeId, Arc<Report>> {
+    // A member without a session is likely to be frozen. Without a leader, however, none can begin a session.
+    let is_led = engine.cluster().leadership().borrow().deciding_leader().is_some();
+    let mut reports = engine.status_of(|state, node| !is_led || state.sessions.contains_key(&node)).await;
+    reports.insert(engine.cluster().me(), Arc::new(report(engine)));
+    reports
+}
 
 /// Returns the status of this node.
 pub(super) fn status(engine: &Engine) -> Status {
@@ -74,14 +142,18 @@ fn role_word(role: Role, led: bool) -> &'static str {
 
 /// Returns the status of the cluster as this node sees it.
 pub(super) async fn cluster(engine: &Engine) -> ClusterReport {
-    let reported = engine.status_of(|_, _| true).await;
+    cluster_of(engine, &reports(engine).await)
+}
+
+/// Returns the status of the cluster from the [`reports`] of its members.
+pub(super) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId, Arc<Report>>) -> ClusterReport {
     let status = engine.cluster().status();
     let voters = status.voters.len();
     let leader = status.leadership.deciding_leader();
     let trouble = leader::explain(engine.cluster(), &status.leadership);
     let state = engine.cluster().state();
     // Without a leader the sessions of failed nodes do not end: then only the nodes that answer are alive.
-    let answers = |node| node == status.node || reported.contains_key(&node);
+    let answers = |node| reported.contains_key(&node);
     let silent = |node| status.leadership.no_decision.as_ref().is_some_and(|lack| lack.unresponsive.contains(&node));
     let alive =
         |node: &NodeId| state.sessions.contains_key(node) && !silent(*node) && (leader.is_some() || answers(*node));
@@ -100,7 +172,7 @@ pub(super) async fn cluster(engine: &Engine) -> ClusterReport {
             () => "learner",
         };
         let here = (node == status.node).then_some(status.applied);
-        let there = reported.get(&node).map(|status| LogIndex(status.applied));
+        let there = reported.get(&node).map(|report| LogIndex(report.status.applied));
         Member {
             name: member.name.clone(),
             id: node.0,
@@ -115,20 +187,22 @@ pub(super) async fn cluster(engine: &Engine) -> ClusterReport {
             segments_max: session.and_then(Session::segments_max),
         }
     });
-    let versions = reported.values().map(|other| (other.node.clone(), other.version.clone()));
-    let versions = versions.chain([(status.name.clone(), crate::VERSION.to_owned())]).collect();
+    let versions = reported.values().map(|it| (it.status.node.clone(), it.status.version.clone())).collect();
+    let zones =
+        state.members.values().filter_map(|it| Some((it.name.clone(), state.zone_of(it.node)?.into()))).collect();
+    let workers = reported.values().flat_map(|report| &report.details).flat_map(|it| it.workers.clone()).collect();
     let status = Cluster {
         cluster: status.cluster.to_string(),
         leader: leader.map(|leader| state.name_of(leader)),
         head: state.head(ContextId::DEFAULT).0,
         trouble,
         voters: voters as u64,
-        may_lose: leader.map_or(0, |_| votes::may_lose(voters as u64, live as u64)),
+        may_lose: leader.map_or(0, |_| voters::may_lose(voters as u64, live as u64)),
         members: members.collect(),
         unowned: unowned(&state),
         limits: state.limits,
     };
-    ClusterReport { status, versions }
+    ClusterReport { status, versions, zones, workers }
 }
 
 /// Lists the contexts by name.
@@ -195,7 +269,7 @@ pub(super) fn why_unowned(state: &State, processor: &Processor, share: &Share, f
             full.join(", ")
         );
     }
-    "the balancer will assign it with its next plan".to_owned()
+    BEING_ASSIGNED.to_owned()
 }
 
 /// Describes what to do about a processor whose handlers no program has.

@@ -8,14 +8,39 @@ use bytes::Bytes;
 use evener_cluster::{Cluster, status::STATUS_BYTES_MAX};
 use evener_core::id::NodeId;
 use futures::future::join_all;
+use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::Instant};
 
-use crate::api::Status;
+use crate::api::{NodeActors, Status, Vitals, Worker};
 
 /// Time for which a status is cached: the page's refresh interval.
 const REMEMBERED: Duration = Duration::from_secs(1);
 /// The longest wait for an answer. A healthy member needs a few milliseconds.
 const ANSWER_WAIT: Duration = Duration::from_millis(500);
+
+/// What a member tells the others.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Report {
+    #[serde(flatten)]
+    pub status: Status,
+    /// A member before 0.2.0 has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<Details>,
+}
+
+/// What a member reports beyond its status.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Details {
+    pub vitals: Vitals,
+    pub is_full: bool,
+    /// The absolute path of its data directory.
+    pub data: String,
+    pub last_backup: Option<u64>,
+    pub workers: Vec<Worker>,
+    pub actors: NodeActors,
+    pub settings: BTreeMap<String, String>,
+}
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -27,12 +52,12 @@ pub(crate) struct Peers {
 #[derive(Debug)]
 struct Answer {
     at: Instant,
-    status: Option<Arc<Status>>,
+    status: Option<Arc<Report>>,
 }
 
 impl Peers {
     /// Returns the status of these members.
-    pub(crate) async fn ask(&self, cluster: &Cluster, members: Vec<NodeId>) -> BTreeMap<NodeId, Arc<Status>> {
+    pub(crate) async fn ask(&self, cluster: &Cluster, members: Vec<NodeId>) -> BTreeMap<NodeId, Arc<Report>> {
         // Requests that arrive meanwhile wait for the same answers.
         let mut answers = self.answers.lock().await;
         let now = Instant::now();
@@ -47,25 +72,36 @@ impl Peers {
 }
 
 /// Requests the status of a member; `None` if it does not answer, or its answer is malformed.
-async fn status(cluster: &Cluster, node: NodeId) -> Option<Status> {
+async fn status(cluster: &Cluster, node: NodeId) -> Option<Report> {
     read(&cluster.member_status(node, ANSWER_WAIT).await.ok()?)
 }
 
 /// Parses a status that [`write`] of this or another version has encoded.
-pub(crate) fn read(status: &[u8]) -> Option<Status> {
+pub(crate) fn read(status: &[u8]) -> Option<Report> {
     serde_json::from_slice(status).ok()
 }
 
-/// Encodes the status for another member, without the actors: they are most of it, and no member uses them. If there
-/// are more standstills than fit the limit, the last ones are omitted: otherwise none would be shown.
-pub(crate) fn write(mut status: Status) -> Bytes {
-    status.actors.clear();
+/// Encodes a report for another member. If it exceeds the limit, its lists are shortened: otherwise nothing would be
+/// shown.
+pub(crate) fn write(mut report: Report) -> Bytes {
+    fn halve<T>(list: &mut Vec<T>) -> u64 {
+        list.drain(list.len() / 2..).len() as u64
+    }
+    report.status.actors.clear();
     loop {
-        let json = serde_json::to_vec(&status).expect("a status is plain values");
-        if json.len() <= STATUS_BYTES_MAX || status.standstills.is_empty() {
+        let json = serde_json::to_vec(&report).expect("a report is plain values");
+        if json.len() <= STATUS_BYTES_MAX {
             return json.into();
         }
-        status.standstills.truncate(status.standstills.len() / 2);
+        let mut dropped = halve(&mut report.status.standstills);
+        if let Some(Details { workers, actors, .. }) = report.details.as_mut().filter(|_| dropped == 0) {
+            dropped = actors.actors.as_mut().map_or(0, halve);
+            actors.omitted += dropped;
+            dropped += halve(workers);
+        }
+        if dropped == 0 {
+            return json.into();
+        }
     }
 }
 
@@ -79,6 +115,14 @@ mod tests {
         },
         status::{ActorStatus, Standstill},
     };
+
+    fn read(bytes: &[u8]) -> Option<Status> {
+        super::read(bytes).map(|report| report.status)
+    }
+
+    fn write(status: Status) -> Bytes {
+        super::write(Report { status, details: None })
+    }
 
     fn still(segment: u32) -> Standstill {
         Standstill { processor: "p".into(), segment, ..Standstill::default() }
@@ -127,10 +171,10 @@ mod tests {
         let members = vec![node, NodeId(9)];
         let answers = peers.ask(engine.cluster(), members.clone()).await;
         assert_eq!(answers.keys().collect::<Vec<_>>(), [&node], "a member that does not answer is left out");
-        assert_eq!(answers[&node].standstills, [still(3)]);
-        assert!(answers[&node].applied > 0);
+        assert_eq!(answers[&node].status.standstills, [still(3)]);
+        assert!(answers[&node].status.applied > 0);
         other.board().remove("p/3");
         let again = peers.ask(engine.cluster(), members).await;
-        assert_eq!(again[&node].standstills.len(), 1, "it is cached briefly");
+        assert_eq!(again[&node].status.standstills.len(), 1, "it is cached briefly");
     }
 }

@@ -4,7 +4,11 @@
 //! a long time, and operators must be able to see why.
 
 use evener_cluster::{Cluster, NonVoterReason, Status};
-use evener_core::{id::NodeId, state::State};
+use evener_core::{
+    id::NodeId,
+    state::State,
+    voters::{may_lose, odd},
+};
 
 use crate::process::health::Check;
 
@@ -47,15 +51,14 @@ fn single_voter_warning(status: &Status, state: &State) -> String {
 }
 
 /// Warns if fewer members will vote once this one has left. The number of voters stays odd, so if one of three leaves,
-/// a second one becomes a learner.
+/// a second one becomes a learner. Names the other members that are down.
 pub(super) fn without(status: &Status, state: &State, node: NodeId) -> Option<String> {
     let now = status.voters.len();
     let stays = |who: &&NodeId| state.sessions.get(who).is_some_and(|session| !session.draining);
     let learners = status.learners.iter().filter(stays);
     let rest = status.voters.iter().chain(learners).filter(|who| **who != node).count();
-    // The greatest odd number that is not greater.
-    let then = rest.min(now).saturating_sub(1) / 2 * 2 + 1;
-    (then < now).then(|| {
+    let then = odd(rest.min(now)).max(1);
+    let fewer = (then < now).then(|| {
         let (all, may_lose) = (state.members.len() - 1, may_lose(then as u64, then as u64));
         let outcome = match then {
             1 => "the cluster stops if that one fails, and an event counts as stored once that one has it".to_owned(),
@@ -65,12 +68,11 @@ pub(super) fn without(status: &Status, state: &State, node: NodeId) -> Option<St
             "the number of voters stays odd, so {then} of {all} members will vote: {outcome}; start another node to \
              have {now} voters again"
         )
-    })
-}
-
-/// Returns how many more voters may fail without stopping the cluster.
-pub(super) const fn may_lose(voters: u64, alive: u64) -> u64 {
-    alive.saturating_sub(voters / 2 + 1)
+    });
+    let down =
+        state.members.values().filter(|member| member.node != node && !state.sessions.contains_key(&member.node));
+    let down = down.map(|member| format!("{} is down: start it, or remove it before any live member", member.name));
+    fewer.into_iter().chain(down).reduce(|all, next| format!("{all}; {next}"))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use evener_core::{
     coordinator::Bounds,
     id::ClusterId,
     name,
-    session::{RUNS_PROGRAMS, SENDS_WEBHOOKS, TAKES_SEGMENTS},
+    session::{IN_ZONE, RUNS_PROGRAMS, SENDS_WEBHOOKS, TAKES_SEGMENTS},
 };
 use evener_store::{Disk, disk::FileDisk, error::OpenError};
 use uuid::Uuid;
@@ -23,7 +23,7 @@ use crate::{
     error::ApiError,
     process::threads::Threads,
     runners::{exec, remote::RemotePrograms, webhook},
-    settings::Settings,
+    settings::{OperatingSettings, Settings},
 };
 
 /// The interfaces of a node to the outside (disk, network, clock) and its random seed.
@@ -74,6 +74,7 @@ pub(super) fn bootstraps(settings: &Settings, standalone: bool) -> bool {
 /// Returns the cluster's configuration for these settings.
 pub(super) fn config(
     settings: &Settings,
+    operating: &OperatingSettings,
     standalone: bool,
     http: String,
     seed: u64,
@@ -91,6 +92,8 @@ pub(super) fn config(
     let others = programs.into_iter().chain(webhooks).map(|ability| (ability.to_owned(), vec![VERSION]));
     let segments = settings.segments_max.map(|max| (TAKES_SEGMENTS.to_owned(), vec![max]));
     config.capabilities = own.chain(others).chain(segments).collect::<BTreeMap<_, _>>();
+    config.capabilities.extend(operating.zone.iter().map(|zone| (format!("{IN_ZONE}{zone}"), Vec::new())));
+    config.replace_voter_after = operating.replace_voter_after;
     config.weight = settings.weight.get();
     config.seed = seed;
     config.random_id = Uuid::from_u64_pair(seed, seed.rotate_left(32) ^ INCARNATION_SALT);
@@ -166,8 +169,10 @@ mod tests {
 
     #[test]
     fn the_clusters_defaults_are_those_of_the_settings() {
-        let (set, own) =
-            (config(&Settings::default(), true, String::new(), 0, std::iter::empty()), Config::new("n", "l"));
+        let (set, own) = (
+            config(&Settings::default(), &OperatingSettings::default(), true, String::new(), 0, std::iter::empty()),
+            Config::new("n", "l"),
+        );
         assert_eq!((set.raft, set.lease, set.disk_reserve), (own.raft, own.lease, own.disk_reserve));
         assert_eq!((set.journal, set.scrub_bytes_per_second), (own.journal, own.scrub_bytes_per_second));
         assert_eq!(set.copy_bytes_per_second, own.copy_bytes_per_second);

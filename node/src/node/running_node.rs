@@ -16,7 +16,10 @@ use crate::{
     actors::{Actors, NodeServices},
     api::Security,
     codes,
-    engine::{Engine, EngineCell, Permissions, measure_paces, report_system_events, segments_wanted, watch_unowned},
+    engine::{
+        Engine, EngineCell, Monitor, Permissions, measure_paces, report_system_events, segments_wanted, take_samples,
+        watch_unowned,
+    },
     error::ApiError,
     handler::{Handlers, Runner},
     metrics::Metrics,
@@ -24,7 +27,7 @@ use crate::{
     process::{logs::Log, open_files, thread_progress::ThreadProgress, threads::Threads},
     runners::remote::RemotePrograms,
     security::{Duties, Setup},
-    settings::{SecuritySettings, Settings, Size, Value},
+    settings::{OperatingSettings, SecuritySettings, Settings, Size, Value},
     status::StatusBoard,
     text::describe::time_text,
 };
@@ -48,7 +51,7 @@ pub(super) struct RunningNode {
     pub(super) engine: Engine,
     pub(super) name: String,
     pub(super) listener: Option<ClientListener>,
-    actors: Actors,
+    pub(super) actors: Actors,
     /// The tasks that watch for blocked handlers and for segments without an owner, and that inform applications.
     watching: Vec<JoinHandle<()>>,
     /// None if everything runs on one runtime, whose time may be simulated.
@@ -62,6 +65,7 @@ pub(super) struct RunningNode {
 pub(super) async fn start(
     settings: Settings,
     security: SecuritySettings,
+    operating: OperatingSettings,
     standalone: bool,
     environment: Option<Environment>,
     contexts: Vec<(String, Vec<String>)>,
@@ -98,7 +102,7 @@ pub(super) async fn start(
         let Definition { name, criteria, .. } = definition;
         (name.clone(), criteria.program())
     });
-    let config = config(&settings, standalone, http, environment.seed, programs);
+    let config = config(&settings, &operating, standalone, http, environment.seed, programs);
     let random_id = config.random_id;
 
     let (cluster, duties) = start_cluster(config, &environment, setup, cluster_threads).await?;
@@ -108,6 +112,7 @@ pub(super) async fn start(
     let board = StatusBoard::default();
     let permissions = Permissions { exec: settings.allow_exec, webhook_hosts: settings.webhook_hosts.clone() };
     let engine = Engine::new(cluster.clone(), board.clone(), metrics.clone(), permissions);
+    engine.set_monitor(Monitor::new((&settings, &security, &operating), owns_threads, remote.clone()));
     engine.answer_members(node_threads.handle());
     let securing = start_security(&engine, duties, &settings, &security, node_threads).await?;
     cell.set(engine.clone());
@@ -118,7 +123,7 @@ pub(super) async fn start(
         node_threads.spawn(report_system_events(engine.clone())),
         node_threads.spawn(measure_paces(engine.clone())),
     ];
-    watching.extend(securing);
+    watching.extend(securing.into_iter().chain([node_threads.spawn(take_samples(engine.clone()))]));
     let progress = progress.map(|progress| cluster_threads.spawn(progress.watch(cluster.clone())));
 
     // Embedded processors must exist in the log before the actors read it.
@@ -134,7 +139,8 @@ pub(super) async fn start(
     for differs in differing {
         tracing::warn!(node = settings.name, processor = differs.processor, "{}", differs.text());
     }
-    let services = NodeServices::new(cluster.clone(), environment.clock, handlers, board, metrics, environment.seed);
+    let services = NodeServices::new(cluster.clone(), environment.clock, handlers, board, metrics, environment.seed)
+        .with_progress_wait(operating.progress_wait);
     let notice = environment::actors(&settings, remote);
     let embedded = embedded.into_iter().map(|(request, runner)| (request.definition, runner)).collect();
     let starting = async move { Actors::start(services, embedded, notice).await };

@@ -15,7 +15,7 @@ use crate::{
     error::ApiError,
     handler::{Processor, Ready},
     process::logs::{self, Log},
-    settings::{SecuritySettings, Settings, Sources},
+    settings::{Loaded, OperatingSettings, SecuritySettings, Settings, Sources},
 };
 
 /// The builder of a node.
@@ -23,6 +23,7 @@ use crate::{
 pub struct NodeBuilder {
     settings: Settings,
     security: SecuritySettings,
+    operating: OperatingSettings,
     /// Whether it bootstraps its own cluster if the directory is empty and the settings do not say otherwise.
     standalone: bool,
     environment: Option<Environment>,
@@ -60,8 +61,9 @@ impl Node {
     pub fn from_args<A: Into<OsString>>(arguments: impl IntoIterator<Item = A>) -> Result<NodeBuilder, ApiError> {
         match Arguments::parse(arguments.into_iter().map(Into::into))? {
             Arguments::Flags(Flags { config, given }) => {
-                let loaded = Sources::of_process(given, config.as_deref())?.load_with_security()?;
-                Ok(NodeBuilder { standalone: true, security: loaded.security, ..Self::with(loaded.settings) })
+                let Loaded { settings, security, operating, .. } =
+                    Sources::of_process(given, config.as_deref())?.load_with_security()?;
+                Ok(NodeBuilder { standalone: true, security, operating, ..Self::with(settings) })
             }
             Arguments::Help => {
                 let program = std::env::args_os().next().unwrap_or_default();
@@ -74,8 +76,8 @@ impl Node {
     /// Creates a node with exactly these settings: arguments, variables and files are ignored. Its data directory must
     /// belong to a node already, unless `bootstrap` or `join` is set.
     pub fn with(settings: Settings) -> NodeBuilder {
-        let security = SecuritySettings::default();
-        NodeBuilder { settings, security, standalone: false, environment: None, processors: Vec::new(), log: None }
+        let (security, operating, processors) = Default::default();
+        NodeBuilder { settings, security, operating, standalone: false, environment: None, processors, log: None }
     }
 
     /// Creates a node for a test: a single node in memory that uses the current runtime and its clock, so that a test
@@ -152,6 +154,12 @@ impl NodeBuilder {
         self
     }
 
+    /// Changes the zone and the settings of the health verdict; [`OperatingSettings`] documents their defaults.
+    pub fn operating(mut self, change: impl FnOnce(&mut OperatingSettings)) -> Self {
+        change(&mut self.operating);
+        self
+    }
+
     /// Writes log lines to stderr in the format `log.format` (default: text), filtered by `log.filter` (default:
     /// `info,openraft=error,ractor=warn`). Without it nothing is written, unless the program installs its own `tracing`
     /// subscriber; one that is already installed is kept.
@@ -190,8 +198,9 @@ impl NodeBuilder {
     }
 
     async fn check_and_start(self) -> Result<Node, ApiError> {
-        let Self { settings, security, standalone, environment, processors, log } = self;
+        let Self { settings, security, operating, standalone, environment, processors, log } = self;
         settings.check_with(&security)?;
+        operating.check()?;
         let contexts = processors.iter().flat_map(Processor::named_contexts).cloned().collect();
         let embedded: Vec<_> = processors
             .into_iter()
@@ -204,7 +213,7 @@ impl NodeBuilder {
             let message = format!("two processors of this program are named {:?}", twice[0]);
             return Err(ApiError::new(&codes::EXISTS, message));
         }
-        running_node::start(settings, security, standalone, environment, contexts, embedded, log).await
+        running_node::start(settings, security, operating, standalone, environment, contexts, embedded, log).await
     }
 }
 

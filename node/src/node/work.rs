@@ -32,10 +32,9 @@ impl Node {
     /// the same code as in a node, with the same guarantees. Returns on Ctrl-C or SIGTERM, once running handlers have
     /// ended.
     ///
-    /// The processor is created if it does not exist. If no node can be reached, this waits for one. Events of a
-    /// segment are handled by a program that is connected to its owner, so name all nodes when you
-    /// [connect](Self::connect); a segment on a node without a program moves. Several programs share the events of a
-    /// node, and if a program disconnects, its unanswered events count as failed.
+    /// The processor is created if it does not exist. If no node can be reached, this waits for one. One address is
+    /// enough, such as a load balancer's: the segments move to the nodes that have programs, and each connection gets
+    /// an equal share. If a program disconnects, its unanswered events count as failed.
     ///
     /// As in a node, the [`retry`](Processor::retry) and [`on_error`](Processor::on_error) of the program that has
     /// started last replace those of an existing processor.

@@ -12,3 +12,5 @@ pub(crate) mod open_files;
 #[cfg(server)]
 pub(crate) mod thread_progress;
 pub(crate) mod threads;
+#[cfg(server)]
+pub(crate) mod usage;

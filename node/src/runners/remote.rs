@@ -3,8 +3,7 @@
 //!
 //! A program has at most as many unanswered events as its credits, and one of each segment unless it offers to handle
 //! several at the same time, or to keep them in order. If it is disconnected, its unanswered events have failed, since
-//! one of them may be the cause. While no program is connected, the segments of the processor wait, and move to other
-//! nodes ([`Verdict::Unable`]): connect a program to each node.
+//! one of them may be the cause. Segments go to the nodes that have programs: see [`placement`].
 //!
 //! A program may write the progress to its own database, in the transactions of its handlers. Then this node decides
 //! what is written, as for its own handlers, and the program only does it: see [`checkpoint`].
@@ -14,6 +13,7 @@ mod batch;
 mod checkpoint;
 mod hook;
 mod names;
+mod placement;
 mod task;
 
 use std::{
@@ -38,6 +38,7 @@ use tokio::{
 pub(crate) use self::task::{Abilities, CheckpointTables, Reply, Task};
 use self::{
     answers::{Answers, Place},
+    placement::Placement,
     task::{Needed, TABLE_ROWS_MAX},
 };
 use crate::{
@@ -60,7 +61,11 @@ pub(crate) const CONNECT_WAIT: Duration = Duration::from_secs(5);
 
 /// The programs that are connected to this node. Clones share them.
 #[derive(Clone, Default)]
-pub struct RemotePrograms(Arc<Mutex<BTreeMap<String, Arc<Pool>>>>);
+pub struct RemotePrograms {
+    pools: Arc<Mutex<BTreeMap<String, Arc<Pool>>>>,
+    /// The number of connections so far. Its receivers also learn when one ends.
+    connections: watch::Sender<u64>,
+}
 
 impl fmt::Debug for RemotePrograms {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -78,6 +83,7 @@ struct Pool {
     sequences: SequenceLocks,
     /// Has one permit, for a hook of a replay.
     hook: Arc<Semaphore>,
+    placement: watch::Sender<Placement>,
 }
 
 impl Pool {
@@ -89,13 +95,14 @@ impl Pool {
 
 impl Default for Pool {
     fn default() -> Self {
-        let (programs, hook) = (watch::Sender::default(), Arc::new(Semaphore::new(1)));
-        Self { programs, segments: Mutex::default(), sequences: SequenceLocks::default(), hook }
+        let (programs, segments, sequences, placement) = Default::default();
+        Self { programs, segments, sequences, hook: Arc::new(Semaphore::new(1)), placement }
     }
 }
 
 /// A connected program.
 struct Program {
+    number: u64,
     abilities: Abilities,
     tasks: mpsc::UnboundedSender<Numbered>,
     /// The maximum number of unanswered events.
@@ -143,6 +150,7 @@ enum NoAnswer {
 
 /// The connection of a program, until it is dropped: its events, and its verdicts.
 pub(crate) struct Connection {
+    connections: watch::Sender<u64>,
     pool: Arc<Pool>,
     program: Arc<Program>,
     tasks: mpsc::UnboundedReceiver<Numbered>,
@@ -152,14 +160,17 @@ pub(crate) struct Connection {
 
 impl RemotePrograms {
     fn pool(&self, processor: &str) -> Arc<Pool> {
-        self.0.lock().entry(processor.to_owned()).or_default().clone()
+        self.pools.lock().entry(processor.to_owned()).or_default().clone()
     }
 
     /// Connects a program for this processor; none if too many are connected.
     pub(crate) fn connect(&self, processor: &str, credits: u32, abilities: Abilities) -> Option<Connection> {
         let (pool, credits) = (self.pool(processor), credits.clamp(1, CREDITS_MAX));
         let (sender, tasks) = mpsc::unbounded_channel();
+        let (connections, mut number) = (self.connections.clone(), 0);
+        connections.send_modify(|count| (*count, number) = (*count + 1, *count + 1));
         let program = Arc::new(Program {
+            number,
             abilities,
             tasks: sender,
             credits_max: credits,
@@ -173,7 +184,8 @@ impl RemotePrograms {
             programs.extend(has_room.then(|| program.clone()));
             has_room
         });
-        added.then_some(Connection { pool, program, tasks, next: Numbered::new() })
+        connections.send_modify(|_| ());
+        added.then_some(Connection { connections, pool, program, tasks, next: Numbered::new() })
     }
 
     /// Returns the runner of a processor.
@@ -285,6 +297,7 @@ impl Connection {
     /// Gives the program no more events.
     pub(crate) fn stop(&self) {
         self.pool.programs.send_modify(|programs| programs.retain(|known| !Arc::ptr_eq(known, &self.program)));
+        self.connections.send_modify(|_| ());
         // Waiting deliveries use another program.
         self.program.credits.close();
     }
@@ -339,7 +352,9 @@ impl Remote {
         let handle = |delivery| Task::Handle(delivery, component.clone(), None, 0);
         let answers = match self.give(deliveries.into_iter().map(handle).collect(), Vec::new()).await {
             Ok(answers) => answers,
-            Err(no_answer) => return Row { verdicts: vec![verdict(Err(no_answer))], took: Duration::ZERO },
+            Err(no_answer) => {
+                return Row { verdicts: vec![self.before_move(verdict(Err(no_answer)))], took: Duration::ZERO };
+            }
         };
         let in_time = answers.wait(self.answer_wait).await;
         let took = answers.took();
@@ -437,20 +452,6 @@ impl Remote {
         }
     }
 
-    /// Waits until the program that is needed is connected.
-    async fn connected(&self, needed: Needed<'_>) -> Result<Arc<Program>, NoAnswer> {
-        if let Some(program) = needed.find(&self.pool.programs.borrow()) {
-            return Ok(program.clone());
-        }
-        let mut programs = self.pool.programs.subscribe();
-        let connected = timeout(CONNECT_WAIT, programs.wait_for(|programs| needed.find(programs).is_some())).await;
-        let found = connected.ok().and_then(Result::ok).and_then(|programs| needed.find(&programs).cloned());
-        found.ok_or_else(|| match needed {
-            Needed::WithFunction(_, function) => self.lacks(&format!("no program that has the function {function}")),
-            Needed::OfSegment(_) | Needed::WithHooks(_) => self.lacks("no program"),
-        })
-    }
-
     /// Waits until a program can take so many more events. Returns `None` if it was disconnected meanwhile.
     async fn credits(&self, program: &Program, count: u32) -> Result<Option<OwnedSemaphorePermit>, NoAnswer> {
         let mut credits = pin!(program.credits.clone().acquire_many_owned(count));
@@ -471,26 +472,6 @@ impl Remote {
     }
 }
 
-impl Needed<'_> {
-    /// Returns the program among those that are connected. All events of a segment have the same one, as long as the
-    /// same programs are connected.
-    fn find(self, programs: &[Arc<Program>]) -> Option<&Arc<Program>> {
-        let of_segment = |segment: SegmentId| programs.get(segment.0 as usize % programs.len().max(1));
-        match self {
-            Self::OfSegment(segment) => of_segment(segment),
-            Self::WithHooks(segment) => {
-                programs.iter().find(|program| program.abilities.hooks).or_else(|| of_segment(segment))
-            }
-            Self::WithFunction(component, function) => {
-                let has = |program: &&Arc<Program>| {
-                    program.abilities.functions.get(component).is_some_and(|known| known == function)
-                };
-                programs.iter().find(has)
-            }
-        }
-    }
-}
-
 /// Returns the verdict that an answer is.
 fn verdict(answer: Result<Reply, NoAnswer>) -> Verdict {
     match answer {
@@ -504,7 +485,7 @@ fn verdict(answer: Result<Reply, NoAnswer>) -> Verdict {
 impl Runner for RemoteRunner {
     fn run(&self, delivery: Delivery) -> BoxFuture<'static, Verdict> {
         let Self { remote, component } = self.clone();
-        Box::pin(async move { remote.run(delivery, component).await })
+        Box::pin(async move { remote.before_move(remote.run(delivery, component).await) })
     }
 
     /// While programs that differ in this number replace each other, the lowest counts.
@@ -520,7 +501,7 @@ impl Runner for RemoteRunner {
 
     fn run_batch(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {
         let Self { remote, component } = self.clone();
-        Box::pin(async move { remote.run_batch(deliveries, component).await })
+        Box::pin(async move { remote.before_move(remote.run_batch(deliveries, component).await) })
     }
 
     fn row_max(&self) -> usize {

@@ -13,7 +13,7 @@ use super::{
     answer::{failed, typed},
 };
 use crate::{
-    api::{Answers, Processor, Room, Security, Status, StatusReport, ask},
+    api::{Answers, GetOverview, Processor, Room, Security, Status, StatusReport, ask},
     metrics::{Form, LimitLabels, Metrics, ProcessorLabels, RequestLabels, RouteLabels, SegmentLabels},
 };
 
@@ -41,7 +41,9 @@ pub(super) async fn show(Extension(caller): Extension<Caller>, headers: HeaderMa
         measure(metrics, &status);
         me = status.node;
     }
-    if let Ok(processors) = caller.get(ask::Processors).await {
+    let (processors, overview) = (caller.get(ask::Processors).await, caller.get(GetOverview {}).await);
+    overview.iter().for_each(|overview| metrics.overview.measure(overview));
+    if let Ok(processors) = processors {
         metrics.clear_processors();
         processors.iter().for_each(|processor| measure_processor(metrics, processor, &me));
     }

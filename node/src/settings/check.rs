@@ -3,7 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use super::{
-    SecuritySettings, Settings,
+    OperatingSettings, SecuritySettings, Settings,
     value::{Address, Size},
 };
 use crate::{codes, error::ApiError};
@@ -17,6 +17,29 @@ const CHUNK_BYTES_MAX: u64 = 1 << 30;
 const CERTIFICATE_LIFETIME_MIN: Duration = Duration::from_secs(6);
 /// Apple's systems refuse certificates that last longer than 825 days.
 const CERTIFICATE_LIFETIME_MAX: Duration = Duration::from_secs(800 * 86_400);
+
+/// The length of a label in Kubernetes.
+const ZONE_BYTES_MAX: usize = 63;
+/// The balancer and the scaler take tokens that are several seconds old for lag.
+const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(2);
+/// A node takes 360 samples in this time.
+const HEALTH_WINDOW_MIN: Duration = Duration::from_secs(10);
+
+impl OperatingSettings {
+    pub(crate) fn check(&self) -> Result<(), ApiError> {
+        let is_bad = |zone: &String| zone.len() > ZONE_BYTES_MAX || evener_core::name::check(zone).is_err();
+        let why = if self.zone.as_ref().is_some_and(is_bad) {
+            "node.zone must be one word of at most 63 bytes, without slashes or commas"
+        } else if self.progress_wait > PROGRESS_WAIT_MAX {
+            "processing.progress_wait must be at most 2s"
+        } else if self.health_window < HEALTH_WINDOW_MIN {
+            "health.window must be at least 10s"
+        } else {
+            return Ok(());
+        };
+        Err(bad(why.into()))
+    }
+}
 
 impl SecuritySettings {
     /// The file that the data directory of every secure node has.
@@ -151,6 +174,19 @@ mod tests {
 
     fn address(text: &str) -> Address {
         Address::parse(text).unwrap()
+    }
+
+    #[test]
+    fn operating_settings_are_refused_beyond_their_limits() {
+        for beyond in [0, 1] {
+            let (usual, step) = (OperatingSettings::default, Duration::from_millis(beyond));
+            let all = [
+                OperatingSettings { zone: Some("z".repeat(ZONE_BYTES_MAX + beyond as usize)), ..usual() },
+                OperatingSettings { progress_wait: PROGRESS_WAIT_MAX + step, ..usual() },
+                OperatingSettings { health_window: HEALTH_WINDOW_MIN - step, ..usual() },
+            ];
+            assert_eq!(all.map(|settings| settings.check().is_err()), [beyond == 1; 3]);
+        }
     }
 
     #[test]

@@ -1,12 +1,15 @@
 //! Merges the sources of settings, and keeps the origin of each value.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use serde::Serialize;
 
 use super::{
     Secret, Value as _, nearest,
-    table::{SecuritySettings, Setting, Settings, TABLE},
+    table::{OperatingSettings, SecuritySettings, Setting, Settings, TABLE},
 };
 use crate::{codes, error::ApiError};
 
@@ -48,6 +51,8 @@ pub struct Loaded {
     pub settings: Settings,
     /// The values of the section `security`.
     pub security: SecuritySettings,
+    /// The values for [`NodeBuilder::operating`](crate::node::NodeBuilder::operating).
+    pub operating: OperatingSettings,
     origins: Vec<Origin>,
 }
 
@@ -126,6 +131,7 @@ impl Sources {
         let mut loaded = Loaded {
             settings: Settings::default(),
             security: SecuritySettings::default(),
+            operating: OperatingSettings::default(),
             origins: vec![Origin::Default; TABLE.len()],
         };
         if let Some((path, text)) = &self.file {
@@ -142,7 +148,7 @@ impl Sources {
             let setting = Setting::find(name).expect("flags are generated from the table");
             loaded.set(name, value, Origin::Flag(setting.flag))?;
         }
-        Ok(loaded)
+        loaded.operating.check().map(|()| loaded)
     }
 }
 
@@ -151,7 +157,7 @@ impl Loaded {
         let Some(place) = TABLE.iter().position(|setting| setting.name == name) else {
             return Err(unknown(name, &origin.to_string(), TABLE.iter().map(|s| s.name.to_owned())));
         };
-        (TABLE[place].set)((&mut self.settings, &mut self.security), value).map_err(|why| {
+        (TABLE[place].set)((&mut self.settings, &mut self.security, &mut self.operating), value).map_err(|why| {
             let shown = if TABLE[place].kind == Secret::KIND { "***" } else { value };
             ApiError::new(&codes::BAD_SETTING, format!("{name} = '{shown}' ({origin}): {why}"))
         })?;
@@ -170,7 +176,7 @@ impl Loaded {
     pub fn rows(&self) -> Vec<SettingRow> {
         let rows = TABLE.iter().zip(&self.origins).map(|(setting, origin)| SettingRow {
             name: setting.name,
-            value: (setting.show)((&self.settings, &self.security)),
+            value: (setting.show)((&self.settings, &self.security, &self.operating)),
             origin: origin.to_string(),
             default: setting.default,
             variable: setting.variable(),
@@ -181,6 +187,11 @@ impl Loaded {
         });
         rows.collect()
     }
+}
+
+/// Returns the value of each setting by its name. Secrets are masked.
+pub(crate) fn values(groups: (&Settings, &SecuritySettings, &OperatingSettings)) -> BTreeMap<String, String> {
+    TABLE.iter().map(|setting| (setting.name.into(), (setting.show)(groups))).collect()
 }
 
 /// Returns whether an environment variable is set: unit files, compose files and shells pass unset variables on as

@@ -20,11 +20,13 @@ pub use crate::text::nearest::nearest;
 #[cfg(server)]
 pub use deprecated::Row;
 #[cfg(server)]
+pub(crate) use load::values;
+#[cfg(server)]
 pub use load::{Loaded, Origin, SettingRow, Sources};
 #[cfg(server)]
 pub use secret::Secret;
 #[cfg(server)]
-pub use table::{SecuritySettings, Settings};
+pub use table::{OperatingSettings, SecuritySettings, Settings};
 #[doc(hidden)]
 #[cfg(server)]
 pub use table::{Setting, TABLE};

@@ -2,6 +2,7 @@
 
 use std::{num::NonZeroU32, path::PathBuf, time::Duration};
 
+use evener_core::health::Code;
 use uuid::Uuid;
 
 use super::{
@@ -27,10 +28,10 @@ pub struct Setting {
     /// First version that has it.
     pub since: &'static str,
     pub(super) set: fn(GroupsMut<'_>, &str) -> Result<(), String>,
-    pub(super) show: fn((&Settings, &SecuritySettings)) -> String,
+    pub(super) show: fn((&Settings, &SecuritySettings, &OperatingSettings)) -> String,
 }
 
-type GroupsMut<'s> = (&'s mut Settings, &'s mut SecuritySettings);
+type GroupsMut<'s> = (&'s mut Settings, &'s mut SecuritySettings, &'s mut OperatingSettings);
 
 impl Setting {
     /// Returns the name of its environment variable.
@@ -98,7 +99,7 @@ macro_rules! settings {
             about: $about,
             default: $default,
             reason: $reason,
-            since: ["0.1", "0.2"][$place],
+            since: ["0.1", "0.2", "0.2"][$place],
             set: |groups, text| {
                 groups.$place.$field = Value::parse(text)?;
                 Ok(())
@@ -249,6 +250,42 @@ settings! {
     "security.token_stale_max" token_stale_max: Duration = "10s", "token-stale-max",
         "How long a node without a leader still accepts tokens, which may have been revoked meanwhile",
         "longer than an election";
+
+    /// Settings of a node's zone, its progress reports and the health verdict. They have the same sources as
+    /// [`Settings`].
+    #[non_exhaustive]
+    OperatingSettings in 2:
+    "node.zone" zone: Option<String> = "", "zone",
+        "Failure domain of this node, such as an availability zone or a rack; the voters are spread over the zones",
+        "all nodes count as one zone";
+    "cluster.replace_voter_after" replace_voter_after: Duration = "60s", "replace-voter-after",
+        "Give the vote of a member that has been down this long to a learner that has caught up; 0s never does",
+        "longer than a restart";
+    "processing.progress_wait" progress_wait: Duration = "500ms", "progress-wait",
+        "Shortest interval between this node's progress reports, while they cover fewer than 32 events of a processor \
+         and no client waits for them; at most 2s",
+        "at low rates, a report for every event would triple the writes; a crash repeats the unreported events";
+    "health.lag_max" lag_max: Duration = "60s", "lag-max",
+        "Warn if an event has waited longer than this for its handler",
+        "longer than a takeover or a deployment";
+    "health.fsync_max" fsync_max: Duration = "50ms", "fsync-max",
+        "Warn if the median of a node's last 15 writes to the log takes longer than this",
+        "several times what a spinning disk needs";
+    "health.disk_time_min" disk_time_min: Duration = "7d", "disk-time-min",
+        "Warn if a disk will be full within this time, at the rate at which the log has grown during `health.window`",
+        "enough time to enlarge it";
+    "health.certificate_time_min" certificate_time_min: Duration = "7d", "certificate-time-min",
+        "Warn if a node's certificate expires within this time",
+        "a node renews its own certificate 15 days before it expires";
+    "health.backup_age_max" backup_age_max: Duration = "2d", "backup-age-max",
+        "Warn if the last backup, or without one the first event, is older than this",
+        "a daily backup may be late";
+    "health.window" health_window: Duration = "1h", "health-window",
+        "Time that the charts, the disk forecast and the count of actor restarts cover; at least 10s",
+        "long enough to even out bursts";
+    "health.ignore" health_ignore: Vec<Code> = "", "health-ignore",
+        "Codes of findings to leave out of the verdict, separated by commas",
+        "every finding counts";
 }
 
 #[cfg(test)]
@@ -259,7 +296,12 @@ mod tests {
     fn every_default_parses_and_is_shown_as_written() {
         let settings = Settings::default();
         for setting in TABLE {
-            assert_eq!((setting.show)((&settings, &SecuritySettings::default())), setting.default, "{}", setting.name);
+            assert_eq!(
+                (setting.show)((&settings, &SecuritySettings::default(), &OperatingSettings::default())),
+                setting.default,
+                "{}",
+                setting.name
+            );
         }
     }
 

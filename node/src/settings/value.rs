@@ -263,6 +263,19 @@ pub enum LogFormat {
     Json,
 }
 
+impl Value for evener_core::health::Code {
+    const KIND: &'static str = "CODE";
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let names = || Self::ALL.iter().map(|code| code.name()).collect::<Vec<_>>().join(", ");
+        Self::ALL.iter().copied().find(|code| code.name() == text).ok_or_else(|| format!("the codes are {}", names()))
+    }
+
+    fn show(&self) -> String {
+        self.name().into()
+    }
+}
+
 impl Value for LogFormat {
     const KIND: &'static str = "text|json";
 

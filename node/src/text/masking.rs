@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 /// What is shown in place of a secret.
-pub(crate) const MASK: &str = "***";
+pub const MASK: &str = "***";
 /// The longest word of a path that is shown, if it consists of letters.
 const WORD_BYTES_MAX: usize = 15;
 /// The longest word of a path that is shown whatever it consists of, such as `v2`.

@@ -92,6 +92,8 @@ pub struct Process {
     /// The engine that answers requests.
     pub engine: Engine,
     actors: Actors,
+    /// The configuration of the actors, through which workers connect.
+    pub settings: Settings,
     /// Cancelled when the process is killed. Its clients notice that, as they would notice a closed socket.
     pub killed: CancellationToken,
 }
@@ -276,9 +278,11 @@ impl Machine {
         disk.record();
         let starting =
             Cluster::start(config, Arc::new(disk.clone()), Arc::new(transport), Arc::new(self.clock.clone()));
+        let settings = Settings::default();
         let starting = async {
             let cluster = starting.await.map_err(|error| error.to_string())?;
-            let (engine, actors) = self.actors(&cluster, seed, handler_context.embedded(cluster.me(), &killed)).await?;
+            let (engine, actors) =
+                self.actors(&cluster, &settings, seed, handler_context.embedded(cluster.me(), &killed)).await?;
             Ok::<_, String>((cluster, engine, actors))
         };
         let started = tokio::select! {
@@ -291,7 +295,7 @@ impl Machine {
                 self.trace.record(format_args!("{} is up as node {}", self.name, cluster.me()));
                 let watch = self.monitor.clone().watch(cluster.clone(), disk);
                 tokio::spawn(killed.clone().run_until_cancelled_owned(watch));
-                let process = Process { cluster, engine, actors, killed };
+                let process = Process { cluster, engine, actors, settings, killed };
                 self.inner.lock().slot = Slot::Up(process.clone());
                 Ok(Some(process))
             }
@@ -302,13 +306,19 @@ impl Machine {
         }
     }
 
-    async fn actors(&self, cluster: &Cluster, seed: u64, embedded: Vec<Embedded>) -> Result<(Engine, Actors), String> {
+    async fn actors(
+        &self,
+        cluster: &Cluster,
+        settings: &Settings,
+        seed: u64,
+        embedded: Vec<Embedded>,
+    ) -> Result<(Engine, Actors), String> {
         let clock = Arc::new(self.clock.clone());
         let (board, metrics) = (StatusBoard::default(), Metrics::default());
         let engine = Engine::new(cluster.clone(), board.clone(), metrics.clone(), Permissions::default());
         engine.answer_members(Handle::current());
         let services = NodeServices::new(cluster.clone(), clock, Handlers::current(), board, metrics, seed);
-        Ok((engine, Actors::start(services, embedded, Settings::default()).await?))
+        Ok((engine, Actors::start(services, embedded, settings.clone()).await?))
     }
 
     /// Kills the process, if there is one; returns whether one had started.

@@ -31,6 +31,7 @@ pub mod handlers;
 pub mod operators;
 mod tokens;
 pub mod turnover;
+mod workers;
 
 pub mod application;
 pub mod backups;

@@ -29,6 +29,7 @@ use super::{
     tokens,
     trace::Trace,
     turnover,
+    workers::Workers,
 };
 use crate::oracle::Violation;
 
@@ -86,6 +87,9 @@ impl Run {
             .then(|| Application::new(&self.context, &self.cluster.handler_context, self.plan.seed));
         let mut load = self.start_load();
         load.extend(application.clone().map(|application| tokio::spawn(application.run())));
+        let has_workers = self.plan.scenario.is_none() && SimRng::new(self.plan.seed).derive("has workers").once_in(3);
+        let workers = has_workers.then(Workers::default);
+        load.extend(workers.clone().map(|workers| tokio::spawn(workers.start(self.context.clone(), self.plan.seed))));
         let faults = timeout(self.plan.safety + FAULT_OVERRUN_MAX, self.injector.run(&self.plan));
         faults.await.map_err(|_| "the cluster made no progress during a staged fault")?;
         if self.injector.effective_faults.kinds().any(|kind| kind.is_fatal()) {
@@ -95,6 +99,7 @@ impl Run {
         let Self { plan, cluster, context, .. } = self;
         cluster.monitor.report(Box::pin(Settling { plan, cluster, context }.check(load)).await);
         final_check::check(plan, cluster);
+        cluster.monitor.report(workers.and_then(|workers| workers.check(cluster)));
         if let Some(application) = application.filter(|_| cluster.monitor.violations().is_empty()) {
             let members: Vec<_> = cluster.members().into_iter().map(|(_, process)| process.cluster).collect();
             cluster.monitor.report(Box::pin(application.check(&members)).await);

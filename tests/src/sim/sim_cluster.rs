@@ -6,6 +6,7 @@ use evener_cluster::{
     Config,
     sim_wire::{Settings, SimNet},
 };
+use evener_core::session::IN_ZONE;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -46,6 +47,7 @@ pub struct SimCluster {
     pub recoveries: Arc<Mutex<Counts<Recovery>>>,
     /// Held during a change of the members, and from a staged fault until the cluster has recovered from it.
     pub exclusive: Arc<tokio::sync::Mutex<()>>,
+    seed: u64,
 }
 
 impl SimCluster {
@@ -64,12 +66,24 @@ impl SimCluster {
         // Small enough that a run has checkpoints and index files.
         config.checkpoint.entries = (plan.chunk_bytes >> 9).max(128);
         config.checkpoint.index_events = 50;
+        // Short enough that a fault outlasts it.
+        config.replace_voter_after = Duration::from_secs(1);
         config.join = machines.iter().map(|machine| machine.peer()).collect();
         config.capabilities = handlers::capabilities();
         config.capabilities.extend(exactly_once::capabilities().into_iter().filter(|_| plan.application));
         let handler_context = HandlerContext::new(&Arc::default(), trace, plan.seed);
         let (recoveries, exclusive) = Default::default();
-        Self { machines, net, trace: trace.clone(), monitor, config, handler_context, recoveries, exclusive }
+        Self {
+            machines,
+            net,
+            trace: trace.clone(),
+            monitor,
+            config,
+            handler_context,
+            recoveries,
+            exclusive,
+            seed: plan.seed,
+        }
     }
 
     /// Starts the process of a machine, unless it runs. It is up once the other nodes have admitted it.
@@ -78,7 +92,9 @@ impl SimCluster {
     }
 
     /// Starts the process of a machine with another configuration. Restarts have the usual one.
-    pub fn start_with(&self, machine: &Arc<Machine>, config: Config) {
+    pub fn start_with(&self, machine: &Arc<Machine>, mut config: Config) {
+        let zone = SimRng::new(self.seed).derive("zones").derive(&machine.name).between(1, 3);
+        config.capabilities.insert(format!("{IN_ZONE}{zone}"), Vec::new());
         tokio::spawn(self.clone().supervise(machine.clone(), config));
     }
 

@@ -48,6 +48,15 @@ impl TestCluster {
         client.expect("the addresses are good")
     }
 
+    /// Returns a GET request with the credentials.
+    pub(super) fn request(&self, url: &str) -> reqwest::RequestBuilder {
+        let ca = |(ca, _): &(_, _)| reqwest::Certificate::from_pem(&fs::read(ca).ok()?).ok();
+        let client = reqwest::Client::builder().tls_certs_only(self.login.as_ref().and_then(ca)).build();
+        self.login
+            .iter()
+            .fold(client.expect("the CA is valid").get(url), |request, (_, token)| request.bearer_auth(token))
+    }
+
     pub(super) fn url_of(&self, address: &str) -> String {
         format!("{}://{address}", if self.login.is_some() { "https" } else { "http" })
     }

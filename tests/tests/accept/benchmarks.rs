@@ -21,6 +21,8 @@ async fn the_benchmarks_of_processors_report_their_results() {
     assert_eq!(bench("set-aside --sequences 10 --events 500").await["sequences"], 10);
     let segments = bench("segments --segments 100 --for 100ms").await;
     assert_eq!((&segments["moved"], &segments["moved_min"]), (&25.into(), &25.into()), "{segments}");
+    assert_eq!(bench("scale --nodes 2 --for 100ms").await[1]["on"], "workers");
+    assert!(bench("steady --nodes 1 --rate 20 --for 2s").await["events"].as_u64() > Some(0));
     let takeover = bench("takeover --rounds 1 --scenario owner-frozen").await;
     assert!(takeover["rows"][0]["claims_changed"].as_u64() >= Some(5), "{takeover}");
 }

@@ -193,7 +193,7 @@ async fn a_database_that_is_ahead_of_a_restored_backup_is_reported_until_a_reset
     let pool = Database::Sqlite(SqlitePool::connect(&url).await.unwrap());
     assert!(pool.entries().await.iter().filter(|(position, _)| *position >= 100).count() <= 50, "nothing is mixed");
 
-    restored.run_ok(&[&reset[..], &["--yes"]].concat()).await;
+    super::findings::remedy(&restored, "token-beyond-head", " --yes").await;
     wait_done(&restored).await;
     assert_eq!(restored.gauge("r1", "evener_segments_stalled", "ledger").await, 0);
     assert!(restored.get("r1", "/healthz?verbose").await.contains("ok   processors"));

@@ -15,7 +15,7 @@ use super::EVENER;
 /// Enough events for several sealed chunks of 64 KiB.
 const EVENTS: usize = 2_000;
 
-fn file_of_events(cluster: &TestCluster) -> String {
+pub(super) fn file_of_events(cluster: &TestCluster) -> String {
     let mut text = String::new();
     for nth in 0..EVENTS {
         let data = format!(r#"{{"n":{nth},"more":"{}"}}"#, "x".repeat(100));
@@ -36,14 +36,14 @@ async fn damage_report(cluster: &TestCluster) -> String {
 }
 
 /// Changes one bit in the middle of a file.
-fn flip_bit(file: &Path) {
+pub(super) fn flip_bit(file: &Path) {
     let mut bytes = fs::read(file).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     fs::write(file, bytes).unwrap();
 }
 
-fn chunks(data: &Path) -> Vec<PathBuf> {
+pub(super) fn chunks(data: &Path) -> Vec<PathBuf> {
     let mut files: Vec<_> = fs::read_dir(data.join("chunks")).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
     files

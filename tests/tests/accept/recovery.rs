@@ -207,19 +207,16 @@ async fn p1_an_operator_accepts_the_loss_if_the_intact_node_is_gone() {
     assert!((1..5).contains(&cluster.status().await.head), "the intact events are kept");
 }
 
-/// The voter with the lowest number has the shorter log. `cc` is the linker that Rust needs anyway.
+/// The voter with the lowest number has the shorter log.
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "needs Linux with glibc, for LD_PRELOAD")]
 async fn p7_with_slow_syncs_a_killed_leader_costs_one_election_and_no_session() {
     let mut cluster = TestCluster::new(EVENER);
-    let (library, source) =
-        (cluster.folder().join("slow_sync.so"), concat!(env!("CARGO_MANIFEST_DIR"), "/data/slow_sync.c"));
-    let built = std::process::Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status();
-    assert!(built.unwrap().success());
+    let library = cluster.preload("slow_sync");
     // Raft's own timeouts would take longer than a session lasts.
     let args = ["--election", "10s", "--lease", "20s"];
     for name in ["n1", "n2", "n3"] {
-        cluster.add_node_with(name, EVENER.as_ref(), &args, &[("LD_PRELOAD", library.to_str().unwrap())]).await;
+        cluster.add_node_with(name, EVENER.as_ref(), &args, &[("LD_PRELOAD", &library)]).await;
     }
     cluster.run_ok(&["wait", "voters", "3"]).await;
     let term = status(&cluster, "n3").await["term"].as_u64().unwrap();

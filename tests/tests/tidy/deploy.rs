@@ -49,6 +49,9 @@ pub(crate) fn exposition() -> String {
     let of = SegmentLabels { processor, segment: 0 };
     drop(metrics.lag_events.get_or_create(&of));
     drop(metrics.lag_time.get_or_create(&of));
+    let mut overview = evener::engine::Overview::default();
+    (overview.nodes, overview.processors) = (vec![Default::default()], vec![Default::default()]);
+    metrics.overview.measure(&overview);
     metrics.text()
 }
 

@@ -14,8 +14,10 @@ mod meter;
 mod process;
 mod programs;
 mod read;
+mod scale;
 mod segments;
 mod set_aside;
+mod steady;
 mod takeover;
 mod timed_load;
 
@@ -39,8 +41,10 @@ pub(crate) use load::Load;
 pub(crate) use process::{Load as ProcessLoad, ProcessRow, Work, processors};
 pub(crate) use programs::answer_events;
 pub(crate) use read::{ReadRow, run_read};
+pub(crate) use scale::{limited_processor, run_scale};
 pub(crate) use segments::SegmentsResults;
 pub(crate) use set_aside::{SetAsideResults, set_aside_processors};
+pub(crate) use steady::run_steady;
 pub(crate) use takeover::{Scenario, TakeoverResults};
 pub(crate) use timed_load::timed_processor;
 

@@ -210,7 +210,7 @@ pub(super) async fn measure(
 }
 
 /// Waits until a connected program has created its processor.
-async fn wait_created(client: &Client, name: &str) -> Result<(), String> {
+pub(super) async fn wait_created(client: &Client, name: &str) -> Result<(), String> {
     loop {
         match client.ask(&Request::Processor(name.into())).await {
             Err(error) if error.is(&codes::UNKNOWN_PROCESSOR) => tokio::time::sleep(POLL_MIN).await,
@@ -220,7 +220,7 @@ async fn wait_created(client: &Client, name: &str) -> Result<(), String> {
 }
 
 /// Waits until all segments have passed the events of the load.
-async fn wait_passed(load: &Load, client: &Client, name: &str) -> Result<(), String> {
+pub(super) async fn wait_passed(load: &Load, client: &Client, name: &str) -> Result<(), String> {
     let start = Instant::now();
     loop {
         let passed = passed(client, name).await?;
@@ -237,7 +237,7 @@ async fn wait_passed(load: &Load, client: &Client, name: &str) -> Result<(), Str
 }
 
 /// Returns how many events of a processor the handlers of all nodes have finished.
-async fn handled_events(nodes: &Nodes, name: &str) -> Result<u64, String> {
+pub(super) async fn handled_events(nodes: &Nodes, name: &str) -> Result<u64, String> {
     let mut handled = 0;
     for (node, url) in nodes.each_url() {
         let found = handled_by(&url, name).await;
@@ -247,7 +247,7 @@ async fn handled_events(nodes: &Nodes, name: &str) -> Result<u64, String> {
 }
 
 /// Appends the events of the load.
-async fn append_all(load: &Load, client: &Client) -> Result<(), String> {
+pub(super) async fn append_all(load: &Load, client: &Client) -> Result<(), String> {
     let starts = (0..load.events).step_by(BATCH as usize);
     let appends = starts.map(|first| {
         let numbers = first..load.events.min(first + BATCH);

@@ -1,4 +1,4 @@
-//! A load of 1,000 events a second, and a handler that records when it is called for each. A latency counts from the
+//! A load at a steady rate, and a handler that records when it is called for each. A latency counts from the
 //! moment at which the event was due to be appended.
 
 use std::{
@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 /// The processor.
 pub(super) const PROCESSOR: &str = "timed";
-/// The interval between two events, in microseconds.
+/// The usual interval between two events, in microseconds.
 const INTERVAL_US: u64 = 1_000;
 /// The number of keys.
 const KEYS: u64 = 1_000;
@@ -46,14 +46,19 @@ pub(super) struct Acknowledged {
 impl TimedLoad {
     /// Appends an event each millisecond, whether or not earlier ones were acknowledged.
     pub(super) fn start(client: Client) -> Self {
+        Self::with_interval(client, INTERVAL_US)
+    }
+
+    /// Does the same at another interval.
+    pub(super) fn with_interval(client: Client, interval_us: u64) -> Self {
         let (load, runtime) = (Self(Arc::default()), Handle::current());
         let all = Arc::downgrade(&load.0);
         // The timers of the runtime fire up to two milliseconds late, which would count as latency.
         std::thread::spawn(move || {
             let (begun, start) = (now_us(), Instant::now());
             for number in (0..).take_while(|_| all.strong_count() > 0) {
-                std::thread::sleep(Duration::from_micros(number * INTERVAL_US).saturating_sub(start.elapsed()));
-                let (client, all, due) = (client.clone(), all.clone(), begun + number * INTERVAL_US);
+                std::thread::sleep(Duration::from_micros(number * interval_us).saturating_sub(start.elapsed()));
+                let (client, all, due) = (client.clone(), all.clone(), begun + number * interval_us);
                 let late = now_us().saturating_sub(due);
                 runtime.spawn(async move {
                     append(&client, &Timed { number, key: number % KEYS, due_us: due }).await;

@@ -25,6 +25,7 @@ use evener::{
     codes,
     engine::{Ask, Change, Consistency, Operation, OperationState, Read, What, ask},
     error::{ApiError, Class},
+    printable::printable,
     settings::Value,
 };
 
@@ -195,6 +196,10 @@ impl DestructiveArgs {
     ) -> Result<(), ApiError> {
         if !self.yes && !self.changing.dry_run {
             self.confirm(action, &what)?;
+        } else if matches!(what, What::Leave(_)) && !self.changing.dry_run {
+            // If the trial fails, the change itself reports why.
+            let trial = self.changing.server.get(action, Change { dry_run: true, ..Change::new(what.clone()) });
+            trial.iter().filter_map(warning).for_each(|warning| eprintln!("warning: {}", printable(warning)));
         }
         self.changing.change_with(action, what, words)
     }
@@ -229,6 +234,11 @@ pub(super) fn confirm(action: &str, losses: &str) -> Result<(), ApiError> {
     }
 }
 
+/// Returns what a dry run says after its outcome.
+fn warning(trial: &Operation) -> Option<&str> {
+    Some(trial.why.as_deref()?.split_once("nothing was changed; ")?.1)
+}
+
 /// Describes what a change would discard.
 fn losses(action: &str, what: &What, trial: &Operation) -> String {
     let (touched, events) = (trial.changed.unwrap_or(0), trial.events.unwrap_or(0));
@@ -242,7 +252,10 @@ fn losses(action: &str, what: &What, trial: &Operation) -> String {
             Some(touched) => format!("{action}: {touched}"),
             None => action.to_owned(),
         },
-        What::Leave(node) => format!("{action} is permanent: {node} cannot rejoin with its current data"),
+        What::Leave(node) => {
+            let warning = warning(trial).map(|warning| format!("; {}", printable(warning))).unwrap_or_default();
+            format!("{action} is permanent: {node} cannot rejoin with its current data{warning}")
+        }
         _ => action.to_owned(),
     }
 }

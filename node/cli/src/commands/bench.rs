@@ -1,5 +1,6 @@
 //! `evener bench`
 
+mod capacity;
 mod log;
 
 use std::{path::PathBuf, time::Duration};
@@ -15,7 +16,7 @@ use super::{
 };
 use crate::bench::{
     Options, ProcessLoad, ProcessRow, ResultLine, Scenario, SegmentsResults, SetAsideResults, TakeoverResults, Work,
-    answer_events, compare, processors, run, run_process, run_segments, run_set_aside, run_takeover,
+    answer_events, compare, limited_processor, processors, run, run_process, run_segments, run_set_aside, run_takeover,
     set_aside_processors, timed_processor,
 };
 use evener::{codes, error::ApiError};
@@ -40,6 +41,10 @@ pub(super) enum Command {
     SetAside(SetAsideArgs),
     /// Benchmark what idle segments cost, against a cluster without them, and how fast a new node gets its share
     Segments(SegmentsArgs),
+    /// Benchmark what more nodes and workers add, with a handler that is limited to a fixed rate on each
+    Scale(capacity::ScaleArgs),
+    /// Benchmark the CPU time, log entries and latency of each event at a steady, low rate
+    Steady(capacity::SteadyArgs),
     /// Benchmark appends, queries, memory and startup time as a node's log grows
     Growth(log::Args),
     /// Benchmark appends with conditions, and the latency of concurrent appends
@@ -180,6 +185,9 @@ pub(super) struct NodeArgs {
     /// Selects the handlers of `bench set-aside`
     #[arg(long)]
     failing: bool,
+    /// The rate of the handler of `bench scale`; selects that handler
+    #[arg(long)]
+    limited_to: Option<std::num::NonZeroU32>,
     #[command(flatten)]
     serve: serve::Args,
 }
@@ -192,7 +200,7 @@ impl NodeArgs {
                 vec![timed_processor(folder).map_err(|error| ApiError::new(&codes::FILE, error.to_string()))?]
             }
             None if self.failing => set_aside_processors(),
-            None => processors(),
+            None => self.limited_to.map_or_else(processors, |rate| vec![limited_processor(rate.get())]),
         };
         self.serve.run_with(processors)
     }
@@ -215,6 +223,8 @@ impl Command {
             Self::Handover(args) => args.run(&Scenario::PLANNED),
             Self::SetAside(args) => args.run(),
             Self::Segments(args) => args.run(),
+            Self::Scale(args) => args.run(),
+            Self::Steady(args) => args.run(),
             Self::Growth(args) => args.growth(),
             Self::Condition(args) => args.condition(),
             Self::Read(args) => args.read(),

@@ -8,13 +8,13 @@ use evener_core::limits::Limits;
 use super::{
     Server,
     args::{ChangeArgs, DestructiveArgs, name},
-    block_on,
+    block_on, doctor,
     fold::{folded, ranges},
     output::{count, maybe, some, table, wrapped},
 };
 use evener::{
     codes,
-    engine::{Answers, ClusterReport, Member, Unowned, What},
+    engine::{Answers, ClusterReport, GetHealth, Member, Unowned, What},
     error::ApiError,
     settings::Address,
     storage::{Comparison, Difference, compare},
@@ -26,7 +26,7 @@ const PROGRESS_WAIT: Duration = Duration::from_secs(5);
 /// Manage the members of the cluster
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Show the members, the leader and the segments without an owner
+    /// Show the members, the leader, the connected workers and the findings
     Status(Server),
     /// Verify the files of all running nodes, and compare their logs
     ///
@@ -97,7 +97,12 @@ fn read_status(server: &Server) -> Result<ClusterReport, ApiError> {
 
 fn status(server: &Server) -> Result<(), ApiError> {
     let cluster = read_status(server)?;
-    server.format().show(&cluster, || text(&cluster))
+    // An older server has no verdict, and a token that is limited to some contexts may not see it.
+    let health = server.get("failed to check the cluster", GetHealth::default()).ok();
+    let mut answer = serde_json::json!(cluster);
+    answer["health"] = serde_json::json!(health);
+    let verdict = health.map(|health| format!("\n{}", doctor::text(&health))).unwrap_or_default();
+    server.format().show(&answer, || text(&cluster) + &verdict)
 }
 
 fn limits(server: &Server) -> Result<(), ApiError> {
@@ -208,6 +213,14 @@ fn text(report: &ClusterReport) -> String {
     let non_voters = cluster.members.iter().filter_map(|member| Some((&member.name, member.why.as_ref()?)));
     for (nth, (name, why)) in non_voters.enumerate() {
         text += &format!("{}{name} does not vote: {why}\n", if nth == 0 { "\n" } else { "" });
+    }
+    if !report.zones.is_empty() {
+        let zones: Vec<String> = report.zones.iter().map(|(name, zone)| format!("{name} in {zone}")).collect();
+        text += &format!("\nzones: {}\n", zones.join(", "));
+    }
+    if !report.workers.is_empty() {
+        let rows = report.workers.iter().cloned().map(|it| [it.name, it.processor, it.node, count(it.segments)]);
+        text += &format!("\n{}", table(["worker", "processor", "node", "segments"], rows));
     }
     if !cluster.unowned.is_empty() {
         let of = |unowned: &Unowned| ((unowned.processor.clone(), unowned.reason.clone()), unowned.segment);

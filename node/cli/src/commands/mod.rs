@@ -27,9 +27,14 @@ mod dead_letter;
 mod operations;
 mod processor;
 
+mod actors;
+mod bundle;
 mod cluster;
+mod doctor;
 mod status;
+mod top;
 mod wait;
+mod why;
 
 mod accept_loss;
 mod backup;
@@ -42,7 +47,6 @@ mod completions;
 mod config;
 mod explain;
 mod man;
-mod not_yet;
 
 #[cfg(test)]
 mod tests;
@@ -101,7 +105,12 @@ enum Command {
     /// Wait for a condition
     #[command(subcommand)]
     Wait(wait::Command),
+    Doctor(doctor::Args),
+    Top(top::Args),
+    Why(why::Args),
     Status(status::Args),
+    Actors(actors::Args),
+    Bundle(bundle::Args),
     Backup(backup::Args),
     Restore(restore::Args),
     Verify(verify::Args),
@@ -113,18 +122,6 @@ enum Command {
     Explain(explain::Args),
     Completions(completions::Args),
     Man(man::Args),
-    /// Show a live view on the terminal (not implemented yet)
-    #[command(hide = true)]
-    Top(not_yet::Args),
-    /// Diagnose problems (not implemented yet)
-    #[command(hide = true)]
-    Doctor(not_yet::Args),
-    /// Collect the data for a bug report (not implemented yet)
-    #[command(hide = true)]
-    Bundle(not_yet::Args),
-    /// Explain the placement of a segment (not implemented yet)
-    #[command(hide = true)]
-    Why(not_yet::Args),
 }
 
 /// Returns the description of all commands, from which the reference is generated.
@@ -182,12 +179,11 @@ impl Command {
             Self::Explain(args) => args.run(),
             Self::Completions(args) => args.run(),
             Self::Man(args) => args.run(),
-            Self::Top(_) => Err(ApiError::not_yet("`top`").hint("the page of a node shows the same, live")),
-            Self::Doctor(_) => Err(ApiError::not_yet("`doctor`")),
-            Self::Bundle(_) => Err(ApiError::not_yet("`bundle`")),
-            Self::Why(_) => {
-                Err(ApiError::not_yet("`why`").hint("`evener processor show NAME` shows the reason for each segment"))
-            }
+            Self::Doctor(args) => args.run(),
+            Self::Top(args) => args.run(),
+            Self::Why(args) => args.run(),
+            Self::Actors(args) => args.run(),
+            Self::Bundle(args) => args.run(),
         }
     }
 }

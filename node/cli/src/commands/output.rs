@@ -122,7 +122,8 @@ pub(super) fn wrapped(text: &str) -> String {
     columns().map_or_else(|| text.to_owned(), |columns| wrapped_within(columns.into(), text))
 }
 
-fn wrapped_within(columns: usize, text: &str) -> String {
+/// Wraps a text to so many columns.
+pub(super) fn wrapped_within(columns: usize, text: &str) -> String {
     let mut out = String::new();
     for line in text.lines() {
         let mut column = 0;
@@ -148,7 +149,8 @@ pub(super) fn table<const N: usize>(heads: [&str; N], rows: impl IntoIterator<It
     table_within(columns(), heads, rows)
 }
 
-fn table_within<const N: usize>(
+/// Formats a table as [`table`] does, in so many columns.
+pub(super) fn table_within<const N: usize>(
     columns: Option<u16>,
     heads: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,

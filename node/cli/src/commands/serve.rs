@@ -92,14 +92,14 @@ impl Args {
         if self.ends_with_stdin {
             parent_watch::start();
         }
-        let Loaded { settings, security, .. } = self.flags.load()?;
+        let Loaded { settings, security, operating, .. } = self.flags.load()?;
         settings.check_with(&security)?;
         let log = logs::start(&settings)?;
         let first_start = evener::storage::is_unused(&settings.data);
         let (welcome_settings, login) = (settings.clone(), login_text(&settings, &security));
         block_on(async {
             let builder = processors.into_iter().fold(Node::with(settings), NodeBuilder::processor);
-            let node = builder.security(|own| *own = security).start().await?;
+            let node = builder.security(|own| *own = security).operating(|own| *own = operating).start().await?;
             if first_start {
                 log.print(&welcome(
                     &welcome_settings,
@@ -181,7 +181,7 @@ fn welcome(settings: &Settings, login: &str, url: &str, peers: &str) -> String {
   {name} is a member of its cluster.
 
     data     {data}
-    clients  {url}   (and the status page)
+    clients  {url}   (and the console)
     peers    {peers}
 
   Try next:

@@ -7,6 +7,7 @@ use super::{
 use evener::{
     engine::{Answers, Security, StatusReport, clock_words},
     error::ApiError,
+    status::ActorStatus,
 };
 
 /// Show the status of a node and its actors
@@ -35,16 +36,6 @@ fn security_text(security: &Security) -> String {
 
 fn text(StatusReport { status, security, .. }: &StatusReport) -> String {
     let security = security.as_ref().map(security_text).unwrap_or_default();
-    let rows = status.actors.iter().map(|actor| {
-        [
-            actor.name.clone(),
-            actor.kind.clone(),
-            actor.phase.clone(),
-            actor.queue.to_string(),
-            actor.restarts.to_string(),
-            maybe(actor.last_error.as_ref()),
-        ]
-    });
     let trouble = status.trouble.as_ref().map(|why| format!("NOTHING CAN BE WRITTEN: {why}\n\n")).unwrap_or_default();
     let clock = clock_words(status.clock_ahead_ms, status.log_ahead_ms).map(|note| format!("{note}\n"));
     let clock = clock.unwrap_or_default();
@@ -73,6 +64,21 @@ fn text(StatusReport { status, security, .. }: &StatusReport) -> String {
         status.durable,
         status.state_hash.hash,
         status.state_hash.index,
-        table(["actor", "kind", "phase", "queue", "restarts", "last error"], rows)
+        actors_table(&status.actors)
     )
+}
+
+/// Formats the actors of a node.
+pub(super) fn actors_table(actors: &[ActorStatus]) -> String {
+    let rows = actors.iter().map(|actor| {
+        [
+            actor.name.clone(),
+            actor.kind.clone(),
+            actor.phase.clone(),
+            actor.queue.to_string(),
+            actor.restarts.to_string(),
+            maybe(actor.last_error.as_ref()),
+        ]
+    });
+    table(["actor", "kind", "phase", "queue", "restarts", "last error"], rows)
 }

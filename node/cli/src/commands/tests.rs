@@ -26,15 +26,6 @@ fn every_verb_has_a_command_with_a_help_text() {
 }
 
 #[test]
-fn unimplemented_commands_report_that_with_any_arguments() {
-    for line in ["top", "doctor", "bundle", "why p/3"] {
-        let cli = Cli::try_parse_from(["evener"].into_iter().chain(line.split(' '))).unwrap();
-        let error = cli.command.run().unwrap_err();
-        assert_eq!((error.code.as_ref(), error.exit_code()), ("EV0900", 4), "{line}");
-    }
-}
-
-#[test]
 fn every_valid_name_can_be_given_on_the_command_line() {
     let names =
         ["p", "...", ".p", "%2e", "a?b#c", "a=b", "=", "+", "@file", "help", "ü", "a:b", "~", "*", "$x", "\"", "'"];

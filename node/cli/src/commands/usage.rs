@@ -71,7 +71,7 @@ fn improve_tips(error: &mut clap::Error, words: &[String]) {
 /// and unimplemented commands are never suggested.
 fn suggest_command(error: &mut clap::Error, command: &Command) {
     let Some(ContextValue::String(wrong)) = error.get(ContextKind::InvalidSubcommand) else { return };
-    let all = implemented(&self::command(), "evener");
+    let all = visible(&self::command(), "evener");
     let nearest = settings::nearest(wrong, all.iter().map(|(_, name)| name.clone()));
     let near: Vec<&String> =
         all.iter().filter(|(_, name)| Some(name) == nearest.as_ref()).map(|(path, _)| path).collect();
@@ -91,15 +91,12 @@ fn suggest_command(error: &mut clap::Error, command: &Command) {
     }
 }
 
-/// Returns the visible, implemented commands below `command`, each with its full path and its name.
-fn implemented(command: &Command, path: &str) -> Vec<(String, String)> {
-    let is_built = |about: &StyledStr| !about.to_string().ends_with(NOT_IMPLEMENTED);
-    let shown = command
-        .get_subcommands()
-        .filter(|found| !found.is_hide_set() && found.get_name() != "help" && found.get_about().is_none_or(is_built));
+/// Returns the visible commands below `command`, each with its full path and its name.
+fn visible(command: &Command, path: &str) -> Vec<(String, String)> {
+    let shown = command.get_subcommands().filter(|found| !found.is_hide_set() && found.get_name() != "help");
     let all = shown.flat_map(|found| {
         let path = format!("{path} {}", found.get_name());
-        let below = implemented(found, &path);
+        let below = visible(found, &path);
         [(path, found.get_name().to_owned())].into_iter().chain(below)
     });
     all.collect()
@@ -140,9 +137,6 @@ fn is_to_pass_as_value(error: &clap::Error) -> bool {
     let Some(ContextValue::StyledStrs(tips)) = error.get(ContextKind::Suggested) else { return false };
     tips.iter().all(|tip| tip.to_string().starts_with("to pass "))
 }
-
-/// The end of the help of an unimplemented command.
-const NOT_IMPLEMENTED: &str = "(not implemented yet)";
 
 /// Returns a tip for a flag that is a positional argument (`--stream x` for `x`), and for an argument that is a flag's
 /// value. Clap would suggest passing it as another value.
@@ -217,10 +211,10 @@ mod tests {
     }
 
     #[test]
-    fn only_implemented_commands_are_suggested() {
+    fn only_visible_commands_are_suggested() {
         let text = rendered("evener sevre");
         assert!(text.contains("'serve'") && !text.contains("reserve"), "{text}");
-        assert!(!super::tests::rendered("evener docter").contains("'doctor'"));
+        assert!(super::tests::rendered("evener docter").contains("'doctor'"));
         assert!(super::tests::rendered("evener processor pasue p").contains("'pause'"));
     }
 
@@ -251,7 +245,7 @@ mod tests {
 
     #[test]
     fn each_command_is_found_if_a_letter_or_the_words_before_it_are_missing() {
-        for (path, name) in implemented(&command(), "evener") {
+        for (path, name) in visible(&command(), "evener") {
             let words = path.split(' ').count();
             if words > 2 && command().find_subcommand(&name).is_none() {
                 assert!(rendered(&format!("evener {name}")).contains(&format!("'{path}'")), "{path}");
@@ -265,7 +259,7 @@ mod tests {
 
     #[test]
     fn a_misspelt_flag_is_found_at_any_place() {
-        let changing = implemented(&command(), "evener").into_iter().map(|(path, _)| path).filter(|path| {
+        let changing = visible(&command(), "evener").into_iter().map(|(path, _)| path).filter(|path| {
             let words: Vec<String> = path.split(' ').map(str::to_owned).collect();
             intended_command(&words).get_arguments().any(|arg| arg.get_long() == Some("reason"))
         });

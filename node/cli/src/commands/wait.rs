@@ -22,7 +22,7 @@ use super::{
 use evener::{
     client::Client,
     codes,
-    engine::{Cluster, Consistency, Member, Processor, ask},
+    engine::{Answers, Cluster, ClusterReport, Consistency, Member, Processor, ask},
     error::ApiError,
     printable::printable,
 };
@@ -41,7 +41,7 @@ pub(super) enum Command {
     Ready(WaitArgs),
     /// Wait until every member of the cluster is alive, including those not given as servers
     Alive(WaitArgs),
-    /// Wait until the cluster has at least this many voters (three tolerate the loss of one)
+    /// Wait until at least this many voters answer (three tolerate the loss of one)
     Voters {
         /// Number of voters
         #[arg(value_parser = number_from_1::<u64>, allow_negative_numbers = true)]
@@ -207,20 +207,30 @@ async fn enough_voters(client: &Client, wanted: u64) -> Result<Condition, ApiErr
     if let Some(condition) = leaderless(client).await? {
         return Ok(condition);
     }
-    let cluster = cluster(client).await?;
-    if cluster.voters >= wanted {
+    let ClusterReport { status, versions, .. } = client.cluster_report().await?;
+    // A server before 0.2.0 does not say which members answer.
+    let answers = |member: &Member| member.alive && (versions.is_empty() || versions.contains_key(&member.name));
+    let voters = status.members.iter().filter(|member| member.role != "learner" && answers(member)).count() as u64;
+    if voters >= wanted {
         return Ok(Condition::Met);
     }
-    let why = |member: Member| Some(format!("; {}: {}", member.name, member.why?));
-    let reasons: String = cluster.members.into_iter().filter_map(why).collect();
-    Ok(Condition::Unmet(format!("{} of {wanted} voters{reasons}", cluster.voters)))
+    let why = |member: &Member| {
+        Some(format!(
+            "; {}: {}",
+            member.name,
+            if answers(member) { member.why.as_deref()? } else { "it does not answer" }
+        ))
+    };
+    let reasons: String = status.members.iter().filter_map(why).collect();
+    Ok(Condition::Unmet(format!("{voters} of {wanted} voters{reasons}")))
 }
 
 async fn balanced(client: &Client, names: &[String]) -> Result<Condition, ApiError> {
     if let Some(condition) = leaderless(client).await? {
         return Ok(condition);
     }
-    let (processors, cluster) = (client.get(ask::Processors).await?, client.get(ask::ClusterStatus).await?);
+    let processors = client.get(ask::Processors).await?;
+    let ClusterReport { status: cluster, workers, .. } = client.cluster_report().await?;
     if let Some(missing) = names.iter().find(|name| processors.iter().all(|processor| processor.name != **name)) {
         return Err(ApiError::new(&codes::UNKNOWN_PROCESSOR, format!("there is no processor {missing}")));
     }
@@ -236,14 +246,20 @@ async fn balanced(client: &Client, names: &[String]) -> Result<Condition, ApiErr
         let able = able.filter(|member| !embedded || member.capabilities.contains(&announced));
         // A node that takes no more segments may have fewer than the others.
         let able = able.filter(|member| member.segments_max.is_none_or(|max| member.segments < max.into()));
-        if let Some(missing) = imbalance(processor, able.map(|member| member.name.as_str()).collect()) {
+        let mut nodes: Vec<&str> = able.map(|member| member.name.as_str()).collect();
+        let connected = workers.iter().filter(|worker| worker.processor == processor.name);
+        if connected.clone().next().is_some() {
+            nodes = connected.map(|worker| worker.node.as_str()).filter(|node| nodes.contains(node)).collect();
+        }
+        if let Some(missing) = imbalance(processor, nodes) {
             return Ok(Condition::Unmet(missing));
         }
     }
     Ok(Condition::Met)
 }
 
-/// Returns why some of `nodes`, which could have more segments, have fewer than other nodes, if they do.
+/// Returns why some of `nodes`, which could have more segments, have fewer than other nodes, if they do. A node
+/// is listed once for each of its workers.
 fn imbalance(processor: &Processor, nodes: Vec<&str>) -> Option<String> {
     let mut shares: BTreeMap<&str, usize> = nodes.iter().map(|node| (*node, 0)).collect();
     // A node may exceed its share if all its segments are pinned to it.
@@ -260,8 +276,9 @@ fn imbalance(processor: &Processor, nodes: Vec<&str>) -> Option<String> {
             may_give.insert(owner);
         }
     }
-    let giving = shares.iter().filter(|(node, _)| may_give.contains(*node)).map(|(_, share)| share);
-    let (least, most) = (nodes.iter().map(|node| shares[node]).min()?, *giving.max()?);
+    let parts = |node: &str| nodes.iter().filter(|other| **other == node).count().max(1);
+    let giving = may_give.iter().map(|node| shares[node].div_ceil(parts(node)));
+    let (least, most) = (nodes.iter().map(|node| shares[node] / parts(node)).min()?, giving.max()?);
     let why = "a node that was behind gets fewer for a while, as the leader's log reports";
     (most > least + 1).then(|| format!("the nodes own {shares:?} segments of {}; {why}", processor.name))
 }

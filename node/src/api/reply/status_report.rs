@@ -39,7 +39,7 @@ impl Security {
     pub fn risks(&self) -> [(&'static str, bool, &'static str); 3] {
         let mode = |name, warning| (name, self.mode == name, warning);
         [
-            mode("insecure-listen", "any client can read and change everything; see --secure"),
+            mode("insecure-listen", "any client can read and change everything without --secure"),
             mode("migrating", "peers need no certificate until every member has one"),
             ("insecure-clients", self.insecure_clients, "clients without TLS need no token"),
         ]

@@ -35,6 +35,8 @@ pub(crate) struct Abilities {
     pub functions: BTreeMap<String, String>,
     /// The most events of a batch, for each component that takes batches.
     pub batches: BTreeMap<String, u32>,
+    /// The address that it connects from.
+    pub address: Option<std::net::IpAddr>,
 }
 
 impl Abilities {

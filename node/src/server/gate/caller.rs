@@ -104,6 +104,7 @@ impl Caller {
             return Err(ApiError::new(&codes::INVALID_CHANGE, message)
                 .hint("create one with `evener processor create NAME --remote`"));
         }
+        let abilities = Abilities { address: self.0.address, ..abilities };
         self.0.gate.remote.connect(processor, credits, abilities).ok_or_else(|| {
             let message = format!("{PROGRAMS_MAX} programs of processor {processor} are already connected");
             ApiError::new(&codes::OVERLOADED, message).retry_after(Duration::from_secs(1))
@@ -223,9 +224,14 @@ impl Caller {
         pass.charge(unpaid, unpaid < appends as u32)
     }
 
+    /// Returns whether this node's state is recent enough to show texts that may quote events.
+    fn may_quote(&self) -> bool {
+        self.pass().is_some_and(|pass| pass.guard.is_current(Role::Read))
+    }
+
     /// Checks a read again, since its context or processor may have changed meanwhile, and filters its reply.
     fn filtered(&self, request: &Request, mut reply: Reply) -> Answer<Reply> {
-        let may_quote = self.pass().is_some_and(|pass| pass.guard.is_current(Role::Read));
+        let may_quote = self.may_quote();
         self.check(request.verb().role(), |rights| {
             rights.request(request).and_then(|()| visible::filter(rights, may_quote, &mut reply))
         })?;
@@ -299,7 +305,7 @@ impl Answers for Caller {
     fn call_json<'r>(&'r self, request: &'r JsonRequest) -> BoxFuture<'r, Answer<Value>> {
         Box::pin(async move {
             let (verb, fields) = request.parts();
-            let rule = |rights: &Rights<'_>| rights.need(&[verb.role()], Scope::Cluster);
+            let rule = |rights: &Rights<'_>| rights.json_request(verb.role(), request);
             let permitted = match self.0.identity {
                 // A token or an invitation would outlast the time in which the node is open to everyone.
                 Identity::Trusted if verb.role() == Role::Admin => {
@@ -309,8 +315,16 @@ impl Answers for Caller {
                 _ => self.permit(verb.role(), rule).await,
             };
             let fields = Some(fields).filter(|fields| verb.entry().is_change() && fields["dry_run"] != true);
-            let (caller, request) = (self.clone(), request.clone());
-            self.audited(verb, fields, permitted, async move { caller.node().call_json(&request).await }).await
+            let (caller, owned) = (self.clone(), request.clone());
+            let answer = async move { caller.node().call_json(&owned).await };
+            let mut reply = self.audited(verb, fields, permitted, answer).await?;
+            if !verb.entry().is_change() {
+                let may_quote = self.may_quote();
+                self.check(verb.role(), |rights| {
+                    rule(rights).map(|()| visible::filter_json(rights, may_quote, request, &mut reply))
+                })?;
+            }
+            Ok(reply)
         })
     }
 
@@ -368,7 +382,9 @@ impl Answers for Caller {
     fn cluster_report(&self) -> BoxFuture<'_, Answer<ClusterReport>> {
         Box::pin(async move {
             self.permit(Role::Observe, |rights| rights.request(&Request::ClusterStatus)).await?;
-            let report = self.node().cluster_report().await?;
+            let mut report = self.node().cluster_report().await?;
+            let sees = |rights: &Rights<'_>, name: &str| rights.processor(&[Role::Observe], name);
+            report.workers.retain(|worker| self.check(Role::Observe, |rights| sees(rights, &worker.processor)).is_ok());
             match self.filtered(&Request::ClusterStatus, Reply::Cluster(Box::new(report.status)))? {
                 Reply::Cluster(status) => Ok(ClusterReport { status: *status, ..report }),
                 _ => Err(mismatch()),

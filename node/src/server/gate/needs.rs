@@ -8,7 +8,7 @@ use evener_core::{
 };
 
 use crate::{
-    api::{Request, What},
+    api::{JsonRequest, Request, What},
     codes,
     error::ApiError,
 };
@@ -65,6 +65,14 @@ impl Rights<'_> {
             },
             Request::Backup(_) => self.need(&[role], Scope::Cluster),
             Request::Change(change) => self.change(role, &change.what),
+        }
+    }
+
+    /// Checks the request of a `json` verb.
+    pub(super) fn json_request(&self, role: Role, request: &JsonRequest) -> Result<(), ApiError> {
+        match request {
+            JsonRequest::Why(why) => self.processor(&[role], &why.name),
+            _ => self.need(&[role], Scope::Cluster),
         }
     }
 

@@ -1,10 +1,11 @@
 //! Removes from a reply what its caller may not see: other contexts, and texts that may quote events.
 
 use evener_core::{access::Role, id::ContextId, state::Scope};
+use serde_json::Value;
 
 use super::needs::Rights;
 use crate::{
-    api::{Operation, Processor, Reply, Status},
+    api::{JsonRequest, Operation, Processor, Reply, Status},
     codes,
     error::ApiError,
     model::reset::time,
@@ -49,6 +50,32 @@ pub(super) fn filter(rights: &Rights<'_>, may_quote: bool, reply: &mut Reply) ->
         | Reply::Backup(_) => {}
     }
     Ok(())
+}
+
+/// Filters the reply of a `json` verb, as [`filter`] does.
+pub(super) fn filter_json(rights: &Rights<'_>, may_quote: bool, request: &JsonRequest, reply: &mut Value) {
+    fn items(list: &mut Value) -> impl Iterator<Item = &mut Value> {
+        list.as_array_mut().into_iter().flatten()
+    }
+    let view = View { rights, may_quote, is_unlimited: rights.token.grant.contexts.is_empty() };
+    let quotes: Vec<&mut Value> = match request {
+        JsonRequest::Why(why) if !view.reads(&why.name) => items(reply).map(|it| &mut it["detail"]).collect(),
+        JsonRequest::Actors(_) => {
+            let reads = |actor: &Value| {
+                let [kind, name] = ["kind", "name"].map(|field| actor[field].as_str().unwrap_or_default());
+                view.reads(processor_of(kind, name))
+            };
+            let actors = items(reply).flat_map(|node| items(&mut node["actors"]));
+            actors.filter(|actor| !reads(actor)).map(|actor| &mut actor["last_error"]).collect()
+        }
+        _ => return,
+    };
+    quotes.into_iter().filter(|text| text.is_string()).for_each(|text| *text = HIDDEN.into());
+}
+
+/// Returns the processor that an actor belongs to; empty if there is none.
+fn processor_of<'n>(kind: &str, name: &'n str) -> &'n str {
+    name.split('/').next().filter(|_| matches!(kind, "coordinator" | "worker")).unwrap_or_default()
 }
 
 struct View<'a> {
@@ -100,8 +127,7 @@ impl View<'_> {
             standstill.reason = HIDDEN.into();
         }
         status.actors.retain_mut(|actor| {
-            let is_of_processor = matches!(actor.kind.as_str(), "coordinator" | "worker");
-            let processor = actor.name.split('/').next().filter(|_| is_of_processor).unwrap_or_default();
+            let processor = processor_of(&actor.kind, &actor.name);
             if !self.reads(processor) {
                 hide(&mut actor.last_error);
             }

@@ -71,7 +71,8 @@ async fn connect(
     };
     let Offer { processor, credits, checkpoint, hooks, concurrency, functions, in_order, checks_after, batches } =
         offer;
-    let abilities = Abilities { checkpoint, hooks, concurrency, functions, in_order, checks_after, batches };
+    let abilities =
+        Abilities { checkpoint, hooks, concurrency, functions, in_order, checks_after, batches, address: None };
     let connection = caller.work(&processor, credits, abilities).await?;
     Ok((processor, connection))
 }

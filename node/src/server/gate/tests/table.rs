@@ -50,6 +50,11 @@ POST /contexts/{name}/merge                 | operate         | "sources":["orde
 DELETE /contexts/{name}                     | operate
 GET /status                                 | observe operate
 GET /status/cluster                         | observe operate backup
+GET /health                                 | observe operate
+GET /overview                               | observe operate
+GET /processors/{name}/why                  | observe operate
+GET /actors                                 | observe operate
+GET /settings                               | operate
 POST /cluster/join                          |                 | "peer":"n:1"
 POST /cluster/leave                         |                 | "node":"n"
 POST /cluster/transfer                      | operate

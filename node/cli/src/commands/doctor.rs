@@ -1,0 +1,39 @@
+//! `evener doctor`
+
+use evener::{
+    codes,
+    engine::{Finding, GetHealth, Health},
+    error::ApiError,
+};
+
+use super::{Server, output::wrapped};
+
+/// Show the verdict on the cluster, and a remedy for each finding
+///
+/// Any node answers, also without a leader. The exit status is 0 only if the verdict is `ok`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    #[command(flatten)]
+    server: Server,
+}
+
+impl Args {
+    /// Shows the verdict.
+    pub(super) fn run(self) -> Result<(), ApiError> {
+        let health = self.server.get("failed to check the cluster", GetHealth::default())?;
+        self.server.format().show(&health, || text(&health))?;
+        match health.verdict.as_str() {
+            "ok" => Ok(()),
+            verdict => Err(ApiError::new(&codes::UNHEALTHY, format!("the verdict is {verdict}"))),
+        }
+    }
+}
+
+/// Formats the verdict and its findings. A remedy is never wrapped, so that it can be pasted.
+pub(super) fn text(health: &Health) -> String {
+    let finding = |Finding { severity, code, subject, message, remedy, .. }: &Finding| {
+        format!("\n{severity} {code}: {subject}\n{}    {remedy}\n", wrapped(&format!("{message}\n")))
+    };
+    wrapped(&format!("{}: {}\n", health.verdict, health.summary))
+        + &health.findings.iter().map(finding).collect::<String>()
+}

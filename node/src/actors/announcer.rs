@@ -1,0 +1,54 @@
+//! Announces the workers that are connected to this node, so that the segments of remote processors follow them.
+
+use std::{sync::Arc, time::Duration};
+
+use evener_core::{
+    command::Command,
+    id::{FeatureLevel, NodeId, SessionId},
+    processor::{Handler, Processor},
+    state::State,
+};
+use tokio::time::sleep;
+
+use super::NodeServices;
+use crate::runners::remote::RemotePrograms;
+
+/// The wait before an announcement, in which a worker that knows several nodes connects to all of them.
+const SETTLE_WAIT: Duration = Duration::from_millis(50);
+
+/// Keeps the log in step with the connected workers, until the node stops.
+pub(super) async fn run(services: Arc<NodeServices>, remote: RemotePrograms) {
+    let (mut changes, mut session, mut connections) = (services.changes(), services.session(), remote.changes());
+    let pending = || {
+        let session = *services.session().borrow();
+        services.look(|state, _| reconcile(state, services.me(), session, &remote))
+    };
+    loop {
+        while !pending().is_empty() {
+            sleep(SETTLE_WAIT).await;
+            // One that fails is pending again.
+            futures::future::join_all(pending().into_iter().map(|command| services.propose(command))).await;
+        }
+        let changed = tokio::select! {
+            changed = changes.changed() => changed,
+            changed = session.changed() => changed,
+            changed = connections.changed() => changed,
+        };
+        if changed.is_err() {
+            return;
+        }
+    }
+}
+
+/// Passes the placement of each remote processor to its workers, and returns the announcements that the log lacks.
+fn reconcile(state: &State, me: NodeId, session: Option<SessionId>, remote: &RemotePrograms) -> Vec<Command> {
+    let Some(live) = state.sessions.get(&me).filter(|live| Some(live.session) == session) else { return Vec::new() };
+    let announcement = |processor: &Processor| {
+        let owned = processor.segments.iter().filter(|(_, share)| share.claim.owner == Some(me)).map(|(id, _)| *id);
+        let is_served_elsewhere = !state.capable(live, processor);
+        let workers = remote.place(&processor.definition.name, owned.collect(), is_served_elsewhere);
+        let is_news = state.level >= FeatureLevel::WORKERS && live.workers(processor.id) != u32::from(workers);
+        is_news.then_some(Command::Announce(me, live.session, processor.id, workers))
+    };
+    state.processors.values().filter(|it| it.definition.handler == Handler::Remote).filter_map(announcement).collect()
+}

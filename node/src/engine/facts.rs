@@ -1,0 +1,83 @@
+//! Converts the reports of nodes and the status of processors to the facts that the verdict is made from.
+
+use std::time::Duration;
+
+use evener_core::{
+    health::{NodeFacts, ProcessorFacts, SegmentFacts, Wait},
+    id::FeatureLevel,
+    processor::{Handler, OnError},
+    state::State,
+    time::Timestamp,
+    version::Role,
+};
+
+use super::{node_status::BEING_ASSIGNED, peers::Report};
+use crate::{
+    api::{Processor, Security, Segment},
+    model::reset::time,
+};
+
+pub(super) fn of_node(Report { status, details }: &Report, now: Timestamp) -> NodeFacts {
+    let (disk, vitals) = (&status.disk, details.as_ref().map(|details| details.vitals.clone()).unwrap_or_default());
+    let expires = vitals.security.as_ref().and_then(|security| time(security.certificate_expires.as_ref()?).ok());
+    let risks = vitals.security.iter().flat_map(Security::risks);
+    NodeFacts {
+        version: status.version.clone(),
+        data: details.as_ref().map_or("data", |details| &details.data).into(),
+        applied: status.applied,
+        free_bytes: disk.free_bytes,
+        reserve_bytes: disk.reserve_bytes,
+        is_full: details.as_ref().map_or(disk.free_bytes < disk.reserve_bytes, |details| details.is_full),
+        disk_time: vitals.days_left.map(|days| seconds(days * 86_400.0)),
+        fsync: vitals.fsync_ms.map(|ms| seconds(ms / 1_000.0)),
+        clock_ahead_ms: status.clock_ahead_ms,
+        damaged_chunks: disk.damaged_chunks as u64,
+        restarts: vitals.restarts,
+        certificate_time: expires.map(|expires| expires.since(now)),
+        risks: risks.filter_map(|(name, applies, effect)| applies.then_some((name, effect))).collect(),
+    }
+}
+
+pub(super) fn of_processor(state: &State, shown: &Processor) -> ProcessorFacts {
+    let facts = ProcessorFacts { name: shown.name.clone(), dead: shown.set_aside.dead, ..ProcessorFacts::default() };
+    let Some(known) = state.processor(&shown.name) else { return facts };
+    let lacks_worker = known.definition.handler == Handler::Remote
+        && state.level >= FeatureLevel::WORKERS
+        && state.workers(known.id).next().is_none();
+    let wait = |segment: &Segment| {
+        let reason = segment.reason.as_deref().unwrap_or_default();
+        match (segment.state.as_str(), segment.waits_with) {
+            ("caught-up", _) => Wait::Events,
+            ("paused", _) => Wait::Resume,
+            ("replaced", _) => Wait::Replaced,
+            ("leaderless", _) => Wait::Leader,
+            ("unowned", _) if reason != BEING_ASSIGNED => Wait::Owner(reason.into()),
+            ("unowned" | "moving", _) => Wait::Move,
+            ("flooded", _) => Wait::Flood,
+            ("stalled" | "preparing", _) if lacks_worker => Wait::Worker,
+            ("stalled", _) if reason.contains("token beyond head: ") => Wait::Reset,
+            ("stalled", None) if reason.contains("a limit is reached") => Wait::Room,
+            ("stalled", Some(position)) if known.definition.on_error == OnError::Stop => Wait::Event(position),
+            ("stalled", _) => Wait::Callable,
+            ("running", _) if known.role == Role::Present => Wait::Handler,
+            _ => Wait::Replay,
+        }
+    };
+    let segment = |it: &Segment| SegmentFacts {
+        id: it.id,
+        wait: wait(it),
+        lag_events: it.lag_events,
+        lag: seconds(it.lag_seconds),
+    };
+    let dead = if known.role.is_released() { 0 } else { facts.dead };
+    ProcessorFacts {
+        segments: shown.segments.iter().map(segment).collect(),
+        is_throttled: known.rate.is_some(),
+        dead,
+        ..facts
+    }
+}
+
+fn seconds(seconds: f64) -> Duration {
+    Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
+}

@@ -1,0 +1,162 @@
+//! The verdict and the overview, from this node's state and the reports of the members. Neither needs a leader.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use evener_cluster::SearchPhase;
+use evener_core::{
+    health::{self, Assessment, Code, Facts, MemberFacts, Severity},
+    id::{NodeId, Position},
+    time::Timestamp,
+    voters::may_lose,
+};
+use tokio::time::timeout;
+
+use super::{
+    facts, lag,
+    local::{ANSWER_WAIT, Engine},
+    node_status::{basic_vitals, cluster_of, reports},
+    sampler::own_contexts,
+};
+use crate::{
+    api::{
+        Answer, ClusterReport, Finding, GetHealth, GetOverview, Health, ListActors, ListSettings, Member, NodeActors,
+        NodeSettings, NodeSummary, Overview, Processor, ProcessorSummary,
+    },
+    error::ApiError,
+};
+
+impl Answer<GetHealth> for Engine {
+    async fn answer(&self, _: &GetHealth) -> Result<Health, ApiError> {
+        Ok(overview(self).await.health)
+    }
+}
+
+impl Answer<GetOverview> for Engine {
+    async fn answer(&self, _: &GetOverview) -> Result<Overview, ApiError> {
+        Ok(overview(self).await)
+    }
+}
+
+impl Answer<ListActors> for Engine {
+    async fn answer(&self, _: &ListActors) -> Result<Vec<NodeActors>, ApiError> {
+        let (reports, state) = (reports(self).await, self.cluster().state());
+        let actors = |node| Some(reports.get(node)?.details.as_ref()?.actors.clone());
+        let members = state.members.iter();
+        Ok(members.map(|(node, it)| NodeActors { node: it.name.clone(), ..actors(node).unwrap_or_default() }).collect())
+    }
+}
+
+impl Answer<ListSettings> for Engine {
+    async fn answer(&self, _: &ListSettings) -> Result<NodeSettings, ApiError> {
+        let reports = reports(self).await.into_values();
+        Ok(reports.filter_map(|it| Some((it.status.node.clone(), it.details.as_ref()?.settings.clone()))).collect())
+    }
+}
+
+async fn overview(engine: &Engine) -> Overview {
+    let (reports, monitor) = (reports(engine).await, engine.monitor());
+    let processors = lag::processors(engine, &engine.reported_by_owners(None).await).await;
+    let last_backup = reports.values().filter_map(|report| report.details.as_ref()?.last_backup).max();
+    monitor.last_backup.record(last_backup.unwrap_or(0)).await;
+    let (first_event, now) = (first_event(engine).await, engine.cluster().wall_time());
+    let ClusterReport { status, zones, workers, .. } = cluster_of(engine, &reports);
+    let (mut members, mut nodes) = (Vec::new(), Vec::new());
+    for Member { name, id, role, peer, http, alive, segments, .. } in status.members {
+        let (report, zone) = (reports.get(&NodeId(id)), zones.get(&name).cloned());
+        let (votes, node) = (role != "learner", report.map(|report| facts::of_node(report, now)));
+        // Sessions neither begin nor end without a leader.
+        let is_alive = if status.trouble.is_some() { node.is_some() } else { alive };
+        let member =
+            MemberFacts { name: name.clone(), http: http.clone(), peer, zone: zone.clone(), votes, is_alive, node };
+        let vitals =
+            report.map(|it| it.details.as_ref().map_or_else(|| basic_vitals(&it.status), |it| it.vitals.clone()));
+        nodes.push(NodeSummary { name, role, http, alive: member.is_up(), segments, zone, vitals });
+        members.push(member);
+    }
+    let up = members.iter().filter(|member| member.votes && member.is_up()).count() as u64;
+    let facts = Facts {
+        trouble: status.trouble,
+        members,
+        processors: processors.iter().map(|it| facts::of_processor(&engine.cluster().state(), it)).collect(),
+        backup_age: last_backup.map(|time| now.since(Timestamp(time))),
+        log_age: first_event.map(|time| now.since(time)),
+    };
+    let assessment = health::assess(&facts, &monitor.thresholds());
+    Overview {
+        cluster: status.cluster,
+        node: engine.cluster().name().into(),
+        leader: status.leader,
+        head: status.head,
+        voters: status.voters,
+        may_lose: status.may_lose.min(may_lose(status.voters, up)),
+        processors: summaries(processors, &assessment),
+        health: shown(assessment),
+        last_backup,
+        nodes,
+        workers,
+        samples: monitor.samples(),
+    }
+}
+
+/// Returns the verdict of a node that does not know its cluster yet.
+pub(super) fn while_starting() -> Health {
+    let message = "This node is still starting, and its log says what it waits for. Start the voters that are down; if \
+                   a majority is lost for good, see `evener restore --help`.";
+    let (code, subjects) = (Code::NoLeader, vec!["cluster".into()]);
+    let finding = health::Finding { code, subjects, message: message.into(), remedy: "evener wait ready".into() };
+    shown(Assessment { verdict: code.severity(), summary: "This node is starting.".into(), findings: vec![finding] })
+}
+
+fn shown(Assessment { verdict, summary, findings }: Assessment) -> Health {
+    let finding = |it: health::Finding| Finding {
+        code: it.code.name().into(),
+        severity: it.code.severity().name().into(),
+        subject: it.subject(),
+        count: it.subjects.len() as u64,
+        message: it.message,
+        remedy: it.remedy,
+    };
+    Health { verdict: verdict.name().into(), summary, findings: findings.into_iter().map(finding).collect() }
+}
+
+/// Returns one row for each processor, the worst first.
+fn summaries(mut processors: Vec<Processor>, assessment: &Assessment) -> Vec<ProcessorSummary> {
+    let verdict = |processor: &Processor| {
+        let subject = format!("processor/{}", processor.name);
+        let worst = assessment.findings.iter().find(|it| it.code == Code::NoLeader || it.subjects.contains(&subject));
+        worst.map_or(Severity::Ok, |finding| finding.code.severity())
+    };
+    processors.sort_by_cached_key(|processor| Reverse((verdict(processor), processor.set_aside.sequences)));
+    let summary = |processor: Processor| {
+        let (segments, mut owners) = (&processor.segments, BTreeMap::new());
+        segments.iter().filter_map(|it| it.owner.clone()).for_each(|owner| *owners.entry(owner).or_default() += 1);
+        ProcessorSummary {
+            verdict: verdict(&processor).name().into(),
+            segments: segments.len() as u64,
+            owners,
+            lag_events: segments.iter().map(|segment| segment.lag_events).sum(),
+            lag_seconds: segments.iter().map(|segment| segment.lag_seconds).fold(0.0, f64::max),
+            name: processor.name,
+            state: processor.state,
+            display_state: processor.display_state,
+            eta_seconds: processor.eta_seconds,
+            set_aside: processor.set_aside,
+        }
+    };
+    processors.into_iter().map(summary).collect()
+}
+
+/// Returns when the first event of an application was stored.
+async fn first_event(engine: &Engine) -> Option<Timestamp> {
+    let known = &engine.monitor().first_event;
+    if let Some(time) = known.get() {
+        return Some(*time);
+    }
+    let contexts: Vec<_> = own_contexts(&engine.cluster().state()).collect();
+    let search = engine.cluster().search(SearchPhase::Start, move |events| {
+        let blocks = contexts.into_iter().filter_map(|context| events.block(context, Position(0), 1, 1).ok());
+        blocks.filter(|block| !block.is_empty()).filter_map(|block| Some(block.event(0).ok()?.recorded)).min()
+    });
+    let time = timeout(ANSWER_WAIT / 4, search).await.ok()?.ok()??;
+    Some(*known.get_or_init(|| time))
+}

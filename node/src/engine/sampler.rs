@@ -1,0 +1,51 @@
+//! Measures the append rate, the lag and the size of the log at regular intervals.
+
+use evener_core::{id::ContextId, processor::Processor, state::State};
+use tokio::time::{Instant, sleep};
+
+use super::{local::Engine, monitor::Reading};
+use crate::api::Sample;
+
+/// Takes measurements until the node stops.
+pub(crate) async fn take_samples(engine: Engine) {
+    let (cluster, monitor) = (engine.cluster(), engine.monitor());
+    loop {
+        let (begun, is_catching_up) = (Instant::now(), cluster.entries_behind() > 0);
+        let before = events(&cluster.state());
+        sleep(monitor.interval()).await;
+        // What a node copies from the others was not appended just now.
+        if is_catching_up {
+            continue;
+        }
+        let append_rate = events(&cluster.state()).saturating_sub(before) as f64 / begun.elapsed().as_secs_f64();
+        let sample = Sample { time: cluster.wall_time().0, append_rate, ..lag(&engine).await };
+        let (log_bytes, restarts) = (cluster.status().disk.log, engine.board().restarts());
+        monitor.record(Reading { at: Instant::now(), sample, log_bytes, restarts });
+    }
+}
+
+/// Returns the contexts that applications append to.
+pub(super) fn own_contexts(state: &State) -> impl Iterator<Item = ContextId> {
+    state.contexts.iter().filter(|(id, it)| **id != ContextId::SYSTEM && it.merges.is_empty()).map(|(id, _)| *id)
+}
+
+fn events(state: &State) -> u64 {
+    own_contexts(state).map(|context| state.head(context).0).sum()
+}
+
+async fn lag(engine: &Engine) -> Sample {
+    let behind: Vec<_> = engine.cluster().with_state(|state, _| {
+        let head = |processor: &Processor| state.head(processor.definition.context);
+        let behind = state.processors.values().filter(|processor| processor.low() < Some(head(processor)));
+        behind.map(|processor| (processor.without_letters(), head(processor))).collect()
+    });
+    let (mut sample, now) = (Sample::default(), engine.cluster().log_time());
+    for (processor, head) in behind {
+        let lags = engine.lag_counter().count(engine.cluster(), &processor, head).await;
+        for lag in processor.segments.values().map(|share| lags.of(share)) {
+            sample.lag_events += lag.events;
+            sample.lag_seconds = sample.lag_seconds.max(now.since(lag.oldest.unwrap_or(now)).as_secs_f64());
+        }
+    }
+    sample
+}

@@ -1,0 +1,46 @@
+//! Explains who owns the segments of a processor, what they wait for, and what to do.
+
+use evener_core::health::Wait;
+
+use super::{facts, local::Engine};
+use crate::{
+    api::{Answer, Ask, Explain, Explanation, ask},
+    codes,
+    error::ApiError,
+};
+
+impl Answer<Explain> for Engine {
+    async fn answer(&self, Explain { name, segment: only }: &Explain) -> Result<Vec<Explanation>, ApiError> {
+        let processor = ask::Processor(name.clone()).send(self).await?;
+        let facts = facts::of_processor(&self.cluster().state(), &processor);
+        let (mut all, segments) = (Vec::<Explanation>::new(), processor.segments.into_iter().zip(&facts.segments));
+        for (segment, known) in segments.filter(|(it, _)| only.as_ref().is_none_or(|id| id.parse() == Ok(it.id))) {
+            let (mut waits_for, mut remedy) = facts.explain(known);
+            if remedy.is_none() && segment.set_aside.dead > 0 {
+                waits_for += ", and for an operator to retry the dead sequences";
+                remedy = Some(facts.retry());
+            } else if remedy.is_none() && segment.set_aside.sequences > 0 {
+                waits_for += ", and for the next attempt at the sequences that are set aside";
+            }
+            let (state, detail) = (segment.state, segment.reason.filter(|_| !matches!(known.wait, Wait::Owner(_))));
+            let is_alike = |it: &Explanation| {
+                (&it.state, &it.waits_for, it.detail.is_some()) == (&state, &waits_for, detail.is_some())
+            };
+            let at = all.iter().position(is_alike).unwrap_or(all.len());
+            if at == all.len() {
+                all.push(Explanation { state, waits_for, detail, remedy, ..Explanation::default() });
+            }
+            let Explanation { segments, owners, lag_events, .. } = &mut all[at];
+            segments.push(segment.id);
+            owners.extend(segment.owner.filter(|owner| !owners.contains(owner)));
+            owners.sort();
+            *lag_events += segment.lag_events;
+        }
+        if let (Some(id), []) = (only, &all[..]) {
+            let error = ApiError::new(&codes::BAD_QUERY, format!("processor {name} has no segment {id}"));
+            return Err(error.hint("omit the segment to see all of them"));
+        }
+        all.sort_by_key(|explanation| (explanation.remedy.is_none(), explanation.detail.is_none()));
+        Ok(all)
+    }
+}

@@ -1,0 +1,86 @@
+//! The metrics of the verdict, the members and the process, which are taken from the overview.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use evener_core::health::Code;
+use prometheus_client::{
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
+    registry::{Registry, Unit},
+};
+
+use super::FloatGauge;
+use crate::api::Overview;
+
+type ByName = Family<[(&'static str, String); 1], Gauge>;
+
+/// See the [module](self). Clones share the values.
+#[derive(Clone, Default)]
+pub struct OverviewMetrics {
+    verdict: Gauge,
+    findings: Family<[(&'static str, &'static str); 2], Gauge>,
+    up: ByName,
+    voter: ByName,
+    tolerated: Gauge,
+    workers: ByName,
+    days_left: FloatGauge,
+    fsync: FloatGauge,
+    last_backup: Gauge,
+    cpu: Counter<f64, AtomicU64>,
+    memory: Gauge,
+}
+
+impl OverviewMetrics {
+    pub(super) fn register(&self, root: &mut Registry) {
+        root.register_with_unit("process_cpu", "CPU time of this process", Unit::Seconds, self.cpu.clone());
+        let memory = "resident memory of this process; 0 on systems other than Linux";
+        root.register_with_unit("process_resident_memory", memory, Unit::Bytes, self.memory.clone());
+        let all = root.sub_registry_with_prefix("evener");
+        all.register("health_verdict", "verdict on the cluster: 0 ok, 1 warning, 2 critical", self.verdict.clone());
+        all.register("health_findings", "number of subjects that have a finding", self.findings.clone());
+        all.register("member_up", "one if a member answers this node and has a session", self.up.clone());
+        all.register("member_voter", "one if a member votes", self.voter.clone());
+        all.register("failures_tolerated", "further voters that may fail", self.tolerated.clone());
+        all.register("workers", "workers that are connected to any node", self.workers.clone());
+        let days = "days until this node's disk is full at the recent rate; infinite if unknown";
+        all.register("disk_days_left", days, self.days_left.clone());
+        let fsync = "median time of this node's recent writes to the log; 0 if there were none";
+        all.register_with_unit("fsync", fsync, Unit::Seconds, self.fsync.clone());
+        let backup = "Unix time at which a backup last read the log to its end; 0 if none is known";
+        all.register_with_unit("backup_last_timestamp", backup, Unit::Seconds, self.last_backup.clone());
+    }
+
+    /// Sets all values.
+    pub fn measure(&self, overview: &Overview) {
+        let set =
+            |family: &ByName, label, name: &str, value| family.get_or_create(&[(label, name.to_owned())]).set(value);
+        self.verdict.set(["ok", "warning"].iter().position(|it| *it == overview.health.verdict).unwrap_or(2) as i64);
+        for code in Code::ALL {
+            let count: u64 =
+                overview.health.findings.iter().filter(|it| it.code == code.name()).map(|it| it.count).sum();
+            self.findings
+                .get_or_create(&[("code", code.name()), ("severity", code.severity().name())])
+                .set(count as i64);
+        }
+        [&self.up, &self.voter, &self.workers].into_iter().for_each(Family::clear);
+        for node in &overview.nodes {
+            set(&self.up, "member", &node.name, node.alive.into());
+            set(&self.voter, "member", &node.name, (node.role != "learner").into());
+        }
+        for name in overview.processors.iter().map(|processor| &processor.name) {
+            set(
+                &self.workers,
+                "processor",
+                name,
+                overview.workers.iter().filter(|it| it.processor == *name).count() as i64,
+            );
+        }
+        self.tolerated.set(overview.may_lose as i64);
+        self.last_backup.set(overview.last_backup.unwrap_or(0) as i64 / 1_000);
+        for own in overview.nodes.iter().filter(|node| node.name == overview.node).flat_map(|node| &node.vitals) {
+            self.days_left.set(own.days_left.unwrap_or(f64::INFINITY));
+            self.fsync.set(own.fsync_ms.unwrap_or(0.0) / 1_000.0);
+            self.cpu.inner().store(own.cpu_seconds.unwrap_or(0.0).to_bits(), Relaxed);
+            self.memory.set(own.memory_bytes.unwrap_or(0) as i64);
+        }
+    }
+}

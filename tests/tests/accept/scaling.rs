@@ -1,0 +1,124 @@
+//! Workers that know one address, while nodes and workers come and go.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
+
+use evener::{engine::Answers, prelude::*};
+use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use super::{EVENER, findings};
+
+const KEYS: u64 = 64;
+
+#[derive(Event, Serialize, Deserialize)]
+#[event(name = "tick.v1", key = key)]
+struct Tick {
+    key: u64,
+    nth: u64,
+}
+
+/// The events of each key, with the time at which each was handled.
+type Seen = Arc<Mutex<BTreeMap<u64, Vec<(u64, Instant)>>>>;
+
+fn worker(url: &str, seen: &Seen) -> AbortOnDropHandle<()> {
+    async fn record(tick: Tick, State(seen): State<Seen>) {
+        seen.lock().unwrap().entry(tick.key).or_default().push((tick.nth, Instant::now()));
+    }
+    let (node, processor) =
+        (Node::connect(url).unwrap(), Processor::new("p").on(record).segments(12).with_state(seen.clone()));
+    AbortOnDropHandle::new(tokio::spawn(async move { node.work(processor).await.unwrap() }))
+}
+
+/// Starts a load balancer that prefers the last of these nodes that accepts a connection, and returns its URL.
+async fn balancer(nodes: Arc<Mutex<Vec<String>>>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((mut near, _)) = listener.accept().await {
+            let nodes = nodes.lock().unwrap().clone();
+            for node in nodes.iter().rev() {
+                if let Ok(mut far) = TcpStream::connect(node.trim_start_matches("http://")).await {
+                    [&near, &far].iter().for_each(|stream| stream.set_nodelay(true).unwrap());
+                    tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
+                    break;
+                }
+            }
+        }
+    });
+    url
+}
+
+/// Waits until the status lists so many workers, with equal shares of all segments.
+async fn shared_by(cluster: &TestCluster, count: usize) {
+    let begun = Instant::now();
+    loop {
+        let workers = cluster.client().cluster_report().await.unwrap().workers;
+        if workers.len() == count && workers.iter().all(|worker| worker.segments == 12 / count as u64) {
+            cluster.run_ok(&["wait", "balanced"]).await;
+            return;
+        }
+        assert!(begun.elapsed() < TIMEOUT / 2, "{workers:#?}");
+        pause().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn p5_p7_workers_with_one_address_follow_a_cluster_that_grows_to_five_nodes_and_shrinks_to_three() {
+    let (mut cluster, seen, stop) = (TestCluster::new(EVENER), Seen::default(), CancellationToken::new());
+    cluster.add_node("n1", &[]).await;
+    let nodes = Arc::new(Mutex::new(vec![cluster.url("n1")]));
+    let url = balancer(nodes.clone()).await;
+    let mut workers = vec![worker(&url, &seen)];
+    shared_by(&cluster, 1).await;
+    let (node, stopped) = (Node::connect(&url).unwrap(), stop.clone());
+    let load = tokio::spawn(async move {
+        let mut nth = 0;
+        while stopped.run_until_cancelled(pause()).await.is_some() {
+            node.append("ticks", (0..KEYS).map(|key| Tick { key, nth })).await.unwrap();
+            nth += 1;
+        }
+        nth
+    });
+    for (name, count) in [("n2", 1), ("n3", 1), ("n4", 3), ("n5", 4)] {
+        cluster.add_node(name, &[]).await;
+        nodes.lock().unwrap().push(cluster.url(name));
+        workers.resize_with(count, || worker(&url, &seen));
+        shared_by(&cluster, count).await;
+    }
+    for name in ["n1", "n5"] {
+        cluster.run_ok(&["cluster", "leave", name, "--yes"]).await;
+        cluster.wait_exit(name).await;
+        shared_by(&cluster, 4).await;
+    }
+    stop.cancel();
+    let rounds = load.await.unwrap();
+    cluster.run_ok(&["wait", "caught-up", "p", "--strict"]).await;
+    workers.truncate(2);
+    shared_by(&cluster, 2).await;
+
+    let (seen, mut longest) = (seen.lock().unwrap(), Duration::ZERO);
+    for handled in (0..KEYS).map(|key| &seen[&key]) {
+        let next = handled.iter().try_fold(0, |next, (nth, _)| (*nth <= next).then_some(next.max(nth + 1)));
+        assert_eq!(next, Some(rounds), "every event is handled, in order");
+        longest = handled.windows(2).map(|pair| pair[1].1 - pair[0].1).fold(longest, Duration::max);
+    }
+    let again = seen.values().map(|handled| handled.len() as u64 - rounds).sum::<u64>();
+    println!("{} events, {again} handled again; the longest pause of a segment was {longest:?}", rounds * KEYS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn p7_the_first_worker_gets_all_segments_without_waiting_for_their_back_off() {
+    let cluster = TestCluster::three_nodes(EVENER, &[]).await;
+    let create = "processor create p --remote --segments 12 --type tick.v1 --retry-first 10m --retry-max 10m";
+    cluster.run_ok(&create.split(' ').collect::<Vec<_>>()).await;
+    Node::connect(&cluster.urls()).unwrap().append("ticks", (0..KEYS).map(|key| Tick { key, nth: 0 })).await.unwrap();
+    assert!(findings::appears(&cluster, "segments-stalled").await.message.contains("none is connected"));
+    let _worker = worker(&cluster.url("n2"), &Seen::default());
+    cluster.wait_passed("p").await;
+    findings::clears(&cluster, "segments-stalled").await;
+}
