@@ -51,9 +51,10 @@ async fn new_server() -> TestCluster {
     cluster
 }
 
-/// Runs the first program of a client's README, which appends two events and handles them.
+/// Runs the first program of a client's README, which appends two events and handles them. It knows
+/// one of three nodes.
 async fn check_readme(client: &str, language: &str, interpreter: &mut Command) {
-    let (cluster, name) = (new_server().await, format!("{client}-totals"));
+    let (cluster, name) = (TestCluster::three_nodes(EVENER, &[]).await, format!("{client}-totals"));
     cluster.run_ok(&["processor", "create", &name, "--remote"]).await;
     let readme = fs::read_to_string(source(&format!("clients/{client}/README.md"))).unwrap();
     let program = readme.split(&format!("```{language}\n")).nth(1).unwrap().split("```").next().unwrap();
@@ -62,6 +63,8 @@ async fn check_readme(client: &str, language: &str, interpreter: &mut Command) {
         interpreter.arg(format!("{before}{:?}{after}", cluster.url("n1"))).kill_on_drop(true).spawn().unwrap();
     cluster.wait_for(&name, "aware of both events", |processor| processor.head == 2).await;
     assert_eq!(cluster.wait_passed(&name).await.set_aside.letters, 0);
+    let follows = |it: &evener::engine::Segment| it.owner.as_deref() == Some("n1");
+    cluster.wait_for(&name, "on the node of its worker", |processor| processor.segments.iter().all(follows)).await;
     signal(&running, "-INT").await;
     assert!(timeout(TIMEOUT, running.wait()).await.unwrap().unwrap().success());
 }

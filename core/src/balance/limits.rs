@@ -47,6 +47,8 @@ impl State {
 struct Part {
     count: u128,
     pinned: u128,
+    /// The weight of the node for this processor.
+    own: u128,
     /// The weights of the other nodes.
     others: u128,
 }
@@ -94,18 +96,19 @@ fn parts(demands: &[Demand], node: usize) -> Vec<Part> {
     let part = |demand: &Demand| Part {
         count: demand.count.into(),
         pinned: demand.pinned[node].into(),
+        own: demand.weights[node].into(),
         others: (demand.weights.iter().sum::<u64>() - demand.weights[node]).into(),
     };
     able.map(part).collect()
 }
 
-/// Returns whether the share of a node with this weight exceeds a limit.
+/// Returns whether the share of a node whose greatest weight is this one exceeds a limit.
 fn exceeds(parts: &[Part], weight: u64, limit: u64) -> bool {
     const ONE: u128 = 1 << 32;
-    let weight = u128::from(weight);
-    let share = |part: &Part| match part.others + weight {
-        0 => 0,
-        all => (part.count * weight * ONE / all).max(part.pinned * ONE),
+    let most = parts.iter().map(|part| part.own).max().unwrap_or(1);
+    let share = |part: &Part| match (part.own * u128::from(weight)).div_ceil(most) {
+        0 if part.others == 0 => 0,
+        own => (part.count * own * ONE / (part.others + own)).max(part.pinned * ONE),
     };
     parts.iter().map(share).sum::<u128>() > u128::from(limit) * ONE
 }

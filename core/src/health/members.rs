@@ -62,6 +62,7 @@ fn voters(facts: &Facts) -> (u64, u64) {
 fn no_leader(facts: &Facts) -> Option<Finding> {
     let (why, (voters, up)) = (facts.trouble.as_ref()?, voters(facts));
     let survivors = facts.members.iter().filter_map(|member| Some((&member.name, member.node.as_ref()?)));
+    let survivors = survivors.filter(|(_, node)| !node.data.is_empty());
     let Some((name, node)) = survivors.max_by_key(|(_, node)| node.applied).filter(|_| up * 2 <= voters) else {
         return Some(Finding::new(
             Code::NoLeader,
@@ -71,8 +72,9 @@ fn no_leader(facts: &Facts) -> Option<Finding> {
         ));
     };
     let message = format!(
-        "Nothing can be written: {why}. Start or reconnect the missing voters. Only if a majority is lost for good, \
-         stop the remaining nodes, and restore a new cluster from the directory of {name} or from a backup."
+        "Nothing can be written: {why}. Start or reconnect the missing voters, and ask them for their verdict: this \
+         node may be cut off. Only if a majority is lost for good, stop the remaining nodes, and restore a new cluster \
+         from the directory of {name} or from a backup."
     );
     let remedy = format!("evener restore {} --data {}", quoted(&node.data), quoted(&format!("{}-restored", node.data)));
     Some(Finding::new(Code::NoLeader, "cluster", message, remedy))
@@ -86,8 +88,7 @@ fn down(facts: &Facts, member: &MemberFacts) -> Finding {
             ("is down", "It has no vote. Restart it, or remove it if it is gone for good", remedy)
         }
         (false, false) => {
-            let advice = "Restart it on its machine with its usual --data and settings; an empty directory replaces a \
-                          lost disk";
+            let advice = "Restart it as it is usually started, or on its machine with DATA set to its data directory";
             ("is down", advice, restart(facts, member))
         }
         (is_alive, _) => {
@@ -121,7 +122,8 @@ fn zones(facts: &Facts) -> Option<Finding> {
     let voting = |zone| facts.members.iter().filter(|it| it.votes && it.zone.as_ref() == Some(zone)).count() as u64;
     let zone = zones.iter().copied().find(|zone| zones.len() > 1 && voters > 1 && voting(*zone) * 2 > voters)?;
     let message = format!(
-        "Zone {zone} has {} of the {voters} voters, so the cluster stops if that zone fails. Add a node in another zone.",
+        "Zone {zone} has {} of the {voters} voters, so the cluster stops if that zone fails. Add a node in \
+         another zone.",
         voting(zone)
     );
     let other = unused("zone-", zones.len(), |name| zones.contains(name));
@@ -141,7 +143,9 @@ fn versions(facts: &Facts) -> Option<Finding> {
 /// Returns the command that starts a member again.
 fn restart(facts: &Facts, member: &MemberFacts) -> String {
     let listen = member.http.rsplit('/').next().unwrap_or_default();
-    format!("{} --listen {} --peer-listen {}", serve(facts, &member.name), quoted(listen), quoted(&member.peer))
+    // On another directory the node would replace the member, so the shell refuses to guess.
+    let data = r#"--data "${DATA:?}""#;
+    format!("{} {data} --listen {} --peer-listen {}", serve(facts, &member.name), quoted(listen), quoted(&member.peer))
 }
 
 fn add_node(facts: &Facts) -> String {

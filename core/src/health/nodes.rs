@@ -11,7 +11,7 @@ use crate::clocks;
 pub struct NodeFacts {
     /// Its version.
     pub version: String,
-    /// Its data directory.
+    /// Its data directory; empty if the node is too old to report it.
     pub data: String,
     /// The last entry that it has applied.
     pub applied: u64,
@@ -52,7 +52,7 @@ impl NodeFacts {
         }
         if let Some(time) = self.fsync.filter(|time| *time > thresholds.fsync_max) {
             let message = format!(
-                "Writes to the log take {} ms to fsync. Measure the disk; give the node a faster one, or one of its own.",
+                "Writes to the log take {} ms to fsync. Measure the disk; give the node a faster or dedicated one.",
                 time.as_millis()
             );
             add(
@@ -69,7 +69,7 @@ impl NodeFacts {
         }
         if self.restarts > 0 {
             let message = format!(
-                "Actors were restarted {} recently. `evener actors` shows their errors; please report them with a bundle.",
+                "Actors were restarted {} recently. `evener actors` shows the errors; report them with a bundle.",
                 some(self.restarts, "time")
             );
             add(Code::Restarts, message, "evener bundle");
@@ -82,10 +82,13 @@ impl NodeFacts {
             add(Code::Certificate, format!("The certificate {state}. {advice}"), &remedy);
         }
         for (risk, effect) in &self.risks {
-            let advice = "Restart each node with --secure and without --insecure-clients, as \"Certificates\" in the \
-                          manual describes.";
-            let remedy = format!("evener serve --name {} --data {data} --secure", quoted(name));
-            add(Code::Insecure, format!("The node is open ({risk}): {effect}. {advice}"), &remedy);
+            let serve = format!("evener serve --name {} --data {data} --secure", quoted(name));
+            let (advice, remedy) = match *risk {
+                "migrating" => ("Restart each remaining node with an invitation", "evener cluster invite".into()),
+                "insecure-clients" => ("Once all clients have tokens, restart it without --insecure-clients", serve),
+                _ => ("Restart one node with TLS first, as the manual describes", serve + " --insecure-clients"),
+            };
+            add(Code::Insecure, format!("The node is open ({risk}): {effect}. {advice}."), &remedy);
         }
         found
     }

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::{Code, Finding, Thresholds, quoted, some, span};
 
-/// A lagging segment is hot if it has this many waiting events, and [`HOT_FACTOR`] times as many as all others together.
+/// A lagging segment is hot if it has this many waiting events, and [`HOT_FACTOR`] times as many as all others.
 const HOT_EVENTS_MIN: u64 = 100;
 const HOT_FACTOR: u64 = 2;
 
@@ -45,6 +45,8 @@ pub enum Wait {
     Handler,
     /// The end of a replay, or of the catch-up of a new version.
     Replay,
+    /// The hook that prepares a replay.
+    Hook,
     /// Its next owner, which the cluster is about to give it.
     Move,
     /// Nothing: another version has replaced the processor.
@@ -82,6 +84,7 @@ impl ProcessorFacts {
             }
             Wait::Handler => ("the handler to finish the waiting events", None),
             Wait::Replay => ("the replay to finish", None),
+            Wait::Hook => ("the hook that prepares the replay", run("processor show", "")),
             Wait::Move => ("the next owner to take over", None),
             Wait::Replaced => ("nothing, because another version is in place", None),
             Wait::Resume => ("an operator to resume the processor", run("processor resume", "")),
@@ -91,7 +94,8 @@ impl ProcessorFacts {
                 ("a worker, and none is connected to any node. Start one, then wait for it", run("wait caught-up", ""))
             }
             Wait::Event(position) => (
-                "an event that keeps failing (on_error is stop). Fix the handler, or skip that event for good",
+                "an event that keeps failing (on_error is stop). Fix the cause that `evener why` shows, and it is \
+                 retried. Only if the event itself is at fault, skip it for good",
                 run("processor skip-event", &format!(" --segment {} --position {position}", segment.id)),
             ),
             Wait::Room => (
@@ -107,7 +111,7 @@ impl ProcessorFacts {
                 ("the end of a pause, because many sequences fail. Find the common cause", run("dead-letter why", ""))
             }
             Wait::Callable => (
-                "the handler, its hook or its database to work again. Fix the reported cause; it is retried automatically",
+                "the handler, its hook or its database to work again. Fix the cause; it is retried automatically",
                 run("processor show", ""),
             ),
         };
@@ -149,7 +153,7 @@ impl ProcessorFacts {
 
     fn lag(&self, thresholds: &Thresholds) -> Option<(Code, String, String)> {
         let is_late = |it: &&SegmentFacts| {
-            matches!(it.wait, Wait::Handler | Wait::Move | Wait::Resume) && it.lag > thresholds.lag_max
+            matches!(it.wait, Wait::Handler | Wait::Hook | Wait::Move | Wait::Resume) && it.lag > thresholds.lag_max
         };
         let (late, name) = (self.segments.iter().filter(is_late), quoted(&self.name));
         let (worst, oldest) = (late.clone().max_by_key(|it| it.lag_events)?, late.clone().map(|it| it.lag).max()?);

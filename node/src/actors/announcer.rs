@@ -44,9 +44,11 @@ pub(super) async fn run(services: Arc<NodeServices>, remote: RemotePrograms) {
 fn reconcile(state: &State, me: NodeId, session: Option<SessionId>, remote: &RemotePrograms) -> Vec<Command> {
     let Some(live) = state.sessions.get(&me).filter(|live| Some(live.session) == session) else { return Vec::new() };
     let announcement = |processor: &Processor| {
-        let owned = processor.segments.iter().filter(|(_, share)| share.claim.owner == Some(me)).map(|(id, _)| *id);
-        let is_served_elsewhere = !state.capable(live, processor);
-        let workers = remote.place(&processor.definition.name, owned.collect(), is_served_elsewhere);
+        let owned = processor.segments.iter().filter(|(_, share)| share.claim.owner == Some(me));
+        let takes_over =
+            |node| state.can_run(node, processor) && owned.clone().all(|(_, it)| !it.claim.bars(node, state.recorded));
+        let is_served_elsewhere = !state.capable(live, processor) && state.sessions.keys().copied().any(takes_over);
+        let workers = remote.place(&processor.definition.name, owned.map(|(id, _)| *id).collect(), is_served_elsewhere);
         let is_news = state.level >= FeatureLevel::WORKERS && live.workers(processor.id) != u32::from(workers);
         is_news.then_some(Command::Announce(me, live.session, processor.id, workers))
     };

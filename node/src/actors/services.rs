@@ -7,7 +7,7 @@ use evener_core::{
     checkpoint::Origin,
     command::{Command, Emit, Outcome},
     event::Event,
-    id::{ContextId, Epoch, LogIndex, NodeId, Position, ProcessorId, SessionId},
+    id::{ContextId, Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SessionId},
     letter::{Payload, SequenceKey},
     processor::Processor,
     segment::Segment,
@@ -88,7 +88,12 @@ impl NodeServices {
     /// Returns when routine progress is sent: at `earliest` if a client waits for it.
     pub(super) fn routine_slot(&self, earliest: Instant) -> Instant {
         let is_awaited = self.cluster.awaited().borrow().is_some_and(|until| until > earliest);
-        if is_awaited { earliest } else { self.slots.next(earliest) }
+        // An older member does not say so when a client waits.
+        if is_awaited || self.cluster.state().level < FeatureLevel::WORKERS {
+            earliest
+        } else {
+            self.slots.next(earliest)
+        }
     }
 
     /// Returns the node's id.

@@ -99,7 +99,7 @@ pub struct Overview {
     pub may_lose: u64,
     /// The verdict.
     pub health: Health,
-    /// When a backup last read the log to its end, in milliseconds since the Unix epoch.
+    /// When the last backup was completed, in milliseconds since the Unix epoch.
     pub last_backup: Option<u64>,
     /// The members.
     pub nodes: Vec<NodeSummary>,

@@ -70,6 +70,11 @@ pub struct BackupRequest {
     pub others: Option<u64>,
 }
 
+impl BackupRequest {
+    /// The `offset` by which a client reports that its backup is complete. Every server answers it without bytes.
+    pub const COMPLETED: u64 = 1 << 52;
+}
+
 /// Which events to read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Read {

@@ -78,12 +78,20 @@ pub struct Backup {
 /// The directory holds anything else than a backup of this cluster, the file exists, the disk cannot be written, or no
 /// node answers.
 pub async fn backup(answers: &dyn Answers, target: &Path, rate: u64) -> Result<Backup, ApiError> {
-    if is_tar(target) {
-        return backup_to_tar(answers, TarFile::create(target)?, rate).await;
-    }
-    check_target(target)?;
-    let disk = FileDisk::open(target).map_err(not_read)?;
-    backup_to(answers, &disk, rate, true).await
+    let done = if is_tar(target) {
+        backup_to_tar(answers, TarFile::create(target)?, rate).await?
+    } else {
+        check_target(target)?;
+        backup_to(answers, &FileDisk::open(target).map_err(not_read)?, rate, true).await?
+    };
+    report_completed(answers, &done).await;
+    Ok(done)
+}
+
+/// Tells the cluster of a backup, for its verdict. The backup is good even if this fails.
+pub(super) async fn report_completed(answers: &dyn Answers, done: &Backup) {
+    let report = BackupRequest { last: Some(done.cut.entry), offset: BackupRequest::COMPLETED, ..Default::default() };
+    drop(ask::Backup(report).send(answers).await);
 }
 
 async fn backup_to_tar(answers: &dyn Answers, tar: TarFile, rate: u64) -> Result<Backup, ApiError> {

@@ -43,9 +43,9 @@ pub(super) async fn part(engine: &Engine, request: BackupRequest) -> Result<Back
             ApiError::new(&codes::BAD_BODY, message).hint("ask for the chunk that `next` of the last part names")
         );
     };
-    let is_copy = request.last.is_some() && !verify && others.is_none() && offset <= part.end;
-    if is_copy && part.next.is_none() && offset + part.bytes.len() as u64 >= part.end {
-        engine.monitor().last_backup.record(cluster.wall_time().0).await;
+    if offset == BackupRequest::COMPLETED {
+        let now = cluster.wall_time();
+        engine.monitor().last_backup.merge(vec![now.0], now).await;
     }
     Ok(BackupPart {
         cluster: id,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use evener_core::{
+    claim::BarCause,
     health::{NodeFacts, ProcessorFacts, SegmentFacts, Wait},
     id::FeatureLevel,
     processor::{Handler, OnError},
@@ -23,7 +24,7 @@ pub(super) fn of_node(Report { status, details }: &Report, now: Timestamp) -> No
     let risks = vitals.security.iter().flat_map(Security::risks);
     NodeFacts {
         version: status.version.clone(),
-        data: details.as_ref().map_or("data", |details| &details.data).into(),
+        data: details.as_ref().map_or("", |details| &details.data).into(),
         applied: status.applied,
         free_bytes: disk.free_bytes,
         reserve_bytes: disk.reserve_bytes,
@@ -38,12 +39,19 @@ pub(super) fn of_node(Report { status, details }: &Report, now: Timestamp) -> No
     }
 }
 
-pub(super) fn of_processor(state: &State, shown: &Processor) -> ProcessorFacts {
+pub(super) fn of_processor(state: &State, shown: &Processor, now: Timestamp) -> ProcessorFacts {
     let facts = ProcessorFacts { name: shown.name.clone(), dead: shown.set_aside.dead, ..ProcessorFacts::default() };
     let Some(known) = state.processor(&shown.name) else { return facts };
     let lacks_worker = known.definition.handler == Handler::Remote
         && state.level >= FeatureLevel::WORKERS
         && state.workers(known.id).next().is_none();
+    // The log does not say whether an event or its handler is at fault, and skipping is bad advice in an outage.
+    let stalls: Vec<_> = known.segments.values().filter(|share| share.stalled.is_some()).collect();
+    let blames_event = known.definition.on_error == OnError::Stop
+        && matches!(stalls[..], [only] if only.claim.bars.iter().all(|bar| bar.cause != BarCause::Unable));
+    let is_replay_stuck = shown.replay.as_ref().is_some_and(|replay| replay.events_per_second == Some(0.0));
+    // An event has not waited for this processor since before it was created or reset.
+    let running = now.since(known.replay.as_ref().map_or(known.created, |replay| replay.started));
     let wait = |segment: &Segment| {
         let reason = segment.reason.as_deref().unwrap_or_default();
         match (segment.state.as_str(), segment.waits_with) {
@@ -57,9 +65,11 @@ pub(super) fn of_processor(state: &State, shown: &Processor) -> ProcessorFacts {
             ("stalled" | "preparing", _) if lacks_worker => Wait::Worker,
             ("stalled", _) if reason.contains("token beyond head: ") => Wait::Reset,
             ("stalled", None) if reason.contains("a limit is reached") => Wait::Room,
-            ("stalled", Some(position)) if known.definition.on_error == OnError::Stop => Wait::Event(position),
+            ("stalled", Some(position)) if blames_event => Wait::Event(position),
             ("stalled", _) => Wait::Callable,
             ("running", _) if known.role == Role::Present => Wait::Handler,
+            ("preparing", _) => Wait::Hook,
+            ("replaying", _) if is_replay_stuck => Wait::Handler,
             _ => Wait::Replay,
         }
     };
@@ -67,7 +77,7 @@ pub(super) fn of_processor(state: &State, shown: &Processor) -> ProcessorFacts {
         id: it.id,
         wait: wait(it),
         lag_events: it.lag_events,
-        lag: seconds(it.lag_seconds),
+        lag: seconds(it.lag_seconds).min(running),
     };
     let dead = if known.role.is_released() { 0 } else { facts.dead };
     ProcessorFacts {

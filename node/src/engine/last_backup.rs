@@ -1,4 +1,4 @@
-//! When a backup last read the log to its end. Each node keeps the latest time that it knows in the file `last-backup`:
+//! When the last backup was completed. Each node keeps the latest time that it knows in the file `last-backup`:
 //! an entry would make every backup outdate itself. If the file is lost or damaged, the verdict only warns too early.
 
 use std::{
@@ -6,6 +6,8 @@ use std::{
     path::{Path, PathBuf},
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
+
+use evener_core::{clocks::CLOCK_OFF_MAX, time::Timestamp};
 
 /// The start of the file, with the version of its format. The milliseconds since the Unix epoch follow.
 const HEADER: &str = "evener last-backup 1 ";
@@ -28,14 +30,18 @@ impl LastBackup {
         Some(self.time.load(Relaxed)).filter(|time| *time > 0)
     }
 
-    /// Records a backup, unless a later one is known.
-    pub(super) async fn record(&self, time: u64) {
-        let is_later = self.time.fetch_max(time, Relaxed) < time;
-        let Some(file) = self.file.clone().filter(|_| is_later) else { return };
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || fs::write(file, format!("{HEADER}{time}\n"))).await
+    /// Records and returns the latest of these times and the known one. A time in the future is from a wrong clock.
+    pub(super) async fn merge(&self, times: Vec<u64>, now: Timestamp) -> Option<u64> {
+        let latest = |known| times.iter().copied().chain([known]).filter(|it| *it <= now.after(CLOCK_OFF_MAX).0).max();
+        let before = self.time.fetch_update(Relaxed, Relaxed, latest).ok()?;
+        let time = self.time()?;
+        if let Some(file) = self.file.clone().filter(|_| time != before)
+            && let Ok(Err(error)) =
+                tokio::task::spawn_blocking(move || fs::write(file, format!("{HEADER}{time}\n"))).await
         {
             tracing::warn!(%error, "failed to record the time of the last backup");
         }
+        Some(time)
     }
 }
 
@@ -51,8 +57,8 @@ mod tests {
             fs::write(data.path().join("last-backup"), text).unwrap();
             assert_eq!(LastBackup::read(data.path()).time(), time);
         }
-        for time in [9, 8] {
-            LastBackup::read(data.path()).record(time).await;
+        for time in [9, 8, 99_000] {
+            LastBackup::read(data.path()).merge(vec![time], Timestamp(10)).await;
         }
         assert_eq!(LastBackup::read(data.path()).time(), Some(9));
     }

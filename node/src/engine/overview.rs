@@ -56,9 +56,10 @@ impl Answer<ListSettings> for Engine {
 async fn overview(engine: &Engine) -> Overview {
     let (reports, monitor) = (reports(engine).await, engine.monitor());
     let processors = lag::processors(engine, &engine.reported_by_owners(None).await).await;
-    let last_backup = reports.values().filter_map(|report| report.details.as_ref()?.last_backup).max();
-    monitor.last_backup.record(last_backup.unwrap_or(0)).await;
-    let (first_event, now) = (first_event(engine).await, engine.cluster().wall_time());
+    let (first_event, now, log) =
+        (first_event(engine).await, engine.cluster().wall_time(), engine.cluster().log_time());
+    let reported = reports.values().filter_map(|report| report.details.as_ref()?.last_backup).collect();
+    let last_backup = monitor.last_backup.merge(reported, now).await;
     let ClusterReport { status, zones, workers, .. } = cluster_of(engine, &reports);
     let (mut members, mut nodes) = (Vec::new(), Vec::new());
     for Member { name, id, role, peer, http, alive, segments, .. } in status.members {
@@ -77,7 +78,7 @@ async fn overview(engine: &Engine) -> Overview {
     let facts = Facts {
         trouble: status.trouble,
         members,
-        processors: processors.iter().map(|it| facts::of_processor(&engine.cluster().state(), it)).collect(),
+        processors: processors.iter().map(|it| facts::of_processor(&engine.cluster().state(), it, log)).collect(),
         backup_age: last_backup.map(|time| now.since(Timestamp(time))),
         log_age: first_event.map(|time| now.since(time)),
     };

@@ -12,7 +12,8 @@ use crate::{
 impl Answer<Explain> for Engine {
     async fn answer(&self, Explain { name, segment: only }: &Explain) -> Result<Vec<Explanation>, ApiError> {
         let processor = ask::Processor(name.clone()).send(self).await?;
-        let facts = facts::of_processor(&self.cluster().state(), &processor);
+        let now = self.cluster().log_time();
+        let facts = facts::of_processor(&self.cluster().state(), &processor, now);
         let (mut all, segments) = (Vec::<Explanation>::new(), processor.segments.into_iter().zip(&facts.segments));
         for (segment, known) in segments.filter(|(it, _)| only.as_ref().is_none_or(|id| id.parse() == Ok(it.id))) {
             let (mut waits_for, mut remedy) = facts.explain(known);

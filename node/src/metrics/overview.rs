@@ -45,7 +45,7 @@ impl OverviewMetrics {
         all.register("disk_days_left", days, self.days_left.clone());
         let fsync = "median time of this node's recent writes to the log; 0 if there were none";
         all.register_with_unit("fsync", fsync, Unit::Seconds, self.fsync.clone());
-        let backup = "Unix time at which a backup last read the log to its end; 0 if none is known";
+        let backup = "Unix time at which the last backup was completed; 0 if none is known";
         all.register_with_unit("backup_last_timestamp", backup, Unit::Seconds, self.last_backup.clone());
     }
 

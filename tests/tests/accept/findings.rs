@@ -86,7 +86,7 @@ async fn a_member_that_is_down_and_then_a_lost_majority_lead_to_a_restart_and_to
     assert!(down.subject == "node/n3" && down.message.contains("tolerates no more failures"), "{down:?}");
     let (status, why) = cluster.run_err(&["wait", "voters", "3", "--timeout", "1s"]).await;
     assert!(status == 8 && why.contains("n3: it does not answer"), "{why}");
-    let mut again = paste(&cluster, &(appears(&cluster, "member-down").await.remedy + " --data n3"));
+    let mut again = paste(&cluster, &format!("DATA=n3; {}", appears(&cluster, "member-down").await.remedy));
     clears(&cluster, "member-down").await;
 
     cluster.run_ok(&["append", "s", "--type", "t.v1"]).await;
@@ -119,7 +119,7 @@ async fn shrinking_to_a_single_voter_is_announced_and_reported_until_it_is_repai
         assert!(said.contains("1 of 3 members will vote") && said.contains("n5 is down"), "{said}");
     }
     cluster.wait_exit("n3").await;
-    let _n5 = paste(&cluster, &(appears(&cluster, "single-voter").await.remedy + " --data n5"));
+    let _n5 = paste(&cluster, &format!("DATA=n5; {}", appears(&cluster, "single-voter").await.remedy));
     clears(&cluster, "single-voter").await;
 }
 
@@ -217,6 +217,8 @@ async fn damage_is_reported_until_a_member_with_an_intact_copy_is_back() {
     cluster.run_ok(&["import", &damage::file_of_events(&cluster)]).await;
     cluster.run_ok(&["cluster", "verify"]).await;
     cluster.stop("n2").await;
+    // Otherwise it would repair the chunk from its memory.
+    restart(&mut cluster, "n1", 0, &[]).await;
     damage::flip_bit(&damage::chunks(&cluster.folder().join("n1"))[1]);
     cluster.run_err(&["cluster", "verify", "--timeout", "2s"]).await;
     let damage = appears(&cluster, "damage").await;

@@ -230,7 +230,9 @@ async fn balanced(client: &Client, names: &[String]) -> Result<Condition, ApiErr
         return Ok(condition);
     }
     let processors = client.get(ask::Processors).await?;
-    let ClusterReport { status: cluster, workers, .. } = client.cluster_report().await?;
+    let ClusterReport { status: cluster, mut workers, versions, .. } = client.cluster_report().await?;
+    // Segments follow their workers only once all members are upgraded.
+    workers.retain(|_| versions.values().all(|version| !version.starts_with("0.1.")));
     if let Some(missing) = names.iter().find(|name| processors.iter().all(|processor| processor.name != **name)) {
         return Err(ApiError::new(&codes::UNKNOWN_PROCESSOR, format!("there is no processor {missing}")));
     }
