@@ -4,14 +4,14 @@ FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 ARG EVENER_COMMIT
-RUN cargo build --profile dist --locked --bin evener
+RUN cargo build --profile dist --locked --bin evener --features brokers,mongodb,otlp,postgres
 
 FROM debian:bookworm-slim
 # compose.yaml creates its CA with openssl.
 RUN apt-get update && apt-get install -y --no-install-recommends openssl && rm -rf /var/lib/apt/lists/*
 RUN useradd --system --uid 4750 --home-dir /var/lib/evener --create-home evener
 COPY --from=build /src/target/dist/evener /usr/local/bin/evener
-# For webhooks over https.
+# For TLS to webhooks, brokers, databases and trace receivers.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 USER evener
 WORKDIR /var/lib/evener

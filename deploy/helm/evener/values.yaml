@@ -10,7 +10,11 @@ storage: 20Gi
 storageClass: null
 # The topology key over which nodes are spread, for example topology.kubernetes.io/zone.
 spreadOver: kubernetes.io/hostname
-# Additional host names in clients' requests (NAME.NAMESPACE.svc, an ingress), separated by commas.
+# The label of a pod that names its zone, so that voters are spread over zones. Kubernetes copies this one from the
+# machine if the feature PodTopologyLabelsAdmission is on. A pod without the label has no zone.
+zoneLabel: topology.kubernetes.io/zone
+clusterDomain: cluster.local
+# Host names that clients use besides those of the services and pods, such as that of an ingress, separated by commas.
 allowedHosts: ""
 security:
   # TLS and tokens. With null, a new release is secure and an existing one stays as it is. `helm template` and Argo CD
@@ -41,3 +45,40 @@ resources:
     memory: 512Mi
   limits:
     memory: 2Gi
+# Further variables of the nodes: any setting, and those of OpenTelemetry. For example
+#   extraEnv: [{ name: EVENER_LOG__FORMAT, value: json }]
+extraEnv: []
+extraEnvFrom: []
+# As in a pod. They also apply to the backup and restore jobs.
+imagePullSecrets: []
+nodeSelector: {}
+tolerations: []
+networkPolicy:
+  # Admit only nodes to the peer port, and only nodes, backups and `clients` to the client port.
+  enabled: false
+  # The `from` of a NetworkPolicy; by default all pods of this namespace. Include Prometheus and your ingress.
+  clients: [{ podSelector: {} }]
+serviceMonitor:
+  # Needs the Prometheus Operator.
+  enabled: false
+  # The labels by which your Prometheus selects monitors.
+  labels: {}
+  interval: 15s
+  # In a secure release, a secret with a token (token) that has the role observe.
+  tokenSecret: ""
+backup:
+  # An existing PersistentVolumeClaim. If it is set, a CronJob backs up to a directory there, named after the release.
+  claim: ""
+  schedule: "0 * * * *"
+  keep: 48
+  # In a secure release, a secret with a token (token) that has the role backup.
+  tokenSecret: ""
+  resources: {}
+restore:
+  # A PersistentVolumeClaim with backups, or that of a stopped node. While it is set, the release has no nodes, and a
+  # job restores the volume of the first one. See docs/kubernetes.md.
+  claim: ""
+  # A backup on that volume, or a directory of scheduled backups, of which the newest is taken.
+  path: ""
+  # Flags of `evener restore`.
+  args: [--paused]
