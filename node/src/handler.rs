@@ -35,6 +35,7 @@ mod run;
 #[cfg(feature = "postgres")]
 pub(crate) mod search_path;
 mod sequence_lock;
+mod spans;
 mod watch;
 
 #[cfg(test)]
@@ -71,6 +72,7 @@ pub use processor::{Component, Processor, Ready, SEGMENTS};
 pub use reset::{FromState, Reset};
 pub(crate) use run::{Emitted, Host, Ran, Run, fault_of};
 pub(crate) use sequence_lock::{SequenceGuard, SequenceLocks};
+pub(crate) use spans::Spans;
 pub use tags::{Tagged, tag_of};
 pub(crate) use watch::HandlerTimer;
 #[doc(hidden)]

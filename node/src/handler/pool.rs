@@ -19,7 +19,7 @@ use tokio::{task::JoinHandle, time::timeout};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::{
-    Delivery, Error, HandlerTimer, HandlerWatch, Reset, Result, Row, Runner, SequenceLocks, Verdict,
+    Delivery, Error, HandlerTimer, HandlerWatch, Reset, Result, Row, Runner, SequenceLocks, Spans, Verdict,
     function_runner::message,
 };
 use crate::process::threads::Threads;
@@ -143,6 +143,9 @@ impl HandlerTimer {
         self.begin(&delivery.stored);
         // Released when the handler ends, even if something else still holds the delivery.
         let _guard = delivery.guard.clone();
+        if let Some(spans) = Spans::begin(std::slice::from_ref(&delivery)) {
+            return Box::pin(spans.around(Self::caught(async { runner.run(delivery).await }))).await;
+        }
         Self::caught(async { runner.run(delivery).await }).await
     }
 
@@ -150,14 +153,21 @@ impl HandlerTimer {
     pub(crate) async fn handle_batch(&self, runner: &Arc<dyn Runner>, deliveries: Vec<Delivery>) -> Verdict {
         deliveries.iter().take(1).for_each(|first| self.begin(&first.stored));
         let _guards: Vec<_> = deliveries.iter().map(|delivery| delivery.guard.clone()).collect();
-        Self::caught(async { runner.run_batch(deliveries).await }).await
+        let spans = Spans::begin(&deliveries);
+        let call = Self::caught(async { runner.run_batch(deliveries).await });
+        if let Some(spans) = spans { spans.around(call).await } else { call.await }
     }
 
     /// Handles events one after the other, as [`Runner::run_row`] says.
     pub(crate) async fn handle_row(&self, runner: &Arc<dyn Runner>, deliveries: Vec<Delivery>) -> Row {
         deliveries.iter().take(1).for_each(|first| self.begin(&first.stored));
         let _guards: Vec<_> = deliveries.iter().map(|delivery| delivery.guard.clone()).collect();
-        runner.run_row(deliveries).await
+        let spans = Spans::begin(&deliveries);
+        let row = runner.run_row(deliveries).await;
+        if let Some(spans) = spans {
+            spans.end(&row.verdicts);
+        }
+        row
     }
 
     async fn caught(handling: impl Future<Output = Verdict>) -> Verdict {

@@ -173,7 +173,8 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
                 handler.call(event, args).into_result()
             };
             Ok(async move {
-                match tokio::task::spawn_blocking(inline::part(blocking)).await {
+                let span = tracing::Span::current();
+                match tokio::task::spawn_blocking(inline::part(move || span.in_scope(blocking))).await {
                     Ok(result) => result,
                     Err(error) => match error.try_into_panic() {
                         Ok(panic) => std::panic::resume_unwind(panic),

@@ -2,7 +2,7 @@
 
 use std::{io::IsTerminal, panic};
 
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::{EnvFilter, Layer, Registry, prelude::*};
 
 use super::log_writer::LogWriter;
 use crate::{
@@ -29,14 +29,24 @@ impl Drop for Log {
 
 /// Starts logging as configured, including panics.
 pub fn start(settings: &Settings) -> Result<Log, ApiError> {
+    start_with(settings, None)
+}
+
+/// Starts logging, with a layer that exports spans whatever `log.filter` says.
+pub fn start_with(settings: &Settings, spans: Option<Box<dyn Layer<Registry> + Send + Sync>>) -> Result<Log, ApiError> {
     let failed =
         |error| ApiError::new(&codes::START, format!("failed to start the thread that writes the log: {error}"));
     let writer = LogWriter::start(std::io::stderr()).map_err(failed)?;
-    let lines = tracing_subscriber::fmt().with_env_filter(filter(settings)?).with_writer(writer.clone());
+    let lines = tracing_subscriber::fmt::layer().with_writer(writer.clone());
+    let lines = match settings.log {
+        LogFormat::Json => lines.json().boxed(),
+        LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).with_target(false).boxed(),
+    };
+    let (registry, filter) = (tracing_subscriber::registry(), filter(settings)?);
     // A process has one subscriber; if the embedding program has set its own, that one is kept.
-    let ours = match settings.log {
-        LogFormat::Json => lines.json().try_init(),
-        LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).with_target(false).try_init(),
+    let ours = match spans {
+        Some(spans) => registry.with(spans.and_then(lines.with_filter(filter))).try_init(),
+        None => registry.with(lines).with(filter).try_init(),
     };
     if ours.is_ok() {
         // A panic must not block on stderr either.

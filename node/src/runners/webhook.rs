@@ -15,6 +15,7 @@
 //! evener-attempt: 1
 //! evener-replaying: false
 //! evener-context: {…}          that of the reset, if the event is replayed and a context was given
+//! traceparent: 00-…            with `tracestate`, if the attempt is traced
 //!
 //! {"specversion":"1.0","id":…,"position":12,…,"data":…}
 //! ```

@@ -14,7 +14,7 @@ use evener_core::id::{ClusterId, ProcessorId};
 use http_body_util::Full;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-use crate::{cloudevent, handler::Delivery, model::webhook_target::Target, settings::Secret};
+use crate::{cloudevent, handler::Delivery, model::webhook_target::Target, settings::Secret, trace::TraceContext};
 
 /// The characters that are percent-encoded in headers, as in those of CloudEvents.
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
@@ -72,6 +72,9 @@ pub(super) fn of(
     add("evener-replaying", delivery.replaying.to_string());
     if let Some(context) = &delivery.replay_context {
         add("evener-context", ascii(context));
+    }
+    if let Some(context) = TraceContext::of_span(&tracing::Span::current()) {
+        context.fields().for_each(|(name, value)| add(name, value.to_owned()));
     }
     request
 }
