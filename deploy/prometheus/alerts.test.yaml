@@ -120,7 +120,7 @@ tests:
       - { series: 'evener_leader{job="a"}', values: '1x324' }
       - { series: 'evener_disk_days_left{job="a"}', values: '3x324' }
       - { series: 'evener_disk_days_left{job="b"}', values: '30x324' }
-      - { series: 'evener_disk_days_left{job="c"}', values: '0x324' }
+      - { series: 'evener_disk_days_left{job="c"}', values: 'Inf+0x324' }
       - { series: 'evener_backup_last_timestamp_seconds{job="a"}', values: '1x324' }
       - { series: 'evener_backup_last_timestamp_seconds{job="b",instance="n1"}', values: '1x324' }
       - { series: 'evener_backup_last_timestamp_seconds{job="b",instance="n2"}', values: '1+300x324' }

@@ -123,7 +123,7 @@ groups:
           summary: "the disk of {{ $labels.instance }} nears its reserve, at which appends are refused"
           runbook: docs/operations.md#a-disk-is-nearly-full
       - alert: EvenerDiskFillsUp
-        expr: (evener_disk_days_left > 0) < 7
+        expr: evener_disk_days_left < 7
         for: 30m
         labels: { severity: warn }
         annotations:
