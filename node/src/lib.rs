@@ -145,6 +145,8 @@ pub mod error;
 #[doc(hidden)]
 pub mod cloudevent;
 pub mod settings;
+#[doc(hidden)]
+pub mod trace;
 
 pub(crate) mod model;
 pub(crate) mod process;

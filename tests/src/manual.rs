@@ -13,6 +13,10 @@ mod readme {}
 #[doc = include_str!("../../docs/rust.md")]
 mod rust_guide {}
 
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/tracing.md")]
+mod tracing_guide {}
+
 /// A fenced code block.
 #[derive(Clone, Debug)]
 pub struct Block {

@@ -28,6 +28,7 @@ use crate::{
     handler::{Emitted, Host, LetterHost, NextLetter, Runner, Verdict, fault_of},
     metrics::HandlerMetrics,
     text::describe,
+    trace::{self, TraceContext},
 };
 
 /// From this level on, all members recognize an emitted event by the id of its cause.
@@ -175,7 +176,14 @@ pub(crate) fn prepare(mut events: Vec<Event>, cause: &Cause<'_>, limits: &Limits
         cloudevent::without_empty(event);
         cloudevent::check_emitted(event, cause.context).map_err(refused)?;
     }
-    within(events, limits)
+    let mut request = Request { events, ..Request::default() };
+    // Unlike the context of the handler's span, that of the cause is the same in every attempt.
+    if trace::is_on()
+        && let Some(context) = TraceContext::of_event(&cause.event.event)
+    {
+        context.add_to(&mut request, limits);
+    }
+    within(request.events, limits)
 }
 
 /// Returns the events if they are within the limits of an append. Their ids count towards these.

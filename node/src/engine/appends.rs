@@ -1,6 +1,7 @@
 //! Appends through the engine: their ids, their metrics, and their errors as clients get them.
 
 mod former_source;
+mod other_trace;
 
 use std::collections::BTreeMap;
 
@@ -63,7 +64,10 @@ impl Engine {
             match started.await {
                 Ok(appended) => Ok(self.counted(begun, appended)),
                 Err(unfinished) => {
-                    let answer = Box::pin(self.cluster().finish_append(&unfinished)).await;
+                    let answer = match Box::pin(self.cluster().finish_append(&unfinished)).await {
+                        Ok(appended) => Ok(appended),
+                        Err(error) => Box::pin(self.unless_other_trace(&unfinished.request, error)).await,
+                    };
                     let answer = self.answer(begun, &unfinished.request, answer);
                     answer.map_err(|error| Box::new((unfinished.request, error)))
                 }
@@ -81,13 +85,21 @@ impl Engine {
         if self.may_have_former_source(request) {
             return Box::pin(async move {
                 match self.with_stored_source(request.owned()).await {
-                    Ok(request) => self.answer(begun, &request, self.cluster().append(&request).await),
+                    Ok(request) => self.append_checked(begun, &request).await,
                     Err(error) => self.answer(begun, request, Err(error)),
                 }
             })
             .await;
         }
-        self.answer(begun, request, self.cluster().append(request).await)
+        self.append_checked(begun, request).await
+    }
+
+    async fn append_checked(&self, begun: Instant, request: &Request<impl EventContent + Clone>) -> Answer {
+        let answer = match self.cluster().append(request).await {
+            Ok(appended) => Ok(appended),
+            Err(error) => Box::pin(self.unless_other_trace(request, error)).await,
+        };
+        self.answer(begun, request, answer)
     }
 
     /// Counts the answer of the cluster in the metrics, and returns it as clients get it.

@@ -19,6 +19,7 @@ use crate::{
     cloudevent, codes,
     error::ApiError,
     handler::{ContextRef, Event, encode},
+    trace::{self, AppendSpan},
 };
 
 /// Events to append: all or none. Awaiting it appends them. Appends that are awaited at the same time are stored in any
@@ -183,6 +184,10 @@ impl IntoFuture for Append {
             let mut request = error.map_or(Ok(request), Err)?;
             cloudevent::check_append(&mut request)?;
             let (inner, begun) = (&*node.0, Instant::now());
+            // Other stores would refuse a retry that has another trace context.
+            if trace::is_on() && (node.is_client() || node.is_embedded()) {
+                return Box::pin(node.append_traced(request, begun)).await;
+            }
             // Only inline handlers need the events once they are encoded.
             let is_needed = !inner.inline.is_empty();
             if let Some(client) = inner.client.as_ref().filter(|_| !is_needed) {
@@ -210,6 +215,14 @@ impl IntoFuture for Append {
 }
 
 impl Node {
+    async fn append_traced(&self, mut request: Request, begun: Instant) -> Result<Appended, ApiError> {
+        cloudevent::identify_append(&mut request);
+        let span = AppendSpan::begin(None, &mut request, &self.0.answers.limits());
+        let answer = self.append_prepared(&request, begun, None).await;
+        span.end(&answer);
+        answer
+    }
+
     /// Appends, and waits for the inline handlers. `failed` is the error of an attempt that was made at `begun`.
     async fn append_prepared(
         &self,

@@ -397,7 +397,10 @@ impl Driver {
             transaction: OpenTransaction::default(),
             guard: SequenceGuard::default(),
         };
-        match inline::marked(self.runner.run(delivery)).await {
+        let spans = crate::handler::Spans::begin(std::slice::from_ref(&delivery));
+        let call = inline::marked(self.runner.run(delivery));
+        let verdict = if let Some(spans) = spans { spans.around(call).await } else { call.await };
+        match verdict {
             Verdict::Handled => Ok(()),
             Verdict::Emitted { .. } => Err(("an inline handler cannot emit events".into(), None)),
             Verdict::Skip { cause } => {

@@ -2,23 +2,24 @@
 
 use axum::{
     Json,
+    http::HeaderMap,
     response::{IntoResponse as _, Response},
 };
 use serde_json::Value;
 
-use super::{Caller, answer::reply};
+use super::{Caller, answer::reply, traces};
 use crate::{
-    api::{Answers, Request, Verb, mismatch},
+    api::{Reply, Request, Verb, mismatch},
     cloudevent,
     error::ApiError,
     wire::{self, Call},
 };
 
 /// Answers an append.
-pub(super) async fn answer(caller: &Caller, call: &Call) -> Result<Response, ApiError> {
+pub(super) async fn answer(caller: &Caller, headers: &HeaderMap, call: &Call) -> Result<Response, ApiError> {
     let Request::Append(append) = call.parse(Verb::Append)? else { return Err(mismatch()) };
     let warnings = cloudevent::likely_mistakes(&append.events);
-    let answer = caller.call(Request::Append(append)).await?;
+    let answer = Reply::Appended(traces::append(caller, headers, append).await?);
     if warnings.is_empty() {
         return Ok(reply(Verb::Append, &answer));
     }

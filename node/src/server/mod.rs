@@ -22,6 +22,7 @@ mod openapi;
 mod page;
 mod pages;
 mod stream;
+mod traces;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -113,7 +114,7 @@ async fn answered(caller: Caller, verb: Verb, mut call: Call, request: Request) 
     let held = caller.budget().read(verb, &parts.headers, body, || caller.limits()).await?;
     call.body = if verb == Verb::Append { binding::append(&parts.headers, held.bytes)? } else { held.bytes };
     match verb {
-        Verb::Append => append_one::answer(&caller, &call).await,
+        Verb::Append => append_one::answer(&caller, &parts.headers, &call).await,
         Verb::AppendMany => stream::append_many(&caller, &parts.headers, &call).await,
         Verb::Read | Verb::ReadBy => stream::read(&caller, verb, &call).await,
         Verb::Tail => {

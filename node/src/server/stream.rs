@@ -56,7 +56,7 @@ pub(super) async fn append_many(caller: &Caller, headers: &HeaderMap, call: &Cal
         .iter()
         .map(|append| append.as_ref().map_or_else(|_| Vec::new(), |it| likely_mistakes(&it.events)))
         .collect();
-    let answers = caller.append_each(appends).await?;
+    let answers = super::traces::append_each(caller, headers, appends).await?;
     let lines = answers.iter().zip(warnings).map(|(answer, warnings)| {
         let line = appended_line(answer);
         match line.strip_suffix("}\n").filter(|_| answer.is_ok() && !warnings.is_empty()) {

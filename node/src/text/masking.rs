@@ -16,7 +16,8 @@ pub fn masked_url(url: &str) -> String {
 }
 
 /// Returns a text, such as a command, without the secrets of the URLs in it.
-pub(crate) fn masked_urls(text: &str) -> String {
+#[must_use]
+pub fn masked_urls(text: &str) -> String {
     map_urls(text, masked_url)
 }
 

@@ -106,6 +106,7 @@ fn the_unit_drains_and_is_confined() {
     // A joining node may take long to become ready, and handler programs may compile at run time.
     holds("Service", "TimeoutStartSec", "infinity");
     holds("Service", "WorkingDirectory", "%S/evener");
+    holds("Service", "ExecPaths", "-%S/private/evener");
     assert!(!unit.iter().any(|(_, key, _)| key == "MemoryDenyWriteExecute"));
     assert!(deploy::unit("a=b").is_err());
 }
@@ -191,11 +192,10 @@ fn metrics_named_in_deploy_exist_and_each_alert_has_its_page() {
     let dashboard: serde_json::Value = serde_json::from_str(&read("deploy/grafana/evener.json")).unwrap();
     assert!(!dashboard["panels"].as_array().unwrap().is_empty());
     let alerts = deploy::documents(&read("deploy/prometheus/alerts.yaml")).unwrap();
-    let anchors = docs::anchors(&read("docs/operations.md"));
     for rule in alerts[0]["groups"][0]["rules"].as_sequence().unwrap() {
         let page = rule["annotations"]["runbook"].as_str().unwrap();
-        let anchor = page.strip_prefix("docs/operations.md#").unwrap();
-        assert!(anchors.contains(anchor), "{page} does not exist");
+        let (file, anchor) = page.split_once('#').unwrap();
+        assert!(docs::anchors(&read(file)).contains(anchor), "{page} does not exist");
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod cycles;
 mod deploy;
+mod deploy_tools;
 mod docs;
 mod documents;
 mod generated;

@@ -18,6 +18,7 @@ mod import;
 mod left_out;
 mod read;
 mod tail;
+mod telemetry;
 mod token;
 mod token_recover;
 mod tracking;

@@ -5,13 +5,12 @@ use std::{io::Write, path::PathBuf};
 use clap::{Arg, ArgAction, ArgMatches, FromArgMatches};
 use sd_notify::NotifyState;
 
-use super::block_on;
+use super::{block_on, telemetry};
 use crate::harness::parent_watch;
 use evener::{
     Node, codes,
     error::ApiError,
     handler::Processor,
-    logs,
     node::NodeBuilder,
     settings::{Loaded, SecuritySettings, Settings, Sources, TABLE},
 };
@@ -94,14 +93,14 @@ impl Args {
         }
         let Loaded { settings, security, operating, .. } = self.flags.load()?;
         settings.check_with(&security)?;
-        let log = logs::start(&settings)?;
+        let telemetry = telemetry::start(&settings)?;
         let first_start = evener::storage::is_unused(&settings.data);
         let (welcome_settings, login) = (settings.clone(), login_text(&settings, &security));
         block_on(async {
             let builder = processors.into_iter().fold(Node::with(settings), NodeBuilder::processor);
             let node = builder.security(|own| *own = security).operating(|own| *own = operating).start().await?;
             if first_start {
-                log.print(&welcome(
+                telemetry.log.print(&welcome(
                     &welcome_settings,
                     &login,
                     node.url().unwrap_or_default(),

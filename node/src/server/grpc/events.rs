@@ -17,7 +17,9 @@ use crate::{
     server::{
         Caller,
         pages::{Pages, Wait, Written},
+        traces,
     },
+    trace,
     wire::protobuf::{
         error::status,
         generated::evener::{
@@ -51,7 +53,12 @@ impl Events for Service {
 
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
         let caller = caller(&request);
-        let answer = append_all(&caller, vec![request.into_inner()]).await.pop().unwrap_or_else(|| Err(mismatch()));
+        let answer = if trace::is_on() {
+            let append = values::append(request.get_ref()).map_err(|error| status(&error))?;
+            traces::append(&caller, request.metadata().as_ref(), append).await
+        } else {
+            append_all(&caller, vec![request.into_inner()]).await.pop().unwrap_or_else(|| Err(mismatch()))
+        };
         answer.map(|appended| Response::new(appended.into())).map_err(|error| status(&error))
     }
 
