@@ -131,6 +131,16 @@ async fn a_context_is_stored_only_if_it_is_sampled_valid_and_within_the_limits()
 }
 
 #[tokio::test]
+async fn an_import_stores_its_events_as_they_are() {
+    let receiver = Receiver::start().await;
+    let cluster = traced_node(&receiver.variables()).await;
+    let file = cluster.folder().join("events.ndjson");
+    fs::write(&file, event("e").to_string()).unwrap();
+    cluster.run_ok(&["import", file.to_str().unwrap()]).await;
+    assert!(stored(&cluster, "e").await["traceparent"].is_null());
+}
+
+#[tokio::test]
 async fn a_node_runs_untraced_if_the_variables_say_so_or_are_wrong() {
     let receiver = Receiver::start().await;
     let with_password = receiver.url.replace("//", "//me:hunter2@") + "/a b";
