@@ -1,0 +1,43 @@
+//! Lists where the roles of a caller apply, so that clients need not repeat the rules of access.
+
+use evener_core::{
+    access::{AccessToken, Grant, Role},
+    state::{Scope, State},
+};
+
+use super::local::Engine;
+use crate::{
+    api::{Answer, CallerRoles, WhoAmI},
+    error::ApiError,
+};
+
+/// Answers for a caller without a token. For one with a token, the gate replaces the reply.
+impl Answer<WhoAmI> for Engine {
+    async fn answer(&self, _: &WhoAmI) -> Result<CallerRoles, ApiError> {
+        Ok(CallerRoles::of(&self.cluster().state(), None))
+    }
+}
+
+impl CallerRoles {
+    /// Returns the roles of a token, or of a caller that needs none.
+    pub(crate) fn of(state: &State, token: Option<&AccessToken>) -> Self {
+        let grant = token.map_or_else(Grant::admin, |token| token.grant.clone());
+        let name = |role: &Role| role.name().to_owned();
+        let roles = |scope: Scope<'_>| -> Vec<String> {
+            Role::ALL.iter().filter(|role| state.permits(&grant, **role, scope)).map(name).collect()
+        };
+        let entry = |name: &str, scope: Scope<'_>| {
+            let is_visible = [Role::Observe, Role::Read].into_iter().any(|role| state.permits(&grant, role, scope));
+            is_visible.then(|| (name.to_owned(), roles(scope)))
+        };
+        let contexts = state.contexts.values().map(|context| &context.name);
+        let processors = state.processors.values().map(|processor| state.address(processor));
+        Self {
+            name: token.map(|token| token.name.clone()),
+            roles: grant.roles.iter().map(name).collect(),
+            cluster: roles(Scope::Cluster),
+            contexts: contexts.filter_map(|name| entry(name, Scope::ContextName(name))).collect(),
+            processors: processors.filter_map(|name| entry(&name, Scope::Processor(&name))).collect(),
+        }
+    }
+}
