@@ -1,5 +1,6 @@
-//! The page: one live table of nodes, segments, owners, lag, and set-aside sequences. Its files are part of the
-//! program; its data is sent as server-sent events, built from the same answers that scripts get.
+//! The console's files, which are part of the program. Its scripts get all their data from the public HTTP API.
+//!
+//! `/page/live` is a released route that the console does not use.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -25,34 +26,35 @@ use crate::{
     error::ApiError,
 };
 
-/// Interval between updates of the page.
+/// Interval between the events of `/page/live`.
 const TICK: Duration = Duration::from_secs(1);
-
-/// Maximum wait for the data that the page is served with.
-const FIRST_WAIT: Duration = Duration::from_millis(300);
 
 /// Maximum number of set-aside sequences shown for one processor. There may be a thousand.
 const SEQUENCES_SHOWN_MAX: usize = 20;
 
-/// Only resources of this server, and no script or style within the page.
+/// Only resources of this server, no inline script or style, and no string that is parsed as HTML.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
-    base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+    base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
-const HTML: &str = "text/html; charset=utf-8";
-const SCRIPT: &str = "text/javascript; charset=utf-8";
+macro_rules! embed {
+    ($($kind:literal: $($name:literal)*;)*) => {
+        &[$($((concat!("/page/", $name), $kind, include_str!(concat!("page/", $name))),)*)*]
+    };
+}
 
 /// The static files: path, content type and text.
-const FILES: [(&str, &str, &str); 5] = [
-    ("/page/page.js", SCRIPT, include_str!("page/page.js")),
-    ("/page/letter.js", SCRIPT, include_str!("page/letter.js")),
-    ("/page/login.js", SCRIPT, include_str!("page/login.js")),
-    ("/page/page.css", "text/css; charset=utf-8", include_str!("page/page.css")),
-    ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
-];
+const FILES: &[(&str, &str, &str)] = embed! {
+    "text/javascript; charset=utf-8":
+        "actors.js" "api.js" "change.js" "chart.js" "cluster.js" "dom.js" "event.js" "events.js" "findings.js"
+        "format.js" "history.js" "icons.js" "letter.js" "letters.js" "login.js" "overview.js" "page.js" "parts.js"
+        "processor.js" "route.js" "segments.js" "session.js" "sidebar.js" "table.js" "verbs.js";
+    "text/css; charset=utf-8": "page.css" "views.css";
+    "image/svg+xml": "icon.svg";
+};
 
 /// Returns the routes of the static files.
 pub(super) fn files() -> impl Iterator<Item = (&'static str, MethodRouter)> {
-    FILES.into_iter().map(|(path, kind, text)| (path, get(async move || served(kind, text))))
+    FILES.iter().map(|&(path, kind, text)| (path, get(async move || served(kind, text))))
 }
 
 /// Returns whether a path is that of a static file.
@@ -60,20 +62,9 @@ pub(super) fn is_file(path: &str) -> bool {
     FILES.iter().any(|file| file.0 == path)
 }
 
-/// Serves the page with its first data, so that it is never empty: a screenshot taken at once shows the state.
-/// The data is JSON that a browser does not run. If it is not available in time, the page loads it later.
-pub(super) async fn index(Extension(caller): Extension<Caller>) -> Response {
-    if caller.require(Role::Observe).is_err() {
-        return served(HTML, include_str!("page/login.html"));
-    }
-    let first = tokio::time::timeout(FIRST_WAIT, snapshot(&caller)).await;
-    let first = first.map_or_else(|_| String::new(), |first| first.map_or_else(|_| String::new(), |s| s.to_string()));
-    served(HTML, page(&first))
-}
-
-/// Returns the page with this JSON in it, whose texts may contain anything.
-fn page(first: &str) -> String {
-    include_str!("page/index.html").replace("{first}", &first.replace('<', "\\u003c"))
+/// Serves the console's document, which contains no data.
+pub(super) async fn index() -> Response {
+    served("text/html; charset=utf-8", include_str!("page/index.html"))
 }
 
 fn served(kind: &'static str, text: impl Into<Body>) -> Response {
@@ -86,7 +77,7 @@ fn served(kind: &'static str, text: impl Into<Body>) -> Response {
     response
 }
 
-/// Sends the data of the page every second.
+/// Sends a snapshot of the status every second.
 pub(super) async fn live(Extension(caller): Extension<Caller>) -> Response {
     let place = match caller.require(Role::Observe).and_then(|()| caller.budget().stream()) {
         Ok(place) => place,
@@ -97,7 +88,7 @@ pub(super) async fn live(Extension(caller): Extension<Caller>) -> Response {
         tokio::time::sleep(wait).await;
         let event = match snapshot(&caller).await {
             Ok(snapshot) => caller.budget().answer(format!("data: {snapshot}\n\n")).ok_or_else(no_room),
-            // The page reconnects, and is then asked to log in.
+            // The client reconnects, and then gets the status.
             Err(error) if error.is(&codes::UNAUTHORIZED) => return None,
             Err(error) => Err(error),
         };
@@ -111,7 +102,7 @@ pub(super) async fn live(Extension(caller): Extension<Caller>) -> Response {
     response
 }
 
-/// Returns the data of the page.
+/// Returns the status, as far as the caller may see it.
 async fn snapshot(caller: &Caller) -> Result<serde_json::Value, ApiError> {
     let (status, cluster, processors, contexts) = tokio::try_join!(
         caller.get(ask::Status),
@@ -156,16 +147,4 @@ async fn history(caller: &Caller) -> BTreeMap<String, Vec<Operation>> {
         }
     }
     history
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_data_cannot_close_its_script_element() {
-        let page = page(r#"{"cause":"</script><script>alert(1)</script><!--"}"#);
-        assert!(page.contains(r#"<script type="application/json" id="first">{"cause":"\u003c/script>"#), "{page}");
-        assert!(!page.contains("alert(1)</script>") && !page.contains("{first}"));
-    }
 }

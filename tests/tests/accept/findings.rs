@@ -26,6 +26,7 @@ async fn wait(cluster: &TestCluster, code: &str, is_wanted: bool) -> Option<Find
             let (metrics, series) =
                 (cluster.get(&node, "/metrics").await, format!("evener_health_findings{{code=\"{code}\""));
             shown.push(!metrics.lines().find(|line| line.starts_with(&series)).unwrap().ends_with(" 0"));
+            shown.extend(super::page::shows_finding(cluster, &node, code).await);
         }
         if shown.iter().all(|is_shown| *is_shown == is_wanted) {
             return finding.cloned();

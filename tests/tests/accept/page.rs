@@ -1,11 +1,17 @@
-//! The page in a real browser: `chromium`, or the program that `EVENER_CHROMIUM` names.
+//! The console in a real browser: `chromium`, or the program that `EVENER_CHROMIUM` names. The scripts in `page/` drive
+//! it with `playwright-core`, which `.ci/install` installs.
 
-use std::{os::unix::fs::MetadataExt, time::Duration};
+use std::{
+    io::{BufRead, BufReader, Write},
+    os::unix::fs::MetadataExt,
+    process::{Child, Stdio},
+    sync::{LazyLock, Mutex},
+};
 
 use evener_tests::test_cluster::TestCluster;
 use tokio::process::Command;
 
-use super::EVENER;
+use super::{EVENER, secure_peers::one_node};
 
 /// Returns the command that starts a browser without a window.
 pub(super) fn browser(cluster: &TestCluster) -> Command {
@@ -23,34 +29,59 @@ pub(super) fn browser(cluster: &TestCluster) -> Command {
     command
 }
 
-/// Returns the content of a page after its scripts have shown the first data.
-async fn content(cluster: &TestCluster, url: &str) -> String {
-    let output = browser(cluster).args(["--dump-dom", "--timeout=3000", url]).output();
-    let output = tokio::time::timeout(Duration::from_secs(60), output).await.expect("the browser ends");
-    let hint = "run `apt install chromium`, or set EVENER_CHROMIUM to the path of Chromium or Chrome";
-    let output = output.unwrap_or_else(|error| panic!("failed to run the browser: {error}; {hint}"));
-    assert!(output.status.success(), "the browser failed:\n{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
+/// Returns the command that runs a script of `page/`.
+fn script(name: &str) -> Command {
+    let mut node = Command::new("node");
+    node.arg(format!("{}/tests/accept/page/{name}.mjs", env!("CARGO_MANIFEST_DIR")));
+    node.stdin(Stdio::null()).kill_on_drop(true);
+    node
+}
+
+/// Returns whether the console of a node shows a finding; `None` unless `EVENER_TEST_CONSOLE` is set, so that the tests
+/// of findings also run without a browser.
+pub(super) async fn shows_finding(cluster: &TestCluster, node: &str, code: &str) -> Option<bool> {
+    /// One browser for all tests. It exits when this process closes its stdin.
+    static BROWSER: LazyLock<Mutex<Child>> = LazyLock::new(|| {
+        let child = script("findings").into_std().stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        Mutex::new(child.expect("Node.js is installed"))
+    });
+    std::env::var_os("EVENER_TEST_CONSOLE")?;
+    let url = cluster.url(node);
+    let token = url.starts_with("https").then(|| std::fs::read_to_string(cluster.folder().join("n1/admin.token")));
+    let token = token.transpose().unwrap().unwrap_or_default();
+    let codes = tokio::task::spawn_blocking(move || {
+        let (mut browser, mut line) = (BROWSER.lock().unwrap(), String::new());
+        writeln!(browser.stdin.as_mut().unwrap(), "{url} {}", token.trim()).unwrap();
+        BufReader::new(browser.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        serde_json::from_str::<Vec<String>>(&line).expect("the browser answers; see its output on stderr")
+    });
+    Some(codes.await.unwrap().iter().any(|shown| shown == code))
+}
+
+/// Runs a script against the console of `n1`.
+async fn check(cluster: &TestCluster, name: &str) {
+    let mut node = script(name);
+    node.env("EVENER", EVENER).env("EVENER_SERVER", cluster.url("n1")).current_dir(cluster.folder());
+    let output = node.output().await.expect("Node.js is installed");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Chromium"]
-async fn the_page_shows_nodes_processors_and_what_is_set_aside() {
-    let cluster = TestCluster::three_nodes(EVENER, &[]).await;
-    let exec = r#"while read -r line; do echo '{"delivery":1,"error":"the service is closed"}'; done"#;
-    let create = ["processor", "create", "mails", "--exec", exec, "--retry-attempts", "1", "--segments", "4"];
-    cluster.run_ok(&create).await;
-    cluster.run_ok(&["append", "case-7", "--type", "t", "--data", "1"]).await;
-    cluster.wait_for("mails", "set aside", |processor| processor.set_aside.dead == 1).await;
-    // A replay that does not advance.
-    cluster.run_ok(&["processor", "create", "totals", "--exec", "true", "--type", "other"]).await;
-    cluster.wait_passed("totals").await;
-    cluster.run_ok(&["processor", "pause", "totals"]).await;
-    cluster.run_ok(&["processor", "reset", "totals", "--to", "beginning", "--yes"]).await;
-    cluster.run_ok(&["processor", "create", "totals@2", "--exec", "true", "--type", "other"]).await;
-    let page = content(&cluster, &cluster.url("n1")).await;
-    let aside = ["n1", "n2", "n3", "mails", "case-7", "the service is closed", "open the sequence case-7"];
-    for part in aside.into_iter().chain(["replayed 0 of 1", ">totals@2<", ">busiest sequences<"]) {
-        assert!(page.contains(part), "{part} is missing in:\n{page}");
-    }
+#[ignore = "needs Chromium and playwright-core"]
+async fn an_operator_changes_processors_in_the_console() {
+    check(&TestCluster::three_nodes(EVENER, &[]).await, "processors").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium and playwright-core"]
+async fn an_operator_traces_events_and_resolves_dead_letters_in_the_console() {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &[]).await;
+    check(&cluster, "letters").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium and playwright-core"]
+async fn the_console_offers_what_a_token_allows_until_it_is_revoked() {
+    check(&one_node(&[]).await, "roles").await;
 }

@@ -1,11 +1,8 @@
-//! The client port of a secure node: its limits, tokens that end, what an observer sees, and the page's login.
+//! The client port of a secure node: its limits, tokens that end, and what an observer sees.
 
-use std::{process::Stdio, time::Instant};
-
-use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
-use serde_json::{Value, json};
+use evener_tests::test_cluster::{TIMEOUT, TestCluster};
 use tokio::{
-    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
+    io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     process::Command,
     time::timeout,
@@ -13,7 +10,6 @@ use tokio::{
 
 use super::{
     EVENER,
-    page::browser,
     secure_peers::{one_node, until},
 };
 
@@ -86,53 +82,6 @@ async fn an_observer_sees_nothing_that_quotes_an_event() {
         assert!(shown.ends_with("200") && !shown.contains("canary"), "{path}: {shown}");
     }
     assert!(curl(&cluster, &token(&cluster, "r --role read").await, "/processors/a").await.contains("canary"));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Chromium"]
-async fn a_user_logs_in_to_the_page_until_the_token_is_revoked() {
-    let cluster = one_node(&[]).await;
-    let (token, browser) = (token(&cluster, "night-shift --role operate").await, browser(&cluster));
-    // The DevTools protocol uses the descriptors 3 and 4.
-    let mut shell = Command::new("sh");
-    shell.args(["-c", r#"exec "$0" "$@" 3<&0 4>&1 >/dev/null 2>&1"#]).arg(browser.as_std().get_program());
-    shell.args(browser.as_std().get_args()).args(["--remote-debugging-pipe", "--ignore-certificate-errors"]);
-    let mut browser = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
-    let (mut commands, output) = (browser.stdin.take().unwrap(), browser.stdout.take().unwrap());
-    let mut answers = BufReader::new(output).split(0);
-    let mut call = async |session: &Value, method: &str, params: Value| {
-        let command = json!({"id": 1, "sessionId": session, "method": method, "params": params});
-        commands.write_all(format!("{command}\0").as_bytes()).await.unwrap();
-        loop {
-            let answer = timeout(TIMEOUT, answers.next_segment()).await.unwrap().unwrap().expect("Chromium runs");
-            let answer: Value = serde_json::from_slice(&answer).unwrap();
-            if answer["id"] == 1 {
-                return answer["result"].clone();
-            }
-        }
-    };
-    let tab = call(&json!(""), "Target.createTarget", json!({"url": cluster.url("n1")})).await;
-    let tab = call(&json!(""), "Target.attachToTarget", json!({"targetId": tab["targetId"], "flatten": true})).await;
-    let mut holds = async |script: &str| {
-        let script =
-            json!({"expression": format!("document.readyState == 'complete' && ({script})"), "awaitPromise": true});
-        let begun = Instant::now();
-        while call(&tab["sessionId"], "Runtime.evaluate", script.clone()).await["result"]["value"] != true {
-            assert!(begun.elapsed() < TIMEOUT, "{script}");
-            pause().await;
-        }
-    };
-    let log_in = |token: &str| format!("token.value = ' {token} ', login.requestSubmit(), true");
-    holds(&log_in("wrong")).await;
-    holds("refusal.textContent.includes('unknown, expired or revoked')").await;
-    holds(&log_in(&token)).await;
-    holds("logout.textContent.includes('night-shift') && document.cookie == ''").await;
-    holds(r#"fetch('/contexts', {method: 'POST', body: '{"name":"c"}'}).then((answer) => answer.ok)"#).await;
-    holds("logout.click(), true").await;
-    holds(&log_in(&token)).await;
-    holds("live.textContent == 'live'").await;
-    cluster.run_ok(&["token", "revoke", "night-shift"]).await;
-    holds("document.title == 'Log in to Evener'").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

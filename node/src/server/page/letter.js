@@ -1,116 +1,116 @@
-// The dialog of a sequence that is set aside: its attempts, the payload of its failing event, and what can be done.
-'use strict';
+// One sequence that is set aside: its attempts, the payload of its failing event, and what can be done.
 
-const ATTEMPTS = [
-  ['attempt', (a) => a.number, 'n'],
-  ['failed at', (a) => new Date(a.failed_at).toLocaleString()],
-  ['node', (a) => a.node],
-  ['cause', (a) => a.cause, 'wide cause'],
-];
+/** @import { Change } from './change.js' */
+/** @import { Content } from './dom.js' */
+/** @import { DeadLetter, Payload, Processor } from './types.js' */
+import { KEEPS_NUMBERS, get, messageOf, parseExact, processorPath, readEvent, request } from './api.js';
+import { changeButton } from './change.js';
+import { h } from './dom.js';
+import { payload } from './event.js';
+import { dateTime, due, joined, number, plural } from './format.js';
+import { badge, card, field, heading, link, muted, notice, prose } from './parts.js';
+import { href } from './route.js';
+import { may } from './session.js';
+import { paged, table } from './table.js';
 
-/** The processor and the sequence that the dialog shows. */
-let opened;
+const ABOUT = {
+  Retry: 'Retries now, with a new attempt count.',
+  Skip: 'Skips the failing event, which is then never handled. The events behind it are tried now.',
+  Drop: 'Drops every waiting event. They stay in the log, but this processor never handles them.',
+  Edit: 'Changes the payload that this processor receives, and retries now. The event in the log stays as it is.',
+};
 
-const CHANGES = ['letter-retry', 'letter-save', 'letter-skip'];
+/** @param {DeadLetter} it */
+export const letterName = (it) => joined(it.unnamed ?? it.sequence, it.component?.name);
 
-/** Disables the dialog's changes if its event is not the failing one of its sequence any more. */
-function checkOpened(processor, letters) {
-  if (!$('letter').open || opened.processor.name !== processor.name) return;
-  const { letter } = opened;
-  const now = letters.find((d) => d.sequence === letter.sequence && d.component?.number === letter.component?.number);
-  if (now?.letters[0].position === letter.letters[0].position) return;
-  CHANGES.forEach((id) => { $(id).disabled = true; });
-  note('This event is not set aside any more, or the list has no room for its sequence.');
+/** @param {DeadLetter} it */
+export const letterBadge = (it) => (it.state === 'dead' ? badge('critical', 'dead') : badge('warning', 'retrying'));
+
+/** @param {DeadLetter} it */
+export const nextAttempt = (it) => joined(it.retry_at && due(it.retry_at), it.lent_to && `lent to ${it.lent_to}`);
+
+/** @param {DeadLetter} it */
+export const selectorOf = (it) => ({ sequence: it.sequence, component: it.component?.number });
+
+/** @type {(verb: keyof typeof ABOUT, name: string, subject: string, bodies: object[]) => Change} */
+export const letterChange = (verb, name, subject, bodies) => ({
+  verb, subject, about: ABOUT[verb], destroys: verb === 'Skip' || verb === 'Drop', bodies: () => bodies,
+  path: `${processorPath(name)}/dead-letters/${verb.toLowerCase()}`,
+});
+
+/** @type {(name: string, sequence: string, component?: string) => Promise<DeadLetter | undefined>} */
+async function find(name, sequence, component) {
+  /** @type {DeadLetter[]} */
+  const all = parseExact(await request(`${processorPath(name)}/dead-letters?${new URLSearchParams({ sequence })}`));
+  return all.find((it) => it.component?.name === component);
 }
 
-/** Gives each row of set-aside sequences a button that opens it. */
-function addButtons(element, processor, letters) {
-  checkOpened(processor, letters);
-  [...element.tBodies[0].rows].forEach((tr, n) => {
-    const cell = tr.lastElementChild;
-    let button = cell.firstElementChild;
-    if (!button) {
-      cell.textContent = '';
-      button = make('button', '', cell);
-      text(button, 'open');
-      button.addEventListener('click', () => openLetter(button.of));
-    }
-    button.of = { processor, letter: letters[n] };
-    button.setAttribute('aria-label', `open the sequence ${letters[n].unnamed ?? letters[n].sequence}`);
-  });
-}
-
-const note = (message) => text($('letter-note'), message);
-
-/** Returns whether a value has a number that the browser may have changed: it keeps about 15 digits. */
-const hasLongNumber = (value) => (typeof value === 'number' ? String(Math.abs(value)).replace(/\D/g, '').length > 15
-  : value !== null && typeof value === 'object' && Object.values(value).some(hasLongNumber));
-
-/** Returns a payload as text; `null` if it is not JSON, or cannot be shown exactly. */
-const payloadOf = (data) => (data === undefined || hasLongNumber(data) ? null : JSON.stringify(data, null, 2));
-
-async function openLetter(of) {
-  opened = of;
-  const { processor, letter } = of;
+/** @type {import('./session.js').View} */
+export async function letterView({ caller, params: { name = '', sequence = '', component } }) {
+  /** @type {[DeadLetter | undefined, Processor]} */
+  const [letter, { definition: { context } }] = await Promise.all([
+    find(name, sequence, component), get(processorPath(name)),
+  ]);
+  const back = muted(['in the ', link(href('letters', { name }), `dead letters of ${name}`)]);
+  if (!letter) return () => [heading(sequence || 'Sequence', back), notice('ok', 'This sequence is not set aside.')];
   const [first] = letter.letters;
-  text($('letter-title'), `${letter.unnamed ?? `sequence '${letter.sequence}'`} of ${processor.name}: ${letter.state}`);
-  text($('letter-cause'), letter.cause);
-  const isRepeated = (nth, all) => nth > 0 && all[nth - 1].cause === all[nth].cause;
-  table($('letter-attempts'), ATTEMPTS, (letter.attempts ?? []).map((attempt, nth, all) =>
-    (isRepeated(nth, all) ? { ...attempt, cause: 'the same' } : attempt)));
-  $('letter-attempts').parentElement.hidden = !letter.attempts;
-  const [data, save] = [$('letter-data'), $('letter-save')];
-  CHANGES.forEach((id) => { $(id).disabled = false; });
-  [data.value, data.disabled, save.disabled] = ['', true, true];
-  note('Reading the event.');
-  $('letter').showModal();
-  const query = new URLSearchParams({ from: first.position, to: first.position + 1, consistency: 'local' });
-  if (processor.definition.context) query.set('context', processor.definition.context);
-  const response = await fetch(`/events?${query}`).catch(() => null);
-  const [line] = response?.ok ? (await response.text()).split('\n') : [];
-  if (opened !== of) return;
-  if (!line) return note('The event cannot be read now.');
-  const event = JSON.parse(line);
-  const payload = payloadOf(first.edited ? first.edited.data : event.data);
-  const what = `Position ${number(first.position)}: ${event.type}, id ${event.id}, source ${event.source}.`;
-  if (payload === null) return note(`${what} Its payload can be edited with evener dead-letter edit.`);
-  [data.value, data.disabled, save.disabled] = [payload, false, false];
-  note(first.edited ? `${what} This payload was edited; the event in the log is unchanged.` : what);
+  const received = first.edited ?? await readEvent(context, first.position);
+  const [mayChange, mayAppend] = ['operate', 'append'].map((role) => may(caller, role, name));
+  return () => [
+    heading(letterName(letter), [letterBadge(letter), back], mayChange && verbs(name, letter)),
+    notice('warning', h('p.verbatim', {}, letter.cause), muted(nextAttempt(letter))),
+    received && card('Payload that handlers receive',
+      [first.edited && badge('idle', 'edited'), mayChange && mayAppend && edits(name, letter, received)],
+      payload(received)),
+    letter.attempts && card('Latest attempts', null, table(letter.attempts.toReversed(), (it) => it.failed_at, [
+      ['Attempt', (it) => it.number],
+      ['Failed', (it) => dateTime(it.failed_at)],
+      ['Node', (it) => it.node],
+      ['Cause', (it) => it.cause, 'text'],
+    ])),
+    card('Waiting events', muted(plural(letter.count, 'event')),
+      paged(letter.letters, (rows) => table(rows, (it) => it.position, [
+        ['Position', ({ position }) => link(href('event', { context, position }), number(position)), 'name'],
+        ['Type', (it) => it.type],
+        ['Attempts', (it) => it.attempts, 'number'],
+      ]))),
+  ];
 }
 
-/** Sends a change of the open sequence; `fields` is JSON without its braces. */
-async function change(verb, fields, done) {
-  const { processor, letter } = opened;
-  const of = { sequence: letter.sequence, reason: 'made on the page' };
-  if (letter.component) of.component = letter.component.number;
-  const body = `${JSON.stringify(of).slice(0, -1)}${fields}}`;
-  const path = `/processors/${encodeURIComponent(processor.name)}/dead-letters/${verb}`;
-  const headers = { 'content-type': 'application/json' };
-  const response = await fetch(path, { method: 'POST', headers, body }).catch(() => null);
-  const answer = await response?.json().catch(() => null);
-  if (response?.ok) {
-    // Otherwise a second click would skip the next event.
-    if (verb === 'skip') CHANGES.forEach((id) => { $(id).disabled = true; });
-    note(done);
-  }
-  else note(answer ? `${answer.message} (${answer.code}): ${answer.hint}` : `${location.host} does not answer.`);
+/** @type {(name: string, letter: DeadLetter) => Content} */
+function verbs(name, letter) {
+  const [subject, selectors, { position }] = [letterName(letter), [selectorOf(letter)], letter.letters[0]];
+  // A skip names only the sequence, so it would hit the next event if this one has been handled meanwhile.
+  const check = async () => {
+    const now = await find(name, letter.sequence, letter.component?.name);
+    if (now?.letters[0].position !== position) throw new Error(`event ${position} is no longer the failing one`);
+  };
+  return [
+    changeButton(letterChange('Retry', name, subject, selectors)),
+    changeButton({ ...letterChange('Skip', name, `event ${position} of ${subject}`, selectors), check }),
+    changeButton(letterChange('Drop', name, subject, selectors)),
+  ];
 }
 
-/** Connects the buttons of the dialog; called once the script of the page is there. */
-function connectDialog() {
-  $('letter-retry').addEventListener('click', () => change('retry', '', 'It is retried now. Once it is handled, it is no longer listed.'));
-  $('letter-save').addEventListener('click', () => {
-    const { value } = $('letter-data');
-    try {
-      JSON.parse(value);
-    } catch (error) {
-      return note(`This is not JSON: ${error.message}`);
-    }
-    // The text itself: parsing and writing it again could change its numbers.
-    return change('edit', `,"position":${opened.letter.letters[0].position},"data":${value}`, 'The payload is saved, and the event is retried now.');
-  });
-  $('letter-skip').addEventListener('click', () => {
-    if (confirm('Skip this event? It is never handled.')) change('skip', '', 'It is skipped, and the next event is tried.');
-  });
-  $('letter-close').addEventListener('click', () => $('letter').close());
+/** @type {(name: string, letter: DeadLetter, received: Payload) => Content} */
+function edits(name, letter, { data, data_base64 }) {
+  if (data_base64 || !KEEPS_NUMBERS) return muted(prose('Edit it with `evener dead-letter edit`'));
+  const { position, edited } = letter.letters[0];
+  const selector = { ...selectorOf(letter), position };
+  const change = letterChange('Edit', name, `the payload of event ${position}`, [{ ...selector, original: true }]);
+  const editor = { name: 'json', rows: 10, spellcheck: 'false', value: JSON.stringify(data, null, 2) };
+  return [
+    changeButton({
+      ...change,
+      fields: () => field('Payload', h('textarea', editor)),
+      bodies({ json = '' }) {
+        try {
+          return [{ ...selector, data: parseExact(json) }];
+        } catch (cause) {
+          throw new Error(`the payload is not valid JSON: ${messageOf(cause)}`, { cause });
+        }
+      },
+    }),
+    edited && changeButton({ ...change, verb: 'Restore', about: 'Undoes the edit, and retries now.' }),
+  ];
 }

@@ -1,0 +1,74 @@
+// Requests to the HTTP API.
+
+/** @import { StoredEvent } from './types.js' */
+import { query } from './route.js';
+
+/** After this time, a node counts as not answering. */
+const ANSWER_WAIT_MS = 15_000;
+
+/** A failed request. Its status is 0 if there was no answer. */
+export class ApiError extends Error {
+  /**
+   * @param {number} status
+   * @param {{message: string, code?: string, hint?: string}} body
+   */
+  constructor(status, { message, code, hint }) {
+    super(`${message}${code ? ` (${code})` : ''}${hint ? `; ${hint}` : ''}`);
+    this.status = status;
+  }
+}
+
+/** @param {unknown} error */
+export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
+
+/** @type {(path: string, options?: RequestInit) => Promise<string>} */
+export async function request(path, options) {
+  const unanswered = () => Promise.reject(new ApiError(0, { message: `${location.host} does not answer` }));
+  const response = await fetch(path, { signal: AbortSignal.timeout(ANSWER_WAIT_MS), ...options }).catch(unanswered);
+  if (response.ok) return response.text().catch(unanswered);
+  // A proxy's error may not be JSON.
+  const body = await response.json().catch(() => null);
+  throw new ApiError(response.status, { message: `${location.host} answered with status ${response.status}`, ...body });
+}
+
+/** @type {<T>(path: string, params?: import('./route.js').Params) => Promise<T>} */
+export const get = async (path, params = {}) => JSON.parse(await request(path + query(params)));
+
+/** @param {string} name */
+export const processorPath = (name) => `/processors/${encodeURIComponent(name)}`;
+
+/** @type {((text: string) => unknown) | undefined} */
+const rawJSON = Reflect.get(JSON, 'rawJSON');
+
+/** Whether `parseExact` works in this browser. Otherwise it rounds numbers to about 15 digits. */
+export const KEEPS_NUMBERS = Boolean(rawJSON);
+
+/** @type {(key: string, value: unknown, context?: {source: string}) => unknown} */
+const keepDigits = (_, value, context) =>
+  (typeof value === 'number' && rawJSON && context && context.source !== `${value}` ? rawJSON(context.source) : value);
+
+/**
+ * Parses JSON so that `JSON.stringify` writes each number with the digits that it had.
+ * @param {string} text
+ */
+export const parseExact = (text) => JSON.parse(text, keepDigits);
+
+/**
+ * Reads events from this node's copy of the log, which also works without a leader.
+ * @param {import('./route.js').Params} params
+ * @param {Record<string, string[]>} lists
+ * @returns {Promise<StoredEvent[]>}
+ */
+export async function readEvents(params, lists = {}) {
+  const rest = Object.entries(lists).filter(([, values]) => values.length)
+    .map(([name, values]) => `&${name}=${values.map(encodeURIComponent).join(',')}`);
+  const text = await request(`/events${query({ ...params, consistency: 'local' })}${rest.join('')}`);
+  const lines = text.trim().split('\n').map(parseExact);
+  const end = lines.pop();
+  if (end.code) throw new ApiError(200, end);
+  return lines;
+}
+
+/** @type {(context: string | undefined, position: number) => Promise<StoredEvent | undefined>} */
+export const readEvent = async (context, position) =>
+  (await readEvents({ context, from: position, to: position + 1 }))[0];

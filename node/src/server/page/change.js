@@ -1,0 +1,149 @@
+// The dialog of every change: it shows the dry run, asks for a reason, and then shows the outcome.
+
+/** @import { Content } from './dom.js' */
+/** @import { Operation } from './types.js' */
+import { ApiError, get, messageOf, request } from './api.js';
+import { h, reload, render, withValues } from './dom.js';
+import { joined, number, plural } from './format.js';
+import { button, field, notice, prose } from './parts.js';
+import { query } from './route.js';
+
+/** @typedef {Record<string, string>} Values */
+/**
+ * @typedef {object} Change
+ * @property {string} verb The label of its button.
+ * @property {string} subject
+ * @property {string} about
+ * @property {string} path
+ * @property {'DELETE'} [method]
+ * @property {boolean} [destroys]
+ * @property {(values: Values) => Content} [fields]
+ * @property {(values: Values) => object[]} [bodies] One for each request. It throws if the values are invalid.
+ * @property {() => Promise<void>} [check] Throws if what the user saw is out of date.
+ */
+
+const TYPING_PAUSE_MS = 250;
+const OUTCOME_POLL_MS = 1_000;
+
+/** @type {(change: Change, label?: string) => Content} */
+export const changeButton = (change, label = change.verb) =>
+  button(label, () => new ChangeDialog(change), { class: change.destroys && 'danger' });
+
+/** @param {Operation[]} operations */
+function describe(operations) {
+  /** @param {'changed' | 'events'} name */
+  const sum = (name) => operations.reduce((total, it) => total + (it[name] ?? 0), 0);
+  const why = operations.length > 1 ? `applies to ${number(sum('changed'))} of ${number(operations.length)}`
+    : operations[0]?.why;
+  return joined(sum('events') && `discards ${plural(sum('events'), 'event')}`, why);
+}
+
+class ChangeDialog {
+  dialog = document.body.appendChild(document.createElement('dialog'));
+  /** @type {'checking' | 'ready' | 'sending' | 'sent'} */
+  phase = 'checking';
+  /** @type {Values} */
+  values = {};
+  /**
+   * The requests that passed the dry run. Each has its operation id, so that repeating it is safe.
+   * @type {object[]}
+   */
+  requests = [];
+  /** @type {Content} */
+  status;
+
+  /** @param {Change} change */
+  constructor(change) {
+    this.change = change;
+    this.dialog.ariaLabel = `${change.verb} ${change.subject}`;
+    this.dialog.onclose = () => this.dialog.remove();
+    this.draw();
+    this.dialog.showModal();
+    this.dialog.firstChild?.dispatchEvent(new Event('input'));
+  }
+
+  /** @type {(phase: ChangeDialog['phase'], tone: import('./types.js').Tone, title: string, text?: string) => void} */
+  show(phase, tone, title, text = '') {
+    this.phase = phase;
+    const [first = '', rest] = text.split(/; (.*)/s);
+    this.status = notice(tone, h('strong', {}, title), h('p', {}, prose(first)), rest && h('small', {}, prose(rest)));
+    this.draw();
+  }
+
+  draw() {
+    const { change: { verb, about, fields, destroys }, phase, dialog } = this;
+    const disabled = phase === 'sending' || phase === 'sent';
+    const preview = withValues((values) => this.preview(values));
+    render(dialog, [
+      h('form', { oninput: preview, onsubmit: preview },
+        h('h2', {}, dialog.ariaLabel), h('p.muted', {}, about), h('fieldset', { disabled }, fields?.(this.values))),
+      h('div', { role: 'status' }, this.status),
+      h('form', { onsubmit: withValues(({ reason }) => this.apply(reason)) },
+        field('Reason', h('input', { name: 'reason', required: true, pattern: '.*\\S.*', readonly: disabled })),
+        h('div.actions', {}, button(disabled ? 'Close' : 'Cancel', () => dialog.close()),
+          phase !== 'sent' && h('button.primary', { class: destroys && 'danger', disabled: phase !== 'ready' }, verb))),
+    ]);
+  }
+
+  /** @type {(body: {}) => Promise<Operation>} */
+  async send(body) {
+    const { path, method } = this.change;
+    const post = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) };
+    return JSON.parse(await (method ? request(path + query(body), { method }) : request(path, post)));
+  }
+
+  /** @param {Values} values */
+  async preview(values) {
+    this.values = values;
+    this.show('checking', 'idle', 'Dry run', 'Checking…');
+    if (this.change.fields) await new Promise((resolve) => setTimeout(resolve, TYPING_PAUSE_MS));
+    if (this.values !== values) return;
+    const invalid = this.dialog.querySelector('fieldset input:invalid');
+    if (invalid instanceof HTMLInputElement) return this.show('checking', 'idle', 'Dry run', invalid.validationMessage);
+    try {
+      const bodies = this.change.bodies?.(values) ?? [{}];
+      const answers = [];
+      for (const body of bodies) {
+        answers.push(await this.send({ ...body, dry_run: true }));
+        if (this.values !== values || !this.dialog.open) return;
+      }
+      this.requests = answers.map(({ operation }, at) => ({ ...bodies[at], operation }));
+      this.show('ready', this.change.destroys ? 'warning' : 'busy', 'Dry run', describe(answers));
+    } catch (error) {
+      if (this.values === values) this.show('checking', 'critical', 'The dry run failed', messageOf(error));
+    }
+  }
+
+  /** @param {string | undefined} reason */
+  async apply(reason) {
+    if (this.phase !== 'ready') return;
+    this.show('sending', 'busy', 'Applying…');
+    const answers = [];
+    try {
+      await this.change.check?.();
+      for (const body of this.requests) answers.push(await this.send({ ...body, reason }));
+      this.follow(answers);
+    } catch (error) {
+      const text = joined(answers.length && `${answers.length} of ${this.requests.length} are done`, messageOf(error));
+      const mayRepeat = error instanceof ApiError && (error.status === 0 || error.status >= 500);
+      if (mayRepeat) this.show('ready', 'critical', 'Not confirmed; it is safe to try again', text);
+      else this.show('sent', 'critical', 'Refused', text);
+    }
+  }
+
+  /**
+   * Shows the outcome, and polls while it is waiting.
+   * @param {Operation[]} answers
+   */
+  follow(answers) {
+    reload();
+    const unfinished = answers.find((it) => it.state !== 'done');
+    if (!unfinished) return this.show('sent', 'ok', 'Done', describe(answers));
+    if (unfinished.state === 'refused') return this.show('sent', 'critical', 'Refused', describe([unfinished]));
+    this.show('sent', 'busy', 'Waiting', describe([unfinished]));
+    setTimeout(async () => {
+      const latest = await get(`/operations/${unfinished.operation}`).catch(() => unfinished);
+      if (this.dialog.open) this.follow(answers.map((it) => (it === unfinished ? latest : it)));
+    }, OUTCOME_POLL_MS);
+  }
+}

@@ -1,0 +1,65 @@
+// One event: its attributes, its payload, and how far each processor is with it.
+
+/** @import { Content } from './dom.js' */
+/** @import { Handling, Payload, StoredEvent, Tone } from './types.js' */
+import { get, readEvent } from './api.js';
+import { h } from './dom.js';
+import { number } from './format.js';
+import { badge, card, empty, heading, link, muted, processorLink, terms } from './parts.js';
+import { href } from './route.js';
+import { paged, table } from './table.js';
+
+/** @type {Record<string, [Tone, string]>} */
+const STATES = {
+  passed: ['ok', 'Handled, unless it was skipped or precedes the processor’s start'],
+  pending: ['busy', 'Not recorded as handled yet'],
+  failing: ['critical', 'Its failure blocks the segment'],
+  'set-aside': ['warning', 'Waits among the dead letters'],
+  'not-selected': ['idle', 'Does not match the processor’s types and tags'],
+  unknown: ['idle', 'Only the processor’s program knows its sequence'],
+};
+
+/** @type {(context: string | undefined, event: StoredEvent) => Content} */
+export const streamLink = (context, { stream }) =>
+  stream && link(href('events', { context, stream, order: 'oldest' }), stream);
+
+/** @type {(context: string | undefined, event: StoredEvent) => Content} */
+export const tagLinks = (context, event) => event.tags && h('span.tags', {},
+  event.tags.split(',').map((tags) => link(href('events', { context, tags }), decodeURIComponent(tags))));
+
+/** @param {Payload} of */
+export function payload({ data, data_base64 }) {
+  const text = data_base64 ? `Binary, in base64:\n${data_base64}` : JSON.stringify(data, null, 2);
+  return text ? h('pre', { tabindex: 0 }, text) : empty('This event has no payload.');
+}
+
+/** @type {import('./session.js').View} */
+export async function eventView({ params: { context, position = '0' } }) {
+  /** @type {Handling[]} */
+  const handling = await get(`/events/${Number(position)}/handling`, { context });
+  const event = await readEvent(context, Number(position));
+  if (!event) throw new Error(`this node has no event at position ${position} yet`);
+  const links = new Map([['stream', streamLink(context, event)], ['tags', tagLinks(context, event)]]);
+  const attributes = Object.entries(event).filter(([name]) => !['data', 'data_base64', 'specversion'].includes(name));
+  return () => [
+    heading(event.type,
+      muted([`event ${number(event.position)} of `, link(href('events', { context }), context ?? 'default')])),
+    h('div.columns', {},
+      card('Attributes', null,
+        terms('facts', attributes.map(([name, value]) => [name, links.get(name) ?? `${value}`]))),
+      card('Payload', null, payload(event))),
+    card('Processors of this context', null,
+      handling.length ? paged(handling, handlingTable) : empty('There are none.')),
+  ];
+}
+
+/** @param {Handling[]} rows */
+const handlingTable = (rows) => table(rows, (it) => it.processor, [
+  ['Processor', (it) => [processorLink(it.processor), muted(it.component && ` · ${it.component}`)], 'name'],
+  ['State', ({ state }) => badge(STATES[state]?.[0] ?? 'idle', state.replace('-', ' '))],
+  ['Segment', ({ processor: name, segment }) =>
+    segment != null && link(href('processor', { name, segments: segment }), segment), 'number'],
+  ['Sequence', ({ processor: name, state, sequence, component }) =>
+    (state === 'set-aside' ? link(href('letter', { name, sequence, component }), sequence || '(unnamed)') : sequence)],
+  ['Meaning', ({ state }) => muted(STATES[state]?.[1]), 'text'],
+]);

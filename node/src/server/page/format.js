@@ -1,0 +1,59 @@
+// Numbers, times and values as text.
+
+const WHOLE = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
+const COMPACT = new Intl.NumberFormat('en', { notation: 'compact', maximumFractionDigits: 1 });
+const NAMES = new Intl.Collator('en', { numeric: true });
+// This locale writes dates as in ISO 8601.
+const DATE_TIME = new Intl.DateTimeFormat('sv', { dateStyle: 'short', timeStyle: 'medium' });
+
+export const number = WHOLE.format;
+export const compact = COMPACT.format;
+
+/** @type {(count: number, noun: string) => string} */
+export const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? '' : 's'}`;
+
+/** @param {string | number} time */
+export const dateTime = (time) => DATE_TIME.format(new Date(time));
+
+/** @param {string | number} time */
+export const clock = (time) => dateTime(time).slice(-8);
+
+/** @param {string} time */
+export const due = (time) => (Date.parse(time) <= Date.now() ? 'retry due now' : `retry at ${clock(time)}`);
+
+/** @param {number} seconds */
+export function duration(seconds) {
+  if (seconds < 120) return `${seconds < 10 ? compact(Math.max(0, seconds)) : number(seconds)} s`;
+  if (seconds < 7_200) return `${number(seconds / 60)} min`;
+  return seconds < 172_800 ? `${number(seconds / 3_600)} h` : `${number(seconds / 86_400)} days`;
+}
+
+/** @param {number} count */
+export function bytes(count) {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, count)) / 10));
+  const scaled = count / 1024 ** power;
+  return `${scaled < 10 ? compact(scaled) : number(scaled)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
+}
+
+/** @param {import('./types.js').Lag} of */
+export const lag = (of) => (of.lag_events ? `${plural(of.lag_events, 'event')} · ${duration(of.lag_seconds)}` : 'none');
+
+/** @type {(a: {name: string}, b: {name: string}) => number} */
+export const byName = (a, b) => NAMES.compare(a.name, b.name);
+
+/** @param {unknown[]} parts */
+export const joined = (...parts) => parts.filter(Boolean).join(' · ');
+
+/**
+ * Returns a value without the punctuation of JSON.
+ * @type {(value: unknown) => string}
+ */
+export function plain(value) {
+  if (Array.isArray(value)) return value.map(plain).join(', ');
+  if (!(value instanceof Object)) return String(value);
+  return Object.entries(value).map(([name, field]) => `${name} ${plain(field)}`).join(', ');
+}
+
+/** @type {(search: string | undefined, ...texts: (string | null | undefined)[]) => boolean} */
+export const matches = (search, ...texts) =>
+  !search || texts.some((text) => text?.toLowerCase().includes(search.toLowerCase()));

@@ -1,0 +1,108 @@
+// The overview, and the list of processors. Their size does not depend on the number of segments.
+
+/** @import { Page, View } from './session.js' */
+/** @import { NodeRow, Overview, ProcessorRow, Vitals } from './types.js' */
+import { chart } from './chart.js';
+import { h } from './dom.js';
+import { verdictCard } from './findings.js';
+import { bytes, compact, duration, joined, lag, matches, number, plural } from './format.js';
+import {
+  badge, card, empty, heading, link, muted, notice, owner, ownerClass, processorLink, prose, searchBox, stateBadge,
+} from './parts.js';
+import { href } from './route.js';
+import { may, toneOf } from './session.js';
+import { paged, table } from './table.js';
+
+const OVERVIEW_ROWS = 10;
+/** A longer forecast for a disk is not shown. */
+const FORECAST_DAYS_MAX = 365;
+
+/** @type {View} */
+export const overviewView = async () => (page) => {
+  const { health, samples } = page.overview;
+  return [
+    health ? verdictCard(health) : [
+      heading('Overview'),
+      notice('idle', 'Your token is limited to contexts, so the verdict on the whole cluster is not shown.'),
+    ],
+    nodesCard(page.overview),
+    health && h('div.columns', {},
+      chart('Append rate', samples, (it) => it.append_rate, (it) => `${compact(it.append_rate)} events/s`),
+      chart('Lag', samples, (it) => it.lag_events, lag)),
+    card('Processors', muted('worst first'), processorTable(page, OVERVIEW_ROWS)),
+  ];
+};
+
+/** @type {View} */
+export const processorsView = async () => (page) =>
+  [heading('Processors'), card('Worst first', searchBox('Search by name or state'), processorTable(page))];
+
+/** @param {NodeRow} node */
+export const nodeBadge = (node) => (node.alive ?? node.vitals ? badge('ok', 'up') : badge('critical', 'down'));
+
+/** @param {Overview} overview */
+function nodesCard(overview) {
+  const { nodes, leader, voters, may_lose, health } = overview;
+  const quorum = leader ? muted(`${plural(voters, 'voter')} · tolerates ${plural(may_lose, 'failure')}`)
+    : badge('critical', 'no leader');
+  const hasVitals = Boolean(health);
+  return card('Nodes', quorum, paged(nodes, (rows) => table(rows, (it) => it.name, [
+    ['Node', (it) => owner(overview, it.name), 'name'],
+    ['State', nodeBadge],
+    ['Role', (it) => joined(it.role, it.zone)],
+    hasVitals && ['Disk', ({ vitals }) => vitals && diskUse(vitals), 'full'],
+    ['Segments', (it) => number(it.segments), 'number'],
+    hasVitals && ['Fsync', ({ vitals }) => vitals?.fsync_ms != null && `${compact(vitals.fsync_ms)} ms`, 'number'],
+    hasVitals && ['Memory', ({ vitals }) => vitals?.memory_bytes != null && bytes(vitals.memory_bytes), 'number'],
+    hasVitals && ['Uptime', ({ vitals }) => vitals && duration(vitals.uptime_s), 'number'],
+    hasVitals && ['Version', ({ vitals }) => vitals?.version],
+  ]), OVERVIEW_ROWS, 'nodes'));
+}
+
+/** @param {Vitals} vitals */
+function diskUse({ disk: { free_bytes, total_bytes, appends_refused }, days_left }) {
+  const forecast = days_left != null && days_left <= FORECAST_DAYS_MAX && `full in ${duration(days_left * 86_400)}`;
+  return h('span.inline', {},
+    h('progress', { max: total_bytes, value: total_bytes - free_bytes, 'aria-label': 'Disk space used' }),
+    `${bytes(free_bytes)} free`, appends_refused ? badge('critical', 'full') : muted(forecast));
+}
+
+/** @type {(overview: Overview, processor: ProcessorRow) => import('./dom.js').Tag} */
+function ownerBar(overview, { owners, segments }) {
+  /** @type {[string | null, number][]} */
+  const shares = Object.entries(owners).sort();
+  const unowned = shares.reduce((left, [, count]) => left - count, segments);
+  if (unowned > 0) shares.push([null, unowned]);
+  const title = shares.map(([name, count]) => `${name ?? 'no owner'}: ${number(count)}`).join(', ');
+  return h('span.inline', {}, h('span.shares', { role: 'img', title }, shares.map(([name, count]) =>
+    h('span', { class: ownerClass(overview, name), style: `flex-grow: ${count}` }, name))), number(segments));
+}
+
+/**
+ * Returns the state, in the tone of the findings if they are worse than the state suggests.
+ * @param {ProcessorRow} row
+ */
+const rowBadge = (row) =>
+  (row.verdict && row.verdict !== 'ok' && toneOf(row) !== 'critical' ? badge(row.verdict, row.display_state)
+    : stateBadge(row));
+
+/** @type {(page: Page, size?: number) => import('./dom.js').Content} */
+function processorTable({ overview, caller, params }, size) {
+  if (!overview.processors.length) {
+    return empty(prose('There are no processors yet. Create one with `evener processor create NAME --exec CMD`.'));
+  }
+  const found = overview.processors.filter((it) => matches(params.search, it.name, it.display_state));
+  if (!found.length) return empty('No processor matches.');
+  return paged(found, (rows) => table(rows, (it) => it.name, [
+    ['Processor', (it) => processorLink(it.name), 'name'],
+    ['State', rowBadge],
+    ['Segments by owner', (it) => ownerBar(overview, it), 'full'],
+    ['Lag', (it) => (it.lag_events ? joined(lag(it), it.eta_seconds && `${duration(it.eta_seconds)} left`)
+      : muted('none')), 'number lag'],
+    ['Dead letters', ({ name, set_aside: { sequences, dead } }) => {
+      const text = joined(dead && `${number(dead)} dead`, sequences > dead && `${number(sequences - dead)} retrying`);
+      if (!text) return muted('none');
+      return may(caller, 'read', name) ? link(href('letters', { name }), text) : text;
+    }, 'number'],
+  ]), size);
+}

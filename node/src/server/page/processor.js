@@ -1,0 +1,107 @@
+// One processor: its state, what it waits for, its replay, segments, definition and history.
+
+/** @import { Content } from './dom.js' */
+/** @import { Page, View } from './session.js' */
+/** @import { BusySequence, Operation, Processor, Replay, Why } from './types.js' */
+import { get, messageOf, processorPath } from './api.js';
+import { workersCard } from './cluster.js';
+import { h, redraw } from './dom.js';
+import { findingList } from './findings.js';
+import { clock, compact, dateTime, duration, joined, number, plain, plural } from './format.js';
+import { historyCard } from './history.js';
+import { button, card, command, empty, heading, link, muted, notice, prose, stateBadge, tabs, terms } from './parts.js';
+import { href } from './route.js';
+import { segmentsCard } from './segments.js';
+import { may, summary } from './session.js';
+import { paged, table } from './table.js';
+import { processorVerbs } from './verbs.js';
+
+const BUSIEST_ROWS = 5;
+
+/** @type {View} */
+export async function processorView({ params: { name = '', segments = '' } }) {
+  const asksWhy = /^\d+$/.test(segments);
+  /** @type {[Processor, Operation[], Why[]]} */
+  const [processor, operations, [why]] = await Promise.all([
+    get(processorPath(name)),
+    get('/operations', { processor: name }).catch(() => []),
+    // A merge may have removed the segment.
+    asksWhy ? get(`${processorPath(name)}/why`, { segment: segments }).catch(() => []) : [],
+  ]);
+  return (page) => draw(page, processor, operations, why);
+}
+
+/** @type {(page: Page, processor: Processor, operations: Operation[], why?: Why) => Content} */
+function draw(page, processor, operations, why) {
+  const { caller, overview } = page;
+  const { name, note, replay, definition } = processor;
+  const findings = overview.health?.findings.filter((it) => it.subject.split(', ').includes(`processor/${name}`)) ?? [];
+  const versions = overview.processors.map((it) => it.name).filter((it) => it.split('@')[0] === name.split('@')[0]);
+  const fields = Object.entries(definition).filter(([field]) => !['name', 'segments'].includes(field));
+  return [
+    heading(name, stateBadge(processor), may(caller, 'operate', name) && processorVerbs(overview, processor)),
+    versions.length > 1 && tabs(versions.sort().map((it) => [it, href('processor', { name: it }), it === name])),
+    note && notice('idle', prose(note)),
+    figures(page, processor),
+    findings.length > 0 && card('Findings', null, findingList(findings)),
+    replay && replayCard(replay),
+    segmentsCard(page, processor),
+    why && card(`What segment ${why.segments[0]} waits for`, null,
+      h('div.body', {}, h('p', {}, prose(why.waits_for)), why.remedy && command(why.remedy))),
+    workersCard(overview, overview.workers.filter((it) => it.processor === name)),
+    historyCard(operations, 'processor'),
+    h('div.columns', {},
+      card('Definition', null, terms('facts', fields.map(([field, value]) => [field, plain(value)]))),
+      may(caller, 'read', name) && busiestCard(name)),
+  ];
+}
+
+/** @type {(page: Page, processor: Processor) => Content} */
+function figures({ caller }, processor) {
+  const { name, set_aside: { sequences }, lag_is_estimated, eta_seconds, skipped } = processor;
+  const { lag_events, lag_seconds } = summary(processor);
+  const aside = plural(sequences, 'sequence');
+  return terms('figures', [
+    ['Lag', `${lag_is_estimated ? '≈ ' : ''}${plural(lag_events, 'event')}`],
+    ['Oldest waiting', lag_events ? duration(lag_seconds) : '–'],
+    ['Catches up in', eta_seconds ? duration(eta_seconds) : '–'],
+    ['Set aside', sequences && may(caller, 'read', name) ? link(href('letters', { name }), aside) : aside],
+    ['Skipped', plural(skipped, 'event')],
+  ]);
+}
+
+/** @param {Replay} replay */
+function replayCard({ phase, from, until, position, started, events_per_second: rate, eta_seconds: left }) {
+  const words = {
+    preparing: 'Preparing: the hook before the replay is running',
+    ending: 'Replayed; the hook after the replay is running',
+    ended: `The replay of positions ${number(from)} to ${number(until)} has ended`,
+  }[phase] ?? joined(`Replayed to position ${number(position)} of ${number(until)}`,
+    rate && `${compact(rate)} events/s`, left && `about ${duration(left)} left`);
+  const bar = { max: Math.max(1, until - from), value: position - from, 'aria-label': 'Replayed positions' };
+  return card('Replay', muted(`started ${dateTime(started)}`),
+    h('div.body', {}, phase !== 'ended' && h('progress', bar), h('p', {}, words)));
+}
+
+/**
+ * The latest count. It is made only on request, because a node reads thousands of events for it.
+ * @type {{name: string, time: number, rows: BusySequence[] | string} | undefined}
+ */
+let counted;
+
+/** @param {string} name */
+function busiestCard(name) {
+  const count = async () => {
+    counted = { name, time: Date.now(), rows: await get(`${processorPath(name)}/busiest`).catch(messageOf) };
+    redraw();
+  };
+  const { time, rows } = counted?.name === name ? counted
+    : { rows: 'More segments do not help if one sequence has most of the events.' };
+  return card('Busiest sequences', [muted(time && `as of ${clock(time)}`), button('Count recent events', count)],
+    typeof rows === 'string' ? empty(rows) : paged(rows, (shown) => table(shown, (it) => it.sequence, [
+      ['Sequence', (it) => joined(it.unnamed ?? it.sequence, it.component), 'name'],
+      ['Segment', (it) => it.segment, 'number'],
+      ['Events', (it) => number(it.events), 'number'],
+      ['Share', (it) => `${compact(it.share * 100)} %`, 'number'],
+    ]), BUSIEST_ROWS, 'busiest'));
+}

@@ -1,0 +1,98 @@
+// The parts of the HTTP API's answers that the console uses. /openapi.json describes them.
+
+export type Verdict = 'ok' | 'warning' | 'critical';
+export type Tone = Verdict | 'busy' | 'idle';
+
+export interface Finding {
+  code: string; severity: Verdict; subject: string; message: string; remedy: string; count: number;
+}
+
+export interface Health { verdict: Verdict; summary: string; findings: Finding[] }
+export interface SetAside { sequences: number; letters: number; dead: number }
+export interface Lag { lag_events: number; lag_seconds: number }
+export interface State { state: string; display_state: string; set_aside: SetAside }
+export interface Sample extends Lag { time: number; append_rate: number }
+export interface Worker { processor: string; name: string; node: string; segments: number }
+
+export interface Vitals {
+  version: string; uptime_s: number; days_left: number | null; fsync_ms: number | null; memory_bytes: number | null;
+  disk: { free_bytes: number; total_bytes: number; appends_refused: string | null };
+}
+
+export interface NodeRow {
+  name: string; role: string; segments: number; alive?: boolean; zone?: string | null; vitals?: Vitals | null;
+}
+
+export interface ProcessorRow extends Lag, State {
+  name: string; verdict?: Verdict; segments: number; owners: Record<string, number>; eta_seconds?: number | null;
+}
+
+/** It has no `health` if the caller is limited to contexts. */
+export interface Overview {
+  cluster: string; node?: string; leader: string | null; head: number; voters: number; may_lose: number;
+  health?: Health; nodes: NodeRow[]; processors: ProcessorRow[]; workers: Worker[]; samples: Sample[];
+}
+
+export interface Member extends NodeRow {
+  why?: string; http: string; peer: string; applied: number | null; segments_max?: number;
+}
+
+export interface Cluster extends Pick<Overview, 'cluster' | 'leader' | 'head' | 'voters' | 'may_lose'> {
+  members: Member[];
+}
+
+export interface Context { name: string; head: number; merges?: string[]; processors: string[] }
+
+export interface Caller {
+  name: string | null; roles: string[]; cluster: string[];
+  contexts: Record<string, string[]>; processors: Record<string, string[]>;
+}
+
+export interface Segment extends Lag, State {
+  id: number; component?: string; owner: string | null; epoch: number; token: number; attempt: number | null;
+  retry_at: string | null; reason: string | null; waits_with?: number; pinned?: string;
+}
+
+export interface Replay {
+  phase: string; from: number; until: number; position: number; started: string;
+  events_per_second: number | null; eta_seconds: number | null;
+}
+
+export interface Processor extends State {
+  name: string; version: number; segments: Segment[]; definition: { context?: string }; note?: string;
+  skipped: number; replay?: Replay; lag_is_estimated: boolean; eta_seconds?: number;
+}
+
+export interface Why { segments: number[]; state: string; waits_for: string; remedy: string | null }
+export interface Sequence { sequence: string; unnamed?: string; segment: number | null }
+export interface BusySequence extends Sequence { component?: string; events: number; share: number }
+
+export interface Operation {
+  operation: string; state: 'done' | 'waiting' | 'refused'; why: string | null; changed?: number; events?: number;
+  recorded: string; principal: string | null; kind: string; subject: Record<string, string | number>; reason?: string;
+}
+
+export interface Payload { data?: unknown; data_base64?: string }
+export interface Letter { position: number; type: string; attempts: number; edited?: Payload }
+
+export interface DeadLetter extends Sequence {
+  component?: { name: string; number: number }; state: string; count: number; letters: [Letter, ...Letter[]];
+  cause: string; retry_at: string | null; lent_to: string | null;
+  attempts?: { number: number; failed_at: string; node: string; cause: string }[];
+}
+
+export interface StoredEvent extends Payload {
+  id: string; source: string; type: string; position: number; recorded: string;
+  stream?: string; revision?: number; tags?: string;
+}
+
+export interface Handling {
+  processor: string; component: string | null; state: string; sequence: string | null; segment: number | null;
+}
+
+export interface Actor {
+  name: string; kind: string; phase: string; parent: string | null; queue: number; restarts: number;
+  last_error: string | null; since: number;
+}
+
+export interface NodeActors { node: string; actors: Actor[] | null; omitted?: number }
