@@ -5,6 +5,8 @@ mod answers;
 #[doc(hidden)]
 pub mod ask;
 mod borrowed_event;
+mod caller;
+mod handling;
 pub(crate) mod history;
 mod overview;
 pub(crate) mod reply;
@@ -21,7 +23,9 @@ pub use ask::JsonRequest;
 pub(crate) use ask::{Answer, mismatch};
 #[doc(hidden)]
 pub use borrowed_event::BorrowedEvent;
+pub use caller::{CallerRoles, WhoAmI};
 pub use evener_core::access::Role;
+pub use handling::{Handling, ShowHandling};
 pub use overview::{
     Explain, Explanation, Finding, GetHealth, GetOverview, Health, ListActors, ListSettings, NodeActors, NodeSettings,
     NodeSummary, Overview, ProcessorSummary, Sample, Vitals,

@@ -124,6 +124,9 @@ macro_rules! verbs {
                 Busiest: Reads(Read) GET "/processors/{name}/busiest", "processor busiest",
                     "list the sequences with the largest share of a processor's recent events"
                     asks (name: String) -> Busiest(Vec<api::BusySequence>);
+                Handling: Reads(Read) GET "/events/{position}/handling", "processor handling",
+                    "show whether each processor has handled an event"
+                    json ShowHandling -> Vec<api::Handling>;
                 Merge: Changes(Operate) POST "/processors/{name}/merge", "processor merge",
                     "merge a segment with its sibling" {
                     /// Merges a segment with its sibling, the other half of the segment that was split. If none is
@@ -279,6 +282,8 @@ macro_rules! verbs {
                     json ListSettings -> api::NodeSettings;
             }
             access {
+                WhoAmI: Reads(Observe) GET "/caller", "token whoami", "show the caller's name and roles"
+                    json WhoAmI -> api::CallerRoles;
                 Tokens: Reads(Admin) GET "/tokens", "token list", "list access tokens, without their secrets"
                     json ListTokens -> Vec<api::Token>;
                 CreateToken: Changes(Admin) POST "/tokens", "token create", "create an access token"

@@ -10,9 +10,11 @@ mod appends;
 mod audit;
 mod backup;
 mod busiest;
+mod caller;
 
 mod change;
 mod facts;
+mod handling;
 mod health;
 mod invitations;
 mod lag;

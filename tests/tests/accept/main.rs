@@ -24,6 +24,7 @@ mod exact;
 mod findings;
 mod frozen;
 mod full_disks;
+mod handling;
 mod history;
 mod idle;
 mod joining;

@@ -3,6 +3,7 @@
 mod busiest;
 mod create;
 mod edit;
+mod handling;
 mod promote;
 mod replay;
 mod reset;
@@ -54,6 +55,7 @@ pub(super) enum Command {
         #[command(flatten)]
         server: Server,
     },
+    Handling(handling::Args),
     /// Create a processor
     Create(Box<Create>),
     /// Change the handler, criteria, retries or --on-error of a processor
@@ -217,6 +219,7 @@ impl Command {
             Self::List(server) => list(&server),
             Self::Show { name, server } => show(name, &server),
             Self::Busiest { name, server } => busiest::busiest(&name, &server),
+            Self::Handling(args) => args.run(),
             Self::Create(create) => create.run(),
             Self::Edit(edit) => edit.run(),
             Self::Delete { name, giving_up } => giving_up.change(&format!("delete {name}"), What::Delete(name)),

@@ -5,7 +5,7 @@ use clap::{
     builder::{PossibleValuesParser, TypedValueParser},
 };
 use evener::{
-    engine::{CreateToken, Invite, ListTokens, RevokeToken, Role, SecretText, Token},
+    engine::{CreateToken, Invite, ListTokens, RevokeToken, Role, SecretText, Token, WhoAmI},
     error::ApiError,
 };
 
@@ -16,6 +16,8 @@ use super::{Server, args::name, output::table};
 pub(super) enum Command {
     /// List access tokens, without their secrets
     List(Server),
+    /// Show the name and the roles of the token in use
+    Whoami(Server),
     Create(CreateArgs),
     Recover(super::token_recover::Args),
     /// Revoke an access token, and end its open streams
@@ -81,6 +83,7 @@ impl Command {
     pub(super) fn run(self) -> Result<(), ApiError> {
         match self {
             Self::List(server) => list(&server),
+            Self::Whoami(server) => whoami(&server),
             Self::Recover(args) => args.run(),
             Self::Create(args) => args.run(),
             Self::Revoke { name, common: Common { reason, dry_run, server } } => {
@@ -127,6 +130,17 @@ fn secret_line(secret: Option<&SecretText>) -> String {
 fn role() -> impl TypedValueParser<Value = Role> {
     let find = |name: String| Role::ALL.iter().copied().find(|role| role.name() == name).ok_or("unknown role");
     PossibleValuesParser::new(Role::ALL.iter().map(|role| role.name())).try_map(find)
+}
+
+fn whoami(server: &Server) -> Result<(), ApiError> {
+    let caller = server.get("failed to identify the caller", WhoAmI::default())?;
+    server.format().show(&caller, || match &caller.name {
+        Some(name) => {
+            let limit = if caller.cluster.is_empty() { " (limited to contexts)" } else { "" };
+            format!("token {name}: {}{limit}\n", caller.roles.join(", "))
+        }
+        None => "no token: this client may do everything except manage access\n".to_owned(),
+    })
 }
 
 fn list(server: &Server) -> Result<(), ApiError> {

@@ -71,6 +71,8 @@ impl Rights<'_> {
     /// Checks the request of a `json` verb.
     pub(super) fn json_request(&self, role: Role, request: &JsonRequest) -> Result<(), ApiError> {
         match request {
+            JsonRequest::WhoAmI(_) => self.need(Role::ALL, Scope::Anything),
+            JsonRequest::Handling(event) => self.need(&[role], Scope::Context(event.context_id())),
             JsonRequest::Why(why) => self.processor(&[role], &why.name),
             _ => self.need(&[role], Scope::Cluster),
         }

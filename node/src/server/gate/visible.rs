@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::needs::Rights;
 use crate::{
-    api::{JsonRequest, Operation, Processor, Reply, Status},
+    api::{CallerRoles, JsonRequest, Operation, Processor, Reply, Status},
     codes,
     error::ApiError,
     model::reset::time,
@@ -67,6 +67,16 @@ pub(super) fn filter_json(rights: &Rights<'_>, may_quote: bool, request: &JsonRe
             };
             let actors = items(reply).flat_map(|node| items(&mut node["actors"]));
             actors.filter(|actor| !reads(actor)).map(|actor| &mut actor["last_error"]).collect()
+        }
+        JsonRequest::WhoAmI(_) => {
+            *reply = serde_json::json!(CallerRoles::of(rights.state, Some(rights.token)));
+            return;
+        }
+        // Another version of a processor may belong to another context.
+        JsonRequest::Handling(_) => {
+            let is_readable = |it: &Value| it["processor"].as_str().is_some_and(|name| view.reads(name));
+            *reply = items(reply).map(Value::take).filter(is_readable).collect();
+            return;
         }
         _ => return,
     };

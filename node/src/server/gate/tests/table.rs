@@ -7,7 +7,7 @@ use prost::Message;
 use super::*;
 use crate::{
     api::{Role, TABLE},
-    server::other_routes,
+    server::{other_routes, page},
     wire::protobuf::generated::evener,
 };
 
@@ -18,6 +18,7 @@ POST /events/batch                          | append
 GET /events                                 | read
 POST /events/read                           | read
 GET /events/tail                            | read
+GET /events/{position}/handling             | read
 POST /snapshots                             |                 | "stream":"a","name":"n","position":0,"data":1
 GET /tracking/{source}                      | read
 GET /processors                             | observe operate
@@ -60,6 +61,7 @@ POST /cluster/leave                         |                 | "node":"n"
 POST /cluster/transfer                      | operate
 POST /cluster/limits                        | operate         | "limit":"sequences_max","value":9
 POST /cluster/invitations                   |
+GET /caller                                 | any
 GET /tokens                                 |
 POST /tokens                                |                 | "name":"t","roles":["read"]
 DELETE /tokens/{name}                       |
@@ -76,10 +78,6 @@ GET /page/live                              | observe operate
 POST /page/session                          | observe operate
 DELETE /page/session                        | any
 GET /page/page.js                           | public
-GET /page/letter.js                         | public
-GET /page/login.js                          | public
-GET /page/page.css                          | public
-GET /page/icon.svg                          | public
 GRPC /evener.v1.Events/Append               | append
 GRPC /evener.v1.Events/AppendStream         | append
 GRPC /evener.v1.Events/Read                 | read
@@ -105,7 +103,8 @@ fn rows() -> impl Iterator<Item = [&'static str; 3]> {
 async fn every_endpoint_has_a_row() {
     let node = Secure::start(&SecuritySettings::default()).await;
     let mut all: BTreeSet<_> = TABLE.iter().map(|row| format!("{} {}", row.method, row.path)).collect();
-    for (path, _) in other_routes() {
+    // One row stands for all files of the console.
+    for (path, _) in other_routes().filter(|(path, _)| !page::is_file(path) || *path == "/page/page.js") {
         let refused = node.send(request("admin", &format!("TRACE {path}"), "")).await;
         let methods = refused.headers()["allow"].to_str().unwrap().split(',');
         all.extend(methods.filter(|method| *method != "HEAD").map(|method| format!("{method} {path}")));
@@ -147,6 +146,7 @@ async fn every_endpoint_admits_exactly_the_roles_of_its_row() {
 async fn http(node: &Secure, token: &str, route: &str, fields: &str) -> Option<u16> {
     let is_change = TABLE.iter().any(|row| row.is_change() && route == format!("{} {}", row.method, row.path));
     let route = route.replace("{name}", "p").replace("{source}", "s").replace("{id}", &uuid::Uuid::nil().to_string());
+    let route = route.replace("{position}", "0");
     let route = if is_change { route + "?dry_run" } else { route };
     let status = node.send(request(token, &route, format!("{{{fields}}}"))).await.status().as_u16();
     matches!(status, 401 | 403).then_some(status)
