@@ -1,1 +1,37 @@
-//! Bridges between Evener and Kafka or AMQP brokers.
+//! Bridges between Evener and Kafka or AMQP 0-9-1 brokers, as `evener bridge` runs them.
+//!
+//! [`Outbound`] publishes events at least once, in the order of each sequence. [`Inbound`] stores messages as events.
+//! The manual's page `docs/brokers.md` has the formats and guarantees.
+//!
+//! ```no_run
+//! use evener::{Node, Processor};
+//! use evener_brokers::{Broker, Outbound, Security};
+//!
+//! # async fn example() -> evener::Result {
+//! let broker = Broker::new("kafka://kafka-1:9092", &Security::default())?;
+//! let shared = Processor::new("orders-out").types(["order.placed.v1"]);
+//! Outbound::new(broker, "orders").run(&Node::connect("http://node-1:4750")?, shared).await
+//! # }
+//! ```
+
+mod failure;
+mod security;
+
+mod binding;
+mod broker;
+
+mod inbox;
+mod publisher;
+
+mod amqp;
+mod kafka;
+
+mod inbound;
+mod outbound;
+
+pub use binding::Mode;
+pub use broker::Broker;
+pub use inbound::Inbound;
+pub use inbox::REJECTED_TYPE;
+pub use outbound::Outbound;
+pub use security::{Sasl, Security};

@@ -1,0 +1,93 @@
+//! What can go wrong, and whether a bridge waits or stops.
+
+use std::{fmt::Display, io, time::Duration};
+
+use evener::{codes, error::ApiError};
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long a broker may take to accept a connection, including the login.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a broker may take to answer a request.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
+const WAIT_FIRST: Duration = Duration::from_millis(100);
+const WAIT_MAX: Duration = Duration::from_secs(2);
+/// How often a failure that lasts is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug)]
+pub(crate) enum Failure {
+    /// An outage, which waiting may resolve.
+    Unavailable(String),
+    /// The broker refuses the login, the target or a message.
+    Refused(String),
+    /// The bridge cannot continue without an operator.
+    Fatal(ApiError),
+}
+
+pub(crate) type Result<T = (), E = Failure> = std::result::Result<T, E>;
+
+impl Failure {
+    pub(crate) fn unavailable(why: impl Display) -> Self {
+        Self::Unavailable(why.to_string())
+    }
+
+    pub(crate) fn of_io(error: &io::Error) -> Self {
+        match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+            Some(tls) => Self::Refused(format!("TLS failed: {tls}")),
+            None => Self::unavailable(error),
+        }
+    }
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        if error.may_repeat() { Self::unavailable(error) } else { Self::Fatal(error) }
+    }
+}
+
+pub(crate) fn usage(message: impl Into<String>, hint: &str) -> ApiError {
+    ApiError::new(&codes::USAGE, message).hint(hint)
+}
+
+pub(crate) async fn within<T>(time: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+    timeout(time, work).await.map_err(|_| Failure::Unavailable(format!("the broker did not answer within {time:?}")))?
+}
+
+/// The back-off between attempts.
+#[derive(Default)]
+pub(crate) struct Retry {
+    has_connected: bool,
+    wait: Duration,
+    failed: Option<Instant>,
+    logged: Option<(Instant, String)>,
+}
+
+impl Retry {
+    /// Records a connection. The settings are right then, so later refusals are retried: a broker that restarts denies
+    /// for a moment that its topics and queues exist.
+    pub(crate) fn connected(&mut self, broker: &impl Display) {
+        if !std::mem::replace(&mut self.has_connected, true) {
+            tracing::info!(%broker, "connected");
+        }
+    }
+
+    /// Waits before the next attempt, or returns the error with which the bridge stops.
+    pub(crate) async fn wait(&mut self, failure: Failure) -> Result<(), ApiError> {
+        let why = match failure {
+            Failure::Fatal(error) => return Err(error),
+            Failure::Refused(why) if !self.has_connected => {
+                let hint = "check the URL, the login and --broker-ca, and create the topic, exchange or queue";
+                return Err(usage(format!("failed to connect to the broker: {why}"), hint));
+            }
+            Failure::Refused(why) | Failure::Unavailable(why) => why,
+        };
+        let is_repeat = self.failed.replace(Instant::now()).is_some_and(|at| at.elapsed() < WAIT_MAX * 2);
+        self.wait = if is_repeat { WAIT_MAX.min(self.wait * 2) } else { WAIT_FIRST };
+        if self.logged.as_ref().is_none_or(|(at, logged)| *logged != why || at.elapsed() > LOG_INTERVAL) {
+            tracing::warn!(why, "the bridge waits, and tries again");
+            self.logged = Some((Instant::now(), why));
+        }
+        sleep(self.wait).await;
+        Ok(())
+    }
+}

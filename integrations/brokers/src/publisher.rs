@@ -1,0 +1,95 @@
+//! Publishes the messages of all handler calls in batches, and holds them during an outage.
+//!
+//! A processor handles one event of a sequence at a time, so the order of the messages here does not matter.
+
+use std::{collections::VecDeque, fmt::Display};
+
+use evener::error::ApiError;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::{
+    binding::Message,
+    failure::{Failure, Result, Retry},
+};
+
+/// A batch is complete at this size, which is half of Kafka's default `message.max.bytes`.
+const BATCH_BYTES: usize = 512 << 10;
+
+/// A connection to a topic or an exchange.
+pub(crate) trait Sink {
+    /// Returns the broker's verdict on each message. After an error of the whole batch, the sink is not used again.
+    async fn send(&mut self, messages: &[&Message]) -> Result<Vec<Result>>;
+}
+
+/// A message, and the handler call that waits for its confirmation or the reason of its refusal.
+pub(crate) type Pending = (Message, oneshot::Sender<Result<(), String>>);
+
+pub(crate) async fn publish<S: Sink, F: Future<Output = Result<S>>>(
+    broker: &impl Display,
+    connect: impl Fn() -> F,
+    connected: impl Fn(),
+    mut waiting: mpsc::Receiver<Pending>,
+) -> Result<(), ApiError> {
+    let (mut retry, mut repeats) = (Retry::default(), VecDeque::new());
+    loop {
+        let failure = match connect().await {
+            Ok(mut sink) => {
+                retry.connected(broker);
+                connected();
+                loop {
+                    let Some(batch) = next_batch(&mut repeats, &mut waiting).await else { return Ok(()) };
+                    if let Err(failure) = send(&mut sink, batch, &mut repeats).await {
+                        break failure;
+                    }
+                }
+            }
+            Err(failure) => failure,
+        };
+        retry.wait(failure).await?;
+    }
+}
+
+async fn next_batch(
+    repeats: &mut VecDeque<Vec<Pending>>,
+    waiting: &mut mpsc::Receiver<Pending>,
+) -> Option<Vec<Pending>> {
+    if let Some(batch) = repeats.pop_front() {
+        return Some(batch);
+    }
+    let first = waiting.recv().await?;
+    let (mut bytes, mut batch) = (first.0.size(), vec![first]);
+    while bytes < BATCH_BYTES
+        && let Ok(next) = waiting.try_recv()
+    {
+        bytes += next.0.size();
+        batch.push(next);
+    }
+    Some(batch)
+}
+
+/// Sends a batch, and answers its calls or adds them to `repeats`. Fails if the sink must be replaced.
+async fn send(sink: &mut impl Sink, mut batch: Vec<Pending>, repeats: &mut VecDeque<Vec<Pending>>) -> Result {
+    // A call is cancelled with its connection to the node, which delivers the event again.
+    batch.retain(|(_, call)| !call.is_closed());
+    let messages: Vec<_> = batch.iter().map(|pending| &pending.0).collect();
+    let (verdicts, mut outcome) = match sink.send(&messages).await {
+        Ok(verdicts) => (verdicts, Ok(())),
+        Err(failure) => (vec![Err(failure.clone()); batch.len()], Err(failure)),
+    };
+    let (is_alone, mut refused, mut unconfirmed) = (batch.len() == 1, Vec::new(), Vec::new());
+    for (pending, verdict) in batch.into_iter().zip(verdicts) {
+        match verdict {
+            Ok(()) => drop(pending.1.send(Ok(()))),
+            Err(Failure::Refused(why)) if is_alone => drop(pending.1.send(Err(why))),
+            Err(Failure::Refused(_)) => refused.push(pending),
+            Err(failure) => {
+                unconfirmed.push(pending);
+                outcome = Err(failure);
+            }
+        }
+    }
+    // Brokers refuse a batch as a whole, so it is halved until the cause is alone.
+    let half = refused.split_off(refused.len() / 2);
+    repeats.extend([unconfirmed, refused, half].into_iter().filter(|batch| !batch.is_empty()));
+    outcome
+}

@@ -1,0 +1,93 @@
+//! The TLS settings and the password for a broker.
+
+use std::{
+    fmt::Display,
+    fs::File,
+    io::Read,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use evener::error::ApiError;
+use rustls::{
+    ClientConfig, RootCertStore,
+    crypto::ring,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+};
+
+use crate::failure::usage;
+
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// How a bridge and a broker authenticate each other.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Security {
+    /// A PEM file with the CAs to trust, instead of those of this machine.
+    pub ca: Option<PathBuf>,
+    /// The PEM files of a client certificate and its key.
+    pub identity: Option<(PathBuf, PathBuf)>,
+    /// A file with the password of the URL's user.
+    pub password_file: Option<PathBuf>,
+    /// The mechanism of the login.
+    pub sasl: Sasl,
+}
+
+/// A SASL mechanism.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Sasl {
+    /// PLAIN.
+    #[default]
+    Plain,
+    /// SCRAM-SHA-256, for Kafka.
+    ScramSha256,
+    /// SCRAM-SHA-512, for Kafka.
+    ScramSha512,
+}
+
+impl Security {
+    pub(crate) fn password(&self) -> Result<Option<String>, ApiError> {
+        self.password_file.as_deref().map(|path| Ok(text(path)?.trim_end().to_owned())).transpose()
+    }
+
+    pub(crate) fn tls(&self) -> Result<Arc<ClientConfig>, ApiError> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(match &self.ca {
+            Some(path) => certificates(path)?,
+            None => rustls_native_certs::load_native_certs().certs,
+        });
+        #[allow(deprecated, reason = "the other provider is not in every build")]
+        let builder = ClientConfig::builder_with_provider(ring::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("ring supports the default versions")
+            .with_root_certificates(roots);
+        let Some((certificate, path)) = &self.identity else { return Ok(builder.with_no_client_auth().into()) };
+        let key = PrivateKeyDer::from_pem_slice(text(path)?.as_bytes())
+            .map_err(|_| unusable(path, "it has no unencrypted private key in PEM format"))?;
+        let config = builder.with_client_auth_cert(certificates(certificate)?, key);
+        Ok(config.map_err(|error| unusable(path, error))?.into())
+    }
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ApiError> {
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text(path)?.as_bytes()).collect();
+    all.ok().filter(|all| !all.is_empty()).ok_or_else(|| unusable(path, "it has no certificate in PEM format"))
+}
+
+/// Reads a file without its byte order mark, and without blanks at the ends of its lines.
+fn text(path: &Path) -> Result<String, ApiError> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| unusable(path, error))? as u64 > FILE_BYTES_MAX {
+        return Err(unusable(path, format!("it is longer than {FILE_BYTES_MAX} bytes")));
+    }
+    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    let text = text.ok_or_else(|| unusable(path, "it is not UTF-8; it may be UTF-16, or binary"))?;
+    Ok(text.trim_start_matches('\u{feff}').lines().flat_map(|line| [line.trim_end(), "\n"]).collect())
+}
+
+fn unusable(path: &Path, why: impl Display) -> ApiError {
+    let hint = "check the path and the content: a password, or PEM, saved as UTF-8";
+    usage(format!("failed to use {}: {why}", path.display()), hint)
+}
