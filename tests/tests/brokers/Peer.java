@@ -1,0 +1,164 @@
+// The program on the other side of a broker, with the brokers' own clients and the CloudEvents SDK.
+// Each line of stdin is a JSON array [command, target, argument], and gets one line of JSON as its answer.
+
+import com.fasterxml.jackson.databind.*;
+import com.rabbitmq.client.*;
+import io.cloudevents.CloudEvent;
+import io.cloudevents.jackson.JsonFormat;
+import io.cloudevents.kafka.KafkaMessageFactory;
+import java.time.Duration;
+import java.util.*;
+import org.apache.kafka.clients.admin.*;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.*;
+import org.apache.kafka.clients.producer.internals.BuiltInPartitioner;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.*;
+
+class Peer {
+    static final ObjectMapper JSON = new ObjectMapper();
+    static final JsonFormat FORMAT = new JsonFormat();
+    static String address;
+
+    public static void main(String[] arguments) throws Exception {
+        address = arguments[1];
+        for (var lines = new Scanner(System.in); lines.hasNextLine(); ) {
+            var line = JSON.readTree(lines.nextLine());
+            String command = line.get(0).asText(), target = line.get(1).asText();
+            var isKafka = arguments[0].equals("kafka");
+            var answer = isKafka ? kafka(command, target, line.get(2)) : amqp(command, target, line.get(2));
+            System.out.println(JSON.writeValueAsString(answer));
+        }
+    }
+
+    static Object kafka(String command, String topic, JsonNode argument) throws Exception {
+        var settings = new HashMap<String, Object>(Map.of("bootstrap.servers", address));
+        if (command.equals("read")) return read(settings, topic);
+        if (command.equals("send")) return send(settings, topic, argument);
+        try (var admin = Admin.create(settings)) {
+            switch (command) {
+                case "create" -> {
+                    Map<String, String> config = map(argument);
+                    var partitions = Integer.parseInt(Objects.requireNonNullElse(config.remove("partitions"), "1"));
+                    admin.createTopics(List.of(new NewTopic(topic, partitions, (short) 1).configs(config))).all().get();
+                    while (!admin.listTopics().names().get().contains(topic)) Thread.sleep(10);
+                }
+                case "delete" -> {
+                    admin.deleteTopics(List.of(topic)).all().get();
+                    while (admin.listTopics().names().get().contains(topic)) Thread.sleep(10);
+                }
+                case "grow" -> admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(2))).all().get();
+                case "expire" -> {
+                    var before = RecordsToDelete.beforeOffset(argument.asLong());
+                    admin.deleteRecords(Map.of(new TopicPartition(topic, 0), before)).all().get();
+                }
+                default -> throw new IllegalArgumentException(command);
+            }
+            return null;
+        }
+    }
+
+    // The first step has the producer's settings. The others are messages, or the bounds of transactions.
+    static Object send(Map<String, Object> settings, String topic, JsonNode steps) throws Exception {
+        settings.putAll(map(steps.get(0)));
+        try (var producer = new KafkaProducer<>(settings, new StringSerializer(), new ByteArraySerializer())) {
+            if (settings.containsKey("transactional.id")) producer.initTransactions();
+            for (var number = 1; number < steps.size(); number++) {
+                switch (steps.get(number).asText()) {
+                    case "begin" -> producer.beginTransaction();
+                    case "commit" -> producer.commitTransaction();
+                    case "abort" -> producer.abortTransaction();
+                    default -> producer.send(record(topic, steps.get(number))).get();
+                }
+            }
+            // A graceful close would abort an open transaction.
+            producer.close(Duration.ZERO);
+        }
+        return null;
+    }
+
+    static ProducerRecord<String, byte[]> record(String topic, JsonNode message) throws Exception {
+        var key = message.path("key").textValue();
+        if (message.has("event")) {
+            var event = FORMAT.deserialize(JSON.writeValueAsBytes(message.get("event")));
+            return KafkaMessageFactory.createWriter(topic, key).writeBinary(event);
+        }
+        var record = new ProducerRecord<>(topic, message.path("partition").asInt(), key, body(message));
+        Peer.<String>map(message.path("headers"))
+                .forEach((name, value) -> record.headers().add(name, value == null ? null : value.getBytes()));
+        return record;
+    }
+
+    static Object read(Map<String, Object> settings, String topic) throws Exception {
+        var all = JSON.createArrayNode();
+        settings.put("fetch.max.wait.ms", 10);
+        try (var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new ByteArrayDeserializer())) {
+            var parts = consumer.partitionsFor(topic).stream().map(it -> new TopicPartition(topic, it.partition()));
+            var ends = consumer.endOffsets(parts.toList());
+            consumer.assign(ends.keySet());
+            consumer.seekToBeginning(ends.keySet());
+            while (ends.keySet().stream().anyMatch(it -> consumer.position(it) < ends.get(it))) {
+                for (var record : consumer.poll(Duration.ofMillis(50))) {
+                    var expected = BuiltInPartitioner.partitionForKey(record.key().getBytes(), ends.size());
+                    if (record.partition() != expected) throw new AssertionError("wrong partition: " + record);
+                    if (record.headers().iterator().hasNext()) {
+                        all.add(json(KafkaMessageFactory.createReader(record).toEvent()));
+                    } else {
+                        all.add(new String(record.value()));
+                    }
+                }
+            }
+        }
+        return all;
+    }
+
+    static Object amqp(String command, String queue, JsonNode argument) throws Exception {
+        var factory = new ConnectionFactory();
+        factory.setUri("amqp://user:secret@" + address);
+        var all = JSON.createArrayNode();
+        try (var connection = factory.newConnection()) {
+            var channel = connection.createChannel();
+            switch (command) {
+                case "create" -> {
+                    channel.exchangeDeclare(queue, "topic", true);
+                    channel.queueDeclare(queue, true, false, false, map(argument));
+                    channel.queueBind(queue, queue, "shared.#");
+                }
+                case "send" -> {
+                    channel.confirmSelect();
+                    for (var message : argument) {
+                        var properties = new AMQP.BasicProperties.Builder().messageId(message.path("id").textValue());
+                        properties.headers(map(message.path("headers")));
+                        channel.basicPublish("", queue, properties.build(), body(message));
+                    }
+                    channel.waitForConfirmsOrDie();
+                }
+                case "read" -> {
+                    for (GetResponse got; (got = channel.basicGet(queue, true)) != null; ) {
+                        if (JsonFormat.CONTENT_TYPE.equals(got.getProps().getContentType())) {
+                            all.add(json(FORMAT.deserialize(got.getBody())));
+                        } else {
+                            all.add(new String(got.getBody()));
+                        }
+                    }
+                }
+                default -> throw new IllegalArgumentException(command);
+            }
+        }
+        return all;
+    }
+
+    static byte[] body(JsonNode message) {
+        var times = message.path("times").asInt(1);
+        return message.has("body") ? message.get("body").asText().repeat(times).getBytes() : null;
+    }
+
+    static JsonNode json(CloudEvent event) throws Exception {
+        return JSON.readTree(FORMAT.serialize(event));
+    }
+
+    @SuppressWarnings("unchecked")
+    static <T> Map<String, T> map(JsonNode object) {
+        return object.isObject() ? JSON.convertValue(object, HashMap.class) : new HashMap<>();
+    }
+}
