@@ -1,0 +1,168 @@
+"""Starts and stops programs, interleaves measurements, and measures Evener."""
+
+import json
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from report import Line
+
+HERE = Path(__file__).parent
+TOOLS = Path(os.environ["COMPARE_TOOLS"]).resolve()
+EVENER = Path(os.environ["COMPARE_EVENER"]).resolve()
+HOST = "127.0.0.1"
+PAYLOAD = "x" * 200
+TIMEOUT = 300
+FSYNC = {1: "fsync on 1 node", 3: "fsync on 2 of 3 nodes"}
+P50, P99 = (f"append to handler at 1,000/s, {rank} (ms)" for rank in ("p50", "p99"))
+BULK = "batched appends (events/s)"
+
+Figures = dict[str, float]
+
+
+class Failed(Exception):
+    """A measurement could not be made."""
+
+
+@dataclass
+class Side:
+    name: str
+    durability: str
+    measure: Callable[[], Figures]
+
+
+class Bench(ExitStack):
+    """One comparison. Its programs and its folder last until the end of the `with` block."""
+
+    def __init__(self, rounds: int, seconds: float, lines: list[Line]) -> None:
+        super().__init__()
+        self.rounds, self.seconds, self.lines = rounds, seconds, lines
+        self.folder = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="compare-")))
+        self.log = self.enter_context((self.folder / "log").open("a"))
+
+    def port(self) -> int:
+        """Reserves a port, on which a server with SO_REUSEADDR can listen."""
+        reserved = self.enter_context(socket.socket())
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reserved.bind((HOST, 0))
+        return int(reserved.getsockname()[1])
+
+    def file(self, name: str, *lines: str) -> Path:
+        (self.folder / name).write_text("\n".join(lines) + "\n")
+        return self.folder / name
+
+    def start(self, *command: object, **options: Any) -> subprocess.Popen[str]:
+        defaults = {"stdin": subprocess.DEVNULL, "stdout": self.log, "stderr": self.log, "cwd": self.folder}
+        process = spawn(command, defaults | options)
+        self.callback(kill, process)
+        return process
+
+    def failed(self, what: str) -> Failed:
+        return Failed(f"{what}; the log ends with:\n{(self.folder / 'log').read_text(errors='replace')[-3000:]}")
+
+    def until(self, holds: Callable[[], object], *processes: subprocess.Popen[str]) -> None:
+        """Waits for a condition that these programs bring about."""
+        deadline = time.monotonic() + TIMEOUT
+        while time.monotonic() < deadline and all(process.poll() is None for process in processes):
+            with suppress(Failed, OSError):
+                if holds():
+                    return
+            time.sleep(0.03)
+        raise self.failed("a program has exited, or took too long")
+
+    def interleave(self, ours: Side, *peers: Side) -> None:
+        """Measures all sides in each round, and reverses their order from round to round."""
+        sides = [ours, *peers]
+        results: list[list[Figures]] = [[] for _ in sides]
+        for number in range(self.rounds):
+            for side, rounds in list(zip(sides, results, strict=True))[:: -1 if number % 2 else 1]:
+                # Otherwise one side's fsync would pay for what the last one left in the page cache.
+                os.sync()
+                rounds.append(side.measure())
+                print(f"round {number + 1}, {side.name}, {side.durability}: {rounds[-1]}", file=sys.stderr)
+                if min(rounds[-1].values()) <= 0:
+                    raise Failed("a figure is zero; raise --seconds")
+        for peer, rounds in zip(peers, results[1:], strict=True):
+            for name in rounds[0]:
+                values = ([figures[name] for figures in of] for of in (results[0], rounds))
+                self.lines.append(Line(name, peer.name, ours.durability, peer.durability, *values))
+
+    def sized(self, rate_of: Callable[[int], float], count: int) -> Callable[[], float]:
+        """Warms up a tool that takes a number of messages, and picks the number that lasts one measurement."""
+        for share in (0.25, 0.5, 1):
+            count = max(count, int(rate_of(count) * self.seconds * share))
+        return lambda: rate_of(count)
+
+    def appends(self, nodes: int, writers: list[int], batch: int = 1) -> Figures:
+        flags = f"--nodes {nodes} --batch {batch} --for {int(self.seconds * 1000)}ms"
+        rows = evener_bench(f"append {flags} --writers {','.join(map(str, writers))}")
+        # The last row with batches is the one with 16 writers.
+        return {appends_of(row["writers"]) if row["batch"] == 1 else BULK: row["events_per_s"] for row in rows}
+
+    def latency(self) -> Figures:
+        [row] = evener_bench(f"takeover --scenario undisturbed --rounds {max(1, round(self.seconds))}")
+        return {P50: row["p50_ms"], P99: row["p99_ms"]}
+
+    def node(self) -> str:
+        """Starts a cluster of one node, and returns its URL."""
+        address = f"{HOST}:{self.port()}"
+        flags = f"--bootstrap --data node --listen {address} --peer-listen {HOST}:{self.port()}"
+        node = self.start(EVENER, "serve", *flags.split())
+        self.until(lambda: run(EVENER, "tracking", "ready", "--server", f"http://{address}"), node)
+        return f"http://{address}"
+
+
+def evener_bench(arguments: str) -> Any:
+    return json.loads(run(EVENER, "bench", *arguments.split(), "-o", "json"))["rows"]
+
+
+def appends_of(writers: int) -> str:
+    return f"{writers} writer{'s' if writers > 1 else ''} (events/s)"
+
+
+def spawn(command: tuple[object, ...], options: dict[str, Any]) -> subprocess.Popen[str]:
+    try:
+        return subprocess.Popen([str(word) for word in command], text=True, process_group=0, **options)
+    except FileNotFoundError:
+        raise Failed(f"{command[0]} is not installed; see tests/compare/README.md") from None
+
+
+def kill(process: subprocess.Popen[str]) -> None:
+    if process.poll() is None:
+        os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+
+def run(*command: object, **options: Any) -> str:
+    process = spawn(command, {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE} | options)
+    try:
+        output, errors = process.communicate(timeout=TIMEOUT)
+    except subprocess.TimeoutExpired as error:
+        raise Failed(str(error)) from None
+    finally:
+        kill(process)
+    if process.returncode:
+        raise Failed(f"{process.args!r} failed:\n{output[-1000:]}{errors[-2000:]}")
+    return output
+
+
+def found(pattern: str, text: str) -> str:
+    """Returns the last match."""
+    if matches := re.findall(pattern, text):
+        return str(matches[-1])
+    raise Failed(f"expected {pattern} in:\n{text[-2000:]}")
+
+
+def listens(port: int) -> bool:
+    with socket.create_connection((HOST, port)):
+        return True
