@@ -11,6 +11,7 @@ mod serve;
 mod snapshot;
 
 mod append;
+mod bridge;
 mod copy;
 mod export;
 mod fold;
@@ -83,6 +84,8 @@ enum Command {
     Import(import::Args),
     Export(export::Args),
     Copy(copy::Args),
+    #[command(subcommand)]
+    Bridge(bridge::Command),
     Append(append::Args),
     Read(read::Args),
     Tail(tail::Args),
@@ -158,6 +161,7 @@ impl Command {
             Self::Import(args) => args.run(),
             Self::Export(args) => args.run(),
             Self::Copy(args) => args.run(),
+            Self::Bridge(command) => command.run(),
             Self::Append(args) => args.run(),
             Self::Read(args) => args.run(),
             Self::Tail(args) => args.run(),
