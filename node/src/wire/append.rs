@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use super::{
     binding::ONE,
+    malformed,
     query::{self, Query},
 };
 use crate::{cloudevent, codes, error::ApiError};
@@ -88,11 +89,13 @@ pub(crate) fn parse_in(of_query: Option<ContextId>, body: &[u8]) -> Result<Reque
              headers ce-…"
         ))
     };
-    let body: Body<'_> = serde_json::from_slice(super::without_bom(body)).map_err(wrong)?;
+    let body: Body<'_> = serde_json::from_slice(super::without_bom(body))
+        .map_err(|error| malformed::of_body(body).unwrap_or_else(|| wrong(error)))?;
     let mut events = Vec::with_capacity(body.events.len());
     for (n, event) in body.events.iter().enumerate() {
         let wrong = |error| ApiError::new(&codes::BAD_EVENT, format!("event {n} of the append: {error}"));
-        events.push(cloudevent::from_json(event.get()).map_err(wrong)?);
+        let explained = |error| malformed::of_other_store(event.get().as_bytes()).unwrap_or_else(|| wrong(error));
+        events.push(cloudevent::from_json(event.get()).map_err(explained)?);
     }
     let context = match (of_query, body.context.as_deref().map(context::of)) {
         (Some(one), Some(other)) if one != other => {

@@ -10,6 +10,7 @@ mod definition_edit;
 mod fields;
 mod json_verb;
 mod letter_edit;
+pub mod malformed;
 mod operations;
 mod promotion;
 pub(crate) mod protobuf;
