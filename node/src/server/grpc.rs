@@ -7,6 +7,7 @@ mod dcb;
 mod events;
 mod health;
 mod messages;
+mod reflection;
 mod work;
 
 #[cfg(test)]
@@ -37,7 +38,7 @@ pub(super) const METADATA_BYTES_MAX: usize = 16 << 10;
 const APPENDING: [&str; 4] = ["/Append", "/AppendStream", "/SaveSnapshot", "/Work"];
 
 /// Methods whose requests are streams of messages.
-const STREAMING: [&str; 2] = ["/AppendStream", "/Work"];
+const STREAMING: [&str; 3] = ["/AppendStream", "/Work", "/ServerReflectionInfo"];
 
 /// Returns the routes of all services.
 pub(super) fn routes() -> Router {
@@ -51,7 +52,7 @@ pub(super) fn routes() -> Router {
     let dcb = DcbServer::new(dcb::Service).max_decoding_message_size(usize::MAX);
     let processing = ProcessingServer::new(work::Service).max_decoding_message_size(usize::MAX);
     let health = HealthServer::new(health::Service);
-    Router::new()
+    reflection::routes()
         .route_service("/evener.v1.Events/{method}", events)
         .route_service("/umadb.v1.DCB/{method}", dcb)
         .route_service("/evener.v1.Processing/{method}", processing)

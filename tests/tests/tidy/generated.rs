@@ -44,13 +44,23 @@ fn the_typescript_client_has_the_interface_of_the_servers() {
 }
 
 #[test]
+fn reflection_describes_the_protos() {
+    let mut compiler = protox::Compiler::new([top().join("node/proto")]).unwrap();
+    let descriptors = compiler.open_files(PROTOS).unwrap().encode_file_descriptor_set();
+    check_current("node/src/wire/protobuf/descriptors.bin", &descriptors);
+}
+
+#[test]
 fn the_code_of_the_grpc_interface_is_generated_from_its_protos() {
     for (name, text) in generate(&top().join("node/proto")) {
-        let path = top().join(PLACE).join(&name);
-        if std::env::var_os("EVENER_GENERATE").is_some() && fs::read_to_string(&path).ok().as_ref() != Some(&text) {
-            fs::write(&path, &text).unwrap();
-        }
-        let same = fs::read_to_string(&path).is_ok_and(|found| found == text);
-        assert!(same, "{PLACE}/{name} is out of date: run this test with EVENER_GENERATE=1");
+        check_current(&format!("{PLACE}/{name}"), text.as_bytes());
     }
+}
+
+fn check_current(file: &str, content: &[u8]) {
+    let is_current = || fs::read(top().join(file)).is_ok_and(|found| found == content);
+    if std::env::var_os("EVENER_GENERATE").is_some() && !is_current() {
+        fs::write(top().join(file), content).unwrap();
+    }
+    assert!(is_current(), "{file} is out of date: run this test with EVENER_GENERATE=1");
 }
