@@ -72,6 +72,7 @@ fn operation(row: &VerbEntry, all: &mut SchemaGenerator) -> Value {
     let mut operation = json!({
         "operationId": format!("{:?}", row.verb),
         "summary": row.about,
+        "x-command": row.words,
         "security": security(row.verb.role()),
         "parameters": parameters(row, &request),
         "responses": {
@@ -93,7 +94,10 @@ fn operation(row: &VerbEntry, all: &mut SchemaGenerator) -> Value {
 fn parameters(row: &VerbEntry, request: &Value) -> Vec<Value> {
     // No struct parses these queries. Generated clients take the parameters in this order.
     let listed = match row.verb {
-        Verb::Read => "context from to since until limit types tags stream snapshot backwards consistency history",
+        Verb::Read => {
+            "context from to since until limit types tags stream snapshot backwards consistency history time_since \
+             time_until"
+        }
         Verb::Tail => "context from to since limit types tags stream history",
         Verb::Append | Verb::AppendMany | Verb::Tracked => "context",
         Verb::DeadLetters => "sequence",

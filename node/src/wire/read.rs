@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::query::{Query, bad, push, push_list};
 use crate::{
-    api::{Consistency, Read, history::History},
+    api::{Consistency, Read, TimeRange, history::History},
     codes,
     error::ApiError,
     model::reset::time,
@@ -48,6 +48,14 @@ pub(super) struct Body {
     /// `0`, or the `history` of the read that this one resumes.
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<String>,
+    /// Only events whose `time` is this one or later. Without a `time`, the recorded one counts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(server, schemars(extend("format" = "date-time")))]
+    time_since: Option<String>,
+    /// Only events whose `time` is before this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(server, schemars(extend("format" = "date-time")))]
+    time_until: Option<String>,
 }
 
 /// Parses a time in the format of RFC 3339.
@@ -82,6 +90,7 @@ pub fn from_query(text: &str) -> Result<Read, ApiError> {
         continues: false,
     };
     history_in(&mut query)?;
+    times_in(&mut query)?;
     query.finish()?;
     Ok(read)
 }
@@ -98,6 +107,21 @@ pub(crate) fn history_of_body(body: &[u8]) -> Result<Option<History>, ApiError> 
 
 fn history_in(query: &mut Query) -> Result<Option<History>, ApiError> {
     query.text("history")?.as_deref().map(str::parse).transpose()
+}
+
+/// Returns the range of producers' times in the query of a read.
+pub(crate) fn times_of_query(text: &str) -> Result<TimeRange, ApiError> {
+    times_in(&mut Query::parse(text)?)
+}
+
+/// Returns the range of producers' times in the body of a read.
+pub(crate) fn times_of_body(body: &[u8]) -> Result<TimeRange, ApiError> {
+    let body: Body = super::json(body)?;
+    TimeRange::parse(body.time_since.as_deref(), body.time_until.as_deref())
+}
+
+fn times_in(query: &mut Query) -> Result<TimeRange, ApiError> {
+    TimeRange::parse(query.text("time_since")?.as_deref(), query.text("time_until")?.as_deref())
 }
 
 /// Encodes a read as a query, which can express only one item of criteria.
@@ -190,7 +214,7 @@ pub fn to_body(read: &Read) -> Vec<u8> {
         snapshot: read.snapshot.clone(),
         backwards: read.backwards,
         consistency: read.consistency,
-        history: None,
+        ..Body::default()
     };
     serde_json::to_vec(&body).expect("a read is plain values")
 }

@@ -13,6 +13,7 @@ use super::{
     block_on,
     left_out::note_left_out,
     output::{count, say_json},
+    read::TimeArgs,
 };
 use evener::{client::Line, codes, error::ApiError};
 
@@ -25,6 +26,8 @@ pub(super) struct Args {
     #[command(flatten)]
     read_args: ReadArgs,
     #[command(flatten)]
+    times: TimeArgs,
+    #[command(flatten)]
     server: Server,
 }
 
@@ -32,7 +35,8 @@ impl Args {
     /// Exports the events.
     pub(super) fn run(self) -> Result<(), ApiError> {
         let client = self.server.client()?;
-        let mut reading = client.read(self.read_args.read()?).in_history(self.read_args.history.unwrap_or_default());
+        let reading = client.read(self.read_args.read()?).within(self.times.range()?);
+        let mut reading = reading.in_history(self.read_args.history.unwrap_or_default());
         let mut continues = None;
         let mut out = self.file.as_deref().map(create).transpose()?;
         let events = block_on(async {

@@ -14,7 +14,7 @@ use super::{
     output::{columns, maybe, say, say_json},
 };
 use crate::text::truncate;
-use evener::{History, client::Line, codes, error::ApiError, printable::printable};
+use evener::{History, client::Line, codes, engine::TimeRange, error::ApiError, printable::printable};
 
 /// Read events
 ///
@@ -23,6 +23,8 @@ use evener::{History, client::Line, codes, error::ApiError, printable::printable
 pub(super) struct Args {
     #[command(flatten)]
     read_args: ReadArgs,
+    #[command(flatten)]
+    times: TimeArgs,
     /// Begin with the stream's newest snapshot of this name, and read only the events after it
     #[arg(long, value_name = "NAME", value_parser = name(), requires = "stream", conflicts_with = "backwards")]
     snapshot: Option<String>,
@@ -38,13 +40,32 @@ pub(super) struct Args {
     server: Server,
 }
 
+/// The selection of events by their producers' times.
+#[derive(Debug, clap::Args)]
+pub(super) struct TimeArgs {
+    /// Only events whose own `time` is this one or later, as for imported history
+    #[arg(long, value_name = "TIME")]
+    time_since: Option<String>,
+    /// Only events whose own `time` is before this one
+    #[arg(long, value_name = "TIME")]
+    time_until: Option<String>,
+}
+
+impl TimeArgs {
+    pub(super) fn range(&self) -> Result<TimeRange, ApiError> {
+        let range = TimeRange::parse(self.time_since.as_deref(), self.time_until.as_deref());
+        range.map_err(|error| ApiError::new(&codes::USAGE, error.message))
+    }
+}
+
 impl Args {
     /// Reads the events, and shows each as it arrives.
     pub(super) fn run(self) -> Result<(), ApiError> {
         let mut read = self.read_args.read()?;
         (read.backwards, read.snapshot) = (self.backwards, self.snapshot);
         let client = self.server.client()?;
-        let mut reading = client.read(read).in_history(self.read_args.history.unwrap_or_default());
+        let mut reading =
+            client.read(read).within(self.times.range()?).in_history(self.read_args.history.unwrap_or_default());
         let (mut show, mut is_explained) = (Show::new(&self.server), false);
         block_on(async {
             while let Some(line) = reading.next().await.map_err(|error| error.doing("failed to read events"))? {

@@ -18,7 +18,7 @@ use super::{
     generated::evener::{self, expectation},
 };
 use crate::{
-    api::{Consistency, Read, history::History},
+    api::{Consistency, Read, TimeRange, history::History},
     cloudevent::rfc3339,
 };
 
@@ -35,11 +35,12 @@ pub(crate) fn append(request: &Request) -> Bytes {
 }
 
 /// Encodes a read, or a tail.
-pub(crate) fn read(read: &Read, history: History, is_tail: bool) -> Bytes {
+pub(crate) fn read(read: &Read, times: TimeRange, history: History, is_tail: bool) -> Bytes {
     let consistency = match read.consistency {
         Consistency::Linearizable => evener::Consistency::Linearizable,
         Consistency::Local => evener::Consistency::Local,
     };
+    let [time_since, time_until] = times.texts();
     let request = evener::ReadRequest {
         from: read.from.0,
         to: read.to.map(|to| to.0),
@@ -54,6 +55,8 @@ pub(crate) fn read(read: &Read, history: History, is_tail: bool) -> Bytes {
         until: read.until.map(rfc3339),
         packed: true,
         history: Some(history.to_string()),
+        time_since,
+        time_until,
     };
     if !is_tail {
         return message(0, |out| request.encode_raw(out));
@@ -243,9 +246,9 @@ mod tests {
             stream: Some("s".into()),
             ..Read::default()
         };
-        assert_eq!(values::tail(decoded(&read(&tail, History::EMPTY, true))).unwrap(), tail);
+        assert_eq!(values::tail(decoded(&read(&tail, TimeRange::default(), History::EMPTY, true))).unwrap(), tail);
         let (until, snapshot) = (Some(Timestamp(1_767_225_600_999)), Some("count.v1".into()));
         let all = Read { until, snapshot, backwards: true, consistency: Consistency::Local, ..tail };
-        assert_eq!(values::read(decoded(&read(&all, History::EMPTY, false))).unwrap(), all);
+        assert_eq!(values::read(decoded(&read(&all, TimeRange::default(), History::EMPTY, false))).unwrap(), all);
     }
 }

@@ -219,7 +219,8 @@ pub(crate) fn read_response(
 ) -> Result<evener::ReadResponse, ApiError> {
     let snapshot = page.snapshot.take().map(Into::into);
     let evener::TailResponse { events, next, marker, packed_events, history } = tail_response(page, packed)?;
-    Ok(evener::ReadResponse { events, next, marker: last.then_some(marker), snapshot, packed_events, history })
+    let marker = last.then_some(marker);
+    Ok(evener::ReadResponse { events, next, marker, snapshot, packed_events, history, by_time: false })
 }
 
 /// Returns a page of a tail as a message.

@@ -19,6 +19,9 @@ pub(crate) struct Reset {
     /// New position: `beginning`, `head`, `replay-end`, a number, or a time such as 2026-01-31T08:00:00Z
     #[arg(long, value_name = "POSITION")]
     to: String,
+    /// Compare the time in --to with the `time` of events, not with when they were recorded
+    #[arg(long)]
+    producer_time: bool,
     /// Deliver the events as new instead of as replays, and store what handlers emit for them
     #[arg(long)]
     as_new: bool,
@@ -34,10 +37,15 @@ pub(crate) struct Reset {
 
 impl Reset {
     pub(super) fn run(self) -> Result<(), ApiError> {
-        let Self { name, to, as_new, tokens_beyond_head, context, resetting } = self;
+        let Self { name, to, producer_time, as_new, tokens_beyond_head, context, resetting } = self;
         let to = match (ResetAt::of_word(&to)?, tokens_beyond_head) {
             (ResetAt::Head, true) => ResetAt::TokensBeyondHead,
             (_, true) => return Err(ApiError::new(&codes::USAGE, "--tokens-beyond-head needs --to head")),
+            (to, false) => to,
+        };
+        let to = match (to, producer_time) {
+            (ResetAt::Time(time), true) => ResetAt::producer_time(&time),
+            (_, true) => return Err(ApiError::new(&codes::USAGE, "--producer-time needs a time in --to")),
             (to, false) => to,
         };
         let wrong = |error| ApiError::new(&codes::USAGE, format!("--replay-context is not JSON: {error}"));

@@ -196,6 +196,12 @@ pub struct ReadRequest {
     /// lost since then, as by a restore: `from` would skip the new events that have their positions.
     #[prost(string, optional, tag = "13")]
     pub history: ::core::option::Option<::prost::alloc::string::String>,
+    /// Only events whose `time` is this one or later, in the format of RFC 3339. Without a `time`, the recorded one counts.
+    #[prost(string, optional, tag = "14")]
+    pub time_since: ::core::option::Option<::prost::alloc::string::String>,
+    /// Only events whose `time` is before this one.
+    #[prost(string, optional, tag = "15")]
+    pub time_until: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadResponse {
@@ -216,6 +222,9 @@ pub struct ReadResponse {
     /// The history that the positions belong to, if the request has one. Store it with `next`.
     #[prost(string, optional, tag = "6")]
     pub history: ::core::option::Option<::prost::alloc::string::String>,
+    /// The node has applied `time_since` or `time_until`. One of an earlier version ignores them.
+    #[prost(bool, tag = "7")]
+    pub by_time: bool,
 }
 /// What was derived from the events of a stream, up to one of them.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
