@@ -11,6 +11,7 @@ pub(crate) mod history;
 mod overview;
 pub(crate) mod reply;
 mod request;
+mod time_range;
 pub(crate) mod unknown_outcome;
 pub(crate) mod verbs;
 
@@ -42,6 +43,8 @@ pub use request::PageSize;
 pub use request::{
     BackupRequest, Change, Consistency, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, OperationFilter, Read, Request,
 };
+#[doc(hidden)]
+pub use time_range::TimeRange;
 pub use verbs::What;
 pub(crate) use verbs::verbs;
 #[doc(hidden)]

@@ -19,7 +19,7 @@ use tonic::{Status, Streaming, body::Body, codec::Codec as _};
 
 use super::transport::Transport;
 use crate::{
-    api::{Page, Read, history::History},
+    api::{Page, Read, TimeRange, history::History},
     codes,
     connector::BoxError,
     error::ApiError,
@@ -129,9 +129,16 @@ impl Connection {
     }
 
     /// Starts a read, or a tail.
-    pub(crate) async fn read(&mut self, read: &Read, history: History, is_tail: bool) -> Result<PageStream, CallError> {
-        let request = Body::new(Full::new(requests::read(read, history, is_tail)));
-        Ok(PageStream { pages: self.call(if is_tail { "Tail" } else { "Read" }, request).await?, is_tail, history })
+    pub(crate) async fn read(
+        &mut self,
+        read: &Read,
+        times: TimeRange,
+        history: History,
+        is_tail: bool,
+    ) -> Result<PageStream, CallError> {
+        let request = Body::new(Full::new(requests::read(read, times, history, is_tail)));
+        let pages = self.call(if is_tail { "Tail" } else { "Read" }, request).await?;
+        Ok(PageStream { pages, is_tail, by_time: times.is_bounded(), history })
     }
 
     /// Calls a method of `Events`, and waits until its answer begins.
@@ -163,6 +170,8 @@ pub(crate) struct PageStream {
     /// A `TailResponse` has fields of a `ReadResponse`, with the same numbers.
     pages: Streaming<ReadResponse>,
     is_tail: bool,
+    /// Whether the request selects by producers' times, which earlier versions ignore.
+    by_time: bool,
     /// The history of the last page. Earlier versions send none.
     pub history: History,
 }
@@ -171,7 +180,11 @@ impl PageStream {
     /// Returns the next page; `None` if the call has ended. Each page of a tail counts as an end.
     pub(crate) async fn next(&mut self) -> Result<Option<Page<PackedEvents>>, CallError> {
         let Some(page) = self.pages.message().await? else { return Ok(None) };
-        let ReadResponse { events, next, marker, snapshot, packed_events, history } = page;
+        let ReadResponse { events, next, marker, snapshot, packed_events, history, by_time } = page;
+        if self.by_time && !by_time {
+            let error = ApiError::new(&codes::NOT_YET, "the server cannot select events by their time");
+            return Err(CallError::Refused(error.hint("upgrade it")));
+        }
         if let Some(history) = history {
             self.history = history.parse().map_err(CallError::Refused)?;
         }

@@ -12,7 +12,7 @@ use super::{
     retries::Retries,
 };
 use crate::{
-    api::{Page, Read, Verb, history::History},
+    api::{Page, Read, TimeRange, Verb, history::History},
     cloudevent, codes,
     error::ApiError,
     event::PackedEvents,
@@ -39,6 +39,7 @@ pub enum Line {
 pub struct Reading {
     client: Client,
     read: Read,
+    times: TimeRange,
     tail: bool,
     history: History,
     /// The server that is read from.
@@ -54,14 +55,20 @@ pub struct Reading {
 impl Reading {
     pub(super) fn new(client: Client, read: Read, tail: bool) -> Self {
         let server = client.servers.current();
-        let (history, lines) = (History::EMPTY, VecDeque::new());
-        Self { client, read, tail, history, server, stream: None, retries: None, is_finished: false, lines }
+        let (times, history, lines) = (TimeRange::default(), History::EMPTY, VecDeque::new());
+        Self { client, read, times, tail, history, server, stream: None, retries: None, is_finished: false, lines }
     }
 
     /// Makes it fail unless the cluster continues the history of an earlier read.
     #[must_use]
     pub fn in_history(self, history: History) -> Self {
         Self { history, ..self }
+    }
+
+    /// Selects the events of a read by their producers' times.
+    #[must_use]
+    pub fn within(self, times: TimeRange) -> Self {
+        Self { times, ..self }
     }
 
     /// Returns the history that the positions so far belong to.
@@ -125,7 +132,7 @@ impl Reading {
 
     /// Returns the next page of the open stream; `None` if it has ended.
     async fn next_page(&mut self) -> Result<Option<Page<PackedEvents>>, ApiError> {
-        let Self { client, read, tail, history, server, stream, retries, .. } = self;
+        let Self { client, read, times, tail, history, server, stream, retries, .. } = self;
         if *tail && (read.backwards || read.until.is_some() || read.snapshot.is_some()) {
             let why = "a tail has no `until` and no `snapshot`, and is not `backwards`: read the events instead";
             return Err(ApiError::new(&codes::BAD_QUERY, why));
@@ -139,7 +146,7 @@ impl Reading {
             Some(open) => open,
             None => {
                 *server = client.servers.current();
-                stream.insert(Box::pin(client.read_from(server, until, read, *history, *tail)).await?)
+                stream.insert(Box::pin(client.read_from(server, until, read, *times, *history, *tail)).await?)
             }
         };
         let page = timeout(ATTEMPT_TIMEOUT, pages.next());

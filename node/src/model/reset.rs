@@ -9,6 +9,8 @@ use crate::{codes, error::ApiError};
 /// The key under which [`ResetRequest::as_new`] wraps the context. Programs build a request from its fields, so it
 /// cannot gain one. Neither the HTTP request nor the log has the wrapper.
 const AS_NEW: &str = "evener/as-new";
+/// The prefix by which [`ResetAt::producer_time`] marks its time: another variant would break exhaustive matches.
+pub(crate) const PRODUCER_TIME: &str = "evener/producer-time:";
 
 /// The request to reset a processor.
 ///
@@ -108,6 +110,13 @@ impl ResetRequest {
 }
 
 impl ResetAt {
+    /// Returns the place of the first event whose `time`, which its producer gave it, is this one or later: RFC 3339.
+    /// All events after it in the log are handled, whatever their times.
+    #[must_use]
+    pub fn producer_time(time: &str) -> Self {
+        Self::Time(format!("{PRODUCER_TIME}{time}"))
+    }
+
     /// Parses the value of `--to` on the command line.
     ///
     /// # Errors
@@ -146,7 +155,10 @@ impl ResetAt {
             Self::ReplayEnd => Place::Known(ResetTo::ReplayEnd),
             Self::TokensBeyondHead => Place::Known(ResetTo::TokensBeyondHead),
             Self::Position(position) => Place::Known(ResetTo::At(Position(*position))),
-            Self::Time(text) => Place::At(time(text)?),
+            Self::Time(text) => match text.strip_prefix(PRODUCER_TIME) {
+                Some(text) => Place::ProducedAt(text.to_owned()),
+                None => Place::At(time(text)?),
+            },
         })
     }
 }
@@ -155,6 +167,7 @@ impl ResetAt {
 pub(crate) enum Place {
     Known(ResetTo),
     At(Timestamp),
+    ProducedAt(String),
 }
 
 /// Parses a time in the format of RFC 3339.

@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Node, operate::timestamp};
 use crate::{
-    api::{Consistency, Page, PageSize, Read, Request, ask, history::History},
+    api::{Consistency, Page, PageSize, Read, Request, TimeRange, ask, history::History},
     client,
     error::ApiError,
     event::PackedEvents,
@@ -29,6 +29,7 @@ type PageTask = AbortOnDropHandle<Result<Page<PackedEvents>, ApiError>>;
 pub struct Reading {
     node: Node,
     read: Read,
+    times: TimeRange,
     /// The history of the pages so far, if it is tracked.
     history: Option<History>,
     /// The answer of a remote server, once it has begun.
@@ -47,6 +48,7 @@ impl Reading {
         Self {
             node,
             read: Read { criteria, ..Read::default() },
+            times: TimeRange::default(),
             history: None,
             remote: None,
             marker: None,
@@ -77,6 +79,19 @@ impl Reading {
     /// Ends before the first event that was recorded at this time or later.
     pub fn until(mut self, time: SystemTime) -> Self {
         self.read.until = Some(timestamp(time));
+        self
+    }
+
+    /// Returns only events whose `time`, which their producer gave them, is this one or later. An event without one
+    /// counts by when it was recorded. These times have no index, so the node reads all events that match otherwise.
+    pub fn time_since(mut self, time: SystemTime) -> Self {
+        self.times.since = Some(time);
+        self
+    }
+
+    /// Returns only events whose `time` is before this one. See [`time_since`](Self::time_since).
+    pub fn time_until(mut self, time: SystemTime) -> Self {
+        self.times.until = Some(time);
         self
     }
 
@@ -174,14 +189,16 @@ impl Reading {
             return Ok(None);
         }
         if let Some(client) = &self.node.0.client {
-            let read = || client.read(self.read.clone()).in_history(self.history.unwrap_or_default());
+            let read =
+                || client.read(self.read.clone()).within(self.times).in_history(self.history.unwrap_or_default());
             return self.remote.get_or_insert_with(read).page().await;
         }
         let ahead = self.ahead.take().filter(|((read, of), _)| (read, *of) == (&self.read, size));
-        let mut page = match OptionFuture::from(ahead.map(|(_, task)| task)).await {
+        let page = match OptionFuture::from(ahead.map(|(_, task)| task)).await {
             Some(Ok(page)) => page?,
             Some(Err(_)) | None => self.fetch(size).await?,
         };
+        let mut page = self.times.select(page, &self.read)?;
         let is_last = page.end || self.read.limit == Some(page.events.len() as u64);
         if let Some(history) = self.history.or_else(|| initial_history(&self.node).filter(|_| !is_last)) {
             self.history = Some(continued(&self.node, history, self.read.context, page.to).await?);
@@ -211,7 +228,7 @@ impl Reading {
     }
 
     fn fetch(&self, size: PageSize) -> impl Future<Output = Result<Page<PackedEvents>, ApiError>> + use<> {
-        let (node, request) = (self.node.clone(), Request::Read(self.read.clone()));
+        let (node, request) = (self.node.clone(), Request::Read(self.times.to_fetch(&self.read)));
         async move { node.retrying(|| node.0.answers.packed_page(&request, size)).await }
     }
 }

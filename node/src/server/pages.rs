@@ -6,7 +6,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Caller, body::Share};
 use crate::{
-    api::{Answers, Consistency, Page, PageSize, Read, Request, history::History},
+    api::{Answers, Consistency, Page, PageSize, Read, Request, TimeRange, history::History},
     codes,
     error::ApiError,
     event::PackedEvents,
@@ -19,6 +19,7 @@ const ROOM_BYTES: usize = 2 << 20;
 pub(super) struct Pages {
     caller: Caller,
     read: Read,
+    times: TimeRange,
     left: Option<u64>,
     /// The marker of a backwards read. Later pages are of a range that ends earlier.
     marker: Option<Position>,
@@ -49,8 +50,18 @@ impl Pages {
     /// Returns the pages of a read.
     pub(super) fn of_read(caller: &Caller, read: Read) -> Result<Self, ApiError> {
         let place = caller.budget().stream()?;
-        let (caller, left) = (caller.clone(), read.limit);
-        Ok(Self { caller, left, marker: None, read, tail: false, history: None, is_checked: false, _place: place })
+        let (caller, left, times) = (caller.clone(), read.limit, TimeRange::default());
+        Ok(Self {
+            caller,
+            left,
+            marker: None,
+            read,
+            times,
+            tail: false,
+            history: None,
+            is_checked: false,
+            _place: place,
+        })
     }
 
     /// Returns the pages of a tail: it sends what this node has, so it reads locally.
@@ -66,6 +77,11 @@ impl Pages {
     /// Makes the pages fail unless this node continues the history, and extends it with each page.
     pub(super) fn in_history(self, history: Option<History>) -> Self {
         Self { history, ..self }
+    }
+
+    /// Selects the events by their producers' times.
+    pub(super) fn within(self, times: TimeRange) -> Self {
+        Self { times, ..self }
     }
 
     /// Makes the pages fail if they begin beyond the head, for a protocol that resumes after an event and has no
@@ -120,7 +136,8 @@ impl Pages {
     }
 
     async fn fetch(&self, wait: Wait) -> Result<Page<PackedEvents>, ApiError> {
-        let read = Read { limit: self.left, ..self.read.clone() };
+        let wanted = Read { limit: self.left, ..self.read.clone() };
+        let read = self.times.to_fetch(&wanted);
         let request = if self.tail && wait == Wait::ForEvents { Request::Tail(read) } else { Request::Read(read) };
         let mut page = match (self.caller.packed_page(&request, PageSize::SMALL).await, &request) {
             // A node that is catching up may not know the context yet, and this error ends a tail for good.
@@ -128,7 +145,7 @@ impl Pages {
                 let fresh = Request::Read(Read { consistency: Consistency::Linearizable, ..read.clone() });
                 self.caller.packed_page(&fresh, PageSize::SMALL).await?
             }
-            (page, _) => page?,
+            (page, _) => self.times.select(page?, &wanted)?,
         };
         // Otherwise the client would take a node that is cut off for an idle cluster. The first page is always sent, so
         // a client that repeats the tail outlasts the loss of a majority.

@@ -28,7 +28,7 @@ use crate::{
     error::ApiError,
     wire::{
         Call, append, appended_line, binding, query,
-        read::{history_of_body, history_of_query},
+        read::{history_of_body, history_of_query, times_of_body, times_of_query},
     },
 };
 
@@ -71,7 +71,8 @@ pub(super) async fn append_many(caller: &Caller, headers: &HeaderMap, call: &Cal
 pub(super) async fn read(caller: &Caller, verb: Verb, call: &Call) -> Result<Response, ApiError> {
     let Request::Read(read) = call.parse(verb)? else { return Err(mismatch()) };
     let history = if verb == Verb::Read { history_of_query(&call.query)? } else { history_of_body(&call.body)? };
-    let (mut pages, form) = (Pages::of_read(caller, read)?.in_history(history), &LINES);
+    let times = if verb == Verb::Read { times_of_query(&call.query)? } else { times_of_body(&call.body)? };
+    let (mut pages, form) = (Pages::of_read(caller, read)?.in_history(history).within(times), &LINES);
     // The first page is fetched before the answer begins, so that its error has its own status.
     let (page, last) = next(&mut pages, Wait::Not, form).await?;
     let rest = stream::unfold((!last).then_some(pages), move |pages| async move {
@@ -93,6 +94,9 @@ pub(super) async fn tail(caller: &Caller, call: &Call, headers: &HeaderMap) -> R
     }
     if read.snapshot.is_some() {
         return Err(query::bad("snapshot", "is not supported when following new events"));
+    }
+    if times_of_query(&call.query)?.is_bounded() {
+        return Err(query::bad("time_since", "and 'time_until' are not supported when following new events"));
     }
     let mut history = history_of_query(&call.query)?;
     let form = match history {

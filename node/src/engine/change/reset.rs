@@ -17,9 +17,12 @@ use evener_store::{
 
 use super::{Done, perform, position_at};
 use crate::{
-    api::Change,
+    api::{Change, PageSize, TimeRange},
     codes,
-    engine::{local::Engine, read::unread},
+    engine::{
+        local::Engine,
+        read::{read, unread},
+    },
     error::ApiError,
     model::reset::{Place, ResetRequest},
 };
@@ -53,6 +56,10 @@ pub(super) async fn reset(
     let to = match request.to.place()? {
         Place::Known(to) => to,
         Place::At(time) => ResetTo::At(position_at(engine, processor(engine, &name)?.definition.context, time).await?),
+        Place::ProducedAt(time) => {
+            let fetch = |rest| async move { read(engine, &rest, PageSize::LARGE).await };
+            ResetTo::At(TimeRange::first_since(&time, &processor(engine, &name)?.definition, fetch).await?)
+        }
     };
     let role = engine.cluster().state().processor(&name).map(|processor| processor.role).unwrap_or_default();
     let command = request.clone().change(name.clone(), role, to)?;

@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{caller, messages::Received};
 use crate::{
-    api::{Answers, Page, Read, Reply, Role, ask, history::History, mismatch},
+    api::{Answers, Page, Read, Reply, Role, TimeRange, ask, history::History, mismatch},
     codes,
     error::ApiError,
     event::PackedEvents,
@@ -97,10 +97,12 @@ impl Events for Service {
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let caller = caller(&request);
         let (packed, seen) = (request.get_ref().packed, history(request.get_ref().history.as_deref())?);
+        let ReadRequest { time_since, time_until, .. } = request.get_ref();
+        let times = TimeRange::parse(time_since.as_deref(), time_until.as_deref()).map_err(|error| status(&error))?;
         let pages = values::read(request.into_inner()).and_then(|read| Pages::of_read(&caller, read));
-        let pages = pages.map_err(|error| status(&error))?.in_history(seen);
+        let pages = pages.map_err(|error| status(&error))?.in_history(seen).within(times);
         Ok(Response::new(messages_with_history(pages, Wait::Not, move |page, last, history| {
-            Ok(ReadResponse { history, ..values::read_response(page, last, packed)? })
+            Ok(ReadResponse { history, by_time: times.is_bounded(), ..values::read_response(page, last, packed)? })
         })))
     }
 
