@@ -16,7 +16,7 @@ use super::{
     table::{BEYOND, Table},
 };
 use crate::{
-    api::DeadLetter,
+    api::{DeadLetter, TimeRange},
     cloudevent::rfc3339,
     codes,
     engine::dead_letters_of,
@@ -25,6 +25,7 @@ use crate::{
         promotion::Promotion,
         reset::{Place, ResetRequest},
     },
+    stores::EventStore,
     stores::postgres::{
         PostgresStore,
         connection::{number, unavailable},
@@ -91,6 +92,9 @@ impl RunningProcessor {
         let to = match request.to.place()? {
             Place::Known(to) => to,
             Place::At(time) => ResetTo::At(self.store.position_at(definition.context, time).await?),
+            Place::ProducedAt(time) => ResetTo::At(
+                TimeRange::first_since(&time, definition, |rest| EventStore::read(&self.store, rest)).await?,
+            ),
         };
         let reset = |name, state: &State| {
             let role = state.processors.get(&self.table.id).map(|processor| processor.role).unwrap_or_default();
