@@ -48,8 +48,8 @@ pub(crate) use self::{
     tags::unique_tags,
 };
 pub use self::{
-    mistakes::{likely_mistake, likely_mistakes},
-    read::misspelt,
+    mistakes::{likely_mistake, likely_mistakes, meant},
+    read::{NAMES, misspelt},
     rules::check,
     strict::to_strict_json,
     tags::{join_tags, split_tags},

@@ -20,18 +20,23 @@ pub(crate) fn misplaced(name: &str, json: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns a warning if an extension with this JSON value is probably a mistake.
+/// Returns the attribute that an extension with this name was probably meant to be.
 #[must_use]
-pub fn likely_mistake(name: &str, json: &str) -> Option<String> {
-    let meant = match name {
+pub fn meant(name: &str) -> Option<&'static str> {
+    match name {
         "payload" | "body" => Some("data"),
         "contenttype" => Some("datacontenttype"),
         _ => misspelt(name),
-    };
+    }
+}
+
+/// Returns a warning if an extension with this JSON value is probably a mistake.
+#[must_use]
+pub fn likely_mistake(name: &str, json: &str) -> Option<String> {
     let advice = match (misplaced(name, json), name) {
         (Some(advice), _) => advice.to_owned(),
         (None, "expect" | "expectedrevision" | "expectedversion") => "only `expect` of an append is checked".to_owned(),
-        (None, _) => format!("did you mean {:?}?", meant?),
+        (None, _) => format!("did you mean {:?}?", meant(name)?),
     };
     Some(format!("{name:?} is stored as an extension attribute; {advice}"))
 }

@@ -12,8 +12,8 @@ use serde_json::value::RawValue;
 
 use super::{ATTRIBUTES_MAX, Error, derived_id, one_line, quoted, split_tags, strings::EMPTY};
 
-/// The attributes that [`read`] takes for something else than an extension.
-pub(super) const NAMES: [&str; 16] = [
+/// The attributes that are not extensions.
+pub const NAMES: [&str; 16] = [
     "specversion",
     "id",
     "source",

@@ -41,26 +41,6 @@ async fn a_malformed_line_is_reported_with_its_number_and_what_was_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn json_in_another_layout_is_reported_with_a_conversion_command() {
-    let mut cluster = TestCluster::new(EVENER);
-    cluster.add_node("n1", &[]).await;
-    for (name, text, convert) in [
-        ("array.json", format!("[\n  {},\n  {}\n]\n", event(1), event(2)), "jq -c '.[]'"),
-        ("line.json", format!("[{},{}]", event(1), event(2)), "jq -c '.[]'"),
-        ("pretty.json", event(1).replace(',', ",\n  "), "jq -c ."),
-    ] {
-        let file = cluster.folder().join(name).display().to_string();
-        std::fs::write(&file, text).unwrap();
-        let (_, output) = cluster.run_err(&["import", &file]).await;
-        assert!(
-            output.contains("line 1 of") && output.contains(&format!("{convert} {file} | evener import -")),
-            "{output}"
-        );
-    }
-    assert_eq!(cluster.status().await.head, 0, "nothing is half done");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn p10_oversized_appends_are_rejected_with_the_name_of_the_limit() {
     let mut cluster = TestCluster::new(EVENER);
     cluster.add_node("n1", &[]).await;

@@ -1,7 +1,14 @@
 //! `evener import FILE|-`: events are appended in the order of the file, hundreds per append, one append after the
 //! other. Appends are atomic and, by their ids, idempotent, so an interrupted import can simply be run again.
 
-mod lines;
+mod input;
+mod json;
+mod mapping;
+mod reader;
+mod record;
+mod stores;
+mod table;
+mod values;
 mod wait_reporter;
 
 use std::{
@@ -21,21 +28,23 @@ use evener_core::{
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
-use lines::{LINE_BYTES_MAX, Lines};
+use mapping::Options;
+use reader::{Item, Reader};
+use record::Problem;
 use wait_reporter::WaitReporter;
 
 use super::{
     Server,
     args::name_of,
     block_on,
-    output::{count, some},
+    output::{count, say_json, some},
 };
 use evener::{
     client::Client,
     cloudevent, codes,
     engine::{Reply, Request as Asked},
     error::{ApiError, StoredId},
-    wire,
+    printable::printable,
 };
 
 /// The most bytes of events per append: well below the limit of an append.
@@ -50,14 +59,20 @@ const EXTENSIONS_MAX: usize = 1_024;
 const TIMEOUT: &str = "Give up if one append has no answer within this time [default: 120s, less if no server can be \
                        reached or none will be ready in time]";
 
-const EXAMPLE: &str = r#"Example:
+/// The number of events that a dry run shows.
+const SHOWN_MAX: u64 = 5;
+
+const EXAMPLE: &str = r#"Examples:
 echo '{"id":"1","source":"/bank","type":"credited","subject":"account-7"}' |
   evener import -
+evener import bookings.csv --source /bank --map type=Kind --map subject=Account --dry-run
 
 `id` and `source` identify the event permanently, so a repeated import stores nothing twice; `subject` is its stream.
-To convert a JSON array use `jq -c '.[]'`, and for objects over several lines `jq -c .`."#;
+A missing `id` is derived from the content of the file up to the event."#;
 
-/// Import events from a file of CloudEvents, one JSON object per line
+/// Import events from JSON, CSV, or an export of Axon Server or KurrentDB
+///
+/// The format is detected from the content, which may be UTF-16 or compressed with gzip.
 ///
 /// The input may be the output of `evener export` or `evener read`, as in `evener read | evener import - --server URL`,
 /// or the answer to GET /events, whose last line, {"next":P,"marker":M}, is skipped.
@@ -68,6 +83,11 @@ To convert a JSON array use `jq -c '.[]'`, and for objects over several lines `j
 pub(super) struct Args {
     /// The file to import (- for stdin)
     file: PathBuf,
+    #[command(flatten)]
+    options: Options,
+    /// Check the whole file and show its first events, without a server
+    #[arg(long)]
+    dry_run: bool,
     /// Maximum number of events per append
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u16).range(1..=5_000))]
     batch: u16,
@@ -100,7 +120,8 @@ impl Args {
     /// Imports, and reports what was stored, even if the import ends early.
     pub(super) fn run(self) -> Result<(), ApiError> {
         let context = self.context.as_deref().map_or(ContextId::DEFAULT, context::of);
-        let (lines, bytes) = open(&self.file)?;
+        self.options.check()?;
+        let (reader, bytes) = open(&self.file, self.options.clone())?;
         let bar = self.bar(bytes);
         let client = self.server.client_with(RETRY_TIME)?;
         let retry_time = self.server.timeout.unwrap_or(RETRY_TIME);
@@ -108,6 +129,7 @@ impl Args {
             client,
             wait_reporter: WaitReporter { bar: bar.clone(), quiet: self.quiet, retry_time },
             read: 0,
+            dry_run: self.dry_run,
             context,
             name: name_of(&self.file),
             summary: Summary::default(),
@@ -118,7 +140,7 @@ impl Args {
         };
         let result = block_on(async {
             tokio::select! {
-                result = import.run(lines) => result,
+                result = import.run(reader) => result,
                 _ = tokio::signal::ctrl_c() => {
                     Err(ApiError::new(&codes::INTERRUPTED, "the import was interrupted"))
                 }
@@ -126,6 +148,13 @@ impl Args {
         });
         bar.finish_and_clear();
         let summary = import.summary;
+        if self.dry_run {
+            result?;
+            if !self.quiet {
+                eprintln!("{} found; nothing was stored", some(summary.events, "event"));
+            }
+            return Ok(());
+        }
         result.map_err(|error| with_summary(error, &summary))?;
         if self.quiet {
             return Ok(());
@@ -134,7 +163,7 @@ impl Args {
     }
 
     fn bar(&self, bytes: Option<u64>) -> ProgressBar {
-        if self.quiet || !std::io::stderr().is_terminal() {
+        if self.quiet || self.dry_run || !std::io::stderr().is_terminal() {
             return ProgressBar::hidden();
         }
         let (bar, style) = match bytes {
@@ -145,42 +174,19 @@ impl Args {
     }
 }
 
-fn open(path: &PathBuf) -> Result<(Lines, Option<u64>), ApiError> {
+fn open(path: &PathBuf, options: Options) -> Result<(Reader, Option<u64>), ApiError> {
     let failed = |error| ApiError::new(&codes::FILE, format!("failed to read {}: {error}", name_of(path)));
     let standard = path.to_str() == Some("-");
     let file = if standard { stdin() } else { File::open(path) }.map_err(failed)?;
     let metadata = file.metadata().map_err(failed)?;
-    let lines = if metadata.is_file() { Lines::of_file(file) } else { Lines::of_pipe(file) };
-    Ok((lines.map_err(failed)?, metadata.is_file().then_some(metadata.len())))
+    let reader = Reader::start(file, !metadata.is_file(), options).map_err(failed)?;
+    Ok((reader, metadata.is_file().then_some(metadata.len())))
 }
 
 /// Returns standard input as a file, so that its type can be determined.
 fn stdin() -> std::io::Result<File> {
     use std::os::fd::AsFd;
     std::io::stdin().as_fd().try_clone_to_owned().map(File::from)
-}
-
-/// Returns whether a line is the trailer of a read. A newer server may add fields to it, but a line with attributes of
-/// an event is a malformed event, which must not be skipped.
-fn is_trailer(line: &[u8]) -> bool {
-    let Ok(fields) = serde_json::from_slice::<serde_json::Value>(line) else { return false };
-    let attributes = ["specversion", "id", "source", "type", "subject", "data", "data_base64"];
-    fields["next"].is_u64() && fields["marker"].is_u64() && attributes.iter().all(|name| fields.get(name).is_none())
-}
-
-/// Recognizes JSON in another layout than one object per line: what is different, and the command that converts it.
-fn other_form(line: &[u8], error: &cloudevent::Error) -> Option<(&'static str, &'static str)> {
-    match error {
-        _ if line.trim_ascii().starts_with(b"[") => Some(("it begins a JSON array", "jq -c '.[]'")),
-        cloudevent::Error::Json(error) if error.is_eof() => Some(("its JSON does not end on the line", "jq -c .")),
-        _ => None,
-    }
-}
-
-/// Returns the command that converts the file with `jq` and imports it.
-fn piped(jq: &str, name: &str) -> String {
-    let file = if name == "stdin" { String::new() } else { format!(" {name}") };
-    format!("{jq}{file} | evener import -")
 }
 
 /// Adds the summary to an error.
@@ -206,6 +212,7 @@ struct Import {
     wait_reporter: WaitReporter,
     /// Bytes of the file that were read. After a successful send all their events are stored.
     read: u64,
+    dry_run: bool,
     context: ContextId,
     name: String,
     summary: Summary,
@@ -218,53 +225,52 @@ struct Import {
 }
 
 impl Import {
-    async fn run(&mut self, mut lines: Lines) -> Result<(), ApiError> {
+    async fn run(&mut self, mut reader: Reader) -> Result<(), ApiError> {
         self.show();
-        for number in 1.. {
-            if lines.pauses() {
-                self.send().await?;
-            }
-            let Some(line) = lines.next().await else { break };
-            let line = line.map_err(|error| {
-                ApiError::new(&codes::FILE, format!("failed to read line {number} of {}: {error}", self.name))
-            })?;
-            let text = if number == 1 { wire::without_bom(&line) } else { &line };
-            if !text.trim_ascii().is_empty() {
-                match self.event(number, text) {
-                    Ok(event) => self.take(number, event).await?,
-                    Err(_) if is_trailer(text) => {}
-                    Err(error) => {
-                        // The lines before the malformed one are stored first, in the order of the file.
-                        self.send().await?;
-                        return Err(error);
-                    }
+        while let Some(block) = reader.next().await {
+            for item in block.items {
+                match item {
+                    Item::Event(line, event) => self.take(line, *event).await?,
+                    Item::Note(note) => self.warn(&format!("{}: {note}", self.name)),
+                    Item::End(Ok(())) => return self.send().await,
+                    Item::End(Err(problem)) => return self.fail(problem).await,
                 }
             }
-            self.read += line.len() as u64;
+            self.read = block.read;
+            if reader.pauses() {
+                self.send().await?;
+            }
         }
-        self.send().await
+        Err(ApiError::new(&codes::BUG, format!("the thread that reads {} has failed", self.name)))
     }
 
-    fn event(&self, number: u64, line: &[u8]) -> Result<Event, ApiError> {
-        let wrong = |why: &dyn std::fmt::Display| {
-            // The parser sees a single line: its line number would be misleading.
-            let why = why.to_string().replace(" at line 1 column ", " at column ");
-            ApiError::new(&codes::BAD_LINE, format!("line {number} of {} is not an event: {why}", self.name))
-        };
-        if line.len() as u64 > LINE_BYTES_MAX {
-            return Err(wrong(&format!("it has more than {LINE_BYTES_MAX} bytes")));
-        }
-        let text = std::str::from_utf8(line).map_err(|error| wrong(&error))?;
-        cloudevent::from_json(text.trim()).map_err(|error| match other_form(line, &error) {
-            Some((why, jq)) => {
-                wrong(&why).hint(format!("each line must be one complete JSON object: {}", piped(jq, &self.name)))
+    /// Reports a problem. If it concerns only one line, the events before it are stored first.
+    async fn fail(&mut self, Problem { line, what, hint }: Problem) -> Result<(), ApiError> {
+        let error = match line {
+            Some(line) => {
+                self.send().await?;
+                let has_stored = self.summary.events > 0 && !self.dry_run;
+                let stored = if has_stored { "\nall events before it are stored, and none after it" } else { "" };
+                ApiError::new(&codes::BAD_LINE, format!("line {line} of {} {what}{stored}", self.name))
             }
-            None => wrong(&error),
+            None => ApiError::new(&codes::FILE, format!("{} {what}", self.name)),
+        };
+        Err(match hint {
+            Some(hint) => error.hint(hint),
+            None => error,
         })
+    }
+
+    fn warn(&self, warning: &str) {
+        self.wait_reporter.bar.suspend(|| eprintln!("{}", printable(warning)));
     }
 
     async fn take(&mut self, number: u64, event: Event) -> Result<(), ApiError> {
         self.warn_of_mistakes(number, &event);
+        if self.dry_run {
+            self.summary.events += 1;
+            return if self.summary.events <= SHOWN_MAX { say_json(&cloudevent::to_json(&event)) } else { Ok(()) };
+        }
         let bytes = event.size();
         if !self.pending.is_empty() && self.pending_bytes + bytes > APPEND_BYTES {
             self.send().await?;
@@ -281,16 +287,15 @@ impl Import {
     fn warn_of_mistakes(&mut self, number: u64, event: &Event) {
         // No extension is named `id`.
         if event.given_id.as_deref().is_some_and(is_positional) && self.extensions.insert("id".into()) {
-            let file = &self.name;
-            self.wait_reporter.bar.suspend(|| eprintln!("line {number} of {file}: {POSITIONAL_ID}"));
+            self.warn(&format!("line {number} of {}: {POSITIONAL_ID}", self.name));
         }
         for (name, json) in &event.extensions {
             if self.extensions.contains(name) {
                 continue;
             }
             if let Some(warning) = cloudevent::likely_mistake(name, json) {
-                let file = &self.name;
-                self.wait_reporter.bar.suspend(|| eprintln!("line {number} of {file}: {warning}"));
+                let map = cloudevent::meant(name).map(|meant| format!(" Then use --map {meant}={name}"));
+                self.warn(&format!("line {number} of {}: {warning}{}", self.name, map.unwrap_or_default()));
             }
             if self.extensions.len() < EXTENSIONS_MAX {
                 self.extensions.insert(name.clone());
@@ -403,27 +408,5 @@ mod tests {
         };
         assert_eq!(line(1, 4), "1 event is stored: 1 new at position 4, 0 already present");
         assert_eq!(line(3, 4), "3 events are stored: 3 new at positions 4 to 6, 0 already present");
-    }
-
-    #[test]
-    fn json_in_another_layout_gets_a_conversion_command() {
-        let jq = |line: &str| other_form(line.as_bytes(), &cloudevent::from_json(line).unwrap_err()).map(|(_, jq)| jq);
-        assert_eq!(["[\n", "[{\"id\":\"1\"}]\n"].map(jq), [Some("jq -c '.[]'"); 2]);
-        assert_eq!(["{\r\n", "{\"id\": \"1\",\n"].map(jq), [Some("jq -c ."); 2]);
-        assert_eq!(
-            ["{\"id\":1}", "id,source", "{\"id\": \"1\", oops"].map(jq),
-            [None; 3],
-            "a conversion would not help"
-        );
-        assert_eq!(piped("jq -c .", "a.json"), "jq -c . a.json | evener import -");
-        assert_eq!(piped("jq -c .", "stdin"), "jq -c . | evener import -");
-    }
-
-    #[test]
-    fn the_trailer_of_a_read_is_recognized_by_its_fields() {
-        assert!(is_trailer(b"{\"next\":6,\"marker\":6}\n"));
-        for line in ["{\"next\":6}", "{\"next\":6,\"marker\":6,\"id\":\"x\"}", "{\"next\":-6,\"marker\":6}", "{}"] {
-            assert!(!is_trailer(line.as_bytes()), "{line} is malformed");
-        }
     }
 }

@@ -1,0 +1,101 @@
+//! Splits JSON into its objects, one at a time: lines, pretty-printed objects, arrays, and server-sent events.
+
+use serde::de::IgnoredAny;
+use serde_json::Deserializer;
+
+use super::{
+    input::{BOM, Input},
+    record::{Problem, compact},
+};
+use evener::wire::malformed::{offset_of, syntax_mistake};
+
+/// How the lines of server-sent events begin, apart from those with data.
+const SSE_FIELDS: [&str; 4] = ["id:", "event:", "retry:", ":"];
+const SSE_DATA: &str = "data:";
+
+/// The values of a JSON text.
+pub(super) struct Values {
+    /// The line on which the open array begins.
+    array: Option<u64>,
+    is_sse: bool,
+}
+
+impl Values {
+    /// Returns a parser if the input is JSON, or empty.
+    pub(super) fn detect(input: &mut Input<'_>) -> Result<Option<Self>, Problem> {
+        let mut is_sse = false;
+        for field in SSE_FIELDS.into_iter().chain([SSE_DATA]) {
+            is_sse |= input.starts_with(field.as_bytes())?;
+        }
+        let first = input.find(|byte| !byte.is_ascii_whitespace())?.map(|offset| input.available()[offset]);
+        Ok((is_sse || matches!(first, None | Some(b'{' | b'['))).then_some(Self { array: None, is_sse }))
+    }
+
+    /// Returns the next value with the number of its first line. One that is on a single line stays as it is.
+    pub(super) fn next(&mut self, input: &mut Input<'_>) -> Result<Option<(u64, String)>, Problem> {
+        loop {
+            let Some(offset) = input.find(|byte| !byte.is_ascii_whitespace() && byte != b',')? else {
+                let Some(line) = self.array else { return Ok(None) };
+                let what = format!("ends within the array that begins on line {line}: the file is incomplete");
+                return Err(Problem::new(what).at(input.line));
+            };
+            input.consume(offset);
+            match (input.available()[0], self.array) {
+                (b'{', _) => return value(input).map(Some),
+                (b'[', None) => self.array = Some(input.line),
+                (b']', Some(_)) => self.array = None,
+                _ if input.skip(BOM)? || (self.is_sse && skip_sse(input)?) => continue,
+                _ => return value(input).map(Some),
+            }
+            input.consume(1);
+        }
+    }
+}
+
+/// Skips what surrounds the data of a server-sent event, and returns whether there was any.
+fn skip_sse(input: &mut Input<'_>) -> Result<bool, Problem> {
+    for field in SSE_FIELDS {
+        if input.starts_with(field.as_bytes())? {
+            return input.next_line().map(|_| true);
+        }
+    }
+    input.skip(SSE_DATA.as_bytes())
+}
+
+fn value(input: &mut Input<'_>) -> Result<(u64, String), Problem> {
+    let line = input.line;
+    let length = loop {
+        let mut values = Deserializer::from_slice(input.available()).into_iter::<IgnoredAny>();
+        let Some(Err(error)) = values.next() else { break values.byte_offset() };
+        // A number that is cut off by the end of the buffer looks like a syntax error.
+        let offset = offset_of(input.available(), &error);
+        let is_at_end = error.is_eof() || offset + 1 >= input.available().len();
+        if !is_at_end || !input.fill()? {
+            return Err(invalid(input, offset, &error));
+        }
+    };
+    let json = match str::from_utf8(&input.available()[..length]) {
+        Ok(json) if json.contains('\n') || json.contains('\r') => compact(json),
+        Ok(json) => json.to_owned(),
+        Err(error) => {
+            input.consume(error.valid_up_to());
+            return Err(Problem::not_utf8().at(input.line));
+        }
+    };
+    input.consume(length);
+    Ok((line, json))
+}
+
+/// Describes a syntax error at this offset from the start of a value.
+fn invalid(input: &mut Input<'_>, offset: usize, error: &serde_json::Error) -> Problem {
+    let (line, mistake) = (input.line, syntax_mistake(input.available(), offset));
+    input.consume(offset);
+    let begins_another = input.line > line && input.column == 1 && input.available().starts_with(b"{");
+    if error.is_eof() || begins_another {
+        return Problem::new("is incomplete: its JSON object does not end").at(line);
+    }
+    // The parser counts lines and columns from the start of the value.
+    let error = error.to_string();
+    let why = mistake.or(error.split(" at line ").next()).unwrap_or_default();
+    Problem::new(format!("is invalid at column {}: {why}", input.column)).at(input.line)
+}

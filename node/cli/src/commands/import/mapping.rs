@@ -1,0 +1,250 @@
+//! Turns a record into an event: which field is which attribute, what becomes the data, and the id if it has none.
+
+use evener_core::event::Event;
+use uuid::Uuid;
+
+use super::{
+    record::{Problem, Record, compact, is_json, quoted, unquoted},
+    stores,
+    values::Notation,
+};
+use crate::commands::args::{name, number_from_1};
+use evener::{cloudevent, codes, error::ApiError};
+
+/// The attributes that a log assigns. In any record but a CloudEvent, these are ordinary fields.
+const ASSIGNED: [&str; 3] = ["position", "revision", "recorded"];
+
+/// How the records of a file become events.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct Options {
+    /// Take an attribute from a column or a JSON pointer, such as subject=Account or id=/meta/id (repeatable)
+    #[arg(long = "map", value_name = "FIELD=COLUMN", value_parser = Map::parse)]
+    maps: Vec<Map>,
+    /// Source of events that have none, such as /bank
+    #[arg(long, value_parser = name())]
+    source: Option<String>,
+    /// Type of events that have none
+    #[arg(long = "type", value_name = "TYPE", value_parser = name())]
+    kind: Option<String>,
+    /// Store the cells of this column as numbers instead of strings (repeatable)
+    #[arg(long = "number", value_name = "COLUMN")]
+    numbers: Vec<String>,
+    #[command(flatten)]
+    notation: Notation,
+    /// Separator of a table: one character, or `tab` [default: detected]
+    #[arg(long, value_name = "CHARACTER", value_parser = separator)]
+    pub separator: Option<u8>,
+    /// Number of the line with the header of a table [default: detected]
+    #[arg(long, value_name = "LINE", value_parser = number_from_1::<u64>)]
+    pub header: Option<u64>,
+}
+
+impl Options {
+    /// Refuses an attribute that is mapped twice. Only tags add up.
+    pub(super) fn check(&self) -> Result<(), ApiError> {
+        let is_twice = |field: &str| field != "tags" && self.maps.iter().filter(|map| map.field == field).count() > 1;
+        match self.maps.iter().find(|map| is_twice(&map.field)) {
+            Some(map) => Err(ApiError::new(&codes::USAGE, format!("--map names {} twice", map.field))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the columns that the options name.
+    pub(super) fn columns(&self) -> impl Iterator<Item = &str> {
+        self.maps.iter().map(|map| &map.path[0]).chain(&self.numbers).map(String::as_str)
+    }
+
+    /// Returns the columns that a table must have.
+    pub(super) fn required_columns(&self) -> impl Iterator<Item = &str> {
+        self.columns().chain((self.kind.is_none() && !self.is_mapped("type")).then_some("type"))
+    }
+
+    fn is_mapped(&self, attribute: &str) -> bool {
+        self.maps.iter().any(|map| map.field == attribute && map.tag.is_none())
+    }
+}
+
+/// A value of `--map`.
+#[derive(Clone, Debug)]
+struct Map {
+    field: String,
+    /// The name of the tag in `tag.NAME`.
+    tag: Option<String>,
+    /// The steps of a JSON pointer, or the name of a column.
+    path: Vec<String>,
+}
+
+impl Map {
+    fn parse(text: &str) -> Result<Self, String> {
+        let parts = text.split_once('=').filter(|(field, from)| !field.is_empty() && !from.is_empty());
+        let (field, from) = parts.ok_or("it must have the form FIELD=COLUMN, such as subject=Account")?;
+        let (field, tag) = match field.strip_prefix("tag.") {
+            Some(tag) => ("tags", Some(tag.to_owned())),
+            None => (if field == "stream" { "subject" } else { field }, None),
+        };
+        let is_extension = field.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
+        if ASSIGNED.contains(&field) || !(is_extension || cloudevent::NAMES.contains(&field)) {
+            return Err("FIELD is id, source, type, subject, time, key, tags, tag.NAME, data, or an extension".into());
+        }
+        let path = match from.strip_prefix('/') {
+            Some(pointer) => pointer.split('/').map(|step| step.replace("~1", "/").replace("~0", "~")).collect(),
+            None => vec![from.trim().to_owned()],
+        };
+        Ok(Self { field: field.to_owned(), tag, path })
+    }
+}
+
+fn separator(text: &str) -> Result<u8, String> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] if !b"\"\r\n".contains(byte) => Ok(*byte),
+        _ => Err("it must be one ASCII character other than a quote, or `tab`".into()),
+    }
+}
+
+/// Converts the records of one file.
+pub(super) struct Mapping<'a> {
+    options: &'a Options,
+    /// The last derived id. Each depends on the one before, so equal rows differ without a table of all rows.
+    last_id: Uuid,
+    is_first: bool,
+}
+
+impl<'a> Mapping<'a> {
+    pub(super) const fn new(options: &'a Options) -> Self {
+        Self { options, last_id: cloudevent::NAMESPACE, is_first: true }
+    }
+
+    /// Returns an event that needs no conversion.
+    pub(super) fn of_cloudevent(&self, json: &str) -> Option<Event> {
+        self.options.columns().next().is_none().then(|| cloudevent::from_json(json).ok())?
+    }
+
+    /// Converts a JSON object.
+    pub(super) fn of_object(&mut self, mut record: Record) -> Result<Event, Problem> {
+        // A misspelt pointer would otherwise store the whole file without the attribute.
+        let is_missing = |map: &&Map| map.tag.is_none() && record.at(&map.path).is_none();
+        if let Some(map) = self.options.maps.iter().filter(|_| self.is_first).find(is_missing) {
+            let names: Vec<_> = record.0.iter().map(|(name, _)| name).collect();
+            let what = format!("has no /{} for --map {}: its fields are {names:?}", map.path.join("/"), map.field);
+            return Err(Problem::new(what).hint("the first object needs every mapped field, which may be null"));
+        }
+        self.is_first = false;
+        let is_complete = self.options.maps.is_empty() && record.has("source") && record.has("type");
+        let converted = stores::convert(&record)?;
+        let mapped = self.take_mapped(&mut record)?;
+        let (source, event) = match converted {
+            Some((source, event)) => (Some(source), event),
+            None if is_complete || record.has("specversion") => (None, record),
+            None => (None, self.attributes(record)?),
+        };
+        self.finish(merged(event, mapped), source)
+    }
+
+    /// Converts a row. Its data may be a JSON object or array within a cell.
+    pub(super) fn of_row(&mut self, mut row: Record) -> Result<Event, Problem> {
+        let mapped = self.take_mapped(&mut row)?;
+        let mut event = merged(self.attributes(row)?, mapped);
+        event.set("data", event.text("data").filter(|text| text.starts_with(['{', '[']) && is_json(text)));
+        self.finish(event, None)
+    }
+
+    /// Returns the attributes that `--map` names, and removes them from the record. Tags and nested fields stay.
+    fn take_mapped(&self, record: &mut Record) -> Result<Record, Problem> {
+        for (column, json) in record.0.iter_mut().filter(|(column, _)| self.options.numbers.contains(column)) {
+            if let Ok(text) = serde_json::from_str::<String>(json) {
+                *json = self.options.notation.number(column, &text)?;
+            }
+        }
+        let mut mapped = Record::default();
+        for Map { field, tag, path } in &self.options.maps {
+            let Some(json) = record.at(path).filter(|json| json != "null") else { continue };
+            let json = match tag {
+                Some(tag) => format!("[{}]", quoted(format!("{tag}={}", unquoted(&json).unwrap_or(json)))),
+                None => json,
+            };
+            mapped.0.push((field.clone(), json));
+        }
+        for map in self.options.maps.iter().filter(|map| map.tag.is_none() && map.path.len() == 1) {
+            record.remove(&map.path[0]);
+        }
+        Ok(mapped)
+    }
+
+    /// Returns the fields that are named like attributes. The others become the data or, beside data, extensions.
+    fn attributes(&self, record: Record) -> Result<Record, Problem> {
+        let (mut event, mut rest) = (Record::default(), Record::default());
+        for (name, json) in record.0 {
+            let attribute = name.to_ascii_lowercase();
+            let is_attribute = cloudevent::NAMES.contains(&attribute.as_str()) && !ASSIGNED.contains(&&*attribute);
+            if is_attribute && !self.options.is_mapped(if attribute == "stream" { "subject" } else { &attribute }) {
+                event.0.push((attribute, json));
+            } else {
+                rest.0.push((name, json));
+            }
+        }
+        if ["data", "data_base64"].iter().any(|name| event.has(name) || self.options.is_mapped(name)) {
+            event.add_extensions(rest)?;
+        } else if !rest.0.is_empty() {
+            // The order of the columns must not change the event or its derived id.
+            rest.0.sort();
+            event.set("data", Some(rest.to_json()));
+        }
+        Ok(event)
+    }
+
+    /// Adds the defaults, and parses the event.
+    fn finish(&mut self, mut event: Record, source: Option<&str>) -> Result<Event, Problem> {
+        let defaults = [("source", self.options.source.as_deref().or(source)), ("type", self.options.kind.as_deref())];
+        for (name, default) in defaults {
+            if event.has(name) {
+                continue;
+            }
+            let missing = || {
+                let hint =
+                    format!("use --{name} or --map {name}=COLUMN; remove a line that is no event, such as a total");
+                Problem::new(format!("has no `{name}`")).hint(hint)
+            };
+            event.set(name, Some(quoted(default.ok_or_else(missing)?)));
+        }
+        for (name, json) in &mut event.0 {
+            let is_text = ["id", "source", "type", "subject", "stream", "key", "time"].contains(&name.as_str());
+            if let Some(text) = is_text.then(|| unquoted(json)).flatten() {
+                *json = quoted(if name == "time" { self.options.notation.time(&text)? } else { text });
+            }
+        }
+        if !event.has("id") {
+            event.remove("id");
+            event.0.sort();
+            self.last_id = Uuid::new_v5(&self.last_id, compact(&event.to_json()).as_bytes());
+            event.set("id", Some(quoted(self.last_id.to_string())));
+        }
+        let parsed = cloudevent::from_json(&compact(&event.to_json()));
+        parsed.map_err(|error| Problem::new(format!("is not an event: {error}")))
+    }
+}
+
+/// Returns an event with the mapped attributes in place of its own. Tags add up.
+fn merged(mut event: Record, mapped: Record) -> Record {
+    if mapped.has("subject") {
+        event.remove("stream");
+    }
+    event.set("tags", event.get("tags").and_then(joined_tags).map(quoted));
+    for (name, json) in mapped.0 {
+        let added = if name == "tags" { joined_tags(&json) } else { None };
+        let all = added.map(|added| event.text("tags").into_iter().chain([added]).filter(|tags| !tags.is_empty()));
+        event.set(&name, Some(all.map_or(json, |all| quoted(all.collect::<Vec<_>>().join(",")))));
+    }
+    event
+}
+
+/// Returns tags as CloudEvents has them, from a string, an array of strings, or an object of names and values.
+fn joined_tags(json: &str) -> Option<String> {
+    let pair = |(name, json): (String, String)| Some(format!("{name}={}", unquoted(&json)?));
+    let tags: Vec<String> = match (unquoted(json), Record::parse(json)) {
+        (Some(joined), _) => return Some(joined),
+        (_, Some(pairs)) => pairs.0.into_iter().map(pair).collect::<Option<_>>()?,
+        _ => serde_json::from_str(json).ok()?,
+    };
+    Some(cloudevent::join_tags(&tags))
+}

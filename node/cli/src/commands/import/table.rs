@@ -1,0 +1,166 @@
+//! Reads CSV and TSV as spreadsheets save them: with any common separator, a title above the header, and empty rows.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    io::{self, Cursor, Read},
+};
+
+use csv::{ReaderBuilder, StringRecord, Trim};
+
+use super::{
+    input::Input,
+    mapping::Options,
+    record::{Problem, RECORD_BYTES_MAX, Record, quoted},
+};
+
+/// The separators that are tried. Of two that give as many columns, the later one is less likely to be in a name.
+const SEPARATORS: &[u8] = b",|;\t";
+/// The number of lines among which the header is searched.
+const HEADER_LINES_MAX: usize = 100;
+const LAYOUT_HINT: &str = "--header LINE and --separator CHARACTER describe the table, if these were misread";
+
+/// The rows of a table.
+pub(super) struct Table<'a> {
+    rows: csv::Reader<Lines<'a>>,
+    header: StringRecord,
+    names: Vec<String>,
+    /// The line of the header.
+    pub header_line: u64,
+}
+
+impl<'a> Table<'a> {
+    /// Reads up to the end of the header.
+    pub(super) fn open(mut input: Input<'a>, options: &Options) -> Result<Self, Problem> {
+        let (separator, ahead) = find_header(&mut input, options)?;
+        let lines = Lines { input, ahead, rest: Cursor::default(), row: None, has_ended: false };
+        let mut rows = parser(separator, lines);
+        let (header_line, header) = next_row(&mut rows)?.unwrap_or_default();
+        let name = |(nth, name): (usize, &str)| match options.columns().find(|it| it.eq_ignore_ascii_case(name)) {
+            _ if name.is_empty() => format!("column {}", nth + 1),
+            Some(given) if !header.iter().any(|it| it == given) => given.to_owned(),
+            _ => name.to_owned(),
+        };
+        let (names, mut seen): (Vec<_>, _) = (header.iter().enumerate().map(name).collect(), BTreeSet::new());
+        if let Some(twice) = names.iter().find(|name| !seen.insert(*name)) {
+            return Err(Problem::new(format!("has two columns named {twice:?}")).at(header_line).hint("rename one"));
+        }
+        if let Some(missing) = options.required_columns().find(|column| !has(&header, column)) {
+            let problem = Problem::new(format!("is the header, and has no column {missing:?}: it has {names:?}"));
+            let hint = format!("use --map FIELD=COLUMN, such as --map type=Kind, or --type; {LAYOUT_HINT}");
+            return Err(problem.at(header_line).hint(hint));
+        }
+        Ok(Self { rows, header, names, header_line })
+    }
+
+    /// Returns the next row with its line. Empty cells are left out.
+    pub(super) fn next(&mut self) -> Result<Option<(u64, Record)>, Problem> {
+        while let Some((line, row)) = next_row(&mut self.rows)? {
+            if width(&row) == 0 || row == self.header {
+                continue;
+            }
+            if width(&row) > self.header.len() || row.len() < width(&self.header) {
+                let (cells, columns, header) = (row.len(), self.header.len(), self.header_line);
+                let what = format!("does not have the {columns} cells of the header on line {header}, but {cells}");
+                let hint = format!("quote cells that contain the separator, and remove notes; {LAYOUT_HINT}");
+                return Err(Problem::new(what).at(line).hint(hint));
+            }
+            let cells = self.names.iter().zip(&row).filter(|(_, cell)| !cell.is_empty());
+            return Ok(Some((line, Record(cells.map(|(name, cell)| (name.clone(), quoted(cell))).collect()))));
+        }
+        Ok(None)
+    }
+}
+
+/// Returns the separator, and the lines that were read from the header on. The header is the first line that has all
+/// required columns. If none are required, it is the first with several cells: a later one could be a row of data.
+fn find_header(input: &mut Input<'_>, options: &Options) -> Result<(u8, VecDeque<(u64, String)>), Problem> {
+    let separators = if options.separator.is_some() { options.separator.as_slice() } else { SEPARATORS };
+    let (mut lines, mut bytes) = (VecDeque::new(), 0);
+    let mut best: Option<((usize, usize), u8, usize)> = None;
+    let required = options.required_columns().count();
+    while lines.len() < HEADER_LINES_MAX && bytes < RECORD_BYTES_MAX {
+        let Some((number, line)) = input.next_line()? else { break };
+        if options.header.is_some_and(|header| number < header) {
+            continue;
+        }
+        if line.contains('\0') {
+            return Err(Problem::new("is binary, not JSON or CSV").hint("if it is an archive, unpack it"));
+        }
+        if (line.starts_with('{') || line.starts_with("[{") || line.trim() == "[") && options.header.is_none() {
+            return Err(Problem::new("follows text that is not JSON").at(number).hint("remove the lines before it"));
+        }
+        let scored = separators.iter().map(|separator| {
+            let cells = parser(*separator, line.as_bytes()).records().flatten().next().unwrap_or_default();
+            let known = options.required_columns().filter(|column| has(&cells, column)).count();
+            ((known, cells.iter().filter(|cell| !cell.is_empty()).count()), *separator, lines.len())
+        });
+        let found @ ((known, cells), ..) = scored.max_by_key(|(score, ..)| *score).unwrap_or_default();
+        best = best.filter(|(score, ..)| *score >= found.0).or(Some(found));
+        bytes += line.len();
+        lines.push_back((number, line));
+        if options.header.is_some() || (known == required && (known > 0 || cells > 1)) {
+            break;
+        }
+    }
+    let Some((_, separator, nth)) = best else { return Err(Problem::new("has no header").hint(LAYOUT_HINT)) };
+    Ok((separator, lines.split_off(nth)))
+}
+
+fn parser<R: Read>(separator: u8, text: R) -> csv::Reader<R> {
+    ReaderBuilder::new().delimiter(separator).has_headers(false).flexible(true).trim(Trim::All).from_reader(text)
+}
+
+fn has(header: &StringRecord, column: &str) -> bool {
+    header.iter().any(|name| name.eq_ignore_ascii_case(column))
+}
+
+/// Returns the number of cells up to the last one that is not empty.
+fn width(row: &StringRecord) -> usize {
+    row.len() - row.iter().rev().take_while(|cell| cell.is_empty()).count()
+}
+
+fn next_row(rows: &mut csv::Reader<Lines<'_>>) -> Result<Option<(u64, StringRecord)>, Problem> {
+    let mut row = StringRecord::new();
+    rows.read_record(&mut row).map_err(|error| match error.into_kind() {
+        csv::ErrorKind::Io(error) => error.into(),
+        _ => Problem::not_utf8(),
+    })?;
+    let Some((line, _)) = rows.get_mut().row.take() else { return Ok(None) };
+    // Every line has a line end, so only an open quote makes the parser read to the end.
+    if rows.get_ref().has_ended {
+        return Err(Problem::new("has a quote that is never closed").at(line));
+    }
+    Ok(Some((line, row)))
+}
+
+/// Passes one line at a time to the parser, which by itself neither bounds a row nor tells its first line.
+struct Lines<'a> {
+    input: Input<'a>,
+    ahead: VecDeque<(u64, String)>,
+    rest: Cursor<String>,
+    /// The first line and the bytes of the current row.
+    row: Option<(u64, usize)>,
+    has_ended: bool,
+}
+
+impl Read for Lines<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while self.rest.position() == self.rest.get_ref().len() as u64 {
+            let next = self.ahead.pop_front().map_or_else(|| self.input.next_line(), |line| Ok(Some(line)));
+            let Some((number, line)) = next.map_err(io::Error::other)? else {
+                self.has_ended = true;
+                break;
+            };
+            if line.is_empty() && self.row.is_none() {
+                continue;
+            }
+            let (first, bytes) = self.row.get_or_insert((number, 0));
+            *bytes += line.len() + 1;
+            if *bytes > RECORD_BYTES_MAX {
+                return Err(io::Error::other(Problem::too_long().at(*first)));
+            }
+            self.rest = Cursor::new(line + "\n");
+        }
+        self.rest.read(out)
+    }
+}

@@ -1,0 +1,232 @@
+//! Importing files as people have them: the same events as from a clean file, or a message that names the cause.
+
+mod times;
+
+use std::{fs, process::Command};
+
+use evener_tests::test_cluster::TestCluster;
+use serde_json::{Value, json};
+
+use super::EVENER;
+
+const EVENT: &str = r#"{"id":"7","source":"/depot","type":"shipped","data":{"to":"Zoë \" ]","kg":1.50}}"#;
+const TABLE: &str = "type,subject,to\nshipped,p-1,Zoë\nshipped,p-1,Zoë\nlost,p-2,\"a\nb\"\n";
+
+/// Runs a command on a file with this content.
+fn on_file(command: &mut Command, content: &[u8]) -> std::process::Output {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, content).unwrap();
+    command.arg(file.path()).output().unwrap()
+}
+
+/// Returns the output of an import, or its error.
+fn import(content: impl AsRef<[u8]>, options: &str) -> Result<String, String> {
+    let output = on_file(Command::new(EVENER).arg("import").args(options.split_whitespace()), content.as_ref());
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+fn shown(content: impl AsRef<[u8]>, options: &str) -> String {
+    import(content, &format!("--dry-run {options}")).unwrap()
+}
+
+/// Checks these attributes of each event.
+#[track_caller]
+fn check(content: &str, options: &str, expected: &[Value]) {
+    let events: Vec<Value> = shown(content, options).lines().map(|line| line.parse().unwrap()).collect();
+    assert_eq!(events.len(), expected.len(), "{events:?}");
+    for (event, expected) in events.iter().zip(expected) {
+        assert!(expected.as_object().unwrap().iter().all(|(name, value)| event[name] == *value), "{event}");
+    }
+}
+
+#[track_caller]
+fn refused(content: impl AsRef<[u8]>, options: &str, parts: &[&str]) {
+    let error = import(content, &format!("--dry-run {options}")).unwrap_err();
+    assert!(parts.iter().all(|part| error.contains(part)), "{error}");
+}
+
+fn gzip(content: impl AsRef<[u8]>) -> Vec<u8> {
+    on_file(Command::new("gzip").arg("-c"), content.as_ref()).stdout
+}
+
+fn utf16(text: &str) -> Vec<u8> {
+    text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+fn latin1(text: &str) -> Vec<u8> {
+    text.chars().map(|c| c as u8).collect()
+}
+
+/// Checks that each layout gives the events of the first, however it is saved.
+fn check_layouts(layouts: &[String], options: &str) {
+    let clean = shown(&layouts[0], options);
+    assert!(clean.contains("Zoë"), "{clean}");
+    for text in layouts {
+        let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        let big_endian = windows.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        let mac = text.trim_end().replace('\n', "\r").into_bytes();
+        for saved in [utf16(text), gzip(utf16(&windows)), big_endian, mac, windows.into_bytes()] {
+            assert_eq!(shown(saved, options), clean, "{text}");
+        }
+    }
+}
+
+pub(super) async fn one_node() -> TestCluster {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &[]).await;
+    cluster
+}
+
+#[test]
+fn every_layout_of_json_gives_the_same_events() {
+    let pretty = EVENT.replace(',', ",\n  ").replace(':', ": ");
+    let layouts = [
+        format!("{EVENT}\n{EVENT}\n"),
+        format!("\n{pretty}\n\u{feff}{pretty}"),
+        format!("[\n{pretty},\n{EVENT}\n]\n"),
+        format!("{{\"events\":[{EVENT},{EVENT}]}}"),
+        format!(": hello\n\nid: 1\ndata: {EVENT}\n\ndata:{EVENT}\n\ndata: {{\"next\":2,\"marker\":2}}\n\n"),
+    ];
+    check_layouts(&layouts, "");
+}
+
+#[test]
+fn every_layout_of_a_table_gives_the_same_events() {
+    let semicolons = TABLE.replace(',', ";").replace("\nlost", "\n;;\n\ntype;subject;to\nlost");
+    let titled = format!("sep=;\nParcels, week 5;;\n\n{semicolons}");
+    let layouts = [TABLE.into(), TABLE.replace(',', "\t"), TABLE.replace("type,", " Type ,"), titled];
+    check_layouts(&layouts, "--source /depot");
+}
+
+/// If this id changed, importing a file again would store it twice.
+#[test]
+fn a_derived_id_is_the_same_in_every_version_and_order_of_columns() {
+    for table in ["type,a,b\nt,1,2\n", "b,a,type\n2,1,t\n"] {
+        check(table, "--source /s", &[json!({"id": "88c61226-47a9-5709-8b38-d8a5514bf643"})]);
+    }
+}
+
+#[test]
+fn fields_become_attributes_or_data() {
+    let options = "--source /s --type t --map subject=No --map tag.zip=Zip --number Kg";
+    let data = json!({"Zip": "01067", "Kg": 1.5, "Price": "2,50", "Position": "3"});
+    let expected = json!({"subject": "9", "tags": "zip=01067", "data": data});
+    check("No;Zip;Kg;Price;Position\n9;01067;1,5;2,50;3\n", options, &[expected]);
+    let expected = json!({"data": {"a": 1}, "userid": "u"});
+    check("type,data,User ID\nt,\"{\"\"a\"\": 1}\",u\n", "--source /s", &[expected]);
+    let nested = r#"{"meta":{"ids":[12345678901234567890123]},"type":"t","body":[1],"tags":["a,b","c"]}"#;
+    let expected = json!({"id": "12345678901234567890123", "data": [1], "tags": "a%2Cb,c"});
+    check(nested, "--source /s --map id=/meta/ids/0 --map data=/body", &[expected]);
+    refused(nested, "--source /s --map subject=/meta/name", &["has no /meta/name", "\"body\""]);
+    refused(nested, "", &["--source"]);
+    refused(TABLE, "--map type=Kind", &["no column \"Kind\"", "\"subject\""]);
+    let payload =
+        on_file(Command::new(EVENER).args(["import", "--dry-run"]), EVENT.replace("data", "payload").as_bytes());
+    assert!(String::from_utf8_lossy(&payload.stderr).contains("--map data=payload"), "{payload:?}");
+}
+
+#[test]
+fn times_and_numbers_are_never_guessed() {
+    let row = |column: &str, cell: &str| format!("source;type;{column}\n/s;t;{cell}\n");
+    for (time, options) in [
+        ("2025-03-02 01:00:00+01", ""),
+        ("1740873600000", ""),
+        ("2025-03-01 19:00", "--time-zone -05:00"),
+        ("02/03/2025", "--time-zone UTC --time-format %d/%m/%Y"),
+    ] {
+        check(&row("time", time), options, &[json!({"time": "2025-03-02T00:00:00Z"})]);
+    }
+    refused(row("time", "02/03/2025"), "", &["line 2", "02/03/2025", "--time-format"]);
+    refused(row("time", "2025-03-02 01:00"), "", &["--time-zone"]);
+    refused(row("time", "02/03/25"), "--time-zone UTC --time-format %d/%m/%Y", &["no century"]);
+    refused(row("n", "1.234"), "--number n", &["1.234 or 1234", "--decimal"]);
+    refused(row("n", "1,50"), "--number n --decimal point", &["not a number"]);
+    check(&row("n", "1.234"), "--number n --decimal comma", &[json!({"data": {"n": 1234}})]);
+    check(&row("n", "-1,234.5"), "--number n", &[json!({"data": {"n": -1234.5}})]);
+}
+
+#[test]
+fn events_of_axon_server_and_kurrentdb_are_converted() {
+    let axon = json!({
+        "messageIdentifier": "m", "aggregateIdentifier": "p-1", "aggregateSequenceNumber": 4,
+        "timestamp": 1_740_873_600_500_u64,
+        "payload": {"type": "org.Shipped", "data": "<kg>1</kg>"}, "metaData": {"userId": "u", "type": "x"},
+    });
+    let expected = json!({
+        "id": "m", "type": "org.Shipped", "subject": "p-1", "time": "2025-03-02T00:00:00.5Z", "sequencenumber": 4,
+        "data": "<kg>1</kg>", "datacontenttype": "application/xml", "userid": "u", "originaltype": "x",
+    });
+    check(&format!("id:1\ndata:{axon}\n\n:End of stream\n"), "", &[expected]);
+    let entry = |number: u64, kind: &str| {
+        json!({
+            "eventId": number.to_string(), "eventType": kind, "eventNumber": number, "streamId": "p-1", "id": "url",
+            "data": "{\n \"kg\": 1\n}", "metaData": "{\"$correlationId\":\"c\"}",
+        })
+    };
+    let entries = json!([entry(2, "$metadata"), entry(1, "Lost"), entry(0, "Shipped")]);
+    let first = json!({"id": "0", "subject": "p-1", "data": {"kg": 1}, "correlationid": "c"});
+    check(&json!({"links": [], "entries": entries}).to_string(), "", &[first, json!({"type": "Lost"})]);
+    refused(entries.to_string(), "", &["event 0 of \"p-1\" after event 1"]);
+    refused(entry(0, "Shipped").to_string().replace("\"data\"", "\"title\""), "", &["embed="]);
+}
+
+#[test]
+fn a_broken_file_is_refused_with_its_line_and_cause() {
+    refused(latin1(&format!("\n{EVENT}")), "", &["line 2", "not UTF-8", "iconv"]);
+    refused(latin1(TABLE), "", &["line 2", "not UTF-8"]);
+    refused(EVENT.replace("1.50", "\nNaN"), "", &["line 2", "NaN"]);
+    refused(format!("{EVENT}\n{{\"id\":\"8\",\n{EVENT}\n"), "", &["line 2", "incomplete"]);
+    refused(format!("[{EVENT},"), "", &["incomplete"]);
+    refused(r#"{"next":6,"marker":6,"id":"x"}"#, "", &["has no `source`"]);
+    refused(&gzip(EVENT)[..50], "", &["damaged gzip"]);
+    refused(b"PK\x03\x04", "", &["workbook", "CSV"]);
+    refused(format!("{TABLE}lost,p-3,1,50\n"), "--source /s", &["line 6", "3 cells"]);
+    refused(format!("{TABLE}\nlost,p-3,\"a\nlost,p-4,b\n"), "--source /s", &["line 7", "never closed"]);
+    refused(format!("// note\n[{EVENT}]"), "", &["line 2", "follows text"]);
+    refused("type,a,a\n", "", &["two columns"]);
+}
+
+#[test]
+fn p10_an_import_bounds_expansion_records_and_the_search_for_a_header() {
+    refused(gzip("{}".repeat(2 << 20)), "", &["decompression bomb"]);
+    let long = "x".repeat(1 << 20);
+    refused(format!("{{\"a\":\"{}", long.repeat(9)), "", &["line 1", "8388608 bytes"]);
+    refused(format!("type\n\"{}", (long + "\n").repeat(9)), "", &["line 2", "8388608 bytes"]);
+    let late = "note\n".repeat(100) + TABLE;
+    refused(&late, "--source /s", &["--header"]);
+    assert_eq!(shown(late, "--source /s --header 101"), shown(TABLE, "--source /s"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn derived_ids_store_a_file_once_and_keep_equal_rows() {
+    let cluster = one_node().await;
+    let options = format!("--source /s --server {}", cluster.urls());
+    let (grown, other) = (format!("{TABLE}shipped,p-1,Zoë\n"), TABLE.replacen("p-1", "p-9", 1));
+    shown(TABLE, &options);
+    for (file, new) in [(TABLE, 3), (TABLE, 0), (&grown, 1), (&other, 3)] {
+        let summary = import(file, &options).unwrap();
+        assert!(summary.contains(&format!(": {new} new")), "{summary}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_append_over_http_names_the_same_causes() {
+    let cluster = one_node().await;
+    for (body, cause) in [
+        (gzip(EVENT), "gzip"),
+        (utf16(EVENT), "UTF-16"),
+        (latin1(EVENT), "not UTF-8 in line 1"),
+        (EVENT.replace("1.50", "NaN").into(), "NaN"),
+        (format!("[{EVENT}]").into(), "cloudevents-batch+json"),
+        (format!("{EVENT}\n{EVENT}").into(), "another begins in line 2"),
+        (TABLE.into(), "CSV"),
+        (r#"{"messageIdentifier":"m"}"#.into(), "Axon Server"),
+    ] {
+        for media_type in ["application/json", "application/cloudevents+json"] {
+            let post = reqwest::Client::new().post(cluster.url("n1") + "/events").header("content-type", media_type);
+            let answer = post.body(body.clone()).send().await.unwrap().text().await.unwrap();
+            assert!(answer.contains(cause), "{cause} as {media_type}: {answer}");
+        }
+    }
+}
