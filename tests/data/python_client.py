@@ -69,7 +69,7 @@ assert met == [1, 1], met
 # An error ends the work instead of leaving it without connections.
 refused(ValueError, lambda: client.work("checked", handler, credits=0))
 refused(ValueError, lambda: client.work("checked", handler, concurrency=0))
-refused(EvenerError, lambda: client.work("unknown", handler))
+refused(EvenerError, lambda: client.work("unknown", handler, create=False))
 client.close()
 refused(ValueError, lambda: client.work("checked", handler))
 

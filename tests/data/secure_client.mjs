@@ -1,5 +1,6 @@
 // Uses a secure node with the credentials of the environment, and prints the outcome of each step.
 
+import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 
 import { Client } from "evener";
@@ -23,6 +24,10 @@ const explicit = new Client(otherUrl, url, { ca: readFileSync(process.env.EVENER
 console.log(await code(explicit.append({ type: "t" })));
 explicit.close();
 const client = new Client(url);
+assert.equal((await client.admin.processorShow("p")).name, "p");
+assert.equal(await code(new Client(url, { ca: otherCa }).admin.status()), "EV0740");
+assert.equal(await code(new Client(plainUrl.replace("http://", "")).admin.status()), "EV0741");
+assert.equal(await code(client.admin.tokenList()), "EV0707");
 console.log(await code(client.read({ context: "system" }).all()));
 const tail = client.tail()[Symbol.asyncIterator]();
 console.log((await tail.next()).value.type);

@@ -1,11 +1,12 @@
 """Uses a secure node with the credentials of the environment, and prints the outcome of each step."""
 
+import asyncio
 import os
 import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from evener import Client, EvenerError, Event
+from evener import AsyncClient, Client, EvenerError, Event
 
 url, plain_url, other_url, other_ca = sys.argv[1:]
 
@@ -28,6 +29,11 @@ for refused in [
 token = Path(os.environ["EVENER_TOKEN_FILE"]).read_text()
 print(code(Client(other_url, url, ca=Path(os.environ["EVENER_CA"]).read_bytes(), token=token).append, Event("t")))
 client = Client(url)
+assert client.admin.processor_show("p")["name"] == "p"
+assert code(Client(url, ca=other_ca).admin.status) == "EV0740"
+assert code(Client(plain_url.replace("http://", "")).admin.status) == "EV0741"
+assert code(client.admin.token_list) == "EV0707"
+assert code(asyncio.run, AsyncClient(url).head()) == "ok"
 print(code(list, client.read(context="system")))
 tail = client.tail()
 print(next(tail).type)

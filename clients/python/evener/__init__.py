@@ -1,6 +1,24 @@
 """Client of Evener, an event store and event processor in one."""
 
-from .client import Appended, Client, EvenerError, Event, Reading
+from .aio import AsyncClient
+from .calls import Appended
+from .client import Client
+from .error import EvenerError
+from .event import Event
+from .reading import AsyncReading, Reading, Snapshot
 from .work import Delivery, Reset, SetAside, Skip
 
-__all__ = ["Appended", "Client", "Delivery", "EvenerError", "Event", "Reading", "Reset", "SetAside", "Skip"]
+__all__ = [
+    "Appended",
+    "AsyncClient",
+    "AsyncReading",
+    "Client",
+    "Delivery",
+    "EvenerError",
+    "Event",
+    "Reading",
+    "Reset",
+    "SetAside",
+    "Skip",
+    "Snapshot",
+]

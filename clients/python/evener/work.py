@@ -17,12 +17,15 @@ import queue
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import grpc
 
-from .client import HANDSHAKE_CODES, EvenerError, Event, Server, is_misconfigured
+from .creation import Creation
+from .error import EvenerError
+from .event import Event
+from .servers import HANDSHAKE_CODES, Server, is_misconfigured
 from .v1 import evener_pb2 as pb
 from .v1.evener_pb2_grpc import ProcessingStub
 
@@ -54,6 +57,11 @@ class Delivery:
     attempt: int
     replaying: bool
     context: Any
+    emitted: list[Event] = field(default_factory=list)
+
+    def emit(self, *events: Event) -> None:
+        """Appends events exactly once, if the handler returns. The node assigns their ids."""
+        self.emitted.extend(events)
 
 
 @dataclass(frozen=True)
@@ -113,6 +121,7 @@ def work(
     credits: int,
     concurrency: int,
     stop: threading.Event,
+    creation: Creation,
 ) -> None:
     """Connects to all servers, and returns after `stop` once everything is answered.
 
@@ -126,7 +135,8 @@ def work(
     unfinished = _Unfinished()
     with ThreadPoolExecutor(len(servers)) as connections:
         ends = [
-            connections.submit(_connected, server, servers, offer, handlers, stop, unfinished) for server in servers
+            connections.submit(_connected, server, servers, offer, handlers, stop, unfinished, creation)
+            for server in servers
         ]
         try:
             stop.wait()
@@ -138,24 +148,26 @@ def work(
 
 
 def _connected(
-    server: Server, servers: list[Server], offer: pb.Offer, handlers, stop: threading.Event, unfinished
+    server: Server, servers: list[Server], offer: pb.Offer, handlers, stop: threading.Event, unfinished, creation
 ) -> None:
     try:
-        _reconnect(server, servers, offer, handlers, stop, unfinished)
+        _reconnect(server, servers, offer, handlers, stop, unfinished, creation)
     finally:
         # After an error the other connections end, too, and `work` raises it.
         stop.set()
 
 
-def _reconnect(server, servers, offer, handlers, stop, unfinished) -> None:
+def _reconnect(server, servers, offer, handlers, stop, unfinished, creation) -> None:
     # Each loss of the connection is logged once, and so is a server that does not answer from the beginning.
     connected = threading.Event()
     connected.set()
     while not stop.is_set():
         try:
-            _serve(server, offer, handlers, stop, connected, unfinished)
+            _serve(server, offer, handlers, stop, connected, unfinished, creation)
         except grpc.RpcError as failed:
-            error = server.error(failed)
+            error = creation.resolve(server, server.error(failed))
+            if error is None:
+                continue
             is_final = isinstance(error, EvenerError) and not error.is_temporary
             if is_final and (error.code not in HANDSHAKE_CODES or is_misconfigured(servers)):
                 raise error from failed
@@ -165,7 +177,7 @@ def _reconnect(server, servers, offer, handlers, stop, unfinished) -> None:
             stop.wait(RECONNECT_WAIT)
 
 
-def _serve(server, offer, handlers, stop, connected, unfinished) -> None:
+def _serve(server, offer, handlers, stop, connected, unfinished, creation) -> None:
     requests: queue.SimpleQueue[pb.WorkRequest | None] = queue.SimpleQueue()
     requests.put(pb.WorkRequest(offer=offer))
     ended = threading.Event()
@@ -186,7 +198,7 @@ def _serve(server, offer, handlers, stop, connected, unfinished) -> None:
     handling, running = ThreadPoolExecutor(offer.credits + 1), {}
     try:
         for response in ProcessingStub(server.channel).Work(outgoing()):
-            server.was_reached = True
+            server.was_reached = creation.has_existed = True
             connected.set()
             running = {handled: segment for handled, segment in running.items() if not handled.done()}
             if response.HasField("delivery"):
@@ -224,6 +236,7 @@ def _context(message: pb.Delivery | pb.Hook) -> Any:
 def _handle(delivery: pb.Delivery, handler, answers: queue.SimpleQueue, earlier: list[Future]) -> None:
     wait(earlier)
     verdict, cause = pb.Answer.VERDICT_HANDLED, ""
+    emitted, emit = [], []
     try:
         _call(
             handler,
@@ -236,8 +249,10 @@ def _handle(delivery: pb.Delivery, handler, answers: queue.SimpleQueue, earlier:
                 attempt=delivery.attempt,
                 replaying=delivery.replaying,
                 context=_context(delivery),
+                emitted=emitted,
             ),
         )
+        emit = [event._message() for event in emitted]
     except SetAside as error:
         verdict, cause = pb.Answer.VERDICT_SET_ASIDE, str(error)
     except Skip as error:
@@ -246,7 +261,7 @@ def _handle(delivery: pb.Delivery, handler, answers: queue.SimpleQueue, earlier:
     except BaseException as error:  # noqa: BLE001: whatever the handler raises is its failure
         log.exception("the handler failed, and the event at position %s is retried", delivery.event.position)
         verdict, cause = pb.Answer.VERDICT_RETRY, repr(error)
-    answers.put(_answer(delivery.delivery, verdict, cause))
+    answers.put(_answer(delivery.delivery, verdict, cause, emit))
 
 
 def _run_hook(hook: pb.Hook, handlers: Handlers, answers: queue.SimpleQueue, earlier: list[Future]) -> None:
@@ -262,7 +277,7 @@ def _run_hook(hook: pb.Hook, handlers: Handlers, answers: queue.SimpleQueue, ear
     answers.put(_answer(hook.number, verdict, cause))
 
 
-def _answer(number: int, verdict: int, cause: str) -> pb.WorkRequest:
+def _answer(number: int, verdict: int, cause: str, emit: list[pb.Event] | None = None) -> pb.WorkRequest:
     # Protobuf refuses lone surrogates, which JSON may have.
     cause = cause[:CAUSE_LENGTH_MAX].encode("utf-8", "replace").decode()
-    return pb.WorkRequest(answer=pb.Answer(delivery=number, verdict=verdict, cause=cause))
+    return pb.WorkRequest(answer=pb.Answer(delivery=number, verdict=verdict, cause=cause, emit=emit))

@@ -1,42 +1,64 @@
 /** Appending, reading and following events. */
 
-import { setTimeout as sleep } from "node:timers/promises";
+import type * as grpc from "@grpc/grpc-js";
 
-import { type ClientReadableStream, type ServiceError } from "@grpc/grpc-js";
-
-import { areGiven, load, type Credentials } from "./credentials.js";
-import { converted, EvenerError, isMisconfigured, isRepeatable } from "./error.js";
-import { identified, message, type Event } from "./event.js";
+import { Admin, type Processor } from "./api.js";
+import { caughtUp, type CaughtUpOptions } from "./caught-up.js";
+import { Creation } from "./creation.js";
+import { type Credentials } from "./credentials.js";
+import { items, type Criteria, type Selection } from "./criteria.js";
+import { decide, type Basis, type Decide } from "./decide.js";
+import { EvenerError } from "./error.js";
+import { identified, message, payload, timeText, type NewEvent } from "./event.js";
+import { sender } from "./http.js";
 import type * as pb from "./messages.js";
-import { checkKnown } from "./options.js";
-import { connect, reachable, received, unary, type Server } from "./proto.js";
+import { refuseUnknown, warnOfUnknown, type Check } from "./options.js";
+import { pages, type Waits } from "./pages.js";
+import { reachable, unary, type Server } from "./proto.js";
 import { EMPTY_HISTORY, Reading } from "./reading.js";
-import { work, type Handler, type WorkOptions } from "./work.js";
+import { ANSWER_TIMEOUT, Attempts, Servers } from "./servers.js";
+import { work, type EmittingHandler, type WorkOptions } from "./work.js";
 
-/** How often a call is repeated if a server cannot answer for now. */
-const ATTEMPTS = 20;
-/** If no server was ever reached, a call fails after this time, in milliseconds: usually the address is wrong. */
-const FIRST_ANSWER_TIMEOUT = 3000;
-/** How long a server may take to answer an append, in milliseconds: it gives up after ten seconds. */
-const ANSWER_TIMEOUT = 15_000;
 /** The slowest upload that an append waits for, in bytes per millisecond: half of what the server accepts. */
 const BYTES_PER_MS_MIN = 32;
 
-const HTTPS = /^https:\/\//i;
-const TAIL_OPTIONS = ["types", "tags", "criteria", "stream", "context", "from", "history", "to", "since", "limit"];
-const READ_OPTIONS = [...TAIL_OPTIONS, "until", "backwards", "consistency"];
+const CALL_OPTIONS = ["context", "timeout"];
+const RANGE_OPTIONS = ["from", "to", "since", "limit", "history"];
+const TAIL_OPTIONS = ["types", "tags", "criteria", "stream", ...RANGE_OPTIONS, ...CALL_OPTIONS, "signal"];
+const READ_ONLY = ["until", "timeSince", "timeUntil", "snapshot", "backwards", "local", "consistency"] as const;
+const WORK_OPTIONS = ["create", "credits", "concurrency", "signal", "beforeReplay", "afterReplay"];
 
-/** Which events: of any of the types, with all of the tags. */
-export interface Criteria {
-  types?: string[];
-  tags?: string[];
+export interface ClientOptions extends Credentials {
+  /** How long a call may take with all its attempts, in milliseconds, unless the call has its own timeout. */
+  timeout?: number;
+  /** Makes `append`, `read`, `tail` and `work` refuse an unknown option, as all other calls do, instead of warning. */
+  strict?: boolean;
+}
+
+export interface CallOptions {
+  /** By default `default`. */
+  context?: string;
+  /** How long the call may take with all its attempts, in milliseconds. */
+  timeout?: number;
 }
 
 /** What is read. */
-export interface Options extends Criteria {
+export interface Options extends Selection, Waits {
   stream?: string;
   /** The first position. */
   from?: number;
+  /** The position before which it ends. */
+  to?: number;
+  /** The range of times at which the events were recorded. The end is exclusive. */
+  since?: string | Date;
+  until?: string | Date;
+  /** The range of the events' own `time`. The end is exclusive. */
+  timeSince?: string | Date;
+  timeUntil?: string | Date;
+  /** Begins with the newest snapshot of the stream that has this name. */
+  snapshot?: string;
+  /** Reads what the node has, without asking a majority. */
+  local?: boolean;
   /** The `history` of the reading that this one resumes. It fails with EV0110 if events were lost since then. */
   history?: string;
   /** The context to read: by default `default`. */
@@ -56,9 +78,11 @@ export interface Conditions {
 }
 
 /** Where events are appended, and on which conditions. */
-export interface AppendOptions extends Conditions {
-  /** By default `default`. */
-  context?: string;
+export interface AppendOptions extends Omit<Conditions, "unless">, CallOptions {
+  /** As in `Conditions`. A list matches what any of its items matches. */
+  unless?: Criteria | Criteria[];
+  /** Records a position of a source, and refuses the events unless the recorded one is less. */
+  tracking?: { source: string; position: number };
 }
 
 /** The positions of appended events: of the first one, and after the last one. */
@@ -70,48 +94,48 @@ export interface Appended {
 
 /** A client of the nodes at these addresses, such as `127.0.0.1:4750`. A call uses the first one that answers. */
 export class Client {
-  private readonly servers: Server[];
-  private first = 0;
+  /** The operator verbs. */
+  readonly admin: Admin;
+  private readonly servers: Servers;
+  private readonly checkKnown: Check;
 
-  /** The credentials for `https://` addresses may follow the last address. */
-  constructor(...args: (string | Credentials)[]) {
+  /** A string may list several addresses with commas; the default is EVENER_SERVER. Options follow the addresses. */
+  constructor(...args: (string | ClientOptions)[]) {
+    // An unset variable must not mean the default server.
+    if (args.length > 0 && args[0] == null) throw new TypeError("name the servers first, each as a string");
     const addresses = args.filter((arg) => typeof arg === "string");
-    const credentials = args.find((arg) => typeof arg !== "string") ?? {};
-    if (addresses.length === 0 && args.length > 0) throw new TypeError("name the servers first, each as a string");
-    checkKnown("an option of Client", credentials, ["ca", "token"]);
-    const given = (addresses.length > 0 ? addresses : ["127.0.0.1:4750"]).map((url) =>
-      areGiven(credentials) && !url.includes("://") ? `https://${url}` : url,
-    );
-    const tls = given.some((url) => HTTPS.test(url)) ? load(credentials) : undefined;
-    this.servers = given.map((url) =>
-      connect(url.replace(/^https?:\/\/|\/$/gi, ""), HTTPS.test(url) ? tls : undefined),
-    );
+    const options = args.find((arg) => typeof arg !== "string") ?? {};
+    if (Array.isArray(options) || options instanceof URL) throw new TypeError("name each server as a string");
+    refuseUnknown("an option of Client", options, ["ca", "token", "timeout", "strict"]);
+    this.checkKnown = options.strict ? refuseUnknown : warnOfUnknown;
+    this.servers = new Servers(addresses, options, options.timeout);
+    this.admin = new Admin(sender(this.servers));
   }
 
   /** Appends events: all or none. */
-  async append(appended: Event | Event[], options: AppendOptions = {}): Promise<Appended> {
-    checkKnown("an option of append", options, ["context", "unless", "marker", "expect"]);
-    const { context, unless, marker, expect = {} } = options;
-    checkKnown("a field of `unless`", unless ?? {}, ["types", "tags"]);
+  async append(appended: NewEvent | NewEvent[], options: AppendOptions = {}): Promise<Appended> {
+    this.checkKnown("an option of append", options, ["unless", "marker", "expect", "tracking", ...CALL_OPTIONS]);
+    const { context, unless, marker, expect = {}, tracking, timeout } = options;
+    const criteria = [unless ?? []].flat();
+    for (const item of criteria) this.checkKnown("a field of `unless`", item, ["types", "tags"]);
+    refuseUnknown("a field of `tracking`", tracking ?? {}, ["source", "position"]);
     const conditional = unless !== undefined || marker !== undefined;
     const expectations = Object.entries(expect).map(([stream, revision]): pb.Expectation =>
       revision === null ? { stream, noStream: true } : { stream, revision },
     );
     // Repeating it with the same ids stores the events once.
     const given = [appended].flat().map(identified);
-    const events = given.map(message);
+    const events = given.map((event) => message(event, this.checkKnown));
     const request: pb.AppendRequest = {
       events,
-      conditions: conditional ? [{ criteria: criteria(unless), marker: marker ?? 0 }] : [],
+      conditions: conditional ? [{ criteria: items({ criteria }), marker: marker ?? 0 }] : [],
       expectations,
+      tracking,
       context,
     };
-    const bytes = events.reduce((sum, { json, binary }) => sum + (json ?? binary ?? "").length, 0);
-    const timeout = ANSWER_TIMEOUT + bytes / BYTES_PER_MS_MIN;
-    const append = (server: Server) =>
-      unary<pb.AppendResponse>(timeout, (options, done) => server.events.append(request, options, done));
+    const append: Call<pb.AppendResponse> = (service, ...rest) => service.append(request, ...rest);
     try {
-      const { first = 0, next = 0, alreadyStored = false } = await this.repeated(append);
+      const { first = 0, next = 0, alreadyStored = false } = await this.call(append, timeout, events);
       return { first, next, alreadyStored };
     } catch (error) {
       if (error instanceof EvenerError) error.events = given;
@@ -120,77 +144,90 @@ export class Client {
   }
 
   /** Reads existing events. */
-  read<Data = any>({ types, tags, ...rest }: Options = {}): Reading<Data> {
-    checkKnown("an option of read", rest, READ_OPTIONS);
-    const history = rest.history ?? EMPTY_HISTORY;
-    const request: pb.ReadRequest = { criteria: criteria({ types, tags }), ...rest, history };
-    return new Reading(() => this.pages((server) => server.events.read(request)), false, history);
+  read<Data = any>(options: Options = {}): Reading<Data> {
+    return this.reading("read", options, [...TAIL_OPTIONS, ...READ_ONLY]);
   }
 
-  /** Reads existing events and then new ones, until the connection breaks. */
-  tail<Data = any>({ types, tags, ...rest }: Omit<Options, "backwards" | "limit"> = {}): Reading<Data> {
-    checkKnown("an option of tail", rest, TAIL_OPTIONS);
-    const history = rest.history ?? EMPTY_HISTORY;
-    const request: pb.TailRequest = { criteria: criteria({ types, tags }), ...rest, history };
-    return new Reading(() => this.pages((server) => server.events.tail(request)), true, history);
+  /** Reads existing events and then new ones. */
+  tail<Data = any>(options: Omit<Options, (typeof READ_ONLY)[number]> = {}): Reading<Data> {
+    return this.reading("tail", options, TAIL_OPTIONS);
   }
 
   /**
-   * Handles the events of a processor that was created with `--remote`, until the signal is aborted, Ctrl-C or SIGTERM.
-   * The program is connected to all servers. Name every node: each delivers only the events of its own segments.
+   * Calls a function with the events of a stream, or those that match, and appends the events that it returns. If others
+   * have appended such events meanwhile, it reads them and calls the function again.
    */
-  async work<Data = any>(processor: string, handler: Handler<Data>, options: WorkOptions = {}): Promise<void> {
-    checkKnown("an option of work", options, ["credits", "concurrency", "signal", "beforeReplay", "afterReplay"]);
-    await work(this.servers, processor, handler, options);
+  decide<Data = any>(basis: Basis, decision: Decide<Data>): Promise<Appended> {
+    return decide(this, basis, decision);
+  }
+
+  /** Saves what was derived from a stream up to its event at `position`, and returns that event's revision. */
+  async saveSnapshot(stream: string, name: string, data: unknown, options: CallOptions & { position: number }) {
+    refuseUnknown("an option of saveSnapshot", options, ["position", ...CALL_OPTIONS]);
+    if (typeof options.position !== "number") throw new TypeError("a snapshot needs the `position` of its last event");
+    const request = { stream, name, position: options.position, context: options.context, ...payload(data) };
+    const save: Call<{ revision?: number }> = (service, ...rest) => service.saveSnapshot(request, ...rest);
+    return (await this.call(save, options.timeout, [request])).revision ?? 0;
+  }
+
+  /** Returns the position of the next event. */
+  async head(options: CallOptions = {}): Promise<number> {
+    refuseUnknown("an option of head", options, CALL_OPTIONS);
+    const head: Call<{ head?: number }> = (service, ...rest) => service.head({ context: options.context }, ...rest);
+    return (await this.call(head, options.timeout)).head ?? 0;
+  }
+
+  /** Returns the last position that appends have recorded for a source with `tracking`. */
+  async tracked(source: string, options: CallOptions = {}): Promise<number | undefined> {
+    refuseUnknown("an option of tracked", options, CALL_OPTIONS);
+    const { context, timeout } = options;
+    const tracked: Call<{ position?: number }> = (service, ...rest) => service.tracked({ source, context }, ...rest);
+    return (await this.call(tracked, timeout)).position;
+  }
+
+  /** Waits until a processor has handled or set aside the events that are stored so far. */
+  caughtUp(processor: string, options: CaughtUpOptions = {}): Promise<Processor> {
+    return caughtUp(this, processor, options);
+  }
+
+  /**
+   * Handles the events of a processor, which it creates if it is missing, until the signal is aborted, Ctrl-C or SIGTERM.
+   * The program is connected to all servers.
+   */
+  async work<Data = any>(processor: string, handler: EmittingHandler<Data>, options: WorkOptions = {}): Promise<void> {
+    this.checkKnown("an option of work", options, WORK_OPTIONS);
+    await work(this.servers.all, processor, handler, options, new Creation(this.admin, processor, options.create));
   }
 
   /** Closes the connections. */
   close(): void {
-    this.servers.forEach(({ events, processing }) => [events, processing].forEach((service) => service.close()));
+    this.servers.close();
   }
 
-  /** Yields the pages of a read. It begins when the first one is wanted, at the first server that answers. */
-  private async *pages<Page>(begin: (server: Server) => ClientReadableStream<Page>): AsyncGenerator<Page> {
-    const { server, call, pages, first } = await this.repeated(async (server) => {
-      const call = begin(server);
-      const pages = received(call);
-      return { server, call, pages, first: await pages.next() };
+  private reading<Data>(method: "read" | "tail", options: Options, known: string[]): Reading<Data> {
+    this.checkKnown(`an option of ${method}`, options, known);
+    for (const item of options.criteria ?? []) this.checkKnown("a field of `criteria`", item, ["types", "tags"]);
+    const given = Object.entries(options).filter(([name]) => known.includes(name));
+    const history = options.history ?? EMPTY_HISTORY;
+    const request: pb.ReadRequest = {
+      ...Object.fromEntries(given.map(([name, value]) => [name, timeText(value)])),
+      ...(options.local && { consistency: "CONSISTENCY_LOCAL" }),
+      criteria: items(options),
+      history,
+    };
+    return new Reading(() => pages(this.servers, method, request, options), method === "tail", history);
+  }
+
+  private call<Answer>(call: Call<Answer>, timeout?: number, payloads: pb.Event[] = []): Promise<Answer> {
+    const bytes = payloads.reduce((sum, { json, binary }) => sum + (json ?? binary ?? "").length, 0);
+    const attempts = new Attempts(this.servers, timeout);
+    return attempts.run(async (server) => {
+      await reachable(server, attempts.left());
+      const left = attempts.left(ANSWER_TIMEOUT + bytes / BYTES_PER_MS_MIN);
+      return unary<Answer>(left, (options, done) => call(server.events, options, done));
     });
-    try {
-      for (let page = first; !page.done; page = await pages.next()) yield page.value;
-    } catch (failed) {
-      throw converted(failed as ServiceError, server);
-    } finally {
-      call.cancel();
-    }
-  }
-
-  /** Makes a call, and repeats it with the next server if one cannot answer for now. */
-  private async repeated<Answer>(call: (server: Server) => Promise<Answer>): Promise<Answer> {
-    const begun = Date.now();
-    let unknown: Error | undefined;
-    for (let attempt = 1; ; attempt++) {
-      const first = this.first;
-      const server = this.servers[first]!;
-      try {
-        await reachable(server);
-        return await call(server);
-      } catch (failed) {
-        const error = converted(failed as ServiceError, server);
-        if (!isRepeatable(failed as ServiceError)) throw error;
-        // After an attempt that may have taken effect, no later one proves that the call had none.
-        if (error instanceof EvenerError && error.code === "EV0401") unknown = error;
-        const isAbsent = attempt >= this.servers.length && !this.servers.some(({ wasReached }) => wasReached);
-        const isLate = isAbsent && Date.now() - begun > FIRST_ANSWER_TIMEOUT;
-        if (isLate || isMisconfigured(this.servers) || attempt === ATTEMPTS) throw unknown ?? error;
-        // Another call may have moved on already.
-        if (this.first === first) this.first = (first + 1) % this.servers.length;
-        await sleep(Math.min(25 * 2 ** attempt, 1000));
-      }
-    }
   }
 }
 
-function criteria({ types = [], tags = [] }: Criteria = {}): pb.Criterion[] {
-  return types.length + tags.length > 0 ? [{ types, tags }] : [];
-}
+/** A call with one answer. */
+type Call<Answer> = (service: Server["events"], options: grpc.CallOptions, done: grpc.requestCallback<Answer>) => void;

@@ -18,8 +18,14 @@ export interface Credentials {
   token?: string;
 }
 
-/** Returns the settings of a channel with TLS to `host:port`. */
-export type Tls = (address: string) => [ChannelCredentials, ChannelOptions];
+/** The loaded credentials. */
+export interface Tls {
+  /** Returns the settings of a gRPC channel to `host:port`. */
+  channel: (address: string) => [ChannelCredentials, ChannelOptions];
+  ca?: Buffer;
+  /** The headers of every request. */
+  headers: Record<string, string>;
+}
 
 /** Returns whether the options or the environment have a CA or a token. */
 export function areGiven({ ca, token }: Credentials): boolean {
@@ -31,12 +37,12 @@ export function areGiven({ ca, token }: Credentials): boolean {
 export function load({ ca = variable("EVENER_CA"), token }: Credentials): Tls {
   const roots = ca === undefined ? null : loadCa(ca);
   const secret = loadToken(token);
-  const metadata = new Metadata();
-  if (secret !== undefined) metadata.set("authorization", `Bearer ${secret}`);
+  const headers: Tls["headers"] = secret === undefined ? {} : { authorization: `Bearer ${secret}` };
+  const metadata = Metadata.fromHttp2Headers(headers);
   const bearer = credentials.createFromMetadataGenerator((_, done) => {
     done(null, metadata);
   });
-  return (address) => {
+  const channel: Tls["channel"] = (address) => {
     const host = address.replace(/:\d+$|[[\]]/g, "");
     const tls = credentials.createSsl(roots, null, null, {
       checkServerIdentity: (_, certificate) => checkServerIdentity(host, certificate),
@@ -45,6 +51,7 @@ export function load({ ca = variable("EVENER_CA"), token }: Credentials): Tls {
     const unnamed = { "grpc.ssl_target_name_override": "evener.invalid", "grpc.default_authority": address };
     return [credentials.combineChannelCredentials(tls, bearer), isIP(host) === 0 ? {} : unnamed];
   };
+  return { channel, ca: roots ?? undefined, headers };
 }
 
 /** Returns the error code and the hint if gRPC could not connect because of TLS. */

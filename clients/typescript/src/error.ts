@@ -9,6 +9,9 @@ import { decodeError, type Server } from "./proto.js";
 
 /** How the details of a failed call begin if there was no connection to send it on. */
 const UNSENT = /^(No connection established|Name resolution failed|No connection was accepted)/;
+/** The statuses of a call whose connection has failed. */
+const BROKEN = [status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.CANCELLED, status.INTERNAL, status.UNKNOWN];
+export const PORT_HINT = "check that a node runs there, and that it is the port for clients: by default 4750, not 4751";
 
 /** An error of the server, or of the connection to it: `evener explain CODE` explains its `code`. */
 export class EvenerError extends Error {
@@ -38,19 +41,22 @@ export function converted(error: ServiceError, server: Server): Error {
     server.wasReached = true;
     return new EvenerError(decodeError(details));
   }
-  if (!isRepeatable(error)) return error;
-  // If there was a connection, the server may have received the call.
-  const kind: pb.Error = UNSENT.test(error.details)
-    ? { code: "EV0601", class: "CLASS_OVERLOADED" }
-    : { code: "EV0401", class: "CLASS_UNKNOWN" };
-  const message = `no answer from ${server.address}: ${error.details.replace(/\.? Resolution note:.*/, "")}`;
-  const failure = kind.code === "EV0601" && handshakeFailure(error.details);
+  if (!BROKEN.includes(error.code) || error.details.startsWith("Request message serialization")) return error;
+  return unanswered(server, error.details.replace(/\.? Resolution note:.*/, ""), !UNSENT.test(error.details));
+}
+
+/** Returns the error of a call that got no answer. If it was sent, it may have taken effect. */
+export function unanswered(server: Server, details: string, wasSent: boolean): EvenerError {
+  const kind: pb.Error = wasSent
+    ? { code: "EV0401", class: "CLASS_UNKNOWN" }
+    : { code: "EV0601", class: "CLASS_OVERLOADED" };
+  const message = `no answer from ${server.address}: ${details}`;
+  const failure = !wasSent && handshakeFailure(details);
   if (failure) {
     server.handshakeFailed = true;
     return new EvenerError({ ...failure, class: "CLASS_UNAUTHORIZED", message });
   }
-  const hint = "check that a node runs there, and that it is the port for clients: by default 4750, not 4751";
-  return new EvenerError({ ...kind, message, hint });
+  return new EvenerError({ ...kind, message, hint: PORT_HINT });
 }
 
 /** Returns whether TLS has failed with every server from the start, so that retries will not help. */
@@ -59,6 +65,12 @@ export function isMisconfigured(servers: Server[]): boolean {
 }
 
 /** Returns whether a call that failed so is repeated. */
-export function isRepeatable({ code }: ServiceError): boolean {
-  return code === status.UNAVAILABLE || code === status.DEADLINE_EXCEEDED;
+export function isRepeatable(error: Error): boolean {
+  // A failed handshake may concern only this server.
+  return (error instanceof EvenerError && error.isTemporary) || hasCode(error, "EV0740", "EV0741");
+}
+
+/** Returns whether an error has one of these codes. */
+export function hasCode(error: unknown, ...codes: string[]): boolean {
+  return error instanceof EvenerError && codes.includes(error.code);
 }

@@ -3,7 +3,7 @@
 import { randomUUID } from "node:crypto";
 
 import type * as pb from "./messages.js";
-import { checkKnown } from "./options.js";
+import type { Check } from "./options.js";
 
 const ATTRIBUTES = ["type", "subject", "id", "source", "key", "tags", "time", "extensions", "specversion"];
 const PAYLOAD = ["data", "dataContentType", "dataSchema", "json", "binary"];
@@ -25,7 +25,13 @@ export interface Event<Data = any> {
   /** RFC 3339. */
   time?: string;
   extensions?: Record<string, any>;
+  /** The media type of `data`, if it is not JSON. */
+  dataContentType?: string;
+  dataSchema?: string;
 }
+
+/** An event to append, whose time may be a `Date`. */
+export type NewEvent<Data = any> = Omit<Event<Data>, "time"> & { time?: string | Date };
 
 /** An event in the log. */
 export interface StoredEvent<Data = any> extends Event<Data> {
@@ -40,19 +46,25 @@ export interface StoredEvent<Data = any> extends Event<Data> {
 }
 
 /** Returns an event with its id. */
-export function identified(event: Event): Event {
-  return { ...event, id: event.id ?? randomUUID() };
+export function identified({ time, ...event }: NewEvent): Event {
+  return { ...event, id: event.id ?? randomUUID(), ...(time === undefined ? {} : { time: timeText(time) }) };
+}
+
+/** Returns a time in the format of RFC 3339. */
+export function timeText(time?: string | Date): string | undefined {
+  return time instanceof Date ? time.toISOString() : time;
 }
 
 /** Returns the message of an event. */
-export function message(event: Event): pb.Event {
+export function message(event: Event, checkKnown: Check): pb.Event {
   checkKnown("a field of an event", event, [...ATTRIBUTES, ...PAYLOAD, ...ASSIGNED]);
   const { data, extensions = {}, source = "typescript", ...rest } = event;
   const values = Object.entries(extensions).map(([name, value]) => [name, JSON.stringify(value)] as const);
   return { ...rest, ...payload(data), source, extensions: Object.fromEntries(values) };
 }
 
-function payload(data: unknown): pb.Event {
+/** Returns the field of a message that holds this data. */
+export function payload(data: unknown): Pick<pb.Event, "json" | "binary"> {
   if (data === undefined) return {};
   return data instanceof Uint8Array ? { binary: data } : { json: Buffer.from(JSON.stringify(data)) };
 }
@@ -60,7 +72,7 @@ function payload(data: unknown): pb.Event {
 /** Returns the event of a message. */
 export function stored({ event, position = 0, revision, recordedMs = 0 }: pb.StoredEvent = {}): StoredEvent {
   if (!event) throw new Error(`the server sent no event for position ${position}`);
-  const { json, binary, extensions = {}, dataContentType: _, dataSchema: __, ...rest } = event;
+  const { json, binary, extensions = {}, ...rest } = event;
   const { id = "", source = "", type = "" } = rest;
   const values = Object.entries(extensions).map(([name, value]) => [name, JSON.parse(value)] as const);
   const data = json === undefined ? binary : JSON.parse(json.toString());

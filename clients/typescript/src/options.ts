@@ -4,13 +4,25 @@
 const WARNINGS_MAX = 100;
 const warned = new Set<string>();
 
-/** Warns, once for each, about the properties that are ignored. `what` names such a property in the warning. */
-export function checkKnown(what: string, given: object, known: readonly string[]): void {
-  for (const [name, value] of Object.entries(given)) {
-    if (value === undefined || known.includes(name)) continue;
+/** Checks the names of properties. `what` describes a known one. */
+export type Check = (what: string, given: object, known: readonly string[]) => void;
+
+/** Throws if a property is unknown. */
+export const refuseUnknown: Check = (what, given, known) => {
+  const [name] = unknown(given, known);
+  if (name !== undefined) throw new TypeError(`\`${name}\` is not ${what}: use ${known.join(", ")}`);
+};
+
+/** Warns, once for each, about the properties that are ignored. Released programs may pass such properties. */
+export const warnOfUnknown: Check = (what, given, known) => {
+  for (const name of unknown(given, known)) {
     const warning = `\`${name}\` is not ${what}, and is ignored: use ${known.join(", ")}`;
     if (warned.has(warning) || warned.size >= WARNINGS_MAX) continue;
     warned.add(warning);
     process.emitWarning(warning, "EvenerWarning");
   }
+};
+
+function unknown(given: object, known: readonly string[]): string[] {
+  return Object.entries(given).flatMap(([name, value]) => (value === undefined || known.includes(name) ? [] : [name]));
 }

@@ -18,7 +18,9 @@ const MESSAGE_BYTES_MAX = 8 << 20;
 const RECONNECT_WAIT_MAX = 1000;
 
 /** How often a silent connection is checked, and how long the server may take to answer, in milliseconds. */
-const PING_WAIT = 10_000;
+const [PING_INTERVAL, PING_WAIT] = [2000, 4000];
+/** The same wait for deliveries. A handler may block the event loop, and a lost connection fails its event. */
+const WORK_PING_WAIT = 10_000;
 
 /** How long an attempt to reach a server may take, in milliseconds. */
 const CONNECT_TIMEOUT = 2000;
@@ -32,6 +34,7 @@ const { v1 } = (grpc.loadPackageDefinition(definition) as unknown as ProtoGrpcTy
 /** The connections to one server. */
 export interface Server {
   address: string;
+  tls?: Tls;
   /** Whether there ever was a connection. */
   wasReached: boolean;
   /** Whether a TLS handshake ever failed. */
@@ -42,17 +45,18 @@ export interface Server {
 
 /** Connects to `host:port` when the first call is made. */
 export function connect(address: string, tls?: Tls): Server {
-  const [credentials, tlsOptions] = tls?.(address) ?? [grpc.credentials.createInsecure(), {}];
+  const [credentials, tlsOptions] = tls?.channel(address) ?? [grpc.credentials.createInsecure(), {}];
   const options = {
     ...tlsOptions,
     "grpc.max_receive_message_length": MESSAGE_BYTES_MAX,
     "grpc.max_reconnect_backoff_ms": RECONNECT_WAIT_MAX,
-    "grpc.keepalive_time_ms": PING_WAIT,
+    "grpc.keepalive_time_ms": PING_INTERVAL,
     "grpc.keepalive_timeout_ms": PING_WAIT,
   };
   const events = new v1.Events(address, credentials, options);
-  const processing = new v1.Processing(address, credentials, options);
-  return { address, wasReached: false, events, processing };
+  const patient = { ...options, "grpc.keepalive_timeout_ms": WORK_PING_WAIT };
+  const processing = new v1.Processing(address, credentials, patient);
+  return { address, tls, wasReached: false, events, processing };
 }
 
 /** Decodes the error in the metadata of a failed call. */
@@ -63,18 +67,20 @@ export function decodeError(bytes: Buffer): pb.Error {
 /**
  * Waits until there is a connection: a call would wait for ever for a server that accepts connections and never answers.
  */
-export async function reachable(server: Server): Promise<void> {
-  if (await isConnected(server.events.getChannel(), Date.now() + CONNECT_TIMEOUT)) {
+export async function reachable(server: Server, timeout = Infinity): Promise<void> {
+  const [deadline, wait] = [Date.now() + timeout, Math.min(timeout, CONNECT_TIMEOUT)];
+  if (await isConnected(server.events.getChannel(), Date.now() + wait)) {
     server.wasReached = true;
     return;
   }
   // Only a call says why there is no connection.
-  await unary(CAUSE_TIMEOUT, (options, done) => server.events.head({}, options, done)).catch(
+  const left = Math.min(deadline - Date.now(), CAUSE_TIMEOUT);
+  await unary(left, (options, done) => server.events.head({}, options, done)).catch(
     (failed: grpc.ServiceError) => {
       if (failed.code === grpc.status.UNAVAILABLE) throw failed;
     },
   );
-  const details = `No connection was accepted for ${CONNECT_TIMEOUT / 1000} s`;
+  const details = `No connection was accepted for ${wait / 1000} s`;
   throw Object.assign(new Error(details), { code: grpc.status.UNAVAILABLE, details });
 }
 

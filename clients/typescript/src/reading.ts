@@ -6,23 +6,38 @@ import type * as pb from "./messages.js";
 /** The history of a reader that has seen nothing. */
 export const EMPTY_HISTORY = "0";
 
+/** What was derived from a stream, up to its event with this position and revision. */
+export interface Snapshot<Data = any> {
+  name: string;
+  data: Data;
+  position: number;
+  revision: number;
+}
+
 /**
  * The events of a read, in order. At its end `marker` is set: the condition of an append that is based on the read. Each
  * iteration begins a new read.
  */
 export class Reading<Data = any> implements AsyncIterable<StoredEvent<Data>> {
   marker?: number;
+  /** The snapshot that the events follow. It is set before the first event is returned. */
+  snapshot?: Snapshot;
 
   constructor(
-    private readonly pages: () => AsyncGenerator<pb.ReadResponse | pb.TailResponse>,
+    private readonly pages: () => AsyncGenerator<pb.ReadResponse>,
     private readonly isTail: boolean,
     /** Identifies the events that the positions refer to. To resume, pass it together with `from`. */
     public history: string = EMPTY_HISTORY,
   ) {}
 
   async *[Symbol.asyncIterator](): AsyncGenerator<StoredEvent<Data>> {
+    this.snapshot = undefined;
     for await (const page of this.pages()) {
       this.history = page.history ?? this.history;
+      if (page.snapshot) {
+        const { name = "", position = 0, revision = 0, json, binary } = page.snapshot;
+        this.snapshot = { name, position, revision, data: json ? JSON.parse(json.toString()) : binary };
+      }
       yield* page.events.map(stored);
       if (page.marker !== undefined || this.isTail) this.marker = page.marker ?? 0;
     }

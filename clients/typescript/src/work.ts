@@ -5,9 +5,12 @@ import { inspect } from "node:util";
 
 import { type ServiceError } from "@grpc/grpc-js";
 
+import type { ProcessorCreateOptions } from "./api.js";
+import type { Creation } from "./creation.js";
 import { converted, EvenerError, isMisconfigured, isRepeatable } from "./error.js";
-import { stored, type StoredEvent } from "./event.js";
+import { identified, message as eventMessage, stored, type NewEvent, type StoredEvent } from "./event.js";
 import type * as pb from "./messages.js";
+import { refuseUnknown } from "./options.js";
 import { reachable, received, type Server } from "./proto.js";
 
 /** Wait before a broken connection is opened again, in milliseconds. */
@@ -41,6 +44,11 @@ export interface Delivery<Data = any> {
  */
 export type Handler<Data = any> = (delivery: Delivery<Data>) => void | Promise<void>;
 
+/** A handler that may call `emit`, whose events are appended exactly once if it returns. The node assigns their ids. */
+export type EmittingHandler<Data = any> = (
+  delivery: Delivery<Data> & { emit: (...events: NewEvent[]) => void },
+) => void | Promise<void>;
+
 /** The reset of a processor, as the hooks of its replay receive it. */
 export interface Reset {
   /** The position from which events are handled again. */
@@ -57,6 +65,8 @@ export interface Reset {
 export type Hook = (reset: Reset) => void | Promise<void>;
 
 export interface WorkOptions {
+  /** How the processor is created if it is missing; false: it must exist. */
+  create?: ProcessorCreateOptions | boolean;
   /** How many events of each server are handled at a time. */
   credits?: number;
   /** How many of them may be of one segment: by default one. Those of one sequence are handled one after the other. */
@@ -70,7 +80,7 @@ export interface WorkOptions {
 }
 
 /** The functions of a program: its handler of events, and its hooks. */
-type Handlers = { event: Handler; beforeReplay?: Hook; afterReplay?: Hook };
+type Handlers = { event: EmittingHandler; beforeReplay?: Hook; afterReplay?: Hook };
 
 /**
  * The handlers and hooks that ran when their connection was lost, by segment. Their events are delivered again, maybe
@@ -85,8 +95,9 @@ class Unsupported extends Error {}
 export async function work(
   servers: Server[],
   processor: string,
-  handler: Handler,
+  handler: EmittingHandler,
   { credits = 16, concurrency = 1, signal, beforeReplay, afterReplay }: WorkOptions,
+  creation: Creation,
 ): Promise<void> {
   const [stop, unfinished]: [AbortController, Unfinished] = [new AbortController(), new Map()];
   const abort = () => stop.abort();
@@ -97,7 +108,9 @@ export async function work(
   try {
     const offer: pb.Offer = { processor, credits, concurrency, hooks: Boolean(beforeReplay ?? afterReplay) };
     const handlers = { event: handler, beforeReplay, afterReplay };
-    await Promise.all(servers.map((server) => connected(server, servers, offer, handlers, stop.signal, unfinished)));
+    await Promise.all(
+      servers.map((server) => connected(server, servers, offer, handlers, stop.signal, unfinished, creation)),
+    );
     await Promise.all(unfinished.values());
   } finally {
     // After a permanent error of one server, the others end too.
@@ -114,18 +127,22 @@ async function connected(
   handlers: Handlers,
   stop: AbortSignal,
   unfinished: Unfinished,
+  creation: Creation,
 ) {
   // Each loss of the connection is logged once, and so is a server that does not answer from the beginning.
   let isReported = false;
-  const answered = () => void (isReported = false);
+  const answered = () => {
+    isReported = false;
+    creation.hasExisted = true;
+  };
   while (!stop.aborted) {
     try {
       await reachable(server);
       if (!stop.aborted) await serve(server, offer, handlers, stop, answered, unfinished);
     } catch (failed) {
-      const error = converted(failed as ServiceError, server);
-      // A failed handshake is repeatable, since it may concern only this server.
-      const isFinal = error instanceof EvenerError && !error.isTemporary && !isRepeatable(failed as ServiceError);
+      const error = await creation.resolve(server, converted(failed as ServiceError, server));
+      if (!error) continue;
+      const isFinal = error instanceof EvenerError && !isRepeatable(error);
       if (error instanceof Unsupported || isFinal || isMisconfigured(servers)) throw error;
       const why = `${offer.processor} is not connected to ${server.address}, and tries again: ${error.message}`;
       if (!isReported) console.warn(why);
@@ -177,11 +194,17 @@ async function serve(
   }
 }
 
-async function handle(message: pb.Delivery, handler: Handler): Promise<pb.Answer> {
+async function handle(message: pb.Delivery, handler: EmittingHandler): Promise<pb.Answer> {
   const { delivery, event, segment = 0, mask = 0, epoch = 0, attempt = 1, replaying = false } = message;
   try {
-    await handler({ event: stored(event), segment, mask, epoch, attempt, replaying, ...contextOf(message) });
-    return { delivery, verdict: "VERDICT_HANDLED" };
+    const emitted: pb.Event[] = [];
+    const emit = (...events: NewEvent[]) => {
+      emitted.push(...events.map((event) => eventMessage(identified(event), refuseUnknown)));
+    };
+    const given = { event: stored(event), segment, mask, epoch, attempt, replaying, ...contextOf(message), emit };
+    // A delivery with an enumerable function could not be cloned or sent to a worker thread.
+    await handler(Object.defineProperty(given, "emit", { enumerable: false }));
+    return { delivery, verdict: "VERDICT_HANDLED", emit: emitted };
   } catch (error) {
     const cause = textOf(error);
     if (error instanceof SetAside) return { delivery, verdict: "VERDICT_SET_ASIDE", cause };

@@ -1,0 +1,196 @@
+"""The servers of a client, and the rules for repeating a call on the next one."""
+
+from __future__ import annotations
+
+import os
+import time
+from functools import cached_property
+from ssl import PROTOCOL_TLS_CLIENT, SSLContext
+from typing import Any
+
+import grpc
+
+from .credentials import are_given, handshake_failure, load_ca, load_token
+from .error import EvenerError, failure
+from .v1 import evener_pb2 as pb
+from .v1.evener_pb2_grpc import EventsStub
+
+OPTIONS = [
+    # Events may have a megabyte, and a page has at least one.
+    ("grpc.max_receive_message_length", 8 << 20),
+    # The longest pause between attempts to connect, so that a restarted node is soon used again.
+    ("grpc.max_reconnect_backoff_ms", 1000),
+    # A server that no longer answers is noticed, even if the client only waits for events.
+    ("grpc.keepalive_time_ms", 2000),
+    ("grpc.keepalive_timeout_ms", 4000),
+    # Some versions of gRPC wait this long for the answer to a keepalive instead.
+    ("grpc.http2.ping_timeout_ms", 4000),
+    ("grpc.http2.max_pings_without_data", 0),
+    # Despite its name, this is how long an attempt to connect may take.
+    ("grpc.min_reconnect_backoff_ms", 2000),
+]
+#: How often a call is repeated if a server cannot answer for now, unless it has a timeout.
+ATTEMPTS = 20
+#: If no server was ever reached, a call fails after this time, in seconds: usually the address is wrong.
+FIRST_ANSWER_TIMEOUT = 3.0
+#: How long a server may take to answer an append, in seconds: it gives up after 10.
+ANSWER_TIMEOUT = 15.0
+#: The slowest upload that an append waits for, in bytes per second: half of what the server accepts.
+BYTES_PER_SECOND_MIN = 32 << 10
+#: How the details of a failed call begin if there was no connection to send it on.
+UNSENT = ("failed to connect", "DNS resolution failed")
+#: The codes of a failed TLS handshake, which may concern only one of the servers.
+HANDSHAKE_CODES = ("EV0740", "EV0741")
+#: The statuses of a call whose connection has failed.
+BROKEN = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "INTERNAL", "UNKNOWN")
+PORT_HINT = "check that a node runs there, and that it is the port for clients: by default 4750, not 4751"
+
+
+class Server:
+    """The connection to a server at `host:port`."""
+
+    def __init__(self, address: str, credentials: grpc.ChannelCredentials | None = None):
+        self.address = address.rpartition("://")[2].rstrip("/")
+        self.credentials = credentials if _is_https(address) else None
+        self.channel = self.connect(grpc)
+        self.events = EventsStub(self.channel)
+        #: Whether a TLS handshake ever failed.
+        self.handshake_failed = False
+        #: Whether there ever was a connection.
+        self.was_reached = False
+
+    def connect(self, module: Any) -> Any:
+        """Returns a new channel of `grpc` or `grpc.aio`."""
+        if self.credentials is None:
+            return module.insecure_channel(self.address, options=OPTIONS)
+        return module.secure_channel(self.address, self.credentials, options=OPTIONS)
+
+    def error(self, failed: grpc.RpcError) -> Exception:
+        """Returns the error of a failed call: the server's own one, if it has answered."""
+        metadata: Any = failed.trailing_metadata()
+        for name, value in metadata or ():
+            if name == "evener-error-bin":
+                self.was_reached = True
+                return EvenerError(pb.Error.FromString(value))
+        if failed.code().name not in BROKEN:
+            return failed
+        details = failed.details() or ""
+        return self.unanswered(details.rpartition("last error: ")[2], was_sent=not details.startswith(UNSENT))
+
+    def unanswered(self, details: str, *, was_sent: bool) -> EvenerError:
+        """Returns the error of a call that got no answer. If it was sent, it may have taken effect."""
+        message = f"no answer from {self.address}: {details}"
+        if was_sent:
+            self.was_reached = True
+            return failure("EV0401", "unknown", message, PORT_HINT)
+        if handshake := handshake_failure(details):
+            self.handshake_failed = True
+            return failure(handshake[0], "unauthorized", message, handshake[1])
+        return failure("EV0601", "overloaded", message, PORT_HINT)
+
+
+class Servers:
+    """All servers of a client, with their credentials."""
+
+    def __init__(
+        self,
+        given: tuple[str, ...],
+        ca: str | os.PathLike[str] | bytes | None,
+        token: str | None,
+        timeout: float | None,
+    ):
+        joined = ",".join(given) if given else os.environ.get("EVENER_SERVER") or "127.0.0.1:4750"
+        addresses = joined.replace(",", " ").split()
+        if not addresses:
+            raise ValueError("the list of servers is empty: name one, such as 127.0.0.1:4750")
+        if are_given(ca, token):
+            addresses = [address if "://" in address else f"https://{address}" for address in addresses]
+        has_tls = any(map(_is_https, addresses))
+        self._ca, self.token = (load_ca(ca), load_token(token)) if has_tls else (None, None)
+        credentials = _credentials(self._ca, self.token) if has_tls else None
+        self.all = [Server(address, credentials) for address in addresses]
+        self.current = self.all[0]
+        self.timeout = timeout
+        self.is_closed = False
+
+    @cached_property
+    def tls(self) -> SSLContext:
+        """The settings of HTTPS connections."""
+        context = SSLContext(PROTOCOL_TLS_CLIENT)
+        if self._ca is None:
+            context.load_default_certs()
+        else:
+            context.load_verify_locations(cadata=self._ca.decode())
+        return context
+
+    def close(self) -> None:
+        """Closes the connections."""
+        self.is_closed = True
+        for server in self.all:
+            server.channel.close()
+
+
+class Attempts:
+    """The attempts at one call."""
+
+    def __init__(self, servers: Servers, timeout: float | None):
+        self._servers, self._timeout = servers, servers.timeout if timeout is None else timeout
+        if self._timeout is not None and not self._timeout > 0:
+            raise ValueError(f"`timeout` is {self._timeout}: it must be a positive number of seconds")
+        self._begun, self._failures = time.monotonic(), 0
+        self._unknown: EvenerError | None = None
+
+    def server(self) -> Server:
+        """Returns the server for the next attempt."""
+        if self._servers.is_closed:
+            raise ValueError("the client is closed")
+        return self._servers.current
+
+    def left(self, limit: float | None = None) -> float | None:
+        """Returns how long the next attempt may take, in seconds."""
+        if self._timeout is None:
+            return limit
+        left = max(self._begun + self._timeout - time.monotonic(), 0.001)
+        return left if limit is None else min(left, limit)
+
+    def failed(self, server: Server, failed: Exception) -> float:
+        """Returns the pause before the next attempt, or raises the error of the call."""
+        error = server.error(failed) if isinstance(failed, grpc.RpcError) else failed
+        if not isinstance(error, EvenerError) or not (error.is_temporary or error.code in HANDSHAKE_CODES):
+            raise error from None
+        # After an attempt that may have taken effect, no later one proves that the call had none.
+        if error.code == "EV0401":
+            self._unknown = error
+        servers = self._servers.all
+        # Another call may have moved on already.
+        if self._servers.current is server:
+            self._servers.current = servers[(servers.index(server) + 1) % len(servers)]
+        self._failures += 1
+        pause, elapsed = min(0.025 * (1 << min(self._failures, 6)), 1.0), time.monotonic() - self._begun
+        if self._timeout is None:
+            is_absent = self._failures >= len(servers) and not any(server.was_reached for server in servers)
+            is_late = self._failures >= ATTEMPTS or (is_absent and elapsed > FIRST_ANSWER_TIMEOUT)
+        else:
+            is_late = elapsed + pause >= self._timeout
+        if is_late or is_misconfigured(servers):
+            raise self._unknown or error from None
+        return pause
+
+
+def answer_timeout(request: Any) -> float:
+    """Returns how long one attempt at a request may take, in seconds."""
+    return ANSWER_TIMEOUT + int(request.ByteSize()) / BYTES_PER_SECOND_MIN
+
+
+def is_misconfigured(servers: list[Server]) -> bool:
+    """Returns whether TLS has failed with every server from the start, so that retries will not help."""
+    return all(server.handshake_failed and not server.was_reached for server in servers)
+
+
+def _is_https(address: str) -> bool:
+    return address.lower().startswith("https://")
+
+
+def _credentials(ca: bytes | None, token: str | None) -> grpc.ChannelCredentials:
+    tls = grpc.ssl_channel_credentials(ca)
+    return tls if token is None else grpc.composite_channel_credentials(tls, grpc.access_token_call_credentials(token))

@@ -1,0 +1,22 @@
+/** The selection of events by their types and tags. */
+
+/** Which events: of any of the types, with all of the tags. */
+export interface Criteria {
+  types?: string[];
+  tags?: string[];
+}
+
+/** Criteria with alternatives. */
+export interface Selection extends Criteria {
+  /** In place of `types` and `tags`: the events that any of these items match. */
+  criteria?: Criteria[];
+}
+
+/** Returns criteria as a list, which is empty if every event matches. */
+export function items({ types, tags, criteria = [{ types, tags }] }: Selection): Criteria[] {
+  const all = criteria.map(({ types = [], tags = [] }) => ({ types, tags }));
+  if (!all.every(({ types, tags }) => Array.isArray(types) && Array.isArray(tags))) {
+    throw new TypeError("`types` and `tags` must be arrays of strings");
+  }
+  return all.every(({ types, tags }) => types.length + tags.length > 0) ? all : [];
+}

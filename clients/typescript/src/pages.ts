@@ -1,0 +1,69 @@
+/** The pages of a read or a tail, which continues on the next server if one fails. */
+
+import { type ClientReadableStream, type ServiceError, status } from "@grpc/grpc-js";
+
+import { EvenerError, unanswered } from "./error.js";
+import type * as pb from "./messages.js";
+import { reachable, received, type Server } from "./proto.js";
+import { Attempts, type Servers } from "./servers.js";
+
+/** How long a reading waits. */
+export interface Waits {
+  /** How long no server may answer, in milliseconds. */
+  timeout?: number;
+  /** Makes the reading throw the signal's reason once it is aborted. */
+  signal?: AbortSignal;
+}
+
+/** Yields the pages of a request. The messages of a tail have some of the fields of those of a read. */
+export async function* pages(
+  servers: Servers,
+  method: "read" | "tail",
+  first: pb.ReadRequest,
+  { timeout, signal }: Waits,
+): AsyncGenerator<pb.ReadResponse> {
+  const request = { ...first };
+  let attempts: Attempts | undefined;
+  for (;;) {
+    attempts ??= new Attempts(servers, timeout);
+    const server = attempts.server();
+    let call: ClientReadableStream<pb.ReadResponse> | undefined;
+    const cancel = () => call?.cancel();
+    try {
+      await reachable(server, attempts.left());
+      signal?.throwIfAborted();
+      signal?.addEventListener("abort", cancel);
+      call = server.events[method](request, { deadline: Date.now() + attempts.left() });
+      for await (const page of received(call)) {
+        attempts = undefined;
+        const isFinished = advance(request, page, method === "tail", server);
+        yield page;
+        if (isFinished) return;
+      }
+      throw unanswered(server, "the call ended early", true);
+    } catch (failed) {
+      signal?.throwIfAborted();
+      // The timeout is for waiting, so a call that has delivered pages is renewed.
+      if (!attempts && (failed as ServiceError).code === status.DEADLINE_EXCEEDED) continue;
+      await (attempts ??= new Attempts(servers, timeout)).failed(server, failed);
+    } finally {
+      signal?.removeEventListener("abort", cancel);
+      cancel();
+    }
+  }
+}
+
+/** Makes a request continue after a page, and returns whether that was the last. */
+function advance(request: pb.ReadRequest, page: pb.ReadResponse, isTail: boolean, server: Server): boolean {
+  if ((request.timeSince ?? request.timeUntil) !== undefined && !page.byTime) {
+    const message = `${server.address} cannot select events by their time`;
+    throw new EvenerError({ code: "EV0900", message, hint: "upgrade it" });
+  }
+  const { next = 0, history = request.history } = page;
+  // Another server might have a newer snapshot, which includes events that were returned.
+  Object.assign(request, { history, snapshot: undefined });
+  if (request.limit != null) request.limit = Number(request.limit) - page.events.length;
+  if (request.backwards) request.to = next;
+  else request.from = Math.max(Number(request.from ?? 0), next);
+  return isTail ? request.limit === 0 || next >= Number(request.to ?? Infinity) : page.marker !== undefined;
+}
