@@ -372,8 +372,8 @@ codes! {
          (`--listen`), and one for the other nodes (`--peer-listen`).";
     BAD_LINE = "EV0603" Invalid 400 "a line of the file is not an event",
         "correct the line and run the same import again: events that are already stored are not stored twice",
-        "A file to import has one CloudEvents 1.0 JSON object per line. `jq -c '.[]' FILE` makes such lines from a \
-         JSON array, `jq -c . FILE` from multi-line objects. The lines before this one are stored.";
+        "A file to import has JSON objects, or a table with a header. `--map` names the fields of events that are not \
+         CloudEvents, and `--dry-run` checks a file. The lines before this one are stored.";
     FILE = "EV0604" Invalid 400 "a file cannot be read or written",
         "check the file's name and permissions, and that it exists",
         "The message names the file and the operating system's reason. A command that writes a file \

@@ -131,13 +131,13 @@ async fn the_tutorial_works_when_pasted() {
 }
 
 #[tokio::test]
-async fn the_pages_on_concepts_backups_and_upgrades_work_when_pasted() {
-    let pages = ["docs/concepts.md", "docs/health.md", "docs/backup.md", "docs/upgrading.md"].map(blocks).concat();
+async fn the_pages_on_concepts_backups_upgrades_and_imports_work_when_pasted() {
+    let pages = ["docs/concepts.md", "docs/health.md", "docs/backup.md", "docs/upgrading.md", "docs/import.md"].map(blocks).concat();
     paste(&[tutorial_cluster(), pages].concat()).await;
 }
 
 #[tokio::test]
-#[ignore = "needs Python and curl"]
+#[ignore = "needs Python, curl and grpcurl"]
 async fn the_page_on_other_languages_works_when_pasted() {
     paste(&[tutorial_cluster(), blocks("docs/other-languages.md")].concat()).await;
 }
@@ -165,15 +165,15 @@ async fn the_procedures_for_incidents_work_when_pasted() {
 /// Installs a client as its README says, and runs both of its examples with this command.
 async fn follow_client_readme(client: &str, interpreter: &str, file: &str) {
     let readme = format!("clients/{client}/README.md");
-    let [install, create, worker, condition, ..] = &blocks(&readme)[..] else { panic!("{readme} lacks an example") };
+    let [install, worker, condition, ..] = &blocks(&readme)[..] else { panic!("{readme} lacks an example") };
     // The second example continues the first, from the line that creates the client.
     let connect = worker.text.lines().position(|line| line.contains("Client(")).unwrap();
     let connect = worker.text.lines().take(connect + 1).collect::<Vec<_>>().join("\n");
-    let [install, create, worker, condition] = [install, create, worker, condition].map(|block| &block.text);
+    let [install, worker, condition] = [install, worker, condition].map(|block| &block.text);
     let script = format!(
         "mkdir -p path/to/evener/clients
          cp -R \"$CHECKOUT/clients/{client}\" path/to/evener/clients
-         {install}\n{create}
+         {install}
          cat > {file} <<'END'\n{connect}\n{condition}\nclient.close()\nEND
          {interpreter} {file}
          evener read --tag course=9 | grep student-5
