@@ -41,7 +41,6 @@ use std::{sync::Arc, time::Duration};
 use evener_core::{coordinator::Bounds, processor::Definition};
 use ractor::{Actor, ActorCell, ActorRef};
 
-#[cfg(feature = "postgres")]
 pub(crate) use emitter::{Cause, PositionalId, prepare as prepare_emitted};
 use runners::Runners;
 pub use services::NodeServices;

@@ -30,6 +30,7 @@ pub(crate) mod peers;
 mod read;
 mod replay;
 mod sampler;
+pub(crate) mod snapshot_rules;
 mod snapshots;
 mod system_events;
 mod tokens;
@@ -49,7 +50,6 @@ pub use engine_cell::EngineCell;
 pub(crate) use lag::measure_paces;
 #[doc(hidden)]
 pub use leader::clock_words;
-#[cfg(feature = "postgres")]
 pub(crate) use letters::of_processor as dead_letters_of;
 #[doc(hidden)]
 pub use local::{Engine, Permissions};

@@ -139,10 +139,7 @@ async fn page(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<Packe
         }
         state.limits
     };
-    if read.snapshot.is_some() && (read.stream.is_none() || read.backwards) {
-        let why = "a read that begins with a snapshot needs its stream, and cannot be backwards";
-        return Err(ApiError::new(&codes::BAD_QUERY, why));
-    }
+    super::snapshot_rules::check_read(read)?;
     read.criteria.items_within(&limits)?;
     Criteria::together_within([&read.criteria], Measured::ReadCriteria)?;
     let events = engine.cluster().quick_events();
