@@ -9,6 +9,7 @@
 //! | [`Node`](crate::Node) | the log of a cluster: in memory, on the disk of one node, or replicated |
 //! | [`Node::connect`](crate::Node::connect) | the log of a cluster that this program is not a member of |
 //! | `PostgresStore` (feature `postgres`) | a PostgreSQL database of yours |
+//! | `MongoStore` (crate `evener-mongodb`) | a MongoDB database of yours |
 //! | [`SequenceStore`] | an old store that nothing is appended to any more, and the new one after it |
 //! | [`FilteringStore`] | another store, which gets only some of the events |
 //! | [`InContext`] | one context of another store |
@@ -54,19 +55,23 @@ mod copy;
 mod follow;
 mod handle;
 
+#[doc(hidden)]
+pub mod database;
 #[cfg(feature = "postgres")]
 mod postgres;
 
 #[doc(hidden)]
 pub use copy::copy_in_history;
 pub use copy::{Copied, copy};
+#[doc(inline)]
+pub use database::RunningProcessor;
 pub use evener_core::append;
 pub use event_store::EventStore;
 pub use filtering::FilteringStore;
 pub use follow::{Source, follow, follow_all, recorded_name};
 pub use in_context::InContext;
 #[cfg(feature = "postgres")]
-pub use postgres::{PostgresStore, RunningProcessor};
+pub use postgres::PostgresStore;
 pub use sequence::SequenceStore;
 
-pub use crate::api::{Page, Read};
+pub use crate::api::{Page, Read, SaveSnapshot, SavedSnapshot};

@@ -9,7 +9,8 @@ use evener_core::{
 use futures::future::BoxFuture;
 
 use crate::{
-    api::{Page, Read},
+    api::{Page, Read, SaveSnapshot, SavedSnapshot},
+    codes,
     error::ApiError,
 };
 
@@ -38,6 +39,12 @@ pub trait EventStore: Send + Sync {
 
     /// Returns the position of a source that was recorded last with an append, if any was.
     fn tracked(&self, context: ContextId, source: String) -> BoxFuture<'_, Result<Option<u64>, ApiError>>;
+
+    /// Saves a snapshot of a stream, with which a read can begin. By default, a store refuses snapshots.
+    fn save_snapshot(&self, _snapshot: SaveSnapshot) -> BoxFuture<'_, Result<SavedSnapshot, ApiError>> {
+        let error = ApiError::new(&codes::INVALID_CHANGE, "this event store has no snapshots");
+        Box::pin(async { Err(error.hint("use a node of a cluster, or a store in MongoDB")) })
+    }
 }
 
 impl<S: EventStore + ?Sized> EventStore for Arc<S> {
@@ -59,5 +66,9 @@ impl<S: EventStore + ?Sized> EventStore for Arc<S> {
 
     fn tracked(&self, context: ContextId, source: String) -> BoxFuture<'_, Result<Option<u64>, ApiError>> {
         (**self).tracked(context, source)
+    }
+
+    fn save_snapshot(&self, snapshot: SaveSnapshot) -> BoxFuture<'_, Result<SavedSnapshot, ApiError>> {
+        (**self).save_snapshot(snapshot)
     }
 }

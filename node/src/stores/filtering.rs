@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     RawEvent,
-    api::{Page, Read},
+    api::{Page, Read, SaveSnapshot, SavedSnapshot},
     cloudevent,
     error::ApiError,
 };
@@ -76,6 +76,10 @@ impl EventStore for FilteringStore {
 
     fn tracked(&self, context: ContextId, source: String) -> BoxFuture<'_, Result<Option<u64>, ApiError>> {
         self.inner.tracked(context, source)
+    }
+
+    fn save_snapshot(&self, snapshot: SaveSnapshot) -> BoxFuture<'_, Result<SavedSnapshot, ApiError>> {
+        self.inner.save_snapshot(snapshot)
     }
 }
 

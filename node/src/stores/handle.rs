@@ -14,7 +14,7 @@ use crate::{
 
 impl Node {
     /// Returns a handle that appends to, reads, follows and decides on any event store, as on a node. Requests that
-    /// concern processors, snapshots or a cluster are refused.
+    /// concern processors or a cluster are refused, and so are snapshots if the store has none.
     ///
     /// ```
     /// # use evener::prelude::*;
@@ -52,9 +52,10 @@ impl<S: EventStore + 'static> Answers for StoreAnswers<S> {
                     let position = self.0.tracked(context, source.clone()).await?;
                     Ok(Reply::Tracked(Tracked { source, position }))
                 }
+                Request::SaveSnapshot(snapshot) => self.0.save_snapshot(snapshot).await.map(Reply::SavedSnapshot),
                 _ => {
-                    let why = "this event store only stores events; it has no processors, snapshots or operations";
-                    let hint = "use a node of a cluster; `PostgresStore::run` runs processors on a database";
+                    let why = "this event store only stores events; it has no processors or operations";
+                    let hint = "use a node of a cluster; on a database, the store's `run` runs processors";
                     Err(ApiError::new(&codes::INVALID_CHANGE, why).hint(hint))
                 }
             }

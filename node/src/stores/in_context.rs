@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 
 use super::EventStore;
 use crate::{
-    api::{Page, Read},
+    api::{Page, Read, SaveSnapshot, SavedSnapshot},
     error::ApiError,
 };
 
@@ -46,5 +46,9 @@ impl<S: EventStore> EventStore for InContext<S> {
 
     fn tracked(&self, _: ContextId, source: String) -> BoxFuture<'_, Result<Option<u64>, ApiError>> {
         self.store.tracked(self.context, source)
+    }
+
+    fn save_snapshot(&self, snapshot: SaveSnapshot) -> BoxFuture<'_, Result<SavedSnapshot, ApiError>> {
+        self.store.save_snapshot(SaveSnapshot { context: self.context, ..snapshot })
     }
 }

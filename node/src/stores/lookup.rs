@@ -1,4 +1,4 @@
-//! Questions about the events of any store, answered by reading backwards.
+//! Questions about the events of any store, answered by reading them.
 
 use evener_core::{
     append::{Condition, Refusal, Request},
@@ -21,14 +21,23 @@ pub(super) fn refused(refusal: Refusal, events: &[RawEvent]) -> ApiError {
 
 /// Returns the last event that `read` selects.
 async fn last(store: &dyn EventStore, read: Read) -> Result<Option<Stored>, ApiError> {
-    let mut read = Read { backwards: true, limit: Some(1), ..read };
+    first(store, Read { backwards: true, ..read }).await
+}
+
+/// Returns the first result of a read.
+pub(super) async fn first(store: &dyn EventStore, read: Read) -> Result<Option<Stored>, ApiError> {
+    let mut read = Read { limit: Some(1), ..read };
     loop {
         let page = store.read(read.clone()).await?;
         if page.end || !page.events.is_empty() {
             return Ok(page.events.into_iter().next());
         }
         // A page can end before it has found an event.
-        (read.to, read.continues) = (Some(page.next), true);
+        match read.backwards {
+            true => read.to = Some(page.next),
+            false => read.from = page.next,
+        }
+        read.continues = true;
     }
 }
 

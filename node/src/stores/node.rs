@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 
 use super::EventStore;
 use crate::{
-    api::{Page, Read, ask},
+    api::{Page, Read, SaveSnapshot, SavedSnapshot, ask},
     cloudevent,
     error::ApiError,
     node::{Node, limited_page},
@@ -42,5 +42,9 @@ impl EventStore for Node {
 
     fn tracked(&self, context: ContextId, source: String) -> BoxFuture<'_, Result<Option<u64>, ApiError>> {
         Box::pin(async move { Ok(self.get(ask::Tracked(context, source)).await?.position) })
+    }
+
+    fn save_snapshot(&self, snapshot: SaveSnapshot) -> BoxFuture<'_, Result<SavedSnapshot, ApiError>> {
+        Box::pin(self.get(ask::SaveSnapshot(snapshot)))
     }
 }

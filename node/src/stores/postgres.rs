@@ -1,53 +1,41 @@
 //! Events in a PostgreSQL database.
 
-mod append;
+mod backend;
 mod connection;
-mod facts;
+mod events;
 mod listener;
-mod page;
 mod pool;
 mod pooler;
 mod processors;
-mod queue;
+mod renewals;
 mod row;
 mod schema;
 mod search;
 
-use std::{fmt, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use evener_core::{
     append::{self as appends, Appended},
-    criteria::Criteria,
     id::{ContextId, Position},
-    limits::{Limits, Measured},
 };
 use futures::future::BoxFuture;
 use sqlx::{Connection, Executor, PgConnection, PgPool, postgres::PgConnectOptions};
-use tokio::{sync::OnceCell, time::timeout};
 
 use self::{
-    connection::{unavailable, unconnected},
-    facts::Candidate,
-    listener::Listener,
+    backend::Backend,
+    connection::{OrUnavailable, unavailable, unconnected},
     pool::Pool,
-    processors::{LEASE, Resources},
-    queue::Queue,
 };
 use super::{
     EventStore,
-    lookup::{has_ended, refused},
+    database::{DatabaseStore, RunningProcessor, append_within, checked},
 };
 use crate::{
     api::{Page, Read},
-    cloudevent, codes,
+    codes,
     error::ApiError,
+    handler::Ready,
 };
-
-pub use self::processors::RunningProcessor;
-
-/// A tail without new events returns after this time. A notification can be lost with its connection, and then this is
-/// how long the tail waits for the event.
-const TAIL_WAIT: Duration = Duration::from_secs(5);
 
 /// A store whose events are in a PostgreSQL database (12 or later), in the table `evener_events`, which other programs
 /// may read with SQL.
@@ -90,17 +78,8 @@ const TAIL_WAIT: Duration = Duration::from_secs(5);
 /// connect options. For TLS, add `sslmode=verify-full` to the URL, and `sslrootcert=FILE` for a private CA.
 #[derive(Clone)]
 pub struct PostgresStore {
-    inner: Arc<Inner>,
-    /// The lease of the processors that this program runs.
-    lease: Duration,
-}
-
-struct Inner {
     pool: Pool,
-    queue: Arc<Queue>,
-    listener: OnceCell<Listener>,
-    /// What processors need, if there are any.
-    resources: OnceCell<Resources>,
+    store: DatabaseStore,
 }
 
 impl PostgresStore {
@@ -112,9 +91,7 @@ impl PostgresStore {
     pub async fn new(pool: &PgPool) -> Result<Self, ApiError> {
         let adapted = pooler::adapt(pool).await.map_err(|error| unconnected(&error, &pool.connect_options()))?;
         let pool = schema::update(adapted).await?;
-        let queue = Arc::new(Queue::new(pool.clone()));
-        let (listener, resources) = (OnceCell::new(), OnceCell::new());
-        Ok(Self { inner: Arc::new(Inner { pool, queue, listener, resources }), lease: LEASE })
+        Ok(Self { store: DatabaseStore::new(Arc::new(Backend::new(pool.clone()))), pool })
     }
 
     /// Opens the store at this URL, as [`Self::new`] does, with connections of its own.
@@ -153,103 +130,92 @@ impl PostgresStore {
             return Err(error.hint("pass the transaction from `pool.begin()`, or use `append`"));
         }
         let request = checked(request)?;
-        let events = request.events.clone();
-        let answer = async {
-            let restore = self.inner.pool.enter(transaction).await?;
-            let answer = append::append(transaction, request).await?;
-            transaction.execute(restore).await.map(|_| answer)
-        };
-        let answer = answer.await.map_err(|error| unavailable(&error))?;
-        answer.map_err(|refusal| refused(refusal, &events))
+        let restore = self.pool.enter(transaction).await.or_unavailable()?;
+        let answer = append_within(transaction, request).await?;
+        transaction.execute(restore).await.or_unavailable()?;
+        answer
     }
 
-    async fn append(&self, request: appends::Request) -> Result<Appended, ApiError> {
-        let request = checked(request)?;
-        let mut compared = None;
-        if !self.inner.queue.is_quick(&request) {
-            let outcome = async {
-                let mut transaction = self.inner.pool.begin().await?;
-                let outcome = append::compare(&mut transaction, &request).await?;
-                transaction.commit().await.map(|()| outcome)
-            };
-            match outcome.await.map_err(|error| unavailable(&error))? {
-                ControlFlow::Continue(with) => compared = Some(with),
-                ControlFlow::Break(answer) => return answer.map_err(|refusal| refused(refusal, &request.events)),
-            }
-        }
-        self.inner.queue.append(Candidate { request, compared }).await
+    /// Sets how long a program may be unreachable before others take over its segments: 10 s by default.
+    #[must_use]
+    pub fn lease(self, lease: Duration) -> Self {
+        Self { store: self.store.lease(lease), ..self }
     }
 
-    async fn read(&self, read: &Read) -> Result<Page, ApiError> {
-        read.criteria.items_within(&Limits::DEFAULT)?;
-        Criteria::together_within([&read.criteria], Measured::ReadCriteria)?;
-        page::read(&self.inner.pool, read).await.map_err(|error| unavailable(&error))
-    }
-
-    /// Returns the listener, which is started when something needs it for the first time.
-    async fn listener(&self) -> Result<&Listener, ApiError> {
-        let listener = self.inner.listener.get_or_try_init(|| Listener::start(&self.inner.pool)).await;
-        listener.map_err(|error| unavailable(&error))
-    }
-
-    async fn tail(&self, read: &Read) -> Result<Page, ApiError> {
-        let mut appended = self.listener().await?.appended();
-        let waiting = async {
-            loop {
-                appended.borrow_and_update();
-                let page = self.read(read).await?;
-                if !page.events.is_empty() || page.next > read.from || has_ended(read, &page) {
-                    return Ok(page);
-                }
-                if appended.changed().await.is_err() {
-                    return Err(ApiError::new(&codes::STOPPING, "the store was closed"));
-                }
-            }
-        };
-        let page = match timeout(TAIL_WAIT, waiting).await {
-            Ok(page) => page?,
-            Err(_) => self.read(read).await?,
-        };
-        Ok(Page { end: has_ended(read, &page), ..page })
+    /// Runs a processor on the events of this store: the same definition as on a node.
+    ///
+    /// Any number of programs can run it. They share its segments evenly, and take over those of a program that ends or
+    /// is lost. Events of one sequence are handled in order, each at least once; a sequence that fails is set aside and
+    /// tried again on the processor's schedule. The events that handlers [emit](crate::Emit) are stored exactly once,
+    /// and what they write through a `Checkpoint` takes effect exactly once.
+    ///
+    /// Any of these programs can [split](RunningProcessor::split) and [merge](RunningProcessor::merge) segments. The
+    /// next [version](crate::Processor::version) of a processor runs alongside the current one until it is
+    /// [promoted](RunningProcessor::promote).
+    ///
+    /// ```no_run
+    /// use evener::{prelude::*, stores::PostgresStore};
+    ///
+    /// # #[derive(Event, Serialize, Deserialize)]
+    /// # #[event(name = "order.paid.v1", key = order)]
+    /// # struct Paid { order: u64 }
+    /// async fn ship(event: Paid) -> Result {
+    ///     println!("order {} was paid", event.order);
+    ///     Ok(())
+    /// }
+    ///
+    /// # async fn example(pool: sqlx::PgPool) -> Result {
+    /// let store = PostgresStore::new(&pool).await?;
+    /// let shipping = store.run(Processor::new("shipping").on(ship)).await?;
+    /// tokio::signal::ctrl_c().await?;
+    /// shipping.stop().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Limitations
+    ///
+    /// There is no cluster, and so no status page, no metrics, and none of the commands `evener processor …`: the
+    /// tables `evener_segments` and `evener_set_aside` show the progress, and [`RunningProcessor`] has what an operator
+    /// needs most. Each program uses the criteria and the retry policy of its own definition.
+    ///
+    /// # Errors
+    /// If the definition is incomplete, or differs in its sequencing from the one that exists, or the database cannot
+    /// be used.
+    pub async fn run(&self, processor: impl Ready) -> Result<RunningProcessor, ApiError> {
+        self.store.run(processor).await
     }
 }
 
 impl EventStore for PostgresStore {
     fn append(&self, request: appends::Request) -> BoxFuture<'_, Result<Appended, ApiError>> {
-        Box::pin(self.append(request))
+        self.store.append(request)
     }
 
     fn read(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
-        Box::pin(async move { self.read(&read).await })
+        self.store.read(read)
     }
 
     fn tail(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
-        Box::pin(async move { self.tail(&read).await })
+        self.store.tail(read)
     }
 
     fn head(&self, context: ContextId) -> BoxFuture<'_, Result<Position, ApiError>> {
-        Box::pin(async move { page::head(&self.inner.pool, context).await.map_err(|error| unavailable(&error)) })
+        self.store.head(context)
     }
 
     fn tracked(&self, context: ContextId, source: String) -> BoxFuture<'_, Result<Option<u64>, ApiError>> {
-        Box::pin(async move {
-            let recorded = append::tracked(&self.inner.pool, context, &source).await;
-            recorded.map_err(|error| unavailable(&error))
-        })
+        self.store.tracked(context, source)
     }
-}
-
-/// Returns the request as the database can store it.
-fn checked(request: appends::Request) -> Result<appends::Request, ApiError> {
-    let request = cloudevent::prepared(request)?;
-    for (nth, event) in request.events.iter().enumerate() {
-        row::check(event).map_err(|why| ApiError::new(&codes::BAD_EVENT, format!("event {nth}: {why}")))?;
-    }
-    Ok(request)
 }
 
 impl fmt::Debug for PostgresStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PostgresStore").finish_non_exhaustive()
     }
+}
+
+#[cfg(test)]
+pub(super) fn database_of(pool: PgPool) -> Arc<dyn super::database::Database> {
+    Arc::new(Backend::new(pool.into()))
 }

@@ -15,26 +15,19 @@ mod postgres;
 
 use std::sync::Arc;
 
+use conformance::{event, request};
 use evener::{
     Node, RawEvent,
-    cloudevent::derived_id,
     settings::Settings,
-    stores::{EventStore, FilteringStore, PostgresStore, SequenceStore, append::Request},
+    stores::{EventStore, FilteringStore, PostgresStore, SequenceStore},
     testing::TestCluster,
 };
 use postgres::Postgres;
 use sqlx::PgPool;
 
-/// Returns an event of a type, whose producer gave it this id.
-fn event(id: &str, kind: &str) -> RawEvent {
-    let source = "/test".to_owned();
-    let id_of_store = derived_id(&source, id);
-    RawEvent { id: id_of_store, given_id: Some(id.into()), source, kind: kind.into(), ..RawEvent::default() }
-}
-
-/// Returns an append of these events without conditions.
-fn request(events: impl Into<Vec<RawEvent>>) -> Request {
-    Request { events: events.into(), ..Request::default() }
+#[tokio::test]
+async fn the_snapshots_of_a_node_conform() {
+    conformance::check_snapshots(Arc::new(Node::ephemeral().start().await.unwrap())).await;
 }
 
 #[tokio::test]

@@ -1,20 +1,22 @@
-//! Numbers as columns, and the errors of the database.
+//! Numbers and JSON as columns, and the errors of the database.
 
-use std::{io::ErrorKind, time::Duration};
+use std::io::ErrorKind;
 
+use serde::{Serialize, de::DeserializeOwned};
 use sqlx::{Error, postgres::PgConnectOptions};
 
-use crate::{codes, error::ApiError};
-
-/// When a request that failed because of the database may be repeated.
-const RETRY_AFTER: Duration = Duration::from_millis(100);
+use crate::{
+    codes,
+    error::ApiError,
+    stores::database::{failure, refusal},
+};
 
 /// The classes of errors that are about a row: data that the database cannot store, constraints and triggers that
 /// others have added, and limits, such as on the depth of JSON.
 const EVENT_ERRORS: [&str; 4] = ["22", "23", "P0", "54"];
 
 /// Returns whether an error means that the database cannot store an event, however often that is tried.
-pub(super) fn is_refusal(error: &sqlx::Error) -> bool {
+fn is_refusal(error: &sqlx::Error) -> bool {
     let code = error.as_database_error().and_then(|error| error.code());
     code.is_some_and(|code| EVENT_ERRORS.iter().any(|class| code.starts_with(class)))
 }
@@ -29,12 +31,32 @@ pub(super) const fn number(column: i64) -> u64 {
     column.cast_unsigned()
 }
 
+pub(super) fn json(rows: &impl Serialize) -> Result<String, Error> {
+    serde_json::to_string(rows).map_err(|error| Error::Encode(error.into()))
+}
+
+/// Reads the result of `json_agg`.
+pub(super) fn rows<T: DeserializeOwned>(json: Option<String>) -> Result<Vec<T>, Error> {
+    json.map_or(Ok(Vec::new()), |json| serde_json::from_str(&json).map_err(|error| Error::Decode(error.into())))
+}
+
+/// Converts the error of a result with [`unavailable`].
+pub(super) trait OrUnavailable<T> {
+    fn or_unavailable(self) -> Result<T, ApiError>;
+}
+
+impl<T> OrUnavailable<T> for Result<T, Error> {
+    fn or_unavailable(self) -> Result<T, ApiError> {
+        self.map_err(|error| unavailable(&error))
+    }
+}
+
 /// Returns the error of a request that changed nothing because of the database.
 pub(super) fn unavailable(error: &sqlx::Error) -> ApiError {
     if is_refusal(error) {
-        return ApiError::new(&codes::BAD_EVENT, format!("the database cannot store an event: {error}"));
+        return refusal(error);
     }
-    let failed = || ApiError::new(&codes::DATABASE, format!("the database failed: {error}")).retry_after(RETRY_AFTER);
+    let failed = || failure(error);
     let denied = |why| ApiError::new(&codes::DATABASE_ACCESS, format!("the database denied access: {why}"));
     match error {
         Error::Configuration(why) => misconfigured(why),

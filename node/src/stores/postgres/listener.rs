@@ -7,6 +7,7 @@ use tokio::{sync::watch, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::pool::Pool;
+use crate::stores::database::Signals;
 
 /// The channel of notifications about new events.
 const EVENTS: &str = "evener_events";
@@ -42,14 +43,8 @@ impl Listener {
         Ok(Self { appended, processors, _task: AbortOnDropHandle::new(task) })
     }
 
-    /// Returns a receiver that changes when events were appended; it may also change when nothing has happened.
-    pub(super) fn appended(&self) -> watch::Receiver<()> {
-        self.appended.subscribe()
-    }
-
-    /// Returns a receiver that changes when a processor has changed; it may also change when nothing has happened.
-    pub(super) fn processors(&self) -> watch::Receiver<()> {
-        self.processors.subscribe()
+    pub(super) fn signals(&self) -> Signals {
+        Signals { appended: self.appended.subscribe(), processors: self.processors.subscribe() }
     }
 }
 

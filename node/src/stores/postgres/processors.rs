@@ -1,137 +1,172 @@
-//! Processors on the events of a PostgreSQL store.
+//! Reads and writes the rows of processors.
 //!
-//! The tables have the replicated state of a processor: its segments with their tokens and claims, the programs that
-//! run it, and what it has set aside. They take the place of the cluster's log, and everything else is the same code:
-//! a transaction applies commands by the rules of [`evener_core::state`], and the state machines of
-//! [`evener_core::coordinator`] and [`evener_core::worker`] handle the events.
-//!
-//! ```text
-//!   driver     the coordinator and the workers, which call handlers     driver.rs, worker.rs, run.rs
-//!     | ^
-//!     v |      progress, claims; the state of the tables
-//!   sender     one transaction after the other                          progress.rs, table.rs, versions.rs, rows.rs
-//! ```
+//! [`VersionRow::draining`] is the `replay` of a row `NAME/draining`, which earlier releases ignore. A new column would
+//! need privileges that existing roles lack.
 
-mod driver;
-mod lease;
-mod message;
-mod positional_ids;
-mod program;
-mod progress;
-mod refused;
-mod resources;
-mod rows;
-mod running_processor;
-mod session;
-mod table;
-mod timers;
-mod versions;
-mod worker;
+use evener_core::id::{LogIndex, NodeId};
+use serde::de::DeserializeOwned;
+use sqlx::{Error, PgConnection};
+use uuid::Uuid;
 
-// This crate may not depend on the harness of the acceptance tests.
-#[cfg(test)]
-#[allow(dead_code, unreachable_pub, reason = "other tests of the harness use it")]
-#[path = "../../../../tests/src/postgres.rs"]
-mod server;
+use super::connection::{column, json, number, rows};
+use crate::stores::database::{CRITERIA_KEPT, Changes, ProgramRow, Version, VersionChanges, VersionRow};
 
-use std::time::Duration;
-
-use evener_core::{
-    id::{ContextId, Position},
-    processor::Start,
-    time::Timestamp,
-};
-
-pub(super) use self::resources::Resources;
-pub use self::running_processor::RunningProcessor;
-use self::{session::Sessions, table::Table};
-use super::{PostgresStore, connection::unavailable, page};
-use crate::{codes, error::ApiError, handler::Ready};
-
-/// How long a program may be unreachable before others take over its segments.
-pub(super) const LEASE: Duration = Duration::from_secs(10);
-
-impl PostgresStore {
-    /// Sets how long a program may be unreachable before others take over its segments: 10 s by default.
-    #[must_use]
-    pub fn lease(self, lease: Duration) -> Self {
-        Self { lease, ..self }
-    }
-
-    /// Runs a processor on the events of this store: the same definition as on a node.
-    ///
-    /// Any number of programs can run it. They share its segments evenly, and take over those of a program that ends or
-    /// is lost. Events of one sequence are handled in order, each at least once; a sequence that fails is set aside and
-    /// tried again on the processor's schedule. The events that handlers [emit](crate::Emit) are stored exactly once,
-    /// and what they write through a `Checkpoint` takes effect exactly once.
-    ///
-    /// Any of these programs can [split](RunningProcessor::split) and [merge](RunningProcessor::merge) segments. The
-    /// next [version](crate::Processor::version) of a processor runs alongside the current one until it is
-    /// [promoted](RunningProcessor::promote).
-    ///
-    /// ```no_run
-    /// use evener::{prelude::*, stores::PostgresStore};
-    ///
-    /// # #[derive(Event, Serialize, Deserialize)]
-    /// # #[event(name = "order.paid.v1", key = order)]
-    /// # struct Paid { order: u64 }
-    /// async fn ship(event: Paid) -> Result {
-    ///     println!("order {} was paid", event.order);
-    ///     Ok(())
-    /// }
-    ///
-    /// # async fn example(pool: sqlx::PgPool) -> Result {
-    /// let store = PostgresStore::new(&pool).await?;
-    /// let shipping = store.run(Processor::new("shipping").on(ship)).await?;
-    /// tokio::signal::ctrl_c().await?;
-    /// shipping.stop().await;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Limitations
-    ///
-    /// There is no cluster, and so no status page, no metrics, and none of the commands `evener processor …`: the
-    /// tables `evener_segments` and `evener_set_aside` show the progress, and [`RunningProcessor`] has what an operator
-    /// needs most. Each program uses the criteria and the retry policy of its own definition.
-    ///
-    /// # Errors
-    /// If the definition is incomplete, or differs in its sequencing from the one that exists, or the database cannot
-    /// be used.
-    pub async fn run(&self, processor: impl Ready) -> Result<RunningProcessor, ApiError> {
-        let refused = |error| ApiError::new(&codes::INVALID_CHANGE, error);
-        let processor = processor.ready();
-        if processor.named_contexts().iter().any(|(_, merges)| !merges.is_empty()) {
-            return Err(refused("a processor of several contexts needs a node of a cluster".to_owned()));
-        }
-        if processor.has_components() {
-            return Err(refused(
-                "a processor with components needs a node of a cluster: run each of them as a separate \
-                 processor"
-                    .into(),
-            ));
-        }
-        let (request, runner) = processor.into_parts().map_err(|error| refused(error.to_string()))?;
-        let mut definition = request.definition;
-        definition.check_new().map_err(|error| refused(error.to_string()))?;
-        if let Some(time) = request.start_time {
-            definition.start = Start::At(self.position_at(definition.context, time).await?);
-        }
-        let resources = self.inner.resources.get_or_try_init(|| async { Resources::start(&self.inner.pool) }).await?;
-        let table = Table::open(resources.transactions.clone(), definition, request.promote).await?;
-        let (handlers, renewals) = (resources.handlers.clone(), resources.renewals.clone());
-        let sessions = Sessions { store: self.clone(), renewals, table: table.into(), runner, handlers };
-        Ok(RunningProcessor::start(sessions))
-    }
-
-    /// Returns the position of the first event that was recorded at this time or later.
-    async fn position_at(&self, context: ContextId, time: Timestamp) -> Result<Position, ApiError> {
-        let found = async {
-            let mut transaction = self.inner.pool.begin().await?;
-            let head = page::head_within(&mut transaction, context).await?;
-            let position = page::first_at(&mut transaction, context, head, time).await?;
-            transaction.commit().await.map(|()| position)
-        };
-        found.await.map_err(|error| unavailable(&error))
-    }
+/// Reads the programs that run any version of a processor.
+pub(super) async fn programs(connection: &mut PgConnection, family: &str) -> Result<Vec<ProgramRow>, Error> {
+    let rows = sqlx::query_as::<_, (String, i64, i64)>(
+        "SELECT processor, program, since FROM evener_programs
+            WHERE processor IN (SELECT name FROM evener_processors WHERE family = $1)",
+    );
+    let rows = rows.bind(family).fetch_all(connection).await?;
+    let program = |(processor, program, since)| ProgramRow {
+        processor,
+        program: NodeId(number(program)),
+        since: LogIndex(number(since)),
+    };
+    Ok(rows.into_iter().map(program).collect())
 }
+
+/// Reads all versions of a processor.
+pub(super) async fn versions(connection: &mut PgConnection, family: &str) -> Result<Vec<Version>, Error> {
+    let mut versions = Vec::new();
+    for row in select::<VersionRow>(connection, VERSIONS, family).await? {
+        let segments = select(connection, SEGMENTS, &row.name).await?;
+        let set_aside = select(connection, SET_ASIDE, &row.name).await?;
+        versions.push(Version { row, segments, set_aside });
+    }
+    Ok(versions)
+}
+
+async fn select<T: DeserializeOwned>(
+    connection: &mut PgConnection,
+    query: &'static str,
+    name: &str,
+) -> Result<Vec<T>, Error> {
+    rows(sqlx::query_scalar(query).bind(name).fetch_one(connection).await?)
+}
+
+const VERSIONS: &str = "
+    SELECT json_agg(found)::text FROM (
+        SELECT own.*, (SELECT replay FROM evener_processors WHERE name = own.name || '/draining') AS draining
+        FROM evener_processors AS own WHERE family = $1 AND fingerprint IS NOT NULL
+    ) AS found";
+const SEGMENTS: &str = "SELECT json_agg(found)::text FROM evener_segments AS found WHERE processor = $1";
+const SET_ASIDE: &str = "SELECT json_agg(found)::text FROM evener_set_aside AS found WHERE processor = $1";
+
+pub(super) async fn save(connection: &mut PgConnection, family: &str, changes: &Changes) -> Result<(), Error> {
+    let Changes { header, versions, ended, is_public } = changes;
+    for version in versions {
+        save_parts(connection, version).await?;
+        if let Some(row) = &version.row {
+            save_version(connection, row, version.replaces_draining).await?;
+        }
+    }
+    if !ended.is_empty() {
+        let ended: Vec<_> = ended.iter().map(|program| column(program.0)).collect();
+        sqlx::query(END_PROGRAMS).bind(family).bind(ended).bind(CRITERIA_KEPT).execute(&mut *connection).await?;
+    }
+    let saved = sqlx::query(
+        "UPDATE evener_processors SET changes = $2, stamp = $3, last_epoch = $4, last_program = $5 WHERE name = $1",
+    );
+    let saved = saved.bind(family).bind(column(header.changes.0)).bind(header.stamp);
+    let saved = saved.bind(column(header.last_epoch.0)).bind(column(header.last_program.0));
+    saved.execute(&mut *connection).await?;
+    if *is_public {
+        sqlx::query("SELECT pg_notify('evener_processors', '')").execute(&mut *connection).await?;
+    }
+    Ok(())
+}
+
+/// Writes the segments of a version, and what it has set aside.
+async fn save_parts(connection: &mut PgConnection, version: &VersionChanges) -> Result<(), Error> {
+    let VersionChanges { name, segments, set_aside, .. } = version;
+    let merged: Vec<_> = version.removed_segments.iter().copied().map(i64::from).collect();
+    let gone: Vec<_> = version.removed_set_aside.iter().map(Uuid::to_string).collect();
+    if !merged.is_empty() {
+        let deleted = sqlx::query("DELETE FROM evener_segments WHERE processor = $1 AND segment = ANY($2)");
+        deleted.bind(name).bind(&merged).execute(&mut *connection).await?;
+    }
+    if !gone.is_empty() {
+        let deleted = sqlx::query("DELETE FROM evener_set_aside WHERE processor = $1 AND id = ANY($2::text[]::uuid[])");
+        deleted.bind(name).bind(&gone).execute(&mut *connection).await?;
+    }
+    if !segments.is_empty() {
+        sqlx::query(SAVE_SEGMENTS).bind(name).bind(json(segments)?).execute(&mut *connection).await?;
+    }
+    if !set_aside.is_empty() {
+        sqlx::query(SAVE_SET_ASIDE).bind(name).bind(json(set_aside)?).execute(&mut *connection).await?;
+    }
+    Ok(())
+}
+
+async fn save_version(connection: &mut PgConnection, row: &VersionRow, replaces_draining: bool) -> Result<(), Error> {
+    // A deleted processor of this name may have left the row behind.
+    if replaces_draining {
+        let name = format!("{}/draining", row.name);
+        sqlx::query("DELETE FROM evener_processors WHERE name = $1").bind(&name).execute(&mut *connection).await?;
+        if let Some(draining) = &row.draining {
+            let insert = sqlx::query("INSERT INTO evener_processors (name, family, replay) VALUES ($1, $1, $2::json)");
+            insert.bind(&name).bind(json(draining)?).execute(&mut *connection).await?;
+        }
+    }
+    let saved = sqlx::query(
+        "UPDATE evener_processors SET changed = $2, skipped = $3, paused = $4, resets = $5, replaces_rows = $6,
+            replay = $7::json, role = $8::json, promotion = $9::json WHERE name = $1",
+    );
+    saved
+        .bind(&row.name)
+        .bind(column(row.changed.0))
+        .bind(column(row.skipped))
+        .bind(row.paused)
+        .bind(column(row.resets))
+        .bind(row.replaces_rows)
+        .bind(row.replay.as_ref().map(json).transpose()?)
+        .bind(json(&row.role)?)
+        .bind(row.promotion.as_ref().map(json).transpose()?)
+        .execute(connection)
+        .await?;
+    Ok(())
+}
+
+const SAVE_SEGMENTS: &str = "
+    INSERT INTO evener_segments (
+        processor, segment, mask, next, replay_until, epoch, owner, since, moves_to, barred, stalled, token, reshape
+    ) SELECT
+        $1, segment, mask, next, replay_until, epoch, owner, since, moves_to, barred, stalled, token, reshape
+    FROM json_to_recordset($2::json) AS share (
+        segment BIGINT, mask BIGINT, next BIGINT, replay_until BIGINT, epoch BIGINT, owner BIGINT, since BIGINT,
+        moves_to BIGINT, barred JSON, stalled JSON, token JSON, reshape JSON
+    )
+    ON CONFLICT (processor, segment) DO UPDATE SET
+        mask = excluded.mask, next = excluded.next, replay_until = excluded.replay_until, epoch = excluded.epoch,
+        owner = excluded.owner, since = excluded.since, moves_to = excluded.moves_to, barred = excluded.barred,
+        stalled = excluded.stalled, token = excluded.token, reshape = excluded.reshape";
+
+const SAVE_SET_ASIDE: &str = "
+    INSERT INTO evener_set_aside (
+        processor, id, sequence, positions, types, attempts, replays, cause, failed_at, wait, random, dead,
+        lent_to, loan_epoch, revision, tried
+    ) SELECT
+        $1, id, sequence, positions, types, attempts, replays, cause, failed_at, wait, random, dead, lent_to,
+        loan_epoch, revision, tried
+    FROM json_to_recordset($2::json) AS aside (
+        id UUID, sequence TEXT, positions BIGINT[], types TEXT[], attempts BIGINT[], replays BOOLEAN[], cause TEXT,
+        failed_at BIGINT, wait BIGINT, random BIGINT, dead BOOLEAN, lent_to BIGINT, loan_epoch BIGINT, revision BIGINT,
+        tried JSON
+    )
+    ON CONFLICT (processor, id) DO UPDATE SET
+        positions = excluded.positions, types = excluded.types, attempts = excluded.attempts,
+        replays = excluded.replays, cause = excluded.cause, failed_at = excluded.failed_at, wait = excluded.wait,
+        random = excluded.random, dead = excluded.dead, lent_to = excluded.lent_to, loan_epoch = excluded.loan_epoch,
+        revision = excluded.revision, tried = excluded.tried";
+
+const END_PROGRAMS: &str = "
+    WITH gone AS (
+        DELETE FROM evener_programs WHERE program = ANY($2)
+            AND processor IN (SELECT name FROM evener_processors WHERE family = $1)
+            RETURNING processor, criteria
+    ), forgotten AS (
+        DELETE FROM evener_ended_programs WHERE ended < clock_timestamp() - $3
+    )
+    INSERT INTO evener_ended_programs (processor, criteria, ended)
+        SELECT processor, criteria, clock_timestamp() FROM gone WHERE criteria IS NOT NULL";

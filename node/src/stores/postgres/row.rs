@@ -7,7 +7,6 @@ use evener_core::{
     time::Timestamp,
 };
 use serde::Serialize;
-use serde_json::value::RawValue;
 use sqlx::{Row as _, postgres::PgRow};
 use uuid::Uuid;
 
@@ -67,16 +66,6 @@ impl<'e> NewRow<'e> {
             size: event.size(),
         }
     }
-}
-
-/// Checks that the database can store the payload and the extensions of an event, which it compares with the syntax of
-/// JSON. An error of the database would end the whole transaction.
-pub(super) fn check(event: &Event) -> Result<(), String> {
-    let is_json = |json: &[u8]| serde_json::from_slice::<&RawValue>(json).map(drop);
-    if event.data_kind == DataKind::Json {
-        is_json(&event.data).map_err(|error| format!("its payload is not valid JSON: {error}"))?;
-    }
-    Ok(())
 }
 
 /// Returns the event of a row with [`COLUMNS`], and its size.

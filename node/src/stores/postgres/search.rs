@@ -6,82 +6,64 @@
 
 use std::collections::BTreeSet;
 
-use evener_core::{
-    criteria::{Criteria, Criterion},
-    id::{ContextId, Position},
-};
+use evener_core::criteria::Criterion;
 use sqlx::{Postgres, QueryBuilder};
 
-/// Which events to find.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Search<'s> {
-    pub context: ContextId,
-    /// The first position (inclusive).
-    pub from: Position,
-    /// The end position (exclusive).
-    pub to: Position,
-    pub stream: Option<&'s str>,
-    pub criteria: &'s Criteria,
-    /// Whether the last events are found first.
-    pub backwards: bool,
-    pub limit: u64,
+use crate::stores::database::Search;
+
+/// Adds a query of the positions, in order. Its plan depends on the values, so it must not be reused.
+pub(super) fn push_search(search: &Search<'_>, query: &mut QueryBuilder<Postgres>) {
+    query.push("SELECT position FROM (");
+    let mut before = "(";
+    for (kind, tags) in parts(search) {
+        query.push(before);
+        push_part(search, query, kind, &tags);
+        before = ") UNION (";
+    }
+    query.push(format!(")) AS matching {}", end(search, "position")));
 }
 
-impl Search<'_> {
-    /// Adds a query of the positions, in order. Its plan depends on the values, so it must not be reused.
-    pub(super) fn push_to(&self, query: &mut QueryBuilder<Postgres>) {
-        query.push("SELECT position FROM (");
-        let mut before = "(";
-        for (kind, tags) in self.parts() {
-            query.push(before);
-            self.push_part(query, kind, &tags);
-            before = ") UNION (";
-        }
-        query.push(format!(")) AS matching {}", self.end("position")));
+/// Returns a type and tags for each part: events that have both are found.
+fn parts<'s>(search: &Search<'s>) -> BTreeSet<(Option<&'s str>, BTreeSet<&'s str>)> {
+    if search.criteria.is_any() {
+        return [(None, BTreeSet::new())].into();
     }
+    let parts = search.criteria.0.iter().flat_map(|Criterion { types, tags }| {
+        let any = types.is_empty().then_some(None);
+        let types = types.iter().map(|kind| Some(kind.as_str())).chain(any);
+        types.map(move |kind| (kind, tags.iter().map(String::as_str).collect()))
+    });
+    parts.collect()
+}
 
-    /// Returns a type and tags for each part: events that have both are found.
-    fn parts(&self) -> BTreeSet<(Option<&str>, BTreeSet<&str>)> {
-        if self.criteria.is_any() {
-            return [(None, BTreeSet::new())].into();
-        }
-        let parts = self.criteria.0.iter().flat_map(|Criterion { types, tags }| {
-            let any = types.is_empty().then_some(None);
-            let types = types.iter().map(|kind| Some(kind.as_str())).chain(any);
-            types.map(move |kind| (kind, tags.iter().map(String::as_str).collect()))
-        });
-        parts.collect()
+fn push_part(search: &Search<'_>, query: &mut QueryBuilder<Postgres>, kind: Option<&str>, tags: &BTreeSet<&str>) {
+    let has_event = kind.is_some() || search.stream.is_some() || tags.is_empty();
+    let event = has_event.then(|| ("evener_events", "event".to_owned()));
+    let tables: Vec<(&str, String)> =
+        event.into_iter().chain((0..tags.len()).map(|nth| ("evener_tags", format!("tag{nth}")))).collect();
+    let first = &tables[0].1;
+    let from: Vec<String> = tables.iter().map(|(table, name)| format!("{table} AS {name}")).collect();
+    query.push(format!("SELECT {first}.position FROM {} WHERE TRUE", from.join(", ")));
+    let (context, low, high) = (search.context, search.from, search.to);
+    for (_, name) in &tables {
+        query.push(format!(
+            " AND {name}.context = {context} AND {name}.position >= {low} AND {name}.position < {high} \
+             AND {name}.position = {first}.position"
+        ));
     }
+    for (nth, tag) in tags.iter().enumerate() {
+        query.push(format!(" AND tag{nth}.tag = ")).push_bind((*tag).to_owned());
+    }
+    for (column, value) in [("type", kind), ("stream", search.stream)] {
+        if let Some(value) = value {
+            query.push(format!(" AND event.{column} = ")).push_bind(value.to_owned());
+        }
+    }
+    query.push(end(search, &format!("{first}.position")));
+}
 
-    fn push_part(&self, query: &mut QueryBuilder<Postgres>, kind: Option<&str>, tags: &BTreeSet<&str>) {
-        let has_event = kind.is_some() || self.stream.is_some() || tags.is_empty();
-        let event = has_event.then(|| ("evener_events", "event".to_owned()));
-        let tables: Vec<(&str, String)> =
-            event.into_iter().chain((0..tags.len()).map(|nth| ("evener_tags", format!("tag{nth}")))).collect();
-        let first = &tables[0].1;
-        let from: Vec<String> = tables.iter().map(|(table, name)| format!("{table} AS {name}")).collect();
-        query.push(format!("SELECT {first}.position FROM {} WHERE TRUE", from.join(", ")));
-        let (context, low, high) = (self.context, self.from, self.to);
-        for (_, name) in &tables {
-            query.push(format!(
-                " AND {name}.context = {context} AND {name}.position >= {low} AND {name}.position < {high} \
-                 AND {name}.position = {first}.position"
-            ));
-        }
-        for (nth, tag) in tags.iter().enumerate() {
-            query.push(format!(" AND tag{nth}.tag = ")).push_bind((*tag).to_owned());
-        }
-        for (column, value) in [("type", kind), ("stream", self.stream)] {
-            if let Some(value) = value {
-                query.push(format!(" AND event.{column} = ")).push_bind(value.to_owned());
-            }
-        }
-        query.push(self.end(&format!("{first}.position")));
-    }
-
-    /// Returns the order and the limit.
-    fn end(&self, position: &str) -> String {
-        let order = if self.backwards { "DESC" } else { "ASC" };
-        format!(" ORDER BY {position} {order} LIMIT {}", self.limit)
-    }
+/// Returns the order and the limit.
+fn end(search: &Search<'_>, position: &str) -> String {
+    let order = if search.backwards { "DESC" } else { "ASC" };
+    format!(" ORDER BY {position} {order} LIMIT {}", search.limit)
 }

@@ -3,15 +3,18 @@
 mod appends;
 mod conditions;
 mod reads;
+mod snapshots;
 
 use std::sync::Arc;
 
 use evener::{
-    ContextId, Position,
-    stores::{EventStore, Page, Read},
+    ContextId, Position, RawEvent,
+    cloudevent::derived_id,
+    stores::{EventStore, Page, Read, append::Request},
 };
 
 pub(crate) use conditions::of_concurrent_appends_on_one_condition_one_is_stored;
+pub(crate) use snapshots::check as check_snapshots;
 
 /// Runs all checks.
 pub(crate) async fn check(store: Arc<dyn EventStore>) {
@@ -28,6 +31,18 @@ pub(crate) async fn check(store: Arc<dyn EventStore>) {
     reads::a_read_returns_what_it_selects(one).await;
     reads::the_pages_of_a_read_are_one_view(one).await;
     reads::a_tail_returns_new_events(store).await;
+}
+
+/// Returns an event of a type, whose producer gave it this id.
+pub(crate) fn event(id: &str, kind: &str) -> RawEvent {
+    let source = "/test".to_owned();
+    let id_of_store = derived_id(&source, id);
+    RawEvent { id: id_of_store, given_id: Some(id.into()), source, kind: kind.into(), ..RawEvent::default() }
+}
+
+/// Returns an append of these events without conditions.
+pub(crate) fn request(events: impl Into<Vec<RawEvent>>) -> Request {
+    Request { events: events.into(), ..Request::default() }
 }
 
 async fn head(store: &dyn EventStore) -> Position {

@@ -3,33 +3,29 @@
 //! transactions in one order, so a command of a former owner is always refused. All versions of a processor are one
 //! state, since they follow and replace each other.
 
-use std::{mem, sync::Arc};
+use std::sync::Arc;
 
 use evener_core::{
     command::{Change as OperatorsChange, Command, Entry, Operate, Outcome},
-    id::{ClusterId, Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SessionId},
+    id::{ClusterId, FeatureLevel, LogIndex, Position, ProcessorId, SessionId},
     limits::Limits,
     processor::Definition,
     state::{Context, IssuedIds, State},
     tail::Tail,
-    time::Timestamp,
     version::{Role, split},
 };
 use prometheus_client::metrics::counter::Counter;
-use sqlx::{Postgres, Transaction};
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use super::{rows, versions};
 use crate::{
     codes,
     error::ApiError,
     model::promotion::Promotion,
-    stores::postgres::{
-        connection::{column, number, unavailable},
-        page,
-        pool::Pool,
-        schema,
+    stores::database::{
+        backend::{Access, Changes, Database, Header, Transaction},
+        page, rows,
+        versions::{self, VersionChanges},
     },
 };
 
@@ -39,9 +35,6 @@ pub(super) const BEYOND: Position = Position(u64::MAX >> 1);
 /// The limits on what is set aside, at which segments stall. All events of a sequence are in one row, which is written
 /// with each of them.
 pub(super) const LIMITS: Limits = Limits { letters_max: 4_096, all_letters_max: 65_536, ..Limits::DEFAULT };
-
-/// The columns that are about all versions, and the time of the database.
-type Columns = (i64, i64, i64, i64, i64);
 
 /// The state after a number of transactions.
 #[derive(Clone, Debug)]
@@ -54,7 +47,7 @@ pub(super) struct Known {
 
 /// The tables of one processor.
 pub(super) struct Table {
-    pool: Pool,
+    pub database: Arc<dyn Database>,
     cluster: ClusterId,
     definition: Definition,
     /// The number of the processor in the state.
@@ -68,7 +61,7 @@ pub(super) struct Table {
 /// A transaction that has locked the processor.
 pub(super) struct Change<'t> {
     pub table: &'t Table,
-    pub transaction: Transaction<'static, Postgres>,
+    pub transaction: Box<dyn Transaction>,
     /// The state that the tables have.
     before: Arc<State>,
     /// The number of this transaction.
@@ -79,22 +72,29 @@ pub(super) struct Change<'t> {
 impl Table {
     /// Opens the tables of a processor, and creates the processor if it does not exist. If `promotes` is set and it is
     /// the next version, it replaces the present one once it has caught up.
-    pub(super) async fn open(pool: Pool, definition: Definition, promotes: bool) -> Result<Self, ApiError> {
-        let failed = |error: sqlx::Error| unavailable(&error);
-        let cluster = ClusterId(schema::store_id(&pool).await.map_err(failed)?);
+    pub(super) async fn open(
+        database: Arc<dyn Database>,
+        definition: Definition,
+        promotes: bool,
+    ) -> Result<Self, ApiError> {
+        let cluster = ClusterId(database.open(split(&definition.name).0).await?);
         let known = Known { index: LogIndex(0), stamp: 0, state: Arc::default() };
         let id = versions::id_of(&definition.name);
-        let table =
-            Self { pool, cluster, definition, id, emits_dropped: Counter::default(), known: watch::Sender::new(known) };
-        let insert = sqlx::query("INSERT INTO evener_processors (name, family) VALUES ($1, $1) ON CONFLICT DO NOTHING");
-        table.pool.execute(insert.bind(table.family())).await.map_err(failed)?;
-        let head = page::head(&table.pool, table.definition.context).await.map_err(failed)?;
-        let mut change = table.begin().await.map_err(failed)?;
+        let table = Self {
+            database,
+            cluster,
+            definition,
+            id,
+            emits_dropped: Counter::default(),
+            known: watch::Sender::new(known),
+        };
+        let head = page::head(&*table.database, table.definition.context).await?;
+        let mut change = table.begin().await?;
         change.create(head).await?;
         if promotes {
             change.promote_once();
         }
-        change.commit().await.map_err(failed)?;
+        change.commit().await?;
         Ok(table)
     }
 
@@ -114,20 +114,19 @@ impl Table {
     }
 
     /// Begins a transaction. It waits for those that others have begun.
-    pub(super) async fn begin(&self) -> Result<Change<'_>, sqlx::Error> {
-        let mut transaction = self.pool.begin().await?;
-        let row = sqlx::query_as::<_, Columns>(
-            "SELECT changes, stamp, last_epoch, last_program, (extract(epoch FROM clock_timestamp()) * 1000)::bigint
-            FROM evener_processors WHERE name = $1 FOR UPDATE",
-        );
-        let row = row.bind(self.family()).fetch_one(&mut *transaction).await?;
-        let (changes, stamp, epoch, program, now) = row;
-        let (index, now) = (LogIndex(number(changes)), Timestamp(number(now)));
+    pub(super) async fn begin(&self) -> Result<Change<'_>, ApiError> {
+        self.begin_with(Access::Read).await
+    }
+
+    /// Begins a transaction that may also append events.
+    pub(super) async fn begin_with(&self, access: Access) -> Result<Change<'_>, ApiError> {
+        let (mut transaction, header) = self.database.lock(self.family(), access).await?;
+        let Header { changes: index, stamp, now, .. } = header;
         let known = self.known.borrow().clone();
         let before = if (known.index, known.stamp) == (index, stamp) && !known.state.processors.is_empty() {
             known.state
         } else {
-            let read = Arc::new(self.read(&mut transaction, Epoch(number(epoch)), number(program)).await?);
+            let read = Arc::new(self.read(&mut *transaction, &header).await?);
             // The row is locked, so this is the present state. A failover may have lost changes that were known.
             self.known.send_replace(Known { index, stamp, state: read.clone() });
             read
@@ -150,12 +149,10 @@ impl Table {
     }
 
     /// Reads the whole state.
-    async fn read(
-        &self,
-        transaction: &mut Transaction<'_, Postgres>,
-        epoch: Epoch,
-        program: u64,
-    ) -> Result<State, sqlx::Error> {
+    async fn read(&self, transaction: &mut dyn Transaction, header: &Header) -> Result<State, ApiError> {
+        let (programs, stored) = transaction.load(self.family(), header).await?;
+        let sessions = programs.iter().map(|row| (row.program, rows::session(&row.processor, row.program, row.since)));
+        let (node, epoch) = (header.last_program, header.last_epoch);
         let context = Context { tail: Tail::of(BEYOND, []), ..Context::default() };
         let mut state = State {
             cluster: self.cluster,
@@ -163,11 +160,13 @@ impl Table {
             level: FeatureLevel::ABILITIES,
             limits: LIMITS,
             contexts: [(self.definition.context, context)].into(),
-            sessions: rows::sessions(&mut *transaction, self.family()).await?,
-            issued: IssuedIds { node: NodeId(program), session: SessionId(program), epoch, ..IssuedIds::default() },
+            sessions: sessions.collect(),
+            issued: IssuedIds { node, session: SessionId(node.0), epoch, ..IssuedIds::default() },
             ..State::default()
         };
-        versions::read(transaction, &self.definition, &mut state).await?;
+        for version in stored {
+            versions::restore(version, &self.definition, &mut state);
+        }
         Ok(state)
     }
 }
@@ -176,16 +175,7 @@ impl Change<'_> {
     /// Creates the processor, unless it exists.
     async fn create(&mut self, head: Position) -> Result<(), ApiError> {
         let (id, definition) = (self.table.id, &self.table.definition);
-        let identity = (i64::from(definition.context.0), column(definition.fingerprint()));
-        let found = sqlx::query_as::<_, (i64, i64)>(
-            "INSERT INTO evener_processors AS known (name, family, context, fingerprint) VALUES ($1, $2, $3, $4)
-                ON CONFLICT (name) DO UPDATE SET
-                    context = coalesce(known.context, excluded.context),
-                    fingerprint = coalesce(known.fingerprint, excluded.fingerprint)
-                RETURNING context, fingerprint",
-        );
-        let found = found.bind(&definition.name).bind(self.table.family()).bind(identity.0).bind(identity.1);
-        if found.fetch_one(&mut *self.transaction).await.map_err(|error| unavailable(&error))? != identity {
+        if !self.transaction.define(self.table.family(), definition).await? {
             let message = format!(
                 "the processor {} exists with a different context, or a different sequencing policy, which decides \
                  which segment handles an event",
@@ -241,48 +231,21 @@ impl Change<'_> {
     }
 
     /// Writes what has changed and commits. Other programs are notified, unless only tokens have moved.
-    pub(super) async fn commit(mut self) -> Result<(), sqlx::Error> {
-        let before = &self.before;
-        let mut has_changed = false;
-        for id in self.state.processors.keys() {
-            has_changed |= versions::save(&mut self.transaction, before, &self.state, *id).await?;
+    pub(super) async fn commit(self) -> Result<(), ApiError> {
+        let Self { table, mut transaction, before, index, state } = self;
+        let versions: Vec<_> =
+            state.processors.values().map(|processor| VersionChanges::between(&before, &state, processor)).collect();
+        let is_public =
+            state.processors.values().any(|processor| processor.changed == index) || before.sessions != state.sessions;
+        if !is_public && before.issued == state.issued && versions.iter().all(VersionChanges::is_empty) {
+            return transaction.release().await;
         }
-        let gone = before.sessions.keys().filter(|node| !self.state.sessions.contains_key(node));
-        let gone: Vec<i64> = gone.map(|node| column(node.0)).collect();
-        let family = self.table.family();
-        if !gone.is_empty() {
-            let deleted = sqlx::query(
-                "WITH gone AS (
-                    DELETE FROM evener_programs WHERE program = ANY($2)
-                        AND processor IN (SELECT name FROM evener_processors WHERE family = $1)
-                        RETURNING processor, criteria
-                ), forgotten AS (
-                    DELETE FROM evener_ended_programs WHERE ended < clock_timestamp() - interval '1 minute'
-                )
-                INSERT INTO evener_ended_programs (processor, criteria, ended)
-                    SELECT processor, criteria, clock_timestamp() FROM gone WHERE criteria IS NOT NULL",
-            );
-            deleted.bind(family).bind(&gone).execute(&mut *self.transaction).await?;
-        }
-        let is_public = self.state.processors.values().any(|processor| processor.changed == self.index)
-            || before.sessions != self.state.sessions;
-        has_changed |= is_public || before.issued != self.state.issued;
-        if !has_changed {
-            return self.transaction.rollback().await;
-        }
-        let stamp = rand::random();
-        let saved = sqlx::query(
-            "UPDATE evener_processors SET changes = $2, stamp = $3, last_epoch = $4, last_program = $5 WHERE name = $1",
-        );
-        let saved = saved.bind(family).bind(column(self.index.0)).bind(stamp);
-        let saved = saved.bind(column(self.state.issued.epoch.0)).bind(column(self.state.issued.node.0));
-        saved.execute(&mut *self.transaction).await?;
-        if is_public {
-            sqlx::query("SELECT pg_notify('evener_processors', '')").execute(&mut *self.transaction).await?;
-        }
-        let state = Arc::new(mem::take(&mut self.state));
-        self.transaction.commit().await?;
-        self.table.learn(Known { index: self.index, stamp, state });
+        let ended = before.sessions.keys().filter(|node| !state.sessions.contains_key(node)).copied().collect();
+        let (stamp, last_epoch, last_program) = (rand::random(), state.issued.epoch, state.issued.node);
+        let header = Header { changes: index, stamp, last_epoch, last_program, now: state.recorded };
+        transaction.save(table.family(), &Changes { header, versions, ended, is_public }).await?;
+        transaction.commit().await?;
+        table.learn(Known { index, stamp, state: Arc::new(state) });
         Ok(())
     }
 }

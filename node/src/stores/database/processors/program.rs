@@ -27,10 +27,11 @@ use super::{
 use crate::{
     actors::{Cause, prepare_emitted},
     api::Read,
+    error::ApiError,
     event::LogEvent,
     handler::{Emitted, Handlers, Host, LetterHost, NextLetter, Runner, SegmentCheckpoint, Verdict, fault_of},
     metrics::count_dropped_emits,
-    stores::postgres::{connection::number, page, pool::Pool, row},
+    stores::database::{append::check_payload, backend::Database, page},
 };
 
 /// One session of a processor in this program.
@@ -41,8 +42,7 @@ pub(super) struct Program {
     pub definition: Definition,
     pub runner: Arc<dyn Runner>,
     pub handlers: Handlers,
-    /// The connections by which events are read.
-    pub pool: Pool,
+    pub database: Arc<dyn Database>,
     pub me: NodeId,
     pub lease: Lease,
     /// The state of the tables, as this program knows it.
@@ -62,7 +62,7 @@ impl Host for Arc<Program> {
 
     fn accept(&self, event: &LogEvent, replaying: bool, verdict: Verdict, emitted: &mut Emitted) -> Option<Fault> {
         let fault = fault_of(self.emit(event, replaying, verdict, emitted), self.random());
-        // The database cannot store the character NUL in a text.
+        // Not every database can store the character NUL in a text.
         fault.map(|fault| Fault { cause: fault.cause.replace('\0', "\u{fffd}"), ..fault })
     }
 
@@ -100,7 +100,7 @@ impl Program {
         }
         let cause = Cause { processor: &self.name, version: 1, component: "", context: self.definition.context, event };
         let prepared = prepare_emitted(events, &cause, &LIMITS);
-        match prepared.and_then(|events| events.iter().try_for_each(row::check).map(|()| events)) {
+        match prepared.and_then(|events| events.iter().try_for_each(check_payload).map(|()| events)) {
             Ok(events) => {
                 emitted.push((event.position, events));
                 Verdict::Handled
@@ -128,17 +128,21 @@ impl Program {
         state.present_version(processor).map(|present| present.definition.name.clone())
     }
 
-    /// Returns the position up to which a version has handled all events.
-    pub(super) async fn passed(&self, version: &str) -> Result<Position, sqlx::Error> {
-        let passed = sqlx::query_scalar("SELECT coalesce(min(next), 0) FROM evener_segments WHERE processor = $1");
-        Ok(Position(number(self.pool.value(passed.bind(version)).await?)))
+    /// Returns the head, and the criteria with which the events before it are read: those of all programs.
+    pub(super) async fn read_wanted(&self) -> Result<(Position, Criteria), ApiError> {
+        let (head, all) = self.database.wanted(&self.definition).await?;
+        // Those of a later version of Evener may have another form; its programs handle their events themselves.
+        let all = all.iter().filter_map(|json| serde_json::from_str::<Criteria>(json).ok());
+        let criteria = all.fold(self.definition.criteria.clone(), |joined, other| joined.joined(&other));
+        self.wanted.lock().clone_from(&criteria);
+        Ok((head, criteria))
     }
 
     /// Reads one event.
     pub(super) async fn event(&self, position: Position) -> Result<Arc<LogEvent>, String> {
         let (context, to) = (self.definition.context, Some(position.next()));
         let read = Read { context, from: position, to, ..Read::default() };
-        let page = page::read(&self.pool, &read).await.map_err(|error| error.to_string())?;
+        let page = page::read(&*self.database, &read).await.map_err(|error| error.to_string())?;
         let stored =
             page.events.into_iter().next().ok_or_else(|| format!("there is no event at position {position}"))?;
         Ok(Arc::new(LogEvent::from(stored)))

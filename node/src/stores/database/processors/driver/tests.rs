@@ -8,9 +8,10 @@ use crate::{
     Raw,
     handler::{Handlers, Processor},
     stores::{
-        PostgresStore,
+        EventStore, PostgresStore,
         append::Request as Append,
-        postgres::processors::{server::Postgres, *},
+        database::processors::{server::Postgres, *},
+        postgres::database_of,
     },
 };
 
@@ -33,16 +34,16 @@ async fn p5_no_new_event_is_taken_for_a_replay_while_a_version_is_promoted() {
     let server = Postgres::start();
     let pool = PgPool::connect(&server.url()).await.unwrap();
     let store = PostgresStore::new(&pool).await.unwrap();
-    let pool = store.inner.pool.clone();
+    let database = database_of(pool);
     let event = |nth: u128| crate::RawEvent { id: uuid::Uuid::from_u128(nth), kind: "t".into(), ..Default::default() };
     let source = |event| crate::RawEvent { source: "/test".into(), ..event };
     let events = (0..10).map(event).map(source).collect();
     store.append(Append { events, ..Append::default() }).await.unwrap();
 
     let processor = |version| Processor::new("p").on_any(ignore).segments(1).version(version).into_parts().unwrap();
-    Table::open(pool.clone(), processor(1).0.definition, false).await.unwrap();
+    Table::open(database.clone(), processor(1).0.definition, false).await.unwrap();
     let (request, runner) = processor(2);
-    let table = Table::open(pool.clone(), request.definition.clone(), false).await.unwrap();
+    let table = Table::open(database.clone(), request.definition.clone(), false).await.unwrap();
     let (me, sent) = progress::join(&table, LEASE).await.unwrap();
     let (messages, mut inbox) = mpsc::unbounded_channel();
     let program = Program {
@@ -51,7 +52,7 @@ async fn p5_no_new_event_is_taken_for_a_replay_while_a_version_is_promoted() {
         definition: request.definition,
         runner,
         handlers: Handlers::new(1).unwrap(),
-        pool,
+        database,
         me,
         lease: lease::Lease::new(sent, LEASE).1,
         known: table.known(),

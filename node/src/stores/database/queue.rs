@@ -24,9 +24,8 @@ use tokio::{
 
 use super::{
     append::{Answer, append_all},
-    connection::unavailable,
+    backend::{Access, Database},
     facts::{Candidate, RECENT_EVENTS_MAX, oldest_marker},
-    pool::Pool,
 };
 use crate::{codes, error::ApiError, stores::lookup::refused};
 
@@ -44,7 +43,7 @@ const GROUP_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The appends that wait for a transaction.
 pub(super) struct Queue {
-    pool: Pool,
+    database: Arc<dyn Database>,
     /// A context has an entry while a task stores its appends.
     waiting: Mutex<BTreeMap<ContextId, VecDeque<Waiting>>>,
     /// The heads of the contexts after the latest groups. Others may have appended since.
@@ -67,9 +66,9 @@ fn bytes(request: &Request) -> usize {
 }
 
 impl Queue {
-    pub(super) fn new(pool: Pool) -> Self {
+    pub(super) fn new(database: Arc<dyn Database>) -> Self {
         let room = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
-        Self { pool, waiting: Mutex::default(), heads: Mutex::default(), room, runtime: Handle::current() }
+        Self { database, waiting: Mutex::default(), heads: Mutex::default(), room, runtime: Handle::current() }
     }
 
     /// Returns whether the conditions of an append probably concern so few events that it need not be compared before.
@@ -159,7 +158,7 @@ impl Service {
 
     /// Stores a group by one transaction. An error concerns all of its appends.
     async fn try_store(&self, group: &[Candidate]) -> Result<Vec<Result<Appended, ApiError>>, ApiError> {
-        let answers = timeout(GROUP_TIME_MAX, commit(&self.queue.pool, self.context, group)).await;
+        let answers = timeout(GROUP_TIME_MAX, commit(&*self.queue.database, self.context, group)).await;
         let answers = answers.map_err(|_| unknown(format!("it did not answer within {GROUP_TIME_MAX:?}")))??;
         if let Some(head) = answers.iter().flatten().filter(|new| !new.repeated).map(|new| new.next).max() {
             self.queue.heads.lock().insert(self.context, head);
@@ -181,25 +180,18 @@ impl Drop for Service {
 }
 
 /// Appends a group and commits it.
-async fn commit(pool: &Pool, context: ContextId, group: &[Candidate]) -> Result<Vec<Answer>, ApiError> {
-    let mut transaction = pool.begin().await.map_err(|error| unavailable(&error))?;
-    let appended = append_all(&mut transaction, context, group).await;
-    let is_new = |answer: &Answer| answer.as_ref().is_ok_and(|appended| !appended.repeated);
-    match appended {
-        // Also the other answers may follow from events of this group.
-        Ok(answers) if answers.iter().any(is_new) => {
-            transaction.commit().await.map_err(|error| {
-                // A deferred constraint has refused an event: nothing is stored.
-                let known = unavailable(&error);
-                if known.is(&codes::BAD_EVENT) { known } else { unknown(error) }
-            })?;
-            Ok(answers)
-        }
-        decided => {
-            // The lock ends with it. If that fails, the connection is closed, which ends the transaction, too.
-            let _ = transaction.rollback().await;
-            decided.map_err(|error| unavailable(&error))
-        }
+async fn commit(database: &dyn Database, context: ContextId, group: &[Candidate]) -> Result<Vec<Answer>, ApiError> {
+    let mut transaction = database.begin(Access::Append(context)).await?;
+    let answers = append_all(transaction.events(), context, group).await?;
+    if answers.iter().flatten().all(|appended| appended.repeated) {
+        return transaction.release().await.map(|()| answers);
+    }
+    // The refusals may follow from events of this group, so they depend on the commit too.
+    match transaction.commit().await {
+        Ok(()) => Ok(answers),
+        // A deferred constraint has refused an event: nothing is stored.
+        Err(error) if error.is(&codes::BAD_EVENT) => Err(error),
+        Err(error) => Err(unknown(error.message)),
     }
 }
 
@@ -208,4 +200,5 @@ fn unknown(why: impl std::fmt::Display) -> ApiError {
 }
 
 #[cfg(test)]
+#[cfg(feature = "postgres")]
 mod tests;

@@ -1,33 +1,31 @@
 //! Writes the results of this program to the tables, one transaction after the other, and keeps the segments evenly
 //! distributed over the programs.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{slice, sync::Arc, time::Duration};
 
 use evener_core::{
-    append::{Append, Appended, Refusal, Request as AppendRequest},
+    append::{Append, Appended},
     balance::plan,
     command::{Advance, Assign, Command, Emission, Emit, HandOver, Handled, Outcome, Progress, RefusalReason, Stale},
     coordinator::{Hook, Input},
     id::{Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
-    processor::Definition,
     replay::Committed,
 };
-use sqlx::{Error, PgConnection};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{Instant, MissedTickBehavior, interval, sleep},
 };
 
 use super::{
+    emitted::{Caused, append_new},
     message::{Message, Messages},
-    positional_ids,
     refused::RefusedEvents,
-    rows,
     table::{BEYOND, Change, Table},
 };
-use crate::stores::postgres::{
-    append,
-    connection::{column, is_refusal},
+use crate::{
+    codes,
+    error::ApiError,
+    stores::database::{backend::Access, events::failure, rows},
 };
 
 /// The wait after a transaction that failed.
@@ -46,37 +44,22 @@ pub(super) enum Request {
 }
 
 /// Registers this program, and gives it its part of the segments. Returns its number.
-pub(super) async fn join(table: &Table, lease: Duration) -> Result<(NodeId, Instant), Error> {
+pub(super) async fn join(table: &Table, lease: Duration) -> Result<(NodeId, Instant), ApiError> {
     let mut change = table.begin().await?;
     let sent = Instant::now();
     let program = change.state.issued.node.next();
     (change.state.issued.node, change.state.issued.session) = (program, SessionId(program.0));
-    let registered = sqlx::query(
-        "INSERT INTO evener_programs (processor, program, since, expires, criteria)
-            VALUES ($1, $2, $3, clock_timestamp() + $4 * interval '1 millisecond', $5::json)",
-    );
-    let Definition { name, criteria, .. } = table.definition();
-    // See `rows::DRAINS`.
-    let since = LogIndex(0);
-    let registered = registered.bind(name).bind(column(program.0)).bind(column(since.0));
-    let registered = registered.bind(column(lease.as_millis() as u64));
-    let registered = registered.bind(rows::json(criteria)?);
-    registered.execute(&mut *change.transaction).await?;
-    change.state.sessions.insert(program, rows::session(&table.definition().name, program.0, since, true));
+    change.transaction.register(table.definition(), program, lease).await?;
+    change.state.sessions.insert(program, rows::session(&table.definition().name, program, LogIndex(0)));
     balance(change).await?;
     Ok((program, sent))
 }
 
 /// Ends the sessions of lost programs, distributes the segments, and commits.
-async fn balance(mut change: Change<'_>) -> Result<(), Error> {
-    let lost = sqlx::query_scalar::<_, i64>(
-        "SELECT program FROM evener_programs WHERE expires < clock_timestamp()
-            AND processor IN (SELECT name FROM evener_processors WHERE family = $1)",
-    );
+async fn balance(mut change: Change<'_>) -> Result<(), ApiError> {
     let processor = change.table.family();
-    for program in lost.bind(processor).fetch_all(&mut *change.transaction).await? {
+    for NodeId(program) in change.transaction.expired(processor).await? {
         tracing::info!(processor, program, "a program has not renewed its lease; reassigning its segments");
-        let program = program.cast_unsigned();
         change.apply(Command::Expire(NodeId(program), SessionId(program)));
     }
     change.state.continue_resets(change.index);
@@ -88,28 +71,6 @@ async fn balance(mut change: Change<'_>) -> Result<(), Error> {
     change.commit().await
 }
 
-/// Stores events that a handler emitted, without those that it had emitted before a reset. Checks deferred constraints,
-/// too, if `checks_all`.
-async fn append_new(connection: &mut PgConnection, mut request: AppendRequest, checks_all: bool) -> Result<(), Error> {
-    while !request.events.is_empty() {
-        match append::append(connection, request.clone()).await? {
-            Ok(_) => break,
-            Err(Refusal::Duplicate { stored, other }) => {
-                let known: BTreeSet<_> = stored.iter().chain(&other).map(|(id, _)| *id).collect();
-                request.events.retain(|event| !known.contains(&event.id));
-            }
-            Err(refusal) => {
-                tracing::error!(?refusal, "events that a handler emitted were not stored");
-                break;
-            }
-        }
-    }
-    if checks_all {
-        sqlx::query("SET CONSTRAINTS ALL IMMEDIATE").execute(connection).await?;
-    }
-    Ok(())
-}
-
 /// Serves the requests of one session.
 pub(super) struct Sender {
     pub table: Arc<Table>,
@@ -119,7 +80,7 @@ pub(super) struct Sender {
     pub sent_state: Option<(LogIndex, i64)>,
     /// The emitted events that the database refused.
     pub refused: Arc<RefusedEvents>,
-    /// Whether deferred constraints are checked for each append, since one has refused a whole transaction.
+    /// Whether each emission is appended and checked separately, since the database has refused a whole transaction.
     pub checks_each: bool,
 }
 
@@ -179,7 +140,7 @@ impl Sender {
         }
     }
 
-    async fn failed(&self, error: &Error) {
+    async fn failed(&self, error: &ApiError) {
         tracing::warn!(processor = self.table.definition().name, %error, "failed to write the state of a processor");
         sleep(RETRY_DELAY).await;
     }
@@ -188,6 +149,7 @@ impl Sender {
         let answer = match self.try_send(as_of, progress, emissions).await {
             Ok(stale) => Ok(stale),
             Err(error) => {
+                self.checks_each |= error.is(&codes::BAD_EVENT);
                 self.failed(&error).await;
                 // The driver sends it again, based on the present state.
                 self.refresh().await;
@@ -204,15 +166,16 @@ impl Sender {
         as_of: LogIndex,
         progress: Progress,
         emissions: Vec<Emission>,
-    ) -> Result<Vec<Stale>, Error> {
+    ) -> Result<Vec<Stale>, ApiError> {
         let (node, session) = (self.me, self.session());
-        let mut change = self.table.begin().await?;
+        let access = if emissions.is_empty() { Access::Read } else { Access::Append(self.table.definition().context) };
+        let mut change = self.table.begin_with(access).await?;
         let advance = Advance { node, session, as_of, items: vec![progress] };
         let Outcome::Advanced(mut stale) = change.apply(Command::Advance(advance)) else {
             // The session has ended, which the driver learns from the state.
-            return change.transaction.rollback().await.map(|()| Vec::new());
+            return change.transaction.release().await.map(|()| Vec::new());
         };
-        let has_older = change.state.sessions.values().any(|session| !session.capabilities.contains_key(rows::DRAINS));
+        let mut emitted = Vec::new();
         for Emission { handled, events } in emissions {
             if self.refused.contains(handled.position()) {
                 stale.extend(self.return_event(&mut change, &handled));
@@ -221,25 +184,32 @@ impl Sender {
             let (segment, position) = (handled.segment(), handled.position());
             let append = Append { checked_to: BEYOND, ..Append::default() };
             match change.apply(Command::Emit(Emit { node, session, processor: self.table.id, handled, append })) {
-                Outcome::Appended(Appended { repeated: false, .. }) => {
-                    let context = self.table.definition().context;
-                    let events =
-                        positional_ids::unrecognized(&mut change.transaction, context, position, events, has_older)
-                            .await?;
-                    let request = AppendRequest { context, events, ..AppendRequest::default() };
-                    let appended = append_new(&mut change.transaction, request, self.checks_each).await;
-                    appended.inspect_err(|error| self.refused.insert_if_refused(position, error))?;
-                }
+                Outcome::Appended(Appended { repeated: false, .. }) => emitted.push((position, events)),
                 Outcome::Appended(_) => {}
                 Outcome::Refused(reason @ RefusalReason::Fenced) => {
                     stale.push(Stale { processor: self.table.id, segment, reason });
                 }
-                other => return Err(Error::Protocol(format!("emitted events have the outcome {other:?}"))),
+                other => return Err(failure(format!("emitted events have the outcome {other:?}"))),
             }
         }
-        let committed = change.commit().await;
-        self.checks_each |= committed.as_ref().is_err_and(is_refusal);
-        committed.map(|()| stale)
+        if !emitted.is_empty() {
+            self.append(&mut change, &emitted).await?;
+        }
+        change.commit().await.map(|()| stale)
+    }
+
+    async fn append(&self, change: &mut Change<'_>, emitted: &[Caused]) -> Result<(), ApiError> {
+        let has_older = change.state.sessions.values().any(|session| !session.capabilities.contains_key(rows::DRAINS));
+        let (context, transaction) = (self.table.definition().context, &mut change.transaction);
+        if !self.checks_each {
+            return append_new(transaction.events(), context, emitted, has_older).await;
+        }
+        for one in emitted {
+            let note = |error: &ApiError| self.refused.insert_if_refused(one.0, error);
+            append_new(transaction.events(), context, slice::from_ref(one), has_older).await.inspect_err(note)?;
+            transaction.check_constraints().await.inspect_err(note)?;
+        }
+        Ok(())
     }
 
     /// Returns an event to its segment, because the database refused what its handler emitted: it is handled once more,
@@ -282,7 +252,7 @@ impl Sender {
         }
     }
 
-    async fn change(&self, command: Command) -> Result<(), Error> {
+    async fn change(&self, command: Command) -> Result<(), ApiError> {
         let mut change = self.table.begin().await?;
         change.apply(command);
         change.commit().await
@@ -290,4 +260,5 @@ impl Sender {
 }
 
 #[cfg(test)]
+#[cfg(feature = "postgres")]
 mod tests;

@@ -10,13 +10,13 @@
 
 use std::{future::pending, sync::Arc, time::Duration};
 
-use sqlx::{AssertSqlSafe, Executor, PgConnection};
+use evener_core::id::NodeId;
 use tokio::{
-    sync::{Mutex, watch},
+    sync::watch,
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use crate::{handler::search_path::literal, stores::postgres::pool::Pool};
+use crate::stores::database::{backend::Database, events::failure};
 
 /// Until when this program may handle events. Clones share it.
 #[derive(Clone)]
@@ -53,42 +53,11 @@ impl Lease {
     }
 }
 
-/// The connection by which all leases of this process are renewed: those of the pool may all be in use.
-pub(in crate::stores::postgres) struct Renewals {
-    pool: Pool,
-    /// Taken while it is in use: one that does not answer in time is closed, and replaced.
-    connection: Mutex<Option<PgConnection>>,
-}
-
-impl Renewals {
-    pub(super) fn new(pool: Pool) -> Self {
-        Self { pool, connection: Mutex::default() }
-    }
-
-    /// Extends a lease; returns whether it has not ended before.
-    async fn extend(&self, processor: &str, program: u64, lease: Duration) -> Result<bool, sqlx::Error> {
-        // One message without parameters is a whole transaction, so a program that freezes holds no lock.
-        let (set_path, processor, millis) = (self.pool.set_path(), literal(processor), lease.as_millis());
-        let renewal = format!(
-            "{set_path}; UPDATE evener_programs SET expires = clock_timestamp() + {millis} * interval '1 millisecond'
-                WHERE processor = {processor} AND program = {program}"
-        );
-        let mut place = self.connection.lock().await;
-        let mut connection = match place.take() {
-            Some(connection) => connection,
-            None => self.pool.connections().acquire().await?.detach(),
-        };
-        let done = connection.execute(AssertSqlSafe(renewal)).await?;
-        *place = Some(connection);
-        Ok(done.rows_affected() == 1)
-    }
-}
-
 /// Renews the lease of a program until it has ended.
 pub(super) async fn renew(
-    renewals: Arc<Renewals>,
+    database: Arc<dyn Database>,
     processor: String,
-    program: u64,
+    program: NodeId,
     lease: Duration,
     until: watch::Sender<Instant>,
 ) {
@@ -96,8 +65,8 @@ pub(super) async fn renew(
     while !until.is_closed() {
         sleep(wait).await;
         let sent = Instant::now();
-        let renewed = timeout(lease / 6, renewals.extend(&processor, program, lease)).await;
-        wait = match renewed.unwrap_or(Err(sqlx::Error::PoolTimedOut)) {
+        let renewed = timeout(lease / 6, database.renew(&processor, program, lease)).await;
+        wait = match renewed.unwrap_or_else(|_| Err(failure("it did not answer in time"))) {
             Ok(true) => {
                 until.send_replace(end(sent, lease));
                 lease / 3

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use evener_core::id::Position;
 use parking_lot::Mutex;
-use sqlx::Error;
 
-use crate::stores::postgres::connection::is_refusal;
+use crate::{codes, error::ApiError, stores::database::events::REFUSAL};
 
 /// The events for which a handler emitted what the database refused, with the cause. Each is handled once more, and its
 /// result is this cause: the result of the first time was reported as a success.
@@ -15,9 +14,10 @@ pub(super) struct RefusedEvents(Mutex<BTreeMap<Position, String>>);
 
 impl RefusedEvents {
     /// Adds an event if the error means that the database refuses what was emitted for it, now and later.
-    pub(super) fn insert_if_refused(&self, handled: Position, error: &Error) {
-        if is_refusal(error) {
-            let cause = format!("the database cannot store what the handler emitted: {error}");
+    pub(super) fn insert_if_refused(&self, handled: Position, error: &ApiError) {
+        if error.is(&codes::BAD_EVENT) {
+            let why = error.message.trim_start_matches(REFUSAL);
+            let cause = format!("the database cannot store what the handler emitted: {why}");
             self.0.lock().insert(handled, cause);
         }
     }

@@ -11,7 +11,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     driver::{Driver, End},
-    lease::{Lease, Renewals, renew},
+    lease::{Lease, renew},
     program::Program,
     progress::{Request, Sender, join},
     refused::RefusedEvents,
@@ -20,7 +20,6 @@ use super::{
 use crate::{
     error::ApiError,
     handler::{Handlers, Runner},
-    stores::postgres::{PostgresStore, connection::unavailable},
 };
 
 /// The wait before a session begins after the last one was lost.
@@ -30,8 +29,7 @@ const LEAVE_WAIT: Duration = Duration::from_secs(2);
 
 /// See the [module](self).
 pub(super) struct Sessions {
-    pub store: PostgresStore,
-    pub renewals: Arc<Renewals>,
+    pub lease: Duration,
     pub table: Arc<Table>,
     pub runner: Arc<dyn Runner>,
     pub handlers: Handlers,
@@ -55,11 +53,12 @@ impl Sessions {
     }
 
     async fn session(&self, stop: &CancellationToken) -> Result<End, ApiError> {
-        let (lease_time, listener) = (self.store.lease, self.store.listener().await?);
-        let (me, sent) = join(&self.table, lease_time).await.map_err(|error| unavailable(&error))?;
+        let (lease_time, database) = (self.lease, self.table.database.clone());
+        let signals = database.signals().await?;
+        let (me, sent) = join(&self.table, lease_time).await?;
         let (until, lease) = Lease::new(sent, lease_time);
         let definition = self.table.definition().clone();
-        let renewing = renew(self.renewals.clone(), definition.name.clone(), me.0, lease_time, until);
+        let renewing = renew(database.clone(), definition.name.clone(), me, lease_time, until);
         let _renewing = AbortOnDropHandle::new(tokio::spawn(renewing));
         let (messages, inbox) = mpsc::unbounded_channel();
         let (requests, requested) = mpsc::unbounded_channel();
@@ -67,14 +66,14 @@ impl Sessions {
         let (table, checks_each) = (self.table.clone(), false);
         let sender =
             Sender { table, me, messages: messages.clone(), sent_state: None, refused: refused.clone(), checks_each };
-        let _sending = AbortOnDropHandle::new(tokio::spawn(sender.serve(requested, listener.processors(), lease_time)));
+        let _sending = AbortOnDropHandle::new(tokio::spawn(sender.serve(requested, signals.processors, lease_time)));
         let program = Program {
             name: definition.name.as_str().into(),
             id: self.table.id,
             definition,
             runner: self.runner.clone(),
             handlers: self.handlers.clone(),
-            pool: self.store.inner.pool.clone(),
+            database,
             me,
             lease,
             known: self.table.known(),
@@ -85,7 +84,7 @@ impl Sessions {
             wanted: Mutex::default(),
         };
         let driver = Driver::new(Arc::new(program), requests.clone());
-        let end = driver.run(inbox, listener.appended(), stop.clone()).await;
+        let end = driver.run(inbox, signals.appended, stop.clone()).await;
         if end == End::Stopped {
             let (left, has_left) = oneshot::channel();
             let _ = requests.send(Request::Leave(left));

@@ -14,7 +14,10 @@ use sqlx::PgPool;
 use super::*;
 use crate::{
     CheckpointDatabase,
-    stores::postgres::{PostgresStore, page, processors::server::Postgres},
+    stores::{
+        database::{page, processors::server::Postgres},
+        postgres::{PostgresStore, database_of},
+    },
 };
 
 const LEASE: Duration = Duration::from_secs(60);
@@ -35,7 +38,7 @@ fn definition() -> Definition {
 }
 
 async fn sender(pool: &PgPool) -> Sender {
-    let table = Arc::new(Table::open(pool.clone().into(), definition(), false).await.unwrap());
+    let table = Arc::new(Table::open(database_of(pool.clone()), definition(), false).await.unwrap());
     let (me, _) = join(&table, LEASE).await.unwrap();
     let (messages, _) = mpsc::unbounded_channel();
     Sender { table, me, messages, sent_state: None, refused: Arc::default(), checks_each: false }
@@ -62,7 +65,7 @@ async fn p4_a_former_owner_moves_no_token_and_emits_nothing() {
     let server = Postgres::start();
     let pool = PgPool::connect(&server.url()).await.unwrap();
     PostgresStore::new(&pool).await.unwrap();
-    let head = async || page::head(&pool.clone().into(), ContextId::DEFAULT).await.unwrap();
+    let head = async || page::head(&*database_of(pool.clone()), ContextId::DEFAULT).await.unwrap();
     let (mut former, mut latter) = (sender(&pool).await, sender(&pool).await);
     let [(_, first_epoch, first), (_, epoch, _)] = segments(&pool).await[..] else { panic!("two segments") };
     assert_eq!(first, 1, "it had both, and passes one on when it is asked to");

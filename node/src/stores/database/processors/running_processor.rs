@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use evener_core::{
     command::{Change, LetterChange, Selection},
-    id::{Position, SegmentId},
+    id::SegmentId,
     replay::ResetTo,
     state::State,
 };
@@ -25,22 +25,16 @@ use crate::{
         promotion::Promotion,
         reset::{Place, ResetRequest},
     },
-    stores::EventStore,
-    stores::postgres::{
-        PostgresStore,
-        connection::{number, unavailable},
-        page,
-    },
+    stores::database::page,
 };
 
 /// How often [`RunningProcessor::caught_up`] looks at the progress, which has no notifications.
 const POLL_DELAY: Duration = Duration::from_millis(20);
 
-/// A processor that [`PostgresStore::run`] has started. If it is dropped, its handlers are cancelled, and other
+/// A processor that runs on the store in a database. If it is dropped, its handlers are cancelled, and other
 /// programs take over after the lease.
 #[must_use = "dropping this ends the processor"]
 pub struct RunningProcessor {
-    store: PostgresStore,
     table: Arc<Table>,
     stop: CancellationToken,
     task: AbortOnDropHandle<()>,
@@ -48,9 +42,9 @@ pub struct RunningProcessor {
 
 impl RunningProcessor {
     pub(super) fn start(sessions: Sessions) -> Self {
-        let (store, table, stop) = (sessions.store.clone(), sessions.table.clone(), CancellationToken::new());
+        let (table, stop) = (sessions.table.clone(), CancellationToken::new());
         let task = AbortOnDropHandle::new(tokio::spawn(sessions.run(stop.clone())));
-        Self { store, table, stop, task }
+        Self { table, stop, task }
     }
 
     /// Stops the processor in this program: running handlers have 5 s to finish, and other programs take over at once.
@@ -66,19 +60,12 @@ impl RunningProcessor {
     /// # Errors
     /// If the database cannot be used.
     pub async fn caught_up(&self) -> Result<(), ApiError> {
-        let (pool, definition) = (&self.store.inner.pool, self.table.definition());
-        let head = page::head(pool, definition.context).await.map_err(|error| unavailable(&error))?;
-        loop {
-            let next = sqlx::query_scalar(
-                "SELECT min(CASE WHEN replay->>'resets' IS NULL THEN next ELSE 0 END) FROM evener_segments
-                    LEFT JOIN evener_processors ON name = processor || '/draining' WHERE processor = $1",
-            );
-            let next = pool.value(next.bind(&definition.name)).await.map_err(|error| unavailable(&error))?;
-            if Position(number(next)) >= head {
-                return Ok(());
-            }
+        let (database, definition) = (&*self.table.database, self.table.definition());
+        let head = page::head(database, definition.context).await?;
+        while database.passed(&definition.name, true).await?.ok_or_else(deleted)? < head {
             sleep(POLL_DELAY).await;
         }
+        Ok(())
     }
 
     /// Makes the processor handle events again, or skip some: see [`ResetRequest`]. Returns by how many positions it
@@ -91,10 +78,12 @@ impl RunningProcessor {
         let definition = self.table.definition();
         let to = match request.to.place()? {
             Place::Known(to) => to,
-            Place::At(time) => ResetTo::At(self.store.position_at(definition.context, time).await?),
-            Place::ProducedAt(time) => ResetTo::At(
-                TimeRange::first_since(&time, definition, |rest| EventStore::read(&self.store, rest)).await?,
-            ),
+            Place::At(time) => ResetTo::At(page::position_at(&*self.table.database, definition.context, time).await?),
+            Place::ProducedAt(time) => {
+                let database = &*self.table.database;
+                let fetch = |rest| async move { page::read(database, &rest).await };
+                ResetTo::At(TimeRange::first_since(&time, definition, fetch).await?)
+            }
         };
         let reset = |name, state: &State| {
             let role = state.processors.get(&self.table.id).map(|processor| processor.role).unwrap_or_default();
@@ -158,7 +147,8 @@ impl RunningProcessor {
     /// # Errors
     /// If the database cannot be used.
     pub async fn dead_letters(&self) -> Result<Vec<DeadLetter>, ApiError> {
-        let change = self.table.begin().await.map_err(|error| unavailable(&error))?;
+        let change = self.table.begin().await?;
+        change.transaction.release().await?;
         let processor = change.state.processors.get(&self.table.id);
         let letters =
             processor.map(|processor| dead_letters_of(processor, None, rfc3339, |node| format!("program {node}")));
@@ -192,17 +182,17 @@ impl RunningProcessor {
         &self,
         change: impl FnOnce(String, &State) -> Result<Change, ApiError>,
     ) -> Result<u64, ApiError> {
-        let mut transaction = self.table.begin().await.map_err(|error| unavailable(&error))?;
+        let mut transaction = self.table.begin().await?;
         // Read once no progress is recorded any more: otherwise the segments might be beyond it, and a reset to the
         // head would be a replay.
-        let head = page::head_within(&mut transaction.transaction, self.table.definition().context).await;
-        transaction.set_head(head.map_err(|error| unavailable(&error))?);
+        let head = transaction.transaction.events().head(self.table.definition().context).await?;
+        transaction.set_head(head);
         // The plain name means the version in place, which may be another one.
         let processor = transaction.state.processors.get(&self.table.id);
         let name = processor.map(|processor| transaction.state.address(processor)).ok_or_else(deleted)?;
         let count = transaction.operate(change(name, &transaction.state)?)?;
         transaction.set_head(BEYOND);
-        transaction.commit().await.map_err(|error| unavailable(&error))?;
+        transaction.commit().await?;
         Ok(count)
     }
 }

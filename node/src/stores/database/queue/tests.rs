@@ -6,6 +6,7 @@ use sqlx::postgres::PgPoolOptions;
 use tokio::{net::TcpListener, task::yield_now};
 
 use super::*;
+use crate::stores::postgres::database_of;
 
 /// Returns an append of events with this many bytes each.
 fn candidate(events: usize, bytes: usize) -> Candidate {
@@ -23,7 +24,7 @@ async fn queue() -> Arc<Queue> {
         pending::<()>().await;
     });
     let pool = PgPoolOptions::new().acquire_timeout(2 * GROUP_TIME_MAX).connect_lazy(&url).unwrap();
-    Arc::new(Queue::new(pool.into()))
+    Arc::new(Queue::new(database_of(pool)))
 }
 
 /// Returns the sizes of the groups into which appends with these numbers of events, of so many bytes, are divided.

@@ -27,7 +27,6 @@ use super::{
     message::Message,
     program::Program,
     progress::Request,
-    rows::wanted,
     table::Known,
     timers::{Target, Timers},
     worker::RunningWorker,
@@ -35,9 +34,10 @@ use super::{
 use crate::{
     actors::{TICK, handling::LatestReset},
     api::Read,
+    error::ApiError,
     event::LogEvent,
     handler::{Reset, sequence_of},
-    stores::postgres::page,
+    stores::database::{events::failure, page},
 };
 
 /// The wait after a read that failed.
@@ -254,13 +254,12 @@ async fn watch_head(program: Arc<Program>, mut appended: watch::Receiver<()>) {
         let followed = program.followed();
         let heads = async {
             let passed = match &followed {
-                Some(present) => Some(program.passed(present).await?),
+                Some(present) => Some(program.database.passed(present, false).await?.unwrap_or_default()),
                 None => None,
             };
             // Events may wait for a handler that no program has any more, and nothing else may be read.
-            let (head, criteria) = wanted(&program.pool, &program.definition).await?;
-            *program.wanted.lock() = criteria;
-            Ok::<_, sqlx::Error>((head, passed))
+            let (head, _) = program.read_wanted().await?;
+            Ok::<_, ApiError>((head, passed))
         };
         match heads.await {
             Ok((head, passed)) => {
@@ -286,14 +285,13 @@ async fn read(
 ) {
     let definition = &program.definition;
     let reading = async {
-        let (head, criteria) = wanted(&program.pool, definition).await?;
-        program.wanted.lock().clone_from(&criteria);
+        let (head, criteria) = program.read_wanted().await?;
         let (context, to, limit) = (definition.context, to.unwrap_or(head).min(head), Some(events_max as u64));
         let read = Read { context, from, to: Some(to), criteria, limit, ..Read::default() };
-        page::read(&program.pool, &read).await
+        page::read(&*program.database, &read).await
     };
     // A connection that is lost without a notice would hold up the processor.
-    let read = timeout(READ_WAIT, reading).await.unwrap_or(Err(sqlx::Error::PoolTimedOut));
+    let read = timeout(READ_WAIT, reading).await.unwrap_or_else(|_| Err(failure("it did not answer in time")));
     let (to, events) = match read {
         Ok(page) => (page.next, page.events),
         Err(error) => {
@@ -317,4 +315,5 @@ async fn read(
 }
 
 #[cfg(test)]
+#[cfg(feature = "postgres")]
 mod tests;

@@ -1,0 +1,234 @@
+//! The segments of a processor and the sequences that it has set aside, as rows. Their JSON is a stored format.
+
+use std::sync::Arc;
+
+use evener_core::{
+    claim::{Bar, Claim, Motion},
+    id::{ComponentId, Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
+    letter::{Attempt, Letter, Letters, Loan, SequenceKey, SetAside, WaitsFor},
+    processor::{Reshape, Share, Stall},
+    replay::{Committed, Replay, ReplayPhase},
+    segment::Segment,
+    session::Session,
+    time::Timestamp,
+    token::Token,
+};
+use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
+use uuid::Uuid;
+
+/// The version that every processor has.
+pub(super) const VERSION: u32 = 1;
+
+/// The capability of a program that knows pending resets and recalled loans. No processor has a name with a slash.
+///
+/// Such a program registers with `since` 0, which earlier releases never write. A new column would need privileges that
+/// existing roles lack.
+pub(super) const DRAINS: &str = "evener/drains";
+
+/// A replay as JSON.
+#[derive(Serialize, Deserialize)]
+pub struct ReplayRow {
+    context: Option<String>,
+    started: Timestamp,
+    from: Position,
+    until: Position,
+    phase: ReplayPhase,
+    dropped: Vec<(SequenceKey, Vec<Letter>)>,
+    #[serde(default)]
+    committed: Committed,
+    #[serde(default)]
+    as_new: bool,
+}
+
+/// A segment with its token and its claim.
+#[derive(Serialize, Deserialize)]
+pub struct SegmentRow {
+    pub segment: u32,
+    mask: u32,
+    pub next: Position,
+    replay_until: Position,
+    epoch: Epoch,
+    pub owner: Option<NodeId>,
+    since: LogIndex,
+    moves_to: Option<NodeId>,
+    #[serde(deserialize_with = "or_default")]
+    barred: Vec<Bar>,
+    #[serde(deserialize_with = "or_default")]
+    stalled: Option<Box<Stall>>,
+    /// The token, if the other columns do not have all of it.
+    token: Option<Token>,
+    reshape: Option<Reshape>,
+}
+
+/// A sequence that is set aside.
+#[derive(Serialize, Deserialize)]
+pub struct SetAsideRow {
+    pub id: Uuid,
+    pub sequence: String,
+    positions: Vec<Position>,
+    types: Vec<Arc<str>>,
+    attempts: Vec<u32>,
+    replays: Vec<bool>,
+    pub cause: String,
+    failed_at: Timestamp,
+    wait: u32,
+    random: u16,
+    pub dead: bool,
+    lent_to: Option<NodeId>,
+    loan_epoch: Option<Epoch>,
+    revision: u32,
+    #[serde(deserialize_with = "or_default")]
+    tried: Vec<Attempt>,
+}
+
+/// Ignores what another release wrote and this one cannot read. That only shortens a wait or a history.
+fn or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(column: D) -> Result<T, D::Error> {
+    Ok(serde_json::from_value(serde_json::Value::deserialize(column)?).unwrap_or_default())
+}
+
+pub(super) fn share(row: SegmentRow) -> (SegmentId, Share) {
+    let SegmentRow { epoch, owner, since, barred: bars, stalled, reshape, .. } = row;
+    let segment = Segment { id: row.segment, mask: row.mask };
+    let claim = Claim { epoch, owner, since, motion: row.moves_to.map_or(Motion::Stay, Motion::To), bars, pin: None };
+    let token = row.token.unwrap_or_else(|| token_at(segment, row.next, row.replay_until));
+    (segment.name(), Share { segment, token, claim, stalled, reshape })
+}
+
+/// Returns the token of a segment whose parts all have the same progress.
+fn token_at(segment: Segment, next: Position, replay_until: Position) -> Token {
+    let mut token = Token::new(segment, next.max(replay_until));
+    if next < replay_until {
+        token.reset(next);
+    }
+    token
+}
+
+/// Returns the session of a program. Each program has one, with the same number.
+pub(super) fn session(processor: &str, node: NodeId, since: LogIndex) -> Session {
+    let (session, drains) = (SessionId(node.0), since == LogIndex(0));
+    let capabilities = [processor].into_iter().chain(drains.then_some(DRAINS));
+    let capabilities = capabilities.map(|name| (name.to_owned(), vec![VERSION])).collect();
+    Session { node, session, since, capabilities, weight: 1, nonce: Uuid::nil(), draining: false }
+}
+
+/// Returns the sequence of a row; `None` if it has no events.
+pub(super) fn sequence(row: SetAsideRow) -> Option<(SequenceKey, SetAside)> {
+    let letter =
+        |(((position, kind), attempts), replaying)| Letter { position, kind, attempts, replaying, edited: None };
+    let letters: Letters =
+        row.positions.into_iter().zip(row.types).zip(row.attempts).zip(row.replays).map(letter).collect();
+    let set_aside = SetAside {
+        letters,
+        cause: row.cause,
+        attempts: row.tried,
+        recorded: row.failed_at,
+        wait_ms: row.wait,
+        random: row.random,
+        waits_for: if row.dead { WaitsFor::Operator } else { WaitsFor::NextTry },
+        loan: row.lent_to.zip(row.loan_epoch).map(|(node, epoch)| Loan { node, epoch }),
+        revision: row.revision,
+    };
+    let key = SequenceKey { component: ComponentId(0), name: unescaped(&row.sequence) };
+    (!set_aside.letters.is_empty()).then_some((key, set_aside))
+}
+
+pub(super) fn segment_row(share: &Share) -> SegmentRow {
+    let Share { segment, token, claim, stalled, reshape } = share;
+    let (next, replay_until) = (token.low(), token.replay_end().unwrap_or_default());
+    SegmentRow {
+        segment: segment.id,
+        mask: segment.mask,
+        next,
+        replay_until,
+        epoch: claim.epoch,
+        owner: claim.owner,
+        since: claim.since,
+        moves_to: if let Motion::To(node) = claim.motion { Some(node) } else { None },
+        barred: claim.bars.clone(),
+        stalled: stalled.clone(),
+        token: Some(token).filter(|token| **token != token_at(*segment, next, replay_until)).cloned(),
+        reshape: *reshape,
+    }
+}
+
+/// Returns the id of a sequence in the tables.
+pub(super) fn sequence_id(name: &str) -> Uuid {
+    Uuid::new_v5(&Uuid::nil(), name.as_bytes())
+}
+
+pub(super) fn set_aside_row(key: &SequenceKey, aside: &SetAside) -> SetAsideRow {
+    SetAsideRow {
+        id: sequence_id(&key.name),
+        sequence: escaped(&key.name),
+        positions: aside.letters.iter().map(|letter| letter.position).collect(),
+        types: aside.letters.iter().map(|letter| letter.kind).collect(),
+        attempts: aside.letters.iter().map(|letter| letter.attempts).collect(),
+        replays: aside.letters.iter().map(|letter| letter.replaying).collect(),
+        cause: aside.cause.clone(),
+        failed_at: aside.recorded,
+        wait: aside.wait_ms,
+        random: aside.random,
+        dead: aside.waits_for == WaitsFor::Operator,
+        lent_to: aside.loan.map(|loan| loan.node),
+        loan_epoch: aside.loan.map(|loan| loan.epoch),
+        revision: aside.revision,
+        tried: aside.attempts.clone(),
+    }
+}
+
+pub(super) fn replay_row(replay: &Replay) -> ReplayRow {
+    let Replay { context, started, from, until, phase, dropped, committed, as_new } = replay.clone();
+    let dropped = dropped.into_iter().map(|(sequence, letters)| (sequence, letters.iter().collect())).collect();
+    ReplayRow { context, started, from, until, phase, dropped, committed, as_new }
+}
+
+pub(super) fn replay(row: ReplayRow) -> Replay {
+    let ReplayRow { context, started, from, until, phase, dropped, committed, as_new } = row;
+    let dropped = dropped.into_iter().map(|(sequence, letters)| (sequence, letters.into_iter().collect())).collect();
+    Replay { context, started, from, until, phase, dropped, committed, as_new }
+}
+
+/// Returns the name of a sequence without the character NUL, which not every database can store. The name may
+/// come from a payload.
+fn escaped(name: &str) -> String {
+    name.replace('\\', "\\\\").replace('\0', "\\0")
+}
+
+fn unescaped(text: &str) -> String {
+    let (mut name, mut rest) = (String::with_capacity(text.len()), text.chars());
+    while let Some(next) = rest.next() {
+        name.push(match next {
+            '\\' if rest.next() == Some('0') => '\0',
+            other => other,
+        });
+    }
+    name
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_merged_segment_is_stored_with_the_progress_of_its_parts() {
+        let (left, right) = Segment::ROOT.split().unwrap();
+        let mut replayed = Token::new(left, Position(9));
+        replayed.reset(Position(2));
+        let merged = replayed.merge(left, &Token::new(right, Position(5)), right, 9).unwrap();
+        for token in [replayed, merged] {
+            let segment = if token.belongs_to(left) { left } else { Segment::ROOT };
+            let reshape = Some(Reshape::Split);
+            let share = Share { segment, token, claim: Claim::default(), stalled: None, reshape };
+            let row = serde_json::to_value(segment_row(&share)).unwrap();
+            assert_eq!(super::share(serde_json::from_value(row).unwrap()), (segment.name(), share));
+        }
+    }
+
+    #[test]
+    fn every_name_of_a_sequence_can_be_stored() {
+        for name in ["", "a", "\0", "\\", "\\0", "\\\0", "a\\\\0\0b\\"] {
+            let stored = escaped(name);
+            assert!(!stored.contains('\0') && unescaped(&stored) == name, "{name:?} became {stored:?}");
+        }
+    }
+}
