@@ -29,8 +29,8 @@ evener copy http://node-1:4750 http://other-1:4750,http://other-2:4750 --type or
 
 /// Copy events from one store to another
 ///
-/// A store is a cluster, given by the URLs of its servers, or a PostgreSQL database, postgres://USER@HOST/NAME. For
-/// databases, build this program with --features postgres.
+/// A store is a cluster, given by the URLs of its servers, or a database: postgres://USER@HOST/NAME or
+/// mongodb://HOST/NAME. For databases, build this program with --features postgres or --features mongodb.
 ///
 /// The events are stored in the context of the same name, which must exist if the destination is a cluster. They get
 /// new positions and times there, and keep their ids: a copy that was interrupted can be run again.
@@ -191,11 +191,11 @@ impl Args {
     async fn note_left_out(&self) {
         let others = self.others.iter().map(|(name, url)| (url, self.credentials_of(name)));
         for (url, credentials) in others.chain([(&self.source, self.source_credentials())]) {
-            match Client::connect_with(url, credentials) {
-                Ok(cluster) => note_left_out(&cluster, &self.read_args).await,
+            match feature_for(url).is_none().then(|| Client::connect_with(url, credentials)) {
+                Some(Ok(cluster)) => note_left_out(&cluster, &self.read_args).await,
                 // A database has no list of contexts.
-                Err(_) if self.read_args.context.is_none() => note_only_default(),
-                Err(_) => {}
+                _ if self.read_args.context.is_none() => note_only_default(),
+                _ => {}
             }
         }
     }
@@ -247,24 +247,28 @@ async fn report(from: &dyn EventStore, to: &dyn EventStore, context: ContextId, 
     }
 }
 
-/// Opens the store at a URL.
+/// Opens the store at a URL. The handle repeats requests that fail because of the connection.
 async fn open(url: &str, credentials: Credentials) -> Result<Arc<dyn EventStore>, ApiError> {
-    if url.starts_with("postgres://") || url.starts_with("postgresql://") {
-        return database(url).await;
+    Ok(Arc::new(match feature_for(url) {
+        #[cfg(feature = "postgres")]
+        Some("postgres") => Node::on(evener::stores::PostgresStore::connect(url).await?),
+        #[cfg(feature = "mongodb")]
+        Some("mongodb") => Node::on(evener_mongodb::MongoStore::connect(url).await?),
+        Some(feature) => {
+            let error = ApiError::new(&codes::USAGE, format!("this program was built without the feature `{feature}`"));
+            return Err(
+                error.hint(format!("install it with `cargo install --locked --path node/cli --features {feature}`"))
+            );
+        }
+        None => Node::connect_with(url, credentials)?,
+    }))
+}
+
+/// Returns the feature that opens a URL, if it is that of a database.
+fn feature_for(url: &str) -> Option<&'static str> {
+    match url.split_once("://")?.0 {
+        "postgres" | "postgresql" => Some("postgres"),
+        "mongodb" | "mongodb+srv" => Some("mongodb"),
+        _ => None,
     }
-    Ok(Arc::new(Node::connect_with(url, credentials)?))
-}
-
-#[cfg(feature = "postgres")]
-async fn database(url: &str) -> Result<Arc<dyn EventStore>, ApiError> {
-    let store = evener::stores::PostgresStore::connect(url).await?;
-    // The handle repeats requests that fail because of the connection.
-    Ok(Arc::new(Node::on(store)))
-}
-
-#[cfg(not(feature = "postgres"))]
-async fn database(_: &str) -> Result<Arc<dyn EventStore>, ApiError> {
-    let message = "this program was built without support for databases";
-    let error = ApiError::new(&codes::USAGE, message);
-    Err(error.hint("install it with `cargo install --locked --path node/cli --features postgres`"))
 }
