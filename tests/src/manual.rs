@@ -17,6 +17,10 @@ mod rust_guide {}
 #[doc = include_str!("../../docs/tracing.md")]
 mod tracing_guide {}
 
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/mongodb.md")]
+mod mongodb_guide {}
+
 /// A fenced code block.
 #[derive(Clone, Debug)]
 pub struct Block {
