@@ -19,7 +19,10 @@ use evener_core::{
     id::{ContextId, Position},
 };
 use futures::future::BoxFuture;
-use sqlx::{Connection, Executor, PgConnection, PgPool, postgres::PgConnectOptions};
+use sqlx::{
+    Connection, Executor, PgConnection, PgPool,
+    postgres::{PgConnectOptions, PgSslMode},
+};
 
 use self::{
     backend::Backend,
@@ -101,6 +104,11 @@ impl PostgresStore {
     pub async fn connect(url: &str) -> Result<Self, ApiError> {
         let options = url.parse::<PgConnectOptions>();
         let mut options = options.map_err(|error| unavailable(&error).doing("failed to read the database URL"))?;
+        if matches!(options.get_ssl_mode(), PgSslMode::VerifyCa) {
+            // In this mode sqlx takes the default provider, and panics if there is none and rustls was built with two.
+            #[allow(deprecated, reason = "sqlx uses ring in the other modes too")]
+            let _ = rustls::crypto::ring::default_provider().install_default();
+        }
         // The pool would retry for 30 s, and then report only that it timed out.
         let mut connected = PgConnection::connect_with(&options).await;
         // PgBouncer refuses this startup parameter by default, and the store does not need it.
