@@ -33,6 +33,8 @@ async fn a_server_that_requires_tls_is_reached_and_verified() {
     for url in [&url(""), &url("sslmode=require"), &verified, &other_name.replace("verify-full", "verify-ca")] {
         let (status, stderr) = copy(url).await;
         assert_eq!(status, 0, "{url}: {stderr}");
+        // This also selects the crypto provider, which the pool needs for `verify-ca`.
+        PostgresStore::connect(url).await.unwrap();
         PostgresStore::new(&PgPool::connect(url).await.unwrap()).await.unwrap();
     }
     for url in [url("sslmode=verify-full"), other_name, format!("{verified}.missing")] {
