@@ -11,6 +11,7 @@
 mod deadline;
 mod requests;
 mod tls;
+mod unread;
 
 use std::{collections::VecDeque, io, net::IpAddr, time::Duration};
 

@@ -26,6 +26,8 @@ use hyper::{
 use hyper_util::service::TowerToHyperService;
 use tokio::time::sleep;
 
+use super::unread::Unread;
+
 /// The bytes that may be written to an idle connection within its wait: pings and their answers.
 const IDLE_BYTES: u64 = 1_024;
 
@@ -50,8 +52,9 @@ impl Requests {
             request.extensions_mut().insert(origin);
             requests.begun.fetch_add(1, Relaxed);
             let end = End(requests.ended.clone());
+            let (request, unread) = Unread::watch(request);
             let answer = router.call(request);
-            async move { Ok(answer.await?.map(|body| Body::new(Counted { body, _end: end }))) }
+            async move { Ok(unread.announce(answer.await?).map(|body| Body::new(Counted { body, _end: end }))) }
         })
     }
 

@@ -69,6 +69,19 @@ async fn p10_a_head_that_is_too_long_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_refusal_that_leaves_the_body_unread_announces_the_end_of_the_connection() {
+    let mut client = TestClient::new();
+    for body in ["content-length: 1\r\n\r\n[", "transfer-encoding: chunked\r\n\r\n1\r\n[\r\n0\r\n\r\n"] {
+        client.say(&format!("POST /events HTTP/1.1\r\nhost: localhost\r\n{body}")).await;
+        let received = client.receive_until("}\n").await;
+        assert!(received.contains("HTTP/1.1 400") && !received.contains("connection: close"), "{received}");
+    }
+    client.say("PATCH /events HTTP/1.1\r\nhost: localhost\r\ncontent-length: 2\r\n\r\n").await;
+    let (received, _) = client.receive().await;
+    assert!(received.contains("HTTP/1.1 405") && received.contains("connection: close"), "{received}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn p10_a_body_that_pauses_is_refused() {
     let mut client = TestClient::new();
     client.say("POST /events HTTP/1.1\r\nhost: localhost\r\ncontent-length: 4000000\r\n\r\n{\"events\":[").await;
