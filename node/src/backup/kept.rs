@@ -20,7 +20,7 @@ use std::{
 use evener_store::{Disk, FileDisk, chunk::CHUNK_DIR, disk::Op};
 
 use super::{
-    create::{Backup, backup_to, check_target},
+    create::{Backup, backup_to, check_target, report_completed},
     manifest::{MANIFEST, Manifest},
     not_read, open_backup,
 };
@@ -84,6 +84,7 @@ pub async fn backup_and_keep(
     old.truncate((old.len() + 1).saturating_sub(keep.get()));
     old.iter().try_for_each(|backup| delete(backup)).map_err(failed)?;
     done.deleted = old.len() as u64;
+    report_completed(answers, &done).await;
     Ok(done)
 }
 
