@@ -443,7 +443,7 @@ codes! {
         "use another context, also for an import or a copy of `system`: `evener context create NAME` makes one",
         "Alerts and audits rely on the events in `system`, so clients cannot add any. Nothing is stored.";
     DATABASE_ACCESS = "EV0706" Unauthorized 403 "the database of an event store denies access",
-        "check the user, password and sslmode in the database URL, and the server's pg_hba.conf",
+        "check the user and password in the database URL; for PostgreSQL also sslmode, and the server's pg_hba.conf",
         "The database or its pooler refused the login, or the role lacks a privilege. Nothing was stored, and \
          repeating the request does not help.";
     FORBIDDEN = "EV0707" Unauthorized 403 "the token does not allow this request",

@@ -119,7 +119,7 @@ settings! {
         "Name of this node, unique in its cluster",
         "a single node needs no name of its own";
     "node.listen" listen: Address = "127.0.0.1:4750", "listen",
-        "Listen for clients (HTTP and the page) at this address",
+        "Listen for clients (HTTP and the console) at this address",
         "loopback, since TLS and authentication are off by default";
     "node.peer_listen" peer_listen: Address = "127.0.0.1:4751", "peer-listen",
         "Listen for the other nodes at this address",

@@ -183,7 +183,7 @@ impl PostgresStore {
     ///
     /// # Limitations
     ///
-    /// There is no cluster, and so no status page, no metrics, and none of the commands `evener processor …`: the
+    /// There is no cluster, and so no console, no metrics, and none of the commands `evener processor …`: the
     /// tables `evener_segments` and `evener_set_aside` show the progress, and [`RunningProcessor`] has what an operator
     /// needs most. Each program uses the criteria and the retry policy of its own definition.
     ///

@@ -132,7 +132,9 @@ async fn the_tutorial_works_when_pasted() {
 
 #[tokio::test]
 async fn the_pages_on_concepts_backups_upgrades_and_imports_work_when_pasted() {
-    let pages = ["docs/concepts.md", "docs/health.md", "docs/backup.md", "docs/upgrading.md", "docs/import.md"].map(blocks).concat();
+    let pages = ["docs/concepts.md", "docs/health.md", "docs/backup.md", "docs/upgrading.md", "docs/import.md"]
+        .map(blocks)
+        .concat();
     paste(&[tutorial_cluster(), pages].concat()).await;
 }
 

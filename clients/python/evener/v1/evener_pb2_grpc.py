@@ -392,7 +392,7 @@ class ProcessingServicer(object):
         """Handles events of a processor that was created with `--remote`. The program offers itself in its first message. The
         node sends it events of the segments that it owns, in order within each segment, and the program answers each with
         a verdict. Unless the program offers more, the node waits for each answer before it sends the next event of the
-        segment. Connect a program to each node: a segment waits on a node without one, and moves.
+        segment. A program may connect to any node: the segments follow the programs.
 
         To end, the program sends `Stop` and answers what it has: then the node ends the call. If the connection breaks,
         unanswered events have failed and are retried, since one of them may be the cause.

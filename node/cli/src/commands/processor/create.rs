@@ -101,7 +101,7 @@ pub(in crate::commands) struct Create {
     concurrency: Option<u32>,
     /// Handle the events in programs that connect to the nodes with the gRPC method `Work`
     ///
-    /// Connect a program to each node: a segment waits on a node without one, and then moves. The client packages in
+    /// A program may connect to any node: the segments follow the programs. The client packages in
     /// `clients` do this, and node/proto/evener/v1/evener.proto describes the method.
     #[arg(long)]
     remote: bool,
