@@ -1,8 +1,10 @@
 //! The inbound bridge, which stores the messages of a topic or a queue.
 
+use std::time::Duration;
+
 use evener::{ContextId, Node, error::ApiError};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, time::timeout};
 
 use crate::{
     amqp,
@@ -13,6 +15,8 @@ use crate::{
     kafka,
 };
 
+/// How long a bridge that stops waits for its append. The broker keeps what was not acknowledged.
+const STOP_WAIT: Duration = Duration::from_secs(5);
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 /// A bridge that stores the messages of a Kafka topic or an AMQP queue as events.
@@ -49,7 +53,7 @@ impl Inbound {
         let busy = Mutex::new(());
         tokio::select! {
             failed = self.consume(node, &busy) => failed,
-            _idle = async { stop.await; busy.lock().await } => Ok(()),
+            _idle = async { stop.await; timeout(STOP_WAIT, busy.lock()).await } => Ok(()),
         }
     }
 

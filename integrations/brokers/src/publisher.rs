@@ -90,6 +90,11 @@ async fn send(sink: &mut impl Sink, mut batch: Vec<Pending>, repeats: &mut VecDe
     }
     // Brokers refuse a batch as a whole, so it is halved until the cause is alone.
     let half = refused.split_off(refused.len() / 2);
-    repeats.extend([unconfirmed, refused, half].into_iter().filter(|batch| !batch.is_empty()));
+    // One message probes the broker: while one queue is full, the others receive every attempt.
+    let rest = unconfirmed.split_off(unconfirmed.len().min(1));
+    repeats.extend([rest, refused, half].into_iter().filter(|batch| !batch.is_empty()));
+    if !unconfirmed.is_empty() {
+        repeats.push_front(unconfirmed);
+    }
     outcome
 }

@@ -78,7 +78,11 @@ impl Consumer<'_> {
         for (&partition, leader) in topic.leaders.iter().rev() {
             let leader = leader.as_ref().ok_or_else(|| answered(Code::LeaderNotAvailable))?;
             let offset = self.offset(&Connection::to_leader(self.broker, leader).await?, partition, end).await?;
-            self.inbox.record(&self.tracked(topic.id, partition), offset.cast_unsigned()).await?;
+            let tracked = self.tracked(topic.id, partition);
+            // An earlier attempt may have recorded it, and what was produced since then is new.
+            if self.inbox.position(&tracked).await?.is_none() {
+                self.inbox.record(&tracked, offset.cast_unsigned()).await?;
+            }
         }
         if !is_first_topic {
             tracing::warn!(topic = self.name, "the topic was deleted and created again; reading it from its start");
@@ -137,7 +141,8 @@ impl Consumer<'_> {
     async fn after_loss(&self, leader: &Connection, partition: i32, from: i64) -> Result<i64> {
         let (earliest, topic) = (self.offset(leader, partition, EARLIEST).await?, self.name);
         let (what, hint) = if earliest <= from {
-            let hint = "Kafka has lost acknowledged messages: check the topic, and start a bridge with another name";
+            let hint = "Kafka has lost acknowledged messages: check the topic, and start a bridge with another name \
+                        and --source";
             (format!("ends before offset {from}, up to which it was stored"), hint)
         } else if self.skip_lost {
             tracing::warn!(topic, partition, from, to = earliest, "skipping offsets that Kafka has deleted");

@@ -36,8 +36,19 @@ struct Batch<'a> {
 
 /// Returns the committed messages from an offset on, and the offset at which to continue.
 pub(super) fn committed(partition: &Partition, from: i64) -> Result<(Vec<Received>, i64)> {
+    let (mut messages, mut next) = (Vec::new(), from);
+    match read_batches(partition, &mut messages, &mut next) {
+        Err(error) if next == from => return Err(error),
+        // The batches before a bad one are stored first, so the error names the offset of that one.
+        _ => messages.retain(|received| received.next <= next.cast_unsigned()),
+    }
+    Ok((messages, next))
+}
+
+/// Adds the committed messages from `next` on, and moves `next` past each complete batch.
+fn read_batches(partition: &Partition, messages: &mut Vec<Received>, next: &mut i64) -> Result<()> {
     let (mut input, mut aborted) = (&partition.batches[..], partition.aborted.clone());
-    let (mut messages, mut next, mut decoded) = (Vec::new(), from, 0);
+    let (from, mut decoded) = (*next, 0);
     while decoded < DECODED_BYTES
         && let Some(batch) = Batch::read(&mut input)?
     {
@@ -56,9 +67,9 @@ pub(super) fn committed(partition: &Partition, from: i64) -> Result<(Vec<Receive
                 }
             }
         }
-        next = next.max(batch.next);
+        *next = batch.next.max(*next);
     }
-    Ok((messages, next))
+    Ok(())
 }
 
 impl<'a> Batch<'a> {
@@ -146,4 +157,26 @@ fn check_size(bytes: usize) -> Result<()> {
         return Err(format!("a batch has more than {BATCH_BYTES_MAX} bytes after decompression").into());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a batch of one record with the value `x`.
+    fn batch(offset: i64) -> Vec<u8> {
+        let checked = [&[0; 39][..], &[1, 14, 0, 0, 0, 1, 2, b'x', 0]].concat();
+        let rest = [&[0, 0, 0, 0, 2][..], &crc32c::crc32c(&checked).to_be_bytes(), &checked].concat();
+        [&offset.to_be_bytes()[..], &u32::try_from(rest.len()).unwrap().to_be_bytes(), &rest].concat()
+    }
+
+    #[test]
+    fn the_batches_before_a_damaged_one_are_returned_before_its_error() {
+        let mut batches = [batch(0), batch(1)].concat();
+        *batches.last_mut().unwrap() ^= 1;
+        let partition = Partition { index: 0, error: None, aborted: Vec::new(), batches };
+        let (messages, next) = committed(&partition, 0).unwrap();
+        assert_eq!((messages.len(), next), (1, 1));
+        assert!(committed(&partition, next).is_err_and(|error| error.to_string().contains("offset 1 has a wrong")));
+    }
 }
