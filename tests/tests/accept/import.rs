@@ -172,6 +172,30 @@ fn events_of_axon_server_and_kurrentdb_are_converted() {
 }
 
 #[test]
+fn escapes_and_unicode_spaces_change_no_event() {
+    let plain = r#"{"type":"t","to":{"name":"Zoë/\""}}"#;
+    let escaped = plain.replace('ë', "\\u00eb").replace('/', "\\/");
+    check_layouts(&[plain.into(), escaped, format!("\u{a0}{plain}\u{a0}\n")], "--source /s");
+}
+
+#[test]
+fn a_header_may_have_line_breaks_and_is_not_confused_with_a_title() {
+    let expected = json!({"type": "t", "data": {"Weight\n(kg)": "1"}});
+    check("\"Weight\n(kg)\";Kind\n1;t\n", "--source /s --map type=Kind", &[expected]);
+    refused("Parcels;March;\nTo;Kg;Note\na;1;x\n", "--source /s --type t", &["may be a title", "--header"]);
+}
+
+#[test]
+fn no_field_or_tag_is_dropped_silently() {
+    refused(r#"{"type":"t","Account":1}"#, "--source /s --map tag.account=account", &["has no /account"]);
+    let time = "2025-03-02T00:00:00Z";
+    let event = json!({
+        "eventId": "1", "eventType": "t", "eventNumber": 0, "streamId": "s", "data": {}, "created": time, "user": "u",
+    });
+    check(&event.to_string(), "", &[json!({"time": time, "user": "u"})]);
+}
+
+#[test]
 fn a_broken_file_is_refused_with_its_line_and_cause() {
     refused(latin1(&format!("\n{EVENT}")), "", &["line 2", "not UTF-8", "iconv"]);
     refused(latin1(TABLE), "", &["line 2", "not UTF-8"]);

@@ -77,7 +77,7 @@ A missing `id` is derived from the content of the file up to the event."#;
 /// The input may be the output of `evener export` or `evener read`, as in `evener read | evener import - --server URL`,
 /// or the answer to GET /events, whose last line, {"next":P,"marker":M}, is skipped.
 ///
-/// Events from a pipe, as in `tail -f FILE | evener import -`, are sent as soon as the input pauses.
+/// Events from a pipe, as in `tail -n +1 -f FILE | evener import -`, are sent as soon as the input pauses.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLE, mut_arg("timeout", |arg| arg.help(TIMEOUT)))]
 pub(super) struct Args {

@@ -27,6 +27,7 @@ impl Values {
         for field in SSE_FIELDS.into_iter().chain([SSE_DATA]) {
             is_sse |= input.starts_with(field.as_bytes())?;
         }
+        while !input.available().is_empty() && input.available()[0] > 127 && skip_space(input)? {}
         let first = input.find(|byte| !byte.is_ascii_whitespace())?.map(|offset| input.available()[offset]);
         Ok((is_sse || matches!(first, None | Some(b'{' | b'['))).then_some(Self { array: None, is_sse }))
     }
@@ -44,12 +45,24 @@ impl Values {
                 (b'{', _) => return value(input).map(Some),
                 (b'[', None) => self.array = Some(input.line),
                 (b']', Some(_)) => self.array = None,
-                _ if input.skip(BOM)? || (self.is_sse && skip_sse(input)?) => continue,
+                _ if input.skip(BOM)? || skip_space(input)? || (self.is_sse && skip_sse(input)?) => continue,
                 _ => return value(input).map(Some),
             }
             input.consume(1);
         }
     }
+}
+
+/// Skips a character that is white space in Unicode but not in JSON, and returns whether there was one.
+fn skip_space(input: &mut Input<'_>) -> Result<bool, Problem> {
+    let length = input.available()[0].leading_ones().max(1) as usize;
+    while input.available().len() < length && input.fill()? {}
+    let first = input.available().get(..length).and_then(|bytes| std::str::from_utf8(bytes).ok());
+    let is_space = first.is_some_and(|first| first.trim().is_empty());
+    if is_space {
+        input.consume(length);
+    }
+    Ok(is_space)
 }
 
 /// Skips what surrounds the data of a server-sent event, and returns whether there was any.

@@ -4,7 +4,7 @@ use evener_core::event::Event;
 use uuid::Uuid;
 
 use super::{
-    record::{Problem, Record, compact, is_json, quoted, unquoted},
+    record::{Problem, Record, compact, is_json, quoted, requoted, unquoted},
     stores,
     values::Notation,
 };
@@ -123,7 +123,7 @@ impl<'a> Mapping<'a> {
     /// Converts a JSON object.
     pub(super) fn of_object(&mut self, mut record: Record) -> Result<Event, Problem> {
         // A misspelt pointer would otherwise store the whole file without the attribute.
-        let is_missing = |map: &&Map| map.tag.is_none() && record.at(&map.path).is_none();
+        let is_missing = |map: &&Map| record.at(&map.path).is_none();
         if let Some(map) = self.options.maps.iter().filter(|_| self.is_first).find(is_missing) {
             let names: Vec<_> = record.0.iter().map(|(name, _)| name).collect();
             let what = format!("has no /{} for --map {}: its fields are {names:?}", map.path.join("/"), map.field);
@@ -131,7 +131,7 @@ impl<'a> Mapping<'a> {
         }
         self.is_first = false;
         let is_complete = self.options.maps.is_empty() && record.has("source") && record.has("type");
-        let converted = stores::convert(&record)?;
+        let converted = if self.options.is_mapped("data") { None } else { stores::convert(&record)? };
         let mapped = self.take_mapped(&mut record)?;
         let (source, event) = match converted {
             Some((source, event)) => (Some(source), event),
@@ -215,6 +215,7 @@ impl<'a> Mapping<'a> {
         }
         if !event.has("id") {
             event.remove("id");
+            event.0.iter_mut().for_each(|(_, json)| *json = requoted(json));
             event.0.sort();
             self.last_id = Uuid::new_v5(&self.last_id, compact(&event.to_json()).as_bytes());
             event.set("id", Some(quoted(self.last_id.to_string())));

@@ -141,6 +141,18 @@ pub(super) fn compact(json: &str) -> String {
     compact
 }
 
+/// Returns valid JSON with only the necessary escapes in its strings, as some writers escape all but ASCII.
+pub(super) fn requoted(mut json: &str) -> String {
+    let mut done = String::new();
+    while let Some(start) = json.find('"') {
+        let mut strings = serde_json::Deserializer::from_str(&json[start..]).into_iter::<String>();
+        let Some(Ok(text)) = strings.next() else { break };
+        done.extend([&json[..start], &quoted(text)]);
+        json = &json[start + strings.byte_offset()..];
+    }
+    done + json
+}
+
 /// Why an import cannot continue.
 #[derive(Debug)]
 pub(super) struct Problem {

@@ -2,6 +2,11 @@
 
 use super::record::{Problem, Record, is_json, quoted};
 
+/// The fields of an event of KurrentDB that are converted, or that only describe its entry in a feed.
+const KURRENT_FIELDS: &str = "eventId eventType eventNumber streamId eventStreamId data metaData metadata updated \
+    created id title author summary links isJson isMetaData isLinkMetaData isRedacted linkMetaData \
+    positionEventNumber positionStreamId";
+
 /// Returns the default source and the attributes of an event of Axon Server or KurrentDB; `None` for any other record.
 pub(super) fn convert(record: &Record) -> Result<Option<(&'static str, Record)>, Problem> {
     let payload = record.get("payload").filter(|_| record.has("messageIdentifier")).and_then(Record::parse);
@@ -30,7 +35,7 @@ pub(super) fn place(record: &Record) -> Option<(String, u64)> {
 }
 
 fn is_kurrent(record: &Record) -> bool {
-    record.has("eventType") && place(record).is_some()
+    record.has("eventId") && record.has("eventType") && place(record).is_some()
 }
 
 fn axon(record: &Record, payload: &Record) -> Result<Record, Problem> {
@@ -49,10 +54,13 @@ fn axon(record: &Record, payload: &Record) -> Result<Record, Problem> {
 }
 
 fn kurrent(record: &Record) -> Result<Record, Problem> {
-    let mut event = renamed(record, &[("id", "eventId"), ("type", "eventType"), ("time", "updated")]);
+    let time = if record.has("updated") { "updated" } else { "created" };
+    let mut event = renamed(record, &[("id", "eventId"), ("type", "eventType"), ("time", time)]);
     let (stream, number) = place(record).unzip();
     event.set("subject", stream.map(quoted));
     event.set("sequencenumber", number.map(|number| number.to_string()));
+    let others = record.0.iter().filter(|(name, _)| !KURRENT_FIELDS.split(' ').any(|known| known == name));
+    event.add_extensions(Record(others.cloned().collect()))?;
     let data = record.get("data").ok_or_else(without_data)?;
     with_content(event, Some(data), record.get("metaData").or(record.get("metadata")))
 }

@@ -24,6 +24,8 @@ pub(super) struct Table<'a> {
     rows: csv::Reader<Lines<'a>>,
     header: StringRecord,
     names: Vec<String>,
+    /// No option confirms the header, so it could be a title.
+    is_guessed: bool,
     /// The line of the header.
     pub header_line: u64,
 }
@@ -49,7 +51,8 @@ impl<'a> Table<'a> {
             let hint = format!("use --map FIELD=COLUMN, such as --map type=Kind, or --type; {LAYOUT_HINT}");
             return Err(problem.at(header_line).hint(hint));
         }
-        Ok(Self { rows, header, names, header_line })
+        let is_guessed = options.header.is_none() && options.required_columns().next().is_none();
+        Ok(Self { rows, header, names, is_guessed, header_line })
     }
 
     /// Returns the next row with its line. Empty cells are left out.
@@ -63,6 +66,10 @@ impl<'a> Table<'a> {
                 let what = format!("does not have the {columns} cells of the header on line {header}, but {cells}");
                 let hint = format!("quote cells that contain the separator, and remove notes; {LAYOUT_HINT}");
                 return Err(Problem::new(what).at(line).hint(hint));
+            }
+            if std::mem::take(&mut self.is_guessed) && width(&row) > width(&self.header) {
+                let what = format!("has more cells than line {}, which may be a title", self.header_line);
+                return Err(Problem::new(what).at(line).hint("give the line of the header with --header LINE"));
             }
             let cells = self.names.iter().zip(&row).filter(|(_, cell)| !cell.is_empty());
             return Ok(Some((line, Record(cells.map(|(name, cell)| (name.clone(), quoted(cell))).collect()))));
@@ -79,7 +86,7 @@ fn find_header(input: &mut Input<'_>, options: &Options) -> Result<(u8, VecDeque
     let mut best: Option<((usize, usize), u8, usize)> = None;
     let required = options.required_columns().count();
     while lines.len() < HEADER_LINES_MAX && bytes < RECORD_BYTES_MAX {
-        let Some((number, line)) = input.next_line()? else { break };
+        let Some((number, mut line)) = input.next_line()? else { break };
         if options.header.is_some_and(|header| number < header) {
             continue;
         }
@@ -88,6 +95,13 @@ fn find_header(input: &mut Input<'_>, options: &Options) -> Result<(u8, VecDeque
         }
         if (line.starts_with('{') || line.starts_with("[{") || line.trim() == "[") && options.header.is_none() {
             return Err(Problem::new("follows text that is not JSON").at(number).hint("remove the lines before it"));
+        }
+        let opens_cell =
+            line.starts_with('"') || separators.iter().any(|it| line.contains(&format!("{}\"", *it as char)));
+        for _ in 0..HEADER_LINES_MAX {
+            let is_open = opens_cell && line.len() < RECORD_BYTES_MAX && line.matches('"').count() % 2 == 1;
+            let Some((_, more)) = (if is_open { input.next_line()? } else { None }) else { break };
+            line = format!("{line}\n{more}");
         }
         let scored = separators.iter().map(|separator| {
             let cells = parser(*separator, line.as_bytes()).records().flatten().next().unwrap_or_default();
