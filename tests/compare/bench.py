@@ -103,8 +103,8 @@ class Bench(ExitStack):
             count = max(count, int(rate_of(count) * self.seconds * share))
         return lambda: rate_of(count)
 
-    def appends(self, nodes: int, writers: list[int], batch: int = 1) -> Figures:
-        flags = f"--nodes {nodes} --batch {batch} --for {int(self.seconds * 1000)}ms"
+    def appends(self, nodes: int, writers: list[int], batch: int = 1, clients: int = 32) -> Figures:
+        flags = f"--nodes {nodes} --clients {clients} --batch {batch} --for {int(self.seconds * 1000)}ms"
         rows = evener_bench(f"append {flags} --writers {','.join(map(str, writers))}")
         # The last row with batches is the one with 16 writers.
         return {appends_of(row["writers"]) if row["batch"] == 1 else BULK: row["events_per_s"] for row in rows}

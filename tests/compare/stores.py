@@ -11,7 +11,7 @@ from bench import FSYNC, HOST, PAYLOAD, TOOLS, Bench, Side, appends_of, found, l
 
 def compare(bench: Bench, nodes: int, peer: str, durability: str, tools: dict[int, Callable[[], float]]) -> None:
     bench.interleave(
-        Side("Evener", FSYNC[nodes], lambda: bench.appends(nodes, list(tools))),
+        Side("Evener", FSYNC[nodes], lambda: bench.appends(nodes, list(tools), clients=max(tools))),
         Side(peer, durability, lambda: {appends_of(writers): tool() for writers, tool in tools.items()}),
     )
 
@@ -77,6 +77,7 @@ def postgres(bench: Bench) -> None:
     script = bench.file("append.sql", r"\set stream random(1, 10000)", insert)
 
     def rate(writers: int, count: int) -> float:
+        run(programs / "psql", "-X", "-c", "TRUNCATE events", url)
         flags = f"-n -M prepared -c {writers} -j {min(writers, os.cpu_count() or 1)} -t {count // writers}"
         return float(found(r"tps = ([\d.]+)", run(programs / "pgbench", *flags.split(), "-f", script, url)))
 
