@@ -12,11 +12,20 @@ from importlib.resources import files
 from uuid import uuid4
 
 from evener import AsyncClient, Client, Delivery, EvenerError, Event
+from evener.reading import Cursor
+from evener.v1 import evener_pb2 as pb
 
 
 class Blocking(unittest.TestCase):
     def setUp(self) -> None:
         self.client = self.enterContext(Client())
+
+    def test_the_marker_of_a_resumed_backwards_read_covers_what_it_returned(self) -> None:
+        self.client.append([Event("t", subject="resumed") for _ in range(2)])
+        cursor = Cursor(self.client._servers, pb.ReadRequest(stream="resumed", backwards=True, limit=1), 0, None, None)
+        [newest] = next(self.client._pages(cursor)).events
+        cursor.request.limit, cursor.is_finished = 1, False
+        self.assertGreater(list(self.client._pages(cursor))[-1].marker, newest.position)
 
     def test_native_values_are_stored_as_strings(self) -> None:
         key, now = uuid4(), datetime.now(timezone.utc)

@@ -17,6 +17,14 @@ class Admin:
     def __init__(self, send: Callable[..., Any]) -> None:
         self._send = send
 
+    def actors(self, *, timeout: float | None = None) -> list[NodeActors]:
+        """`evener actors`: list the actors of all nodes."""
+        return cast('list[NodeActors]', self._send("GET", "/actors", {}, timeout))
+
+    def token_whoami(self, *, timeout: float | None = None) -> CallerRoles:
+        """`evener token whoami`: show the caller's name and roles."""
+        return cast('CallerRoles', self._send("GET", "/caller", {}, timeout))
+
     def cluster_invite(self, *, dry_run: bool | None = None, expires: str | None = None, reason: str | None = None, timeout: float | None = None) -> Invitation:
         """`evener cluster invite`: invite a node to the cluster."""
         return cast('Invitation', self._send("POST", "/cluster/invitations", {"dry_run": dry_run, "expires": expires, "reason": reason}, timeout))
@@ -53,6 +61,10 @@ class Admin:
         """`evener context merge`: merge contexts into one, for processors that handle the events of several."""
         return cast('Operation', self._send("POST", "/contexts/{name}/merge", {"name": name, "dry_run": dry_run, "operation": operation, "reason": reason, "remove": remove, "sources": sources}, timeout))
 
+    def doctor(self, *, timeout: float | None = None) -> Health:
+        """`evener doctor`: show the verdict on the cluster, with its findings."""
+        return cast('Health', self._send("GET", "/health", {}, timeout))
+
     def operations(self, *, processor: str | None = None, node: str | None = None, kind: Literal["create"] | Literal["delete"] | Literal["pause"] | Literal["resume"] | Literal["release"] | Literal["claim"] | Literal["unpin"] | Literal["retry"] | Literal["skip"] | Literal["drop"] | Literal["set-limit"] | Literal["join"] | Literal["leave"] | Literal["transfer"] | Literal["skip-event"] | Literal["reset"] | Literal["split"] | Literal["merge"] | Literal["move"] | Literal["edit"] | Literal["promote"] | Literal["throttle"] | Literal["scale"] | None = None, before: str | UUID | None = None, limit: int | None = None, timeout: float | None = None) -> list[Operation]:
         """`evener operations`: list recent changes and their reasons, newest first."""
         return cast('list[Operation]', self._send("GET", "/operations", {"processor": processor, "node": node, "kind": kind, "before": before, "limit": limit}, timeout))
@@ -60,6 +72,10 @@ class Admin:
     def operations_show(self, id: str | UUID, *, timeout: float | None = None) -> Operation:
         """`evener operations show`: show the outcome of a change and its reason."""
         return cast('Operation', self._send("GET", "/operations/{id}", {"id": id}, timeout))
+
+    def top(self, *, timeout: float | None = None) -> Overview:
+        """`evener top`: show the verdict, the nodes and the processors."""
+        return cast('Overview', self._send("GET", "/overview", {}, timeout))
 
     def processor_list(self, *, timeout: float | None = None) -> list[Processor]:
         """`evener processor list`: list processors."""
@@ -157,6 +173,14 @@ class Admin:
         """`evener processor unpin`: remove the pin of a segment."""
         return cast('Operation', self._send("POST", "/processors/{name}/unpin", {"name": name, "dry_run": dry_run, "operation": operation, "reason": reason, "segment": segment}, timeout))
 
+    def why(self, name: str, *, segment: int | None = None, timeout: float | None = None) -> list[Explanation]:
+        """`evener why`: explain what a processor's segments wait for."""
+        return cast('list[Explanation]', self._send("GET", "/processors/{name}/why", {"name": name, "segment": segment}, timeout))
+
+    def bundle(self, *, timeout: float | None = None) -> dict[str, dict[str, str]]:
+        """`evener bundle`: list the settings of all nodes, without secrets."""
+        return cast('dict[str, dict[str, str]]', self._send("GET", "/settings", {}, timeout))
+
     def status(self, *, timeout: float | None = None) -> StatusReport:
         """`evener status`: show the status of this node and its actors."""
         return cast('StatusReport', self._send("GET", "/status", {}, timeout))
@@ -183,6 +207,14 @@ class AsyncAdmin:
 
     def __init__(self, send: Callable[..., Any]) -> None:
         self._send = send
+
+    async def actors(self, *, timeout: float | None = None) -> list[NodeActors]:
+        """`evener actors`: list the actors of all nodes."""
+        return cast('list[NodeActors]', await self._send("GET", "/actors", {}, timeout))
+
+    async def token_whoami(self, *, timeout: float | None = None) -> CallerRoles:
+        """`evener token whoami`: show the caller's name and roles."""
+        return cast('CallerRoles', await self._send("GET", "/caller", {}, timeout))
 
     async def cluster_invite(self, *, dry_run: bool | None = None, expires: str | None = None, reason: str | None = None, timeout: float | None = None) -> Invitation:
         """`evener cluster invite`: invite a node to the cluster."""
@@ -220,6 +252,10 @@ class AsyncAdmin:
         """`evener context merge`: merge contexts into one, for processors that handle the events of several."""
         return cast('Operation', await self._send("POST", "/contexts/{name}/merge", {"name": name, "dry_run": dry_run, "operation": operation, "reason": reason, "remove": remove, "sources": sources}, timeout))
 
+    async def doctor(self, *, timeout: float | None = None) -> Health:
+        """`evener doctor`: show the verdict on the cluster, with its findings."""
+        return cast('Health', await self._send("GET", "/health", {}, timeout))
+
     async def operations(self, *, processor: str | None = None, node: str | None = None, kind: Literal["create"] | Literal["delete"] | Literal["pause"] | Literal["resume"] | Literal["release"] | Literal["claim"] | Literal["unpin"] | Literal["retry"] | Literal["skip"] | Literal["drop"] | Literal["set-limit"] | Literal["join"] | Literal["leave"] | Literal["transfer"] | Literal["skip-event"] | Literal["reset"] | Literal["split"] | Literal["merge"] | Literal["move"] | Literal["edit"] | Literal["promote"] | Literal["throttle"] | Literal["scale"] | None = None, before: str | UUID | None = None, limit: int | None = None, timeout: float | None = None) -> list[Operation]:
         """`evener operations`: list recent changes and their reasons, newest first."""
         return cast('list[Operation]', await self._send("GET", "/operations", {"processor": processor, "node": node, "kind": kind, "before": before, "limit": limit}, timeout))
@@ -227,6 +263,10 @@ class AsyncAdmin:
     async def operations_show(self, id: str | UUID, *, timeout: float | None = None) -> Operation:
         """`evener operations show`: show the outcome of a change and its reason."""
         return cast('Operation', await self._send("GET", "/operations/{id}", {"id": id}, timeout))
+
+    async def top(self, *, timeout: float | None = None) -> Overview:
+        """`evener top`: show the verdict, the nodes and the processors."""
+        return cast('Overview', await self._send("GET", "/overview", {}, timeout))
 
     async def processor_list(self, *, timeout: float | None = None) -> list[Processor]:
         """`evener processor list`: list processors."""
@@ -324,6 +364,14 @@ class AsyncAdmin:
         """`evener processor unpin`: remove the pin of a segment."""
         return cast('Operation', await self._send("POST", "/processors/{name}/unpin", {"name": name, "dry_run": dry_run, "operation": operation, "reason": reason, "segment": segment}, timeout))
 
+    async def why(self, name: str, *, segment: int | None = None, timeout: float | None = None) -> list[Explanation]:
+        """`evener why`: explain what a processor's segments wait for."""
+        return cast('list[Explanation]', await self._send("GET", "/processors/{name}/why", {"name": name, "segment": segment}, timeout))
+
+    async def bundle(self, *, timeout: float | None = None) -> dict[str, dict[str, str]]:
+        """`evener bundle`: list the settings of all nodes, without secrets."""
+        return cast('dict[str, dict[str, str]]', await self._send("GET", "/settings", {}, timeout))
+
     async def status(self, *, timeout: float | None = None) -> StatusReport:
         """`evener status`: show the status of this node and its actors."""
         return cast('StatusReport', await self._send("GET", "/status", {}, timeout))
@@ -396,6 +444,21 @@ class BusySequence(TypedDict):
     unnamed: NotRequired[str | None]
 
 
+class CallerRoles(TypedDict):
+    """A caller, and where its roles apply. The roles of a scope include implied ones, as `operate` implies `observe`."""
+
+    #: Its roles for requests about the whole cluster; none if it is limited to contexts.
+    cluster: list[str]
+    #: Its roles in each context that it may observe or read.
+    contexts: dict[str, list[str]]
+    #: The name of its token; null if it needs no token. Such a client may do everything except manage access.
+    name: NotRequired[str | None]
+    #: Its roles for each processor that it may observe or read.
+    processors: dict[str, list[str]]
+    #: The roles that it was granted.
+    roles: list[str]
+
+
 class ClusterReport(TypedDict):
     """The answer to `GET /status/cluster`."""
 
@@ -419,6 +482,10 @@ class ClusterReport(TypedDict):
     versions: NotRequired[dict[str, str]]
     #: The number of voters.
     voters: int
+    #: The workers that are connected to members that answer.
+    workers: NotRequired[list[Worker]]
+    #: The zone of each member that has one, by name.
+    zones: NotRequired[dict[str, str]]
 
 
 class ComponentName(TypedDict):
@@ -503,6 +570,53 @@ class EditedPayload(TypedDict):
     data_base64: NotRequired[str | None]
 
 
+class Explanation(TypedDict):
+    """What some segments wait for."""
+
+    #: What the first one's owner or handler reports; only for callers that may read the events.
+    detail: NotRequired[str | None]
+    #: The events that they have to handle.
+    lag_events: int
+    #: The nodes that own them.
+    owners: list[str]
+    #: A command that helps, if one is needed.
+    remedy: NotRequired[str | None]
+    #: Their ids.
+    segments: list[int]
+    #: Their state.
+    state: str
+    #: What they wait for.
+    waits_for: str
+
+
+class Finding(TypedDict):
+    """Something that needs attention."""
+
+    #: Its kind, such as `member-down`.
+    code: str
+    #: The number of its subjects.
+    count: int
+    #: What is wrong, and what to do.
+    message: str
+    #: A command for a shell, for the first subject.
+    remedy: str
+    #: `warning` or `critical`.
+    severity: str
+    #: `cluster`, `node/NAME` or `processor/NAME`; several of them if equal findings were folded.
+    subject: str
+
+
+class Health(TypedDict):
+    """The verdict on a cluster."""
+
+    #: What needs attention, the worst first.
+    findings: list[Finding]
+    #: One line about the cluster.
+    summary: str
+    #: `ok`, `warning` or `critical`: the severity of the worst finding.
+    verdict: str
+
+
 class Invitation(TypedDict):
     """An invitation, with which one node gets its certificate."""
 
@@ -573,6 +687,36 @@ class NewToken(TypedDict):
     secret: NotRequired[str | None]
 
 
+class NodeActors(TypedDict):
+    """The actors of one node."""
+
+    #: Its actors, by name; absent if it does not answer, or is older than 0.2.0.
+    actors: NotRequired[list[ActorStatus] | None]
+    #: Its name.
+    node: str
+    #: The number of actors that are left out; those without errors and queues go first.
+    omitted: int
+
+
+class NodeSummary(TypedDict):
+    """A member in the overview."""
+
+    #: Whether it answers and has a session.
+    alive: bool
+    #: Its address for clients.
+    http: str
+    #: Its name.
+    name: str
+    #: `leader`, `follower` or `learner`.
+    role: str
+    #: The number of segments that it owns.
+    segments: int
+    #: What it reports; absent if it does not answer.
+    vitals: NotRequired[Vitals | None]
+    #: Its zone.
+    zone: NotRequired[str | None]
+
+
 class Operation(TypedDict):
     """The outcome of a change."""
 
@@ -625,6 +769,35 @@ class OperationSubject(TypedDict):
     segment: NotRequired[int | None]
     #: The name of the sequence; absent if the change was made to all set-aside sequences.
     sequence: NotRequired[str | None]
+
+
+class Overview(TypedDict):
+    """The cluster at a glance. Its size does not depend on the number of segments."""
+
+    #: The id of the cluster.
+    cluster: str
+    #: The position that the next event of the default context will get.
+    head: int
+    #: The verdict.
+    health: Health
+    #: When the last backup was completed, in milliseconds since the Unix epoch.
+    last_backup: NotRequired[int | None]
+    #: The leader, if there is one.
+    leader: NotRequired[str | None]
+    #: The number of further voters that may fail.
+    may_lose: int
+    #: The node that answered.
+    node: str
+    #: The members.
+    nodes: list[NodeSummary]
+    #: The processors, the worst first.
+    processors: list[ProcessorSummary]
+    #: The measurements of this node during `health.window`, the oldest first.
+    samples: list[Sample]
+    #: The number of voters.
+    voters: int
+    #: The connected workers.
+    workers: list[Worker]
 
 
 class Processor(TypedDict):
@@ -737,6 +910,31 @@ class ProcessorDefinitionStartTime(TypedDict):
     time: str
 
 
+class ProcessorSummary(TypedDict):
+    """A processor in the overview."""
+
+    #: That state as tables show it.
+    display_state: str
+    #: The estimated time until it has caught up.
+    eta_seconds: NotRequired[float | None]
+    #: The events that it has to handle.
+    lag_events: int
+    #: The age of the oldest of them.
+    lag_seconds: float
+    #: The name that commands take.
+    name: str
+    #: The number of its segments on each node.
+    owners: dict[str, int]
+    #: The number of its segments.
+    segments: int
+    #: What it has set aside.
+    set_aside: SetAside
+    #: The most urgent state of its segments.
+    state: str
+    #: The severity of its worst finding, or `ok`.
+    verdict: str
+
+
 Replay = TypedDict('Replay', {'context': 'NotRequired[Any]', 'eta_seconds': 'NotRequired[float | None]', 'events_per_second': 'NotRequired[float | None]', 'from': 'int', 'phase': 'str', 'position': 'int', 'started': 'str', 'until': 'int'})
 
 
@@ -772,6 +970,19 @@ class Room(TypedDict):
     letters: Used
     #: Set-aside sequences, limited by `sequences_max`. At the limit, all segments stall if another sequence fails.
     sequences: Used
+
+
+class Sample(TypedDict):
+    """A measurement of the cluster."""
+
+    #: The events per second that were stored since the previous one.
+    append_rate: float
+    #: The events that all processors have to handle.
+    lag_events: int
+    #: The age of the oldest of them.
+    lag_seconds: float
+    #: When it was taken, in milliseconds since the Unix epoch.
+    time: int
 
 
 class Security(TypedDict):
@@ -964,6 +1175,29 @@ class Used(TypedDict):
     used: int
 
 
+class Vitals(TypedDict):
+    """What a node reports of itself. One before 0.2.0 reports only its version, uptime and disk."""
+
+    #: The CPU time of its process.
+    cpu_seconds: NotRequired[float | None]
+    #: The days until its disk is full, if the log has grown recently.
+    days_left: NotRequired[float | None]
+    #: The space on its disk.
+    disk: Disk
+    #: The median time of its recent writes to the log.
+    fsync_ms: NotRequired[float | None]
+    #: The resident memory of its process, on Linux.
+    memory_bytes: NotRequired[int | None]
+    #: The restarts of its actors during `health.window`.
+    restarts: int
+    #: The protection of its ports.
+    security: NotRequired[Security | None]
+    #: Seconds since its start.
+    uptime_s: int
+    #: The version of its program.
+    version: str
+
+
 class WantedBy(TypedDict):
     """A node whose program requests a different number of segments than a processor was created with."""
 
@@ -973,3 +1207,16 @@ class WantedBy(TypedDict):
     stored: int
     #: The number of segments that the program requests.
     wanted: int
+
+
+class Worker(TypedDict):
+    """A program that is connected to a node to handle the events of a remote processor."""
+
+    #: The address that it connects from, and the number of the connection.
+    name: str
+    #: The node that it is connected to.
+    node: str
+    #: The processor.
+    processor: str
+    #: The number of segments whose events it gets.
+    segments: int

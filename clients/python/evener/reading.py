@@ -107,6 +107,7 @@ class Cursor:
         self.method = "Tail" if isinstance(request, pb.TailRequest) else "Read"
         self._servers, self._timeout = servers, timeout
         self._attempts: Attempts | None = None
+        self._newest_end = 0
 
     def begin(self) -> tuple[Server, float | None]:
         """Returns the server and the timeout of the next call."""
@@ -121,6 +122,11 @@ class Cursor:
             request.limit -= len(page.events)
         if self.method == "Read" and request.backwards:
             request.to = page.next
+            # A resumed call has a lower `to`, so its marker does not cover what earlier calls returned.
+            if page.events:
+                self._newest_end = max(self._newest_end, page.events[0].position + 1)
+            if page.HasField("marker"):
+                page.marker = max(page.marker, self._newest_end)
         else:
             setattr(request, "from", max(getattr(request, "from"), page.next))
         if self.method == "Tail":

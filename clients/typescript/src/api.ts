@@ -6,6 +6,16 @@ import type { Send } from "./http.js";
 export class Admin {
   constructor(private readonly send: Send) {}
 
+  /** `evener actors`: list the actors of all nodes. */
+  actors(options: ActorsOptions = {}): Promise<Array<NodeActors>> {
+    return this.send({ method: "GET", path: "/actors", known: [] }, {}, options);
+  }
+
+  /** `evener token whoami`: show the caller's name and roles. */
+  tokenWhoami(options: TokenWhoamiOptions = {}): Promise<CallerRoles> {
+    return this.send({ method: "GET", path: "/caller", known: [] }, {}, options);
+  }
+
   /** `evener cluster invite`: invite a node to the cluster. */
   clusterInvite(options: ClusterInviteOptions = {}): Promise<Invitation> {
     return this.send({ method: "POST", path: "/cluster/invitations", known: ["dry_run", "expires", "reason"] }, {}, options);
@@ -51,6 +61,11 @@ export class Admin {
     return this.send({ method: "POST", path: "/contexts/{name}/merge", known: ["dry_run", "operation", "reason", "remove", "sources"] }, {name}, options);
   }
 
+  /** `evener doctor`: show the verdict on the cluster, with its findings. */
+  doctor(options: DoctorOptions = {}): Promise<Health> {
+    return this.send({ method: "GET", path: "/health", known: [] }, {}, options);
+  }
+
   /** `evener operations`: list recent changes and their reasons, newest first. */
   operations(options: OperationsOptions = {}): Promise<Array<Operation>> {
     return this.send({ method: "GET", path: "/operations", known: ["processor", "node", "kind", "before", "limit"] }, {}, options);
@@ -59,6 +74,11 @@ export class Admin {
   /** `evener operations show`: show the outcome of a change and its reason. */
   operationsShow(id: string, options: OperationsShowOptions = {}): Promise<Operation> {
     return this.send({ method: "GET", path: "/operations/{id}", known: [] }, {id}, options);
+  }
+
+  /** `evener top`: show the verdict, the nodes and the processors. */
+  top(options: TopOptions = {}): Promise<Overview> {
+    return this.send({ method: "GET", path: "/overview", known: [] }, {}, options);
   }
 
   /** `evener processor list`: list processors. */
@@ -181,6 +201,16 @@ export class Admin {
     return this.send({ method: "POST", path: "/processors/{name}/unpin", known: ["dry_run", "operation", "reason", "segment"] }, {name}, options);
   }
 
+  /** `evener why`: explain what a processor's segments wait for. */
+  why(name: string, options: WhyOptions = {}): Promise<Array<Explanation>> {
+    return this.send({ method: "GET", path: "/processors/{name}/why", known: ["segment"] }, {name}, options);
+  }
+
+  /** `evener bundle`: list the settings of all nodes, without secrets. */
+  bundle(options: BundleOptions = {}): Promise<Record<string, Record<string, string>>> {
+    return this.send({ method: "GET", path: "/settings", known: [] }, {}, options);
+  }
+
   /** `evener status`: show the status of this node and its actors. */
   status(options: StatusOptions = {}): Promise<StatusReport> {
     return this.send({ method: "GET", path: "/status", known: [] }, {}, options);
@@ -227,6 +257,11 @@ export interface ActorStatus {
   since: number;
 }
 
+export interface ActorsOptions {
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
 /** A failed attempt to handle an event. */
 export interface Attempt {
   /** Why it failed. */
@@ -237,6 +272,11 @@ export interface Attempt {
   node: string;
   /** Its number, from 1. After a retry by an operator, numbers begin with 1 again. */
   number: number;
+}
+
+export interface BundleOptions {
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
 }
 
 /** A sequence that has many of the latest events of a processor. */
@@ -253,6 +293,20 @@ export interface BusySequence {
   share: number;
   /** Its display name if its name is empty, such as `(no subject)`. */
   unnamed?: string | null;
+}
+
+/** A caller, and where its roles apply. The roles of a scope include implied ones, as `operate` implies `observe`. */
+export interface CallerRoles {
+  /** Its roles for requests about the whole cluster; none if it is limited to contexts. */
+  cluster: Array<string>;
+  /** Its roles in each context that it may observe or read. */
+  contexts: Record<string, Array<string>>;
+  /** The name of its token; null if it needs no token. Such a client may do everything except manage access. */
+  name?: string | null;
+  /** Its roles for each processor that it may observe or read. */
+  processors: Record<string, Array<string>>;
+  /** The roles that it was granted. */
+  roles: Array<string>;
 }
 
 export interface ClusterInviteOptions {
@@ -306,6 +360,10 @@ export interface ClusterReport {
   versions?: Record<string, string>;
   /** The number of voters. */
   voters: number;
+  /** The workers that are connected to members that answer. */
+  workers?: Array<Worker>;
+  /** The zone of each member that has one, by name. */
+  zones?: Record<string, string>;
 }
 
 export interface ClusterSetLimitOptions {
@@ -493,12 +551,61 @@ export interface Disk {
   total_bytes: number;
 }
 
+export interface DoctorOptions {
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
 /** A payload as CloudEvents carries it. */
 export interface EditedPayload {
   /** JSON. */
   data?: unknown;
   /** Bytes, in base64. */
   data_base64?: string | null;
+}
+
+/** What some segments wait for. */
+export interface Explanation {
+  /** What the first one's owner or handler reports; only for callers that may read the events. */
+  detail?: string | null;
+  /** The events that they have to handle. */
+  lag_events: number;
+  /** The nodes that own them. */
+  owners: Array<string>;
+  /** A command that helps, if one is needed. */
+  remedy?: string | null;
+  /** Their ids. */
+  segments: Array<number>;
+  /** Their state. */
+  state: string;
+  /** What they wait for. */
+  waits_for: string;
+}
+
+/** Something that needs attention. */
+export interface Finding {
+  /** Its kind, such as `member-down`. */
+  code: string;
+  /** The number of its subjects. */
+  count: number;
+  /** What is wrong, and what to do. */
+  message: string;
+  /** A command for a shell, for the first subject. */
+  remedy: string;
+  /** `warning` or `critical`. */
+  severity: string;
+  /** `cluster`, `node/NAME` or `processor/NAME`; several of them if equal findings were folded. */
+  subject: string;
+}
+
+/** The verdict on a cluster. */
+export interface Health {
+  /** What needs attention, the worst first. */
+  findings: Array<Finding>;
+  /** One line about the cluster. */
+  summary: string;
+  /** `ok`, `warning` or `critical`: the severity of the worst finding. */
+  verdict: string;
 }
 
 /** An invitation, with which one node gets its certificate. */
@@ -565,6 +672,34 @@ export interface NewToken {
   roles: Array<string>;
   /** The secret, which is never shown again; absent in a dry run, or if the caller generated it. */
   secret?: string | null;
+}
+
+/** The actors of one node. */
+export interface NodeActors {
+  /** Its actors, by name; absent if it does not answer, or is older than 0.2.0. */
+  actors?: Array<ActorStatus> | null;
+  /** Its name. */
+  node: string;
+  /** The number of actors that are left out; those without errors and queues go first. */
+  omitted: number;
+}
+
+/** A member in the overview. */
+export interface NodeSummary {
+  /** Whether it answers and has a session. */
+  alive: boolean;
+  /** Its address for clients. */
+  http: string;
+  /** Its name. */
+  name: string;
+  /** `leader`, `follower` or `learner`. */
+  role: string;
+  /** The number of segments that it owns. */
+  segments: number;
+  /** What it reports; absent if it does not answer. */
+  vitals?: Vitals | null;
+  /** Its zone. */
+  zone?: string | null;
 }
 
 /** The outcome of a change. */
@@ -637,6 +772,34 @@ export interface OperationsOptions {
 export interface OperationsShowOptions {
   /** How long the call may take, in milliseconds. */
   timeout?: number;
+}
+
+/** The cluster at a glance. Its size does not depend on the number of segments. */
+export interface Overview {
+  /** The id of the cluster. */
+  cluster: string;
+  /** The position that the next event of the default context will get. */
+  head: number;
+  /** The verdict. */
+  health: Health;
+  /** When the last backup was completed, in milliseconds since the Unix epoch. */
+  last_backup?: number | null;
+  /** The leader, if there is one. */
+  leader?: string | null;
+  /** The number of further voters that may fail. */
+  may_lose: number;
+  /** The node that answered. */
+  node: string;
+  /** The members. */
+  nodes: Array<NodeSummary>;
+  /** The processors, the worst first. */
+  processors: Array<ProcessorSummary>;
+  /** The measurements of this node during `health.window`, the oldest first. */
+  samples: Array<Sample>;
+  /** The number of voters. */
+  voters: number;
+  /** The connected workers. */
+  workers: Array<Worker>;
 }
 
 /** A processor. */
@@ -950,6 +1113,30 @@ export interface ProcessorSplitOptions {
   timeout?: number;
 }
 
+/** A processor in the overview. */
+export interface ProcessorSummary {
+  /** That state as tables show it. */
+  display_state: string;
+  /** The estimated time until it has caught up. */
+  eta_seconds?: number | null;
+  /** The events that it has to handle. */
+  lag_events: number;
+  /** The age of the oldest of them. */
+  lag_seconds: number;
+  /** The name that commands take. */
+  name: string;
+  /** The number of its segments on each node. */
+  owners: Record<string, number>;
+  /** The number of its segments. */
+  segments: number;
+  /** What it has set aside. */
+  set_aside: SetAside;
+  /** The most urgent state of its segments. */
+  state: string;
+  /** The severity of its worst finding, or `ok`. */
+  verdict: string;
+}
+
 export interface ProcessorThrottleOptions {
   dry_run?: boolean;
   operation?: string | null;
@@ -1016,6 +1203,18 @@ export interface Room {
   letters: Used;
   /** Set-aside sequences, limited by `sequences_max`. At the limit, all segments stall if another sequence fails. */
   sequences: Used;
+}
+
+/** A measurement of the cluster. */
+export interface Sample {
+  /** The events per second that were stored since the previous one. */
+  append_rate: number;
+  /** The events that all processors have to handle. */
+  lag_events: number;
+  /** The age of the oldest of them. */
+  lag_seconds: number;
+  /** When it was taken, in milliseconds since the Unix epoch. */
+  time: number;
 }
 
 /** The protection of a node's ports. */
@@ -1218,6 +1417,16 @@ export interface TokenRevokeOptions {
   timeout?: number;
 }
 
+export interface TokenWhoamiOptions {
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
+export interface TopOptions {
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
 /** A segment without an owner. */
 export interface Unowned {
   /** The processor's name. */
@@ -1236,6 +1445,28 @@ export interface Used {
   used: number;
 }
 
+/** What a node reports of itself. One before 0.2.0 reports only its version, uptime and disk. */
+export interface Vitals {
+  /** The CPU time of its process. */
+  cpu_seconds?: number | null;
+  /** The days until its disk is full, if the log has grown recently. */
+  days_left?: number | null;
+  /** The space on its disk. */
+  disk: Disk;
+  /** The median time of its recent writes to the log. */
+  fsync_ms?: number | null;
+  /** The resident memory of its process, on Linux. */
+  memory_bytes?: number | null;
+  /** The restarts of its actors during `health.window`. */
+  restarts: number;
+  /** The protection of its ports. */
+  security?: Security | null;
+  /** Seconds since its start. */
+  uptime_s: number;
+  /** The version of its program. */
+  version: string;
+}
+
 /** A node whose program requests a different number of segments than a processor was created with. */
 export interface WantedBy {
   /** The node's name. */
@@ -1244,4 +1475,23 @@ export interface WantedBy {
   stored: number;
   /** The number of segments that the program requests. */
   wanted: number;
+}
+
+export interface WhyOptions {
+  /** The id of one segment; by default all are explained. */
+  segment?: number;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
+/** A program that is connected to a node to handle the events of a remote processor. */
+export interface Worker {
+  /** The address that it connects from, and the number of the connection. */
+  name: string;
+  /** The node that it is connected to. */
+  node: string;
+  /** The processor. */
+  processor: string;
+  /** The number of segments whose events it gets. */
+  segments: number;
 }

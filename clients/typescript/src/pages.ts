@@ -24,6 +24,7 @@ export async function* pages(
 ): AsyncGenerator<pb.ReadResponse> {
   const request = { ...first };
   let attempts: Attempts | undefined;
+  let newestEnd = 0;
   for (;;) {
     attempts ??= new Attempts(servers, timeout);
     const server = attempts.server();
@@ -37,6 +38,11 @@ export async function* pages(
       for await (const page of received(call)) {
         attempts = undefined;
         const isFinished = advance(request, page, method === "tail", server);
+        if (request.backwards) {
+          // A resumed call has a lower `to`, so its marker does not cover what earlier calls returned.
+          if (page.events[0]) newestEnd = Math.max(newestEnd, (page.events[0].position ?? 0) + 1);
+          if (page.marker !== undefined) page.marker = Math.max(page.marker, newestEnd);
+        }
         yield page;
         if (isFinished) return;
       }
