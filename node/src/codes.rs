@@ -482,8 +482,8 @@ codes! {
          and at most 1 MiB long.";
 
     NOT_YET = "EV0900" Refused 501 "this part is not implemented yet",
-        "upgrade the server",
-        "Only an earlier release answers with this code.";
+        "upgrade the server to this client's release",
+        "The server is of an earlier release, which lacks a part that the request needs.";
     BROKEN = "EV0901" Refused 500 "a promise is broken",
         "please report it with what the command printed and the folder that it kept",
         "The demo compares the acknowledgements of its load, the events read back from each node, and what \

@@ -280,7 +280,7 @@ settings! {
     "health.backup_age_max" backup_age_max: Duration = "2d", "backup-age-max",
         "Warn if the last backup, or without one the first event, is older than this",
         "a daily backup may be late";
-    "health.window" health_window: Duration = "1h", "health-window",
+    "health.window" health_window: Duration = "3600s", "health-window",
         "Time that the charts, the disk forecast and the count of actor restarts cover; at least 10s",
         "long enough to even out bursts";
     "health.ignore" health_ignore: Vec<Code> = "", "health-ignore",

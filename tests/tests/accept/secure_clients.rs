@@ -67,6 +67,24 @@ async fn check(mut command: Command, status: i32, words: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_cause_of_a_failure_is_hidden_from_an_observer() {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &["--secure", "--allow-exec"]).await;
+    cluster.log_in_at("n1");
+    token(&cluster, "observer", "--role observe").await;
+    let exec = r#"while read -r line; do echo '{"delivery":1,"error":"canary"}'; done"#;
+    cluster.run_ok(&["append", "s", "--type", "t"]).await;
+    cluster.run_ok(&["processor", "create", "p", "--exec", exec, "--on-error", "stop", "--segments", "1"]).await;
+    let is_quoted = async || cluster.run_ok(&["why", "p", "-o", "json"]).await.contains("canary");
+    timeout(TIMEOUT, async { while !is_quoted().await {} }).await.unwrap();
+    let file = cluster.folder().join("observer");
+    for verb in [&["why", "p"][..], &["actors"], &["cluster", "status"]] {
+        let shown = cluster.run_ok(&[verb, &["-o", "json", "--token-file", file.to_str().unwrap()]].concat()).await;
+        assert!(!shown.contains("canary"), "{shown}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn commands_need_only_their_own_role() {
     let cluster = TestCluster::three_secure_nodes(EVENER, &[]).await;
     cluster.run_ok(&["context", "create", "orders"]).await;

@@ -185,7 +185,8 @@ async fn changes_are_audited_and_strangers_are_summarized() {
 #[tokio::test(start_paused = true)]
 async fn the_cookie_works_only_from_the_page_itself() {
     let node = Secure::start(&SecuritySettings::default()).await;
-    assert!(node.expect(200, "", "GET /", "").await.contains("Log in"));
+    node.expect(200, "", "GET /", "").await;
+    node.expect(401, "", "GET /overview", "").await;
     let login = node.send(request("admin", "POST /page/session", "")).await;
     let (cookie, attributes) = login.headers()["set-cookie"].to_str().unwrap().split_once(';').unwrap();
     assert!(attributes.ends_with("Secure; HttpOnly; SameSite=Strict"));

@@ -46,7 +46,8 @@ export async function eventView({ params: { context, position = '0' } }) {
       muted([`event ${number(event.position)} of `, link(href('events', { context }), context ?? 'default')])),
     h('div.columns', {},
       card('Attributes', null,
-        terms('facts', attributes.map(([name, value]) => [name, links.get(name) ?? `${value}`]))),
+        terms('facts', attributes.map(([name, value]) =>
+          [name, links.get(name) ?? (typeof value === 'string' ? value : JSON.stringify(value))]))),
       card('Payload', null, payload(event))),
     card('Processors of this context', null,
       handling.length ? paged(handling, handlingTable) : empty('There are none.')),
