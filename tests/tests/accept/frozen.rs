@@ -119,7 +119,7 @@ async fn a_frozen_first_server_delays_each_command_only_briefly() {
         "dead-letter list p",
         "cluster status",
         "status",
-        "wait voters 3",
+        "wait voters 2",
         "wait balanced",
     ] {
         let mut words: Vec<&str> = command.split(' ').collect();

@@ -15,7 +15,7 @@ async fn three_ready_nodes_continue_without_the_first() {
     let status = cluster.status().await;
     // The first node may or may not be known as lost by now.
     assert_eq!((status.voters, status.may_lose), (3, status.members[0].alive.into()), "{status:?}");
-    cluster.run_ok(&["wait", "voters", "3"]).await;
+    cluster.run_ok(&["wait", "voters", "2"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -17,8 +17,9 @@ use super::{EVENER, RECORD};
 fn add_fields(value: &mut Value) {
     match value {
         Value::Object(fields) => {
-            // The keys of `versions` are the names of members, not fields.
-            fields.iter_mut().filter(|(key, _)| *key != "versions").for_each(|(_, value)| add_fields(value));
+            // The keys of these are the names of members, not fields.
+            let maps = ["versions", "zones"];
+            fields.iter_mut().filter(|(key, _)| !maps.contains(&key.as_str())).for_each(|(_, value)| add_fields(value));
             fields.insert("added_later".into(), json!({"any": [1]}));
         }
         Value::Array(values) => values.iter_mut().for_each(add_fields),
