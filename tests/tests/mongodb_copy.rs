@@ -31,6 +31,8 @@ async fn events_are_copied_once_and_followed_in_both_directions() {
         let output = copy(&cluster, &database).output().await.unwrap();
         assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains(report), "{output:?}");
     }
+    let mistyped = copy(&servers.url("shpo"), &cluster).output().await.unwrap();
+    assert!(String::from_utf8_lossy(&mistyped.stderr).contains("has no event store"), "{mistyped:?}");
 
     let store = Node::on(MongoStore::connect(&database).await.unwrap());
     let _following = copy(&database, &cluster).args(["--follow", "shop"]).spawn().unwrap();

@@ -39,14 +39,17 @@ pub(crate) fn index_by(field: Option<&str>) -> Document {
     field.into_iter().chain(["context", "position"]).map(|key| (key.to_owned(), 1.into())).collect()
 }
 
-/// Checks the server, creates what is missing, and returns the id of the store.
-pub(crate) async fn open(database: &Database) -> std::result::Result<Uuid, ApiError> {
+/// Checks the server, creates what is missing if it may, and returns the id of the store.
+pub(crate) async fn open(database: &Database, may_create: bool) -> std::result::Result<Uuid, ApiError> {
     let hello = database.run_command(doc! { "hello": 1 }).await;
     let hello = hello.map_err(|error| api(error).doing("failed to connect to the database"))?;
     if !hello.contains_key("setName") && hello.get_str("msg").ok() != Some("isdbgrid") {
         let error =
             misconfigured("the MongoDB server is standalone, and a store needs the transactions of a replica set");
         return Err(error.hint("start mongod with `--replSet rs0` and run `rs.initiate()`; one member is enough"));
+    }
+    if !may_create && database.collection::<Document>(STORE).find_one(doc! {}).await.map_err(api)?.is_none() {
+        return Err(misconfigured("the database has no event store").hint("check the name of the database in the URL"));
     }
     let Identity { version, id } =
         identity(database).await.map_err(|error| api(error).doing("failed to open the collections"))?;

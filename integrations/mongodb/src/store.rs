@@ -56,8 +56,19 @@ impl MongoStore {
     /// # Errors
     /// If the server is standalone or cannot be used, or a later version of Evener has changed the collections.
     pub async fn connect(url: &str) -> Result<Self, ApiError> {
-        let options = ClientOptions::parse(url).await;
-        Self::new(options.map_err(|error| api(error).doing("failed to read the database URL"))?).await
+        Self::open(Self::options(url).await?, true).await
+    }
+
+    /// Opens the store in the database that the URL names, and creates nothing.
+    ///
+    /// # Errors
+    /// If that database has no store, and otherwise the same as [`Self::connect`].
+    pub async fn connect_existing(url: &str) -> Result<Self, ApiError> {
+        Self::open(Self::options(url).await?, false).await
+    }
+
+    async fn options(url: &str) -> Result<ClientOptions, ApiError> {
+        ClientOptions::parse(url).await.map_err(|error| api(error).doing("failed to read the database URL"))
     }
 
     /// Opens the store in the default database of these options. It replaces their read preference, read concern, write
@@ -65,7 +76,11 @@ impl MongoStore {
     ///
     /// # Errors
     /// The same as [`Self::connect`].
-    pub async fn new(mut options: ClientOptions) -> Result<Self, ApiError> {
+    pub async fn new(options: ClientOptions) -> Result<Self, ApiError> {
+        Self::open(options, true).await
+    }
+
+    async fn open(mut options: ClientOptions, may_create: bool) -> Result<Self, ApiError> {
         let unnamed = || misconfigured("the URL names no database").hint("add its name: mongodb://HOST/NAME");
         let name = options.default_database.clone().ok_or_else(unnamed)?;
         options.app_name = Some(app_name(&name));
@@ -78,7 +93,7 @@ impl MongoStore {
             _ => api(error),
         })?;
         let database = client.database(&name);
-        let id = schema::open(&database).await?;
+        let id = schema::open(&database, may_create).await?;
         Ok(Self { database: name.into(), shared: DatabaseStore::new(Arc::new(Backend::new(database, id))) })
     }
 

@@ -98,7 +98,7 @@ impl Args {
         let read = self.read_args.read()?;
         let mut history = self.read_args.history.unwrap_or_default();
         let copied = block_on(async {
-            let source = open(&self.source, self.source_credentials()).await?;
+            let source = open_source(&self.source, self.source_credentials()).await?;
             let credentials = credentials(self.destination_ca.as_deref(), self.destination_token_file.as_deref());
             let mut destination = open(&self.destination, credentials).await?;
             if let Some(context) = &self.into {
@@ -115,7 +115,7 @@ impl Args {
                     self.note_left_out().await;
                     let mut stores = vec![(name, source.clone())];
                     for (name, url) in &self.others {
-                        stores.push((name, open(url, self.credentials_of(name)).await?));
+                        stores.push((name, open_source(url, self.credentials_of(name)).await?));
                     }
                     let sources = stores.iter().map(|(name, store)| Source {
                         name: String::clone(name),
@@ -245,6 +245,15 @@ async fn report(from: &dyn EventStore, to: &dyn EventStore, context: ContextId, 
             shown = recorded;
         }
     }
+}
+
+/// Opens a store to read from. MongoDB would create a database whose name is mistyped.
+async fn open_source(url: &str, credentials: Credentials) -> Result<Arc<dyn EventStore>, ApiError> {
+    #[cfg(feature = "mongodb")]
+    if feature_for(url) == Some("mongodb") {
+        return Ok(Arc::new(Node::on(evener_mongodb::MongoStore::connect_existing(url).await?)));
+    }
+    open(url, credentials).await
 }
 
 /// Opens the store at a URL. The handle repeats requests that fail because of the connection.
