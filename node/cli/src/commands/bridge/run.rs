@@ -87,7 +87,9 @@ impl Bridge {
         };
         let broker = Broker::new(&self.url, &security)?;
         let (target, flag) = if broker.is_kafka() { (self.topic.clone(), "--topic") } else { (amqp, flag) };
-        let target = target.ok_or_else(|| ApiError::new(&codes::USAGE, format!("this kind of broker needs {flag}")))?;
+        let target = target.ok_or_else(|| {
+            ApiError::new(&codes::USAGE, format!("this kind of broker needs {flag}")).hint("see `evener help bridge`")
+        })?;
         let credentials = credentials(self.server.ca.as_deref(), self.server.token_file.as_deref());
         Ok((Node::connect_with(self.server.servers(), credentials)?, broker, target))
     }

@@ -33,8 +33,11 @@ pub(super) struct View {
 impl View {
     pub(super) fn draw(&mut self, frame: &mut Frame<'_>) {
         let Overview { health, samples, node, .. } = &self.overview;
+        let mut lines = lines(&self.overview, frame.area().width.max(20));
+        // On a small screen, the tables come before the charts.
+        let is_tight = frame.area().height < 30 && lines.len() + 7 > usize::from(frame.area().height);
         let [head, charts, list, foot] =
-            Layout::vertical([Length(2), Length(4), Fill(1), Length(1)]).areas(frame.area());
+            Layout::vertical([Length(2), Length(if is_tight { 0 } else { 4 }), Fill(1), Length(1)]).areas(frame.area());
         let (verdict, summary) =
             self.error.as_ref().map_or((&*health.verdict, &health.summary), |error| ("no answer", error));
         let badge =
@@ -53,7 +56,6 @@ impl View {
         let [left, right] = Layout::horizontal([Fill(1); 2]).areas(charts);
         frame.render_widget(chart("events/s", |sample| sample.append_rate.ceil() as u64), left);
         frame.render_widget(chart("lag in events", |sample| sample.lag_events), right);
-        let mut lines = lines(&self.overview, list.width.max(20));
         let hidden = lines.len().saturating_sub(list.height.into());
         self.scroll = self.scroll.min(hidden);
         let shown = Paragraph::new(lines.split_off(self.scroll));
