@@ -13,7 +13,7 @@ use crate::api::Overview;
 
 type ByName = Family<[(&'static str, String); 1], Gauge>;
 
-/// See the [module](self). Clones share the values.
+/// The metrics of the verdict and the members. Clones share the values.
 #[derive(Clone, Default)]
 pub struct OverviewMetrics {
     verdict: Gauge,
