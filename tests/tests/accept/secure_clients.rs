@@ -68,9 +68,7 @@ async fn check(mut command: Command, status: i32, words: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cause_of_a_failure_is_hidden_from_an_observer() {
-    let mut cluster = TestCluster::new(EVENER);
-    cluster.add_node("n1", &["--secure", "--allow-exec"]).await;
-    cluster.log_in_at("n1");
+    let cluster = secure_node().await;
     token(&cluster, "observer", "--role observe").await;
     let exec = r#"while read -r line; do echo '{"delivery":1,"error":"canary"}'; done"#;
     cluster.run_ok(&["append", "s", "--type", "t"]).await;
