@@ -47,7 +47,7 @@ pub struct Config {
     pub lease: Duration,
     /// The maximum number of voters; further members are learners.
     pub voters_max: usize,
-    /// How long a voter may be down before a learner gets its vote; zero for ever.
+    /// How long a voter may be down before a learner gets its vote. Zero disables replacement.
     pub replace_voter_after: Duration,
     /// The limits of proposals to the log.
     pub proposer: Proposer,

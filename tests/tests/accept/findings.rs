@@ -1,4 +1,4 @@
-//! Each finding is caused on real nodes, seen wherever findings are shown, remedied, and seen to clear.
+//! Each test causes a finding on real nodes, checks every view of it, runs its remedy, and checks that it clears.
 //! `token-beyond-head` is in `checkpoint`, and `actor-restarts` in the tests of the library.
 
 use std::{fs, path::Path, time::Instant};
