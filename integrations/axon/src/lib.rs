@@ -1,0 +1,1 @@
+//! Serves applications that are written for Axon Framework from an Evener cluster.

@@ -1,0 +1,1 @@
+//! Keeps the archive and the backups of Evener in S3-compatible object storage.
