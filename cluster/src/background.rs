@@ -24,7 +24,10 @@ impl Background {
     }
 
     /// Does work on a thread of its own, and returns its result.
-    pub(crate) async fn run(&self, work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
         let (done, result) = oneshot::channel();
         self.start(move || drop(done.send(work())));
         result.await.map_err(io::Error::other)?

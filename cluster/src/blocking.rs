@@ -11,6 +11,7 @@ use tokio::{
 
 /// Starts work on a thread for blocking work.
 pub(crate) fn start<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    let work = || evener_store::archive::waiting((), work);
     // A simulated node has one thread, and its run must not depend on how fast another one is.
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return tokio::spawn(std::future::ready(work()));

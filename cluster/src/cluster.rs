@@ -5,10 +5,12 @@ mod append_batches;
 mod awaited;
 mod backup;
 mod emit;
+mod erase;
 mod member_status;
 mod propose;
 mod session;
 mod shutdown;
+pub(crate) mod storage;
 mod transfer;
 
 use std::{
@@ -32,7 +34,12 @@ use parking_lot::{MappedRwLockReadGuard, Mutex};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-pub use self::{backup::LogCut, member_status::StatusProvider};
+pub use self::{
+    backup::LogCut,
+    erase::{Expiry, Selector},
+    member_status::StatusProvider,
+    storage::StorageStatus,
+};
 use crate::{
     applied::{log_clock::LogClock, recovery::AppliedState, view::Applied},
     config::Config,
@@ -69,6 +76,7 @@ pub struct Inner {
     pub(crate) consensus: Consensus,
     pub(crate) journal: Journal,
     pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) storage: storage::LocalStorage,
     pub(crate) applied_state: AppliedState,
     pub(crate) events: EventReader,
     pub(crate) quick_events: EventReader,

@@ -64,10 +64,32 @@ pub struct Config {
     pub copy_bytes_per_second: u64,
     /// The settings of the log's files.
     pub journal: evener_store::JournalSettings,
+    /// The archive, and the pace of erasures.
+    pub storage: Storage,
     /// The function that describes why the log refused a command: this crate has the reasons as values only.
     pub describe: fn(&RefusalReason) -> String,
     /// The authentication of peers; `None` for plaintext.
     pub authenticator: Option<Arc<dyn Authenticator>>,
+}
+
+/// The archive, and the pace of erasures.
+#[derive(Clone, Debug)]
+pub struct Storage {
+    /// The bucket of the archive.
+    pub bucket: Option<Arc<dyn evener_store::archive::Bucket>>,
+    /// The bytes of the newest sealed chunks that stay on the disk although they are archived.
+    pub local_bytes: u64,
+    /// The memory for archived frames.
+    pub cache_bytes: usize,
+    /// The most bytes of chunks that are examined, rewritten, uploaded or padded per second; 0 sets no limit.
+    pub bytes_per_second: u64,
+}
+
+impl Default for Storage {
+    fn default() -> Self {
+        let cache_bytes = evener_store::archive::CACHE_BYTES;
+        Self { bucket: None, local_bytes: 8 << 30, cache_bytes, bytes_per_second: 64 << 20 }
+    }
 }
 
 /// Raft's times.
@@ -201,6 +223,7 @@ impl Config {
             scrub_bytes_per_second: 4 << 20,
             copy_bytes_per_second: 48 << 20,
             journal: evener_store::JournalSettings::default(),
+            storage: Storage::default(),
             describe: |why| format!("{why:?}"),
             authenticator: None,
         }

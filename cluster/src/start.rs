@@ -14,7 +14,10 @@ use evener_core::{
     },
     id::{ClusterId, Incarnation, NodeId},
 };
-use evener_store::{Disk, EventReader, Identity, Journal, JournalSettings, OpenError, Recovered, lost_tail::LostTail};
+use evener_store::{
+    ChunkDisk, Disk, EventReader, Identity, Journal, JournalSettings, OpenError, Recovered, archive::Archive,
+    lost_tail::LostTail,
+};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::{
@@ -32,7 +35,7 @@ use crate::{
         repair::StartingNode,
         rollback,
     },
-    cluster::{Cluster, Inner},
+    cluster::{Cluster, Inner, storage::LocalStorage},
     config::Config,
     error::StartError,
     liveness::{
@@ -54,8 +57,9 @@ use crate::{
     queues::searches::Searches,
     raft::{Consensus, Guard, check_membership, vote_of},
     tasks::{
-        clock_watch, disk_task, guard_task, heartbeat_task, leader_duties, leadership_task, members_task, peer_events,
-        peer_service::PeerService, repair_task, scrub_task, security_task, session_task,
+        archive_task, clock_watch, disk_task, erasure_task, guard_task, heartbeat_task, leader_duties, leadership_task,
+        members_task, peer_events, peer_service::PeerService, repair_task, scrub_task, security_task, session_task,
+        sweep_task,
     },
 };
 
@@ -68,6 +72,7 @@ const WATERMARK_SYNC: Duration = Duration::from_secs(1);
 struct Parts {
     config: Config,
     disk: Arc<dyn Disk>,
+    archive: Archive,
     clock: Arc<dyn Clock>,
     incarnation: Incarnation,
     admission: Arc<NodeAdmission>,
@@ -94,6 +99,8 @@ impl Cluster {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, StartError> {
         let stop = CancellationToken::new();
+        let archive = Archive::new(config.storage.bucket.clone(), config.storage.cache_bytes);
+        let disk: Arc<dyn Disk> = Arc::new(ChunkDisk::new(disk, archive.clone()));
         join::try_disk(&*disk)?;
         let incarnation = join::incarnation(&config, &*disk)?;
         let service = Arc::new(PeerService::default());
@@ -119,6 +126,7 @@ impl Cluster {
         let parts = Parts {
             config,
             disk,
+            archive,
             clock,
             incarnation,
             admission,
@@ -232,6 +240,9 @@ impl Cluster {
         self.spawn(disk_task::run);
         self.spawn(repair_task::run);
         self.spawn(scrub_task::run);
+        self.spawn(erasure_task::run);
+        self.spawn(archive_task::run);
+        self.spawn(sweep_task::run);
         self.spawn(leader_duties::count_leases);
         self.spawn(leader_duties::reconcile);
         self.spawn(|node| node.links.clone().watch());
@@ -329,7 +340,7 @@ impl Parts {
         guard: Guard,
         responders: BTreeSet<NodeId>,
     ) -> Result<Cluster, StartError> {
-        let Self { config, disk, clock: wall, admission, service, server, links, peer, stop, .. } = self;
+        let Self { config, disk, archive, clock: wall, admission, service, server, links, peer, stop, .. } = self;
         admission.set_member(&identity, config.level, applied_state.view.clone());
         applied_state.stagger_checkpoints(identity.node);
         let clock = Arc::new(LogClock::new(wall.clone(), applied_state.view.clone()));
@@ -365,6 +376,7 @@ impl Parts {
             consensus,
             journal,
             disk,
+            storage: LocalStorage::new(archive),
             applied_state,
             proposer,
             short_appends: Default::default(),

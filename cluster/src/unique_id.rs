@@ -13,6 +13,10 @@ pub(crate) enum IdPurpose {
     Incarnation = 2,
     /// The beginning of a session.
     Session = 3,
+    /// An upload to the archive.
+    Upload = 4,
+    /// An erasure at the end of a retention period.
+    Expiry = 5,
 }
 
 /// Returns the `nth` id for a purpose, derived from `random_id`.

@@ -308,17 +308,37 @@ pub fn evaluate_with_digests<E: EventContent>(tail: &Tail, append: &Append<E>) -
     }
     let stored = |event: &E| {
         if let Some((position, digest)) = tail.id(event.id(), Position(0)) {
-            return Some((position, digest == event.digest()));
+            return Some((position, same_content(digest, event.digest())));
         }
         // The same event was appended through a member that ran an older build a moment ago.
         let bare = event.bare_id()?;
         let (position, digest) = tail.id(bare, Position(0))?;
-        (digest == event.bare_digest(bare)).then_some((position, true))
+        same_content(digest, event.bare_digest(bare)).then_some((position, true))
     };
     if let Some(appended) = repetition(&append.events, append.events.iter().map(stored))? {
         return Ok(Some(appended));
     }
     preconditions_hold(tail, append).map(|()| None)
+}
+
+/// Returns whether two events with one id are the same, by their digests. A stub stands for any content, so appending an
+/// erased event again is a repetition.
+const fn same_content(one: u64, other: u64) -> bool {
+    one == other || one == Event::ERASED_DIGEST || other == Event::ERASED_DIGEST
+}
+
+/// Returns the ids of the events whose content [`evaluate_with_digests`] finds to differ.
+pub(crate) fn contested(tail: &Tail, events: &[impl EventContent]) -> Vec<Uuid> {
+    let mut ids = Vec::new();
+    for event in events {
+        for id in [event.id()].into_iter().chain(event.bare_id()) {
+            let digest = || if id == event.id() { event.digest() } else { event.bare_digest(id) };
+            if tail.id(id, Position(0)).is_some_and(|(_, known)| !same_content(known, digest())) {
+                ids.extend([id, event.id()]);
+            }
+        }
+    }
+    ids
 }
 
 /// Evaluates the conditions and expected revisions of an append against the events since its check.
@@ -387,15 +407,16 @@ fn stored(
     found: Option<(Position, u64)>,
 ) -> Option<(Position, bool)> {
     if let Some((position, digest)) = found {
-        return Some((position, digest == event.digest()));
+        return Some((position, same_content(digest, event.digest())));
     }
     let id = event.bare_id()?;
     let (position, digest) = history.event_id(context, id)?;
-    if digest == event.bare_digest(id) {
+    if digest == event.bare_digest(id) && !event.is_erased() {
         return Some((position, true));
     }
     match history.event_at(context, position) {
         Some(found) if found.given_id.is_some() || found.source != event.source() => None,
+        Some(found) if found.is_erased() || event.is_erased() => Some((position, true)),
         // The same event with other content; or the event cannot be read, and then nothing else may be stored with its
         // id.
         _ => Some((position, false)),

@@ -406,7 +406,7 @@ impl Canonical for Payload {
         };
         number(out, kind);
         number(out, self.data.len() as u64);
-        out.extend_from_slice(&self.data);
+        out.extend(crate::erasure::blank_edit(&self.data));
     }
 }
 

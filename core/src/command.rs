@@ -9,6 +9,7 @@ use crate::{
     access::AccessChange,
     append::{Append, Appended, Refusal},
     criteria::Criteria,
+    erasure::StorageChange,
     event::Event,
     id::{
         ClusterId, ComponentId, ContextId, Epoch, FeatureLevel, Generation, Incarnation, LogIndex, NodeId, Position,
@@ -92,6 +93,8 @@ pub enum Command<E = Event> {
     Access(AccessChange),
     /// This many workers of a processor are connected to a node in its session.
     Announce(NodeId, SessionId, ProcessorId, u16),
+    /// An erasure or the archive makes progress.
+    Storage(StorageChange),
 }
 
 impl Command {

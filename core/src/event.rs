@@ -60,6 +60,24 @@ pub enum DataKind {
 }
 
 impl Event {
+    /// The [`key_id`](Self::key_id) of a stub.
+    pub const ERASED_KEY: u32 = u32::MAX;
+
+    /// The [digest](EventContent::digest) of a stub.
+    pub const ERASED_DIGEST: u64 = 0;
+
+    /// Returns whether it is the stub of an erased event.
+    #[must_use]
+    pub fn is_erased(&self) -> bool {
+        EventContent::is_erased(self)
+    }
+
+    /// Returns what remains if it is erased: all but its payload and its extensions.
+    #[must_use]
+    pub fn into_stub(self) -> Self {
+        Self { extensions: Vec::new(), key_id: Self::ERASED_KEY, data_kind: DataKind::None, data: Vec::new(), ..self }
+    }
+
     /// Returns whether an id may be derived from a source and a given id: whether it is a UUIDv5.
     #[must_use]
     pub fn may_be_derived(id: Uuid) -> bool {

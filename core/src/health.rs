@@ -31,6 +31,10 @@ pub struct Facts {
     pub backup_age: Option<Duration>,
     /// The age of the first event.
     pub log_age: Option<Duration>,
+    /// The members that are down and have erased bytes.
+    pub unswept: Vec<String>,
+    /// The processors that still need events whose retention period has ended.
+    pub retaining: Vec<String>,
 }
 
 /// The values at which a measurement becomes a finding.
@@ -105,6 +109,7 @@ codes! {
     TokenBeyondHead "token-beyond-head" Critical;
     Stalled "segments-stalled" Critical;
     Unowned "segments-unowned" Critical;
+    Archive "archive-unavailable" Critical;
     SingleVoter "single-voter" Warning;
     MemberDown "member-down" Warning;
     DeadSequences "dead-sequences" Warning;
@@ -119,6 +124,8 @@ codes! {
     Zone "zone-majority" Warning;
     Versions "mixed-versions" Warning;
     Backup "backup-overdue" Warning;
+    Erasure "erasure-delayed" Warning;
+    Retention "retention-delayed" Warning;
 }
 
 /// Something that needs attention.
@@ -160,6 +167,17 @@ pub struct Assessment {
     pub findings: Vec<Finding>,
 }
 
+fn erasures(facts: &Facts) -> impl Iterator<Item = Finding> {
+    let unswept = facts.unswept.iter().map(|name| {
+        let message = "The node is down, and its files have erased events. Start it, or remove it and wipe its disk.";
+        Finding::new(Code::Erasure, &format!("node/{name}"), message, "evener erasures")
+    });
+    unswept.chain(facts.retaining.iter().map(|name| {
+        let message = "Expired events are kept until it has handled them. Let it catch up, or delete it.";
+        Finding::new(Code::Retention, &format!("processor/{name}"), message, format!("evener why {}", quoted(name)))
+    }))
+}
+
 /// Returns the verdict on a cluster. Findings with the same message are folded into one.
 #[must_use]
 pub fn assess(facts: &Facts, thresholds: &Thresholds) -> Assessment {
@@ -172,6 +190,7 @@ pub fn assess(facts: &Facts, thresholds: &Thresholds) -> Assessment {
         all.extend(processor.findings(thresholds));
     }
     all.extend(backup(facts, thresholds));
+    all.extend(erasures(facts));
     all.retain(|finding| !thresholds.ignored.contains(&finding.code));
     all.sort_by_cached_key(|finding| (Reverse(finding.code.severity()), finding.code, finding.message.clone()));
     all.dedup_by(|next, kept| {

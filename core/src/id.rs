@@ -132,8 +132,10 @@ impl FeatureLevel {
     pub const ACCESS: Self = Self(14);
     /// From this level on nodes announce their connected workers, and segments go only to nodes that have one.
     pub const WORKERS: Self = Self(15);
+    /// From this level on events can be erased, and chunks can be archived.
+    pub const ERASURE: Self = Self(16);
     /// The level of this build.
-    pub const CURRENT: Self = Self::WORKERS;
+    pub const CURRENT: Self = Self::ERASURE;
 }
 
 /// A cluster, chosen once when it is created.

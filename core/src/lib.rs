@@ -57,6 +57,7 @@ pub mod voters;
 
 pub mod access;
 pub mod command;
+pub mod erasure;
 pub mod limits;
 pub mod principal;
 pub mod reason;

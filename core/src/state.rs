@@ -16,6 +16,7 @@ use crate::{
     canonical::Canonical,
     checkpoint::Restored,
     command::{Bootstrap, Command, Entry, Outcome, RefusalReason},
+    erasure::Storage,
     event::EventContent,
     hash,
     id::{
@@ -45,6 +46,7 @@ mod contexts;
 mod drain;
 mod edit;
 mod emit;
+mod forget;
 mod letters;
 mod loans;
 mod membership;
@@ -55,6 +57,7 @@ mod programs;
 mod reset;
 mod reshape;
 mod restore;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod versions;
@@ -111,6 +114,8 @@ pub struct State {
     pub restores: Vec<Restored>,
     /// Tokens, invitations and the keys of members.
     pub access: Access,
+    /// Erasures and the archive.
+    pub storage: Storage,
     /// Numbers that are never reused.
     pub issued: IssuedIds,
     /// The digest of all entries and outcomes so far: equal on nodes that applied the same.
@@ -208,7 +213,11 @@ impl State {
             Command::Advance(advance) => self.advance(index, advance),
             Command::Admit(admit) => self.admit(index, admit),
             Command::Remove(node) => self.remove(index, *node),
-            Command::Begin(begin) => self.begin(index, begin),
+            Command::Begin(begin) => {
+                // Its start may have copied chunks from a member that has not swept yet.
+                self.storage.swept.remove(&begin.node);
+                self.begin(index, begin)
+            }
             Command::Drain(node, session) => self.drain(index, *node, *session),
             Command::Expire(node, session) => self.expire(index, *node, *session),
             Command::Assign(assign) => self.assign(index, assign),
@@ -221,6 +230,7 @@ impl State {
                 self.announce(index, (*node, *session), *processor, *workers)
             }
             Command::Access(change) => self.change_access(index, change),
+            Command::Storage(change) => self.change_storage(index, change),
             Command::Emit(emit) => self.emit(index, context, emit),
             Command::Restore(cluster) => self.restore(index, *cluster),
         }
@@ -256,6 +266,7 @@ impl State {
         }
         let has_digests = self.level < FeatureLevel::RECHECKS;
         let evaluated = if has_digests {
+            self.storage.copies.contested.extend(append::contested(&context.tail, &append.events));
             append::evaluate_with_digests(&context.tail, append)
         } else {
             append::evaluate(&context.tail, append).map(|()| None)
@@ -287,7 +298,8 @@ impl State {
         let own = |context| self.contexts.get(&context).map_or(Position(0), |known| known.tail.head());
         match self.contexts.get(&context) {
             Some(Context { merges, .. }) if !merges.is_empty() => merge::head(merges, own),
-            _ => own(context),
+            Some(known) => known.tail.head(),
+            None => self.storage.deleted.get(&context).copied().unwrap_or_default(),
         }
     }
 

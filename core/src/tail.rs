@@ -237,6 +237,11 @@ impl Tail {
         Some(bytes)
     }
 
+    /// Forgets the digests, which only earlier feature levels have kept.
+    pub(crate) fn forget_digests(&mut self) {
+        self.events.iter_mut().for_each(|event| event.digest = 0);
+    }
+
     /// Returns the type, the stream and the tags of a remembered event.
     fn names_of(&self, event: &Summary) -> (&str, Option<&str>, impl Iterator<Item = &str> + Clone) {
         let mut texts = self.texts.starting_at(event.first_text).take(event.texts as usize);

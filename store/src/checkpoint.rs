@@ -31,8 +31,8 @@ pub const CHECKPOINT_BYTES_MAX: usize = 1 << 30;
 /// positions of sources, version 7 no restores, version 8 no limited rates, version 9 no numbers of segments between
 /// which processors are scaled, version 11 had the type of each letter as a text, version 13 listed all letters, in
 /// version 14 commands and webhooks handled one event of a segment at a time, in version 15 the latest events
-/// always had digests, version 16 had no pending resets, and version 17 no access tokens.
-pub const VERSION: u16 = 18;
+/// always had digests, version 16 had no pending resets, version 17 no access tokens, and version 18 no erasures.
+pub const VERSION: u16 = 19;
 
 const FILE: SmallFile =
     SmallFile { file: "checkpoint", magic: b"EVNRSTAT", version: VERSION, body_bytes_max: CHECKPOINT_BYTES_MAX };

@@ -17,7 +17,8 @@
 //! A `text` is its length and its UTF-8 bytes, `[…]` is a count and the values. A value with a `?` is present if its
 //! bit of the flags is set: 0 stream, 1 key, 2 given_id, 3 time, 4 content_type, 5 schema, 6 extensions, 7 key_id.
 //! Bits 8 and 9 are the kind of data: 0 none, 1 JSON, 2 bytes. Bit 10 is given_uuid: a given_id that is a UUID in its
-//! canonical form, lower case with hyphens, stored in 16 bytes. The other bits are 0.
+//! canonical form, lower case with hyphens, stored in 16 bytes. Bit 11 marks an erased event, which has only zeros
+//! after its schema. The other bits are 0.
 
 use bincode::{
     config::{Configuration, Limit, LittleEndian, Varint},
@@ -31,7 +32,7 @@ use serde::{Serialize, de::DeserializeOwned};
 mod encoded_event;
 
 pub use encoded_event::{EncodedEvent, EventParts};
-pub(crate) use encoded_event::{borrow_event, event_parts, stream_of, tags_of};
+pub(crate) use encoded_event::{blank_event, borrow_event, event_parts, is_stub, stream_of, tags_of};
 
 /// Bytes of an encoded entry of the log, checked before an entry is proposed.
 pub const ENTRY_BYTES_MAX: usize = 1 << 20;
@@ -276,6 +277,7 @@ const EXTENSIONS: u16 = 6;
 const KEY_ID: u16 = 7;
 const DATA_KIND: u16 = 8;
 const GIVEN_UUID: u16 = 10;
+const ERASED: u16 = 11;
 
 const fn number_of(kind: DataKind) -> u8 {
     match kind {
@@ -286,7 +288,7 @@ const fn number_of(kind: DataKind) -> u8 {
 }
 
 const fn data_kind_of(flags: u16) -> Option<DataKind> {
-    match (flags & !(1 << GIVEN_UUID)) >> DATA_KIND {
+    match (flags & !(1 << GIVEN_UUID | 1 << ERASED)) >> DATA_KIND {
         0 => Some(DataKind::None),
         1 => Some(DataKind::Json),
         2 => Some(DataKind::Binary),

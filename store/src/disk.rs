@@ -101,6 +101,34 @@ pub enum Op {
     },
 }
 
+/// The form in which a chunk is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// As it was written.
+    Plain,
+    /// Without its runs of zeros, in this many bytes.
+    Packed(u64),
+    /// Only its head, of this many bytes and with this hash. The archive has the rest.
+    Archived(u64, u128),
+}
+
+impl Form {
+    /// Returns the length of the file, unless it is plain.
+    #[must_use]
+    pub const fn stored_bytes(self) -> Option<u64> {
+        match self {
+            Self::Plain => None,
+            Self::Packed(bytes) | Self::Archived(bytes, _) => Some(bytes),
+        }
+    }
+
+    /// Returns whether reading its frames needs the archive.
+    #[must_use]
+    pub const fn is_archived(self) -> bool {
+        matches!(self, Self::Archived(..))
+    }
+}
+
 /// The space of a file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
@@ -155,4 +183,17 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Leaves the processor to threads that wait for it, between the steps of a long read. A simulation has no others.
     fn yield_thread(&self) {}
+
+    /// Returns the form in which the file of a chunk is stored. Only a [`ChunkDisk`](crate::ChunkDisk) knows several.
+    fn form(&self, _file: &str) -> io::Result<Form> {
+        Ok(Form::Plain)
+    }
+
+    /// Reads bytes of a file in the form in which it is stored.
+    fn read_stored(&self, file: &str, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        self.read(file, offset, len)
+    }
+
+    /// Forgets what it remembers of a file, so that a verification sees what the device has.
+    fn forget(&self, _file: &str) {}
 }

@@ -158,8 +158,8 @@ pub enum ReadError {
 /// Reads events. Clones share the cached blocks.
 #[derive(Clone)]
 pub struct EventReader {
-    journal: Journal,
-    index: Index,
+    pub(crate) journal: Journal,
+    pub(crate) index: Index,
     blocks: Arc<BlockCache>,
     last_entries: Arc<LastEntries>,
 }
@@ -336,8 +336,8 @@ impl EventReader {
     fn fetch_block(&self, context: ContextId, from: Position, max: usize) -> Result<BlockEvents, ReadError> {
         let locations = self.index.run(context, from, max)?;
         let (mut events, mut bytes_fetched) = (Vec::with_capacity(locations.len()), 0);
-        self.fetch_each(&locations, BLOCK_BYTES_MAX, |location, payload, bytes| {
-            events.push(BlockEvent::new(location.index, location.recorded, payload.slice_ref(bytes)));
+        self.fetch_each(&locations, BLOCK_BYTES_MAX, |location, own, payload, bytes| {
+            events.push(BlockEvent::new(own, location.index, location.recorded, payload.slice_ref(bytes)));
             bytes_fetched += bytes.len();
             Ok(bytes_fetched >= BLOCK_BYTES_MAX)
         })?;
@@ -347,15 +347,19 @@ impl EventReader {
     /// Fetches the events at `locations` until the page has `bytes_max`; returns how many are left.
     fn pack(&self, locations: &[EventLocation], page: &mut Packer, bytes_max: usize) -> Result<usize, ReadError> {
         let room = bytes_max.saturating_sub(page.event_bytes());
-        self.fetch_each(locations, room.min(FETCH_BYTES_MAX), |&EventLocation { position, recorded, .. }, _, event| {
-            page.push(&Stored { position, revision: None, recorded, event });
-            Ok(page.event_bytes() >= bytes_max)
-        })
+        self.fetch_each(
+            locations,
+            room.min(FETCH_BYTES_MAX),
+            |&EventLocation { position, recorded, .. }, _, _, event| {
+                page.push(&Stored { position, revision: None, recorded, event });
+                Ok(page.event_bytes() >= bytes_max)
+            },
+        )
     }
 
     /// Fetches and decodes the events at `locations` until the page has `bytes_max`; returns how many are left.
     fn fetch(&self, locations: &[EventLocation], page: &mut PageBuilder, bytes_max: usize) -> Result<usize, ReadError> {
-        self.fetch_each(locations, FETCH_BYTES_MAX, |location, _, bytes| {
+        self.fetch_each(locations, FETCH_BYTES_MAX, |location, _, _, bytes| {
             let (position, recorded) = (location.position, location.recorded);
             page.events.push(Stored { position, revision: None, recorded, event: take_event(bytes)? });
             page.bytes += bytes.len();
@@ -363,20 +367,36 @@ impl EventReader {
         })
     }
 
-    /// Passes the events at `locations` to `take`, each with the bytes that were read and its own among them, until
-    /// `take` returns that it has enough; returns how many are left. Fetches about `bytes_max` at a time.
+    /// Fetches as [`fetch_stored`](Self::fetch_stored) does, with stubs in place of erased events.
     fn fetch_each(
         &self,
         locations: &[EventLocation],
         bytes_max: usize,
-        mut take: impl FnMut(&EventLocation, &Bytes, &[u8]) -> Result<bool, DecodeError>,
+        mut take: impl FnMut(&EventLocation, ContextId, &Bytes, &[u8]) -> Result<bool, DecodeError>,
+    ) -> Result<usize, ReadError> {
+        self.fetch_stored(locations, bytes_max, |location, context, read, event| {
+            match self.index.stub(context, location.index, event).map(Bytes::from) {
+                Some(stub) => take(location, context, &stub, &stub),
+                None => take(location, context, read, event),
+            }
+        })
+    }
+
+    /// Passes the events at `locations` to `take`, each with the context of its entry, the bytes that were read and its
+    /// own among them, until `take` returns that it has enough; returns how many are left. Fetches about `bytes_max` at
+    /// a time.
+    pub(crate) fn fetch_stored(
+        &self,
+        locations: &[EventLocation],
+        bytes_max: usize,
+        mut take: impl FnMut(&EventLocation, ContextId, &Bytes, &[u8]) -> Result<bool, DecodeError>,
     ) -> Result<usize, ReadError> {
         let mut rest = locations;
         while let Some(first) = rest.first() {
-            if let Some(events) = self.read_few(rest) {
+            if let Some((context, events)) = self.read_few(rest) {
                 for event in events {
                     let EventLocation { position, index, .. } = rest[0];
-                    let taken = take(&rest[0], &event, &event);
+                    let taken = take(&rest[0], context, &event, &event);
                     rest = &rest[1..];
                     if taken.map_err(|source| ReadError::Decode { position, index, source })? {
                         return Ok(rest.len());
@@ -403,7 +423,7 @@ impl EventReader {
                             })?,
                         };
                         events = Some((number, of_command));
-                        take(location, &entry, of_command.bytes(location.nth as usize)?)
+                        take(location, payload.context, &entry, of_command.bytes(location.nth as usize)?)
                     };
                     let left = rest.len() - nth - 1;
                     if read().map_err(|source| broken(location.position, source))? || left == 0 {
@@ -423,11 +443,11 @@ impl EventReader {
     }
 
     /// Reads the events of the first location's entry one by one, if they are a small part of it.
-    fn read_few(&self, locations: &[EventLocation]) -> Option<Vec<Bytes>> {
+    fn read_few(&self, locations: &[EventLocation]) -> Option<(ContextId, Vec<Bytes>)> {
         let index = locations.first()?.index;
         let wanted = locations.iter().take_while(|location| location.index == index);
         let mut entry = LongEntry::open(&self.journal, &self.index, index, wanted.clone().count())?;
-        wanted.map(|location| entry.event(location)).collect()
+        entry.context().zip(wanted.map(|location| entry.event(location)).collect())
     }
 
     /// Reads the payload of the first location's entry, and those of the following locations that are close.

@@ -55,6 +55,7 @@ pub(crate) mod checksums;
 mod file;
 mod files;
 mod filter;
+mod hidden;
 mod id_key;
 mod locations;
 mod memory;
@@ -66,6 +67,7 @@ mod part;
 mod postings;
 mod prefetch;
 mod records;
+mod search;
 mod select;
 mod slots;
 mod source;
@@ -99,6 +101,7 @@ struct Shared {
     files: Option<Files>,
     /// Where readers of merged contexts have ended.
     cursors: Mutex<VecDeque<Cursor>>,
+    hidden: hidden::Hidden,
     /// Held while parts in memory are written.
     writing: Mutex<()>,
     /// One for each level of files: held while such files are merged or built again, which may take minutes.

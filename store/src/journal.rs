@@ -7,6 +7,7 @@
 mod damage;
 mod part;
 mod read;
+mod rewrite;
 mod small_files;
 
 use std::{
@@ -41,6 +42,7 @@ use crate::{
 };
 
 pub use part::ChunkPart;
+pub use rewrite::Rewritten;
 
 /// A description of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +77,8 @@ struct Inner {
     saving: Arc<AtomicBool>,
     /// Held while chunks are sealed: one after the other.
     sealing: Mutex<()>,
+    /// Held for writing while a sealed chunk gets another hash.
+    versions: parking_lot::RwLock<()>,
 }
 
 impl Journal {
@@ -101,6 +105,7 @@ impl Journal {
             on_damage: OnceLock::new(),
             saving: Arc::default(),
             sealing: Mutex::default(),
+            versions: Default::default(),
         };
         Ok((Self { inner: Arc::new(inner) }, recovered))
     }
@@ -505,6 +510,7 @@ impl Inner {
         if let Some((_, verdicts)) = self.footer.lock().as_ref().filter(|(first, _)| *first == chunk.first) {
             return Ok(verdicts.clone());
         }
+        let (_held, chunk) = self.current(chunk);
         let (footer, _) = self.noting_damage(chunk.first, chunk.read_footer(&*self.disk))?;
         let verdicts = Arc::new(footer.verdicts);
         *self.footer.lock() = Some((chunk.first, verdicts.clone()));
@@ -514,7 +520,12 @@ impl Inner {
     /// Checks that a sealed chunk has exactly the footer that follows from its frames and verdicts. Returns the damage
     /// that comes first in the file, which nodes compare.
     fn verify_sealed(&self, chunk: &SealedChunk) -> io::Result<()> {
-        let SealedChunk { first, next, end, .. } = *chunk;
+        let (_held, chunk) = self.current(chunk);
+        let SealedChunk { first, next, end, .. } = chunk;
+        self.disk.forget(&chunk_file(first));
+        if self.disk.form(&chunk_file(first))?.is_archived() {
+            return chunk.read_summary(&*self.disk).map(drop);
+        }
         let footer = chunk.read_footer(&*self.disk);
         let (footer, read) = footer.or_else(|error| self.hash_frames(first, next, end, &[]).and(Err(error)))?;
         let sealing =

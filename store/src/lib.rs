@@ -26,13 +26,16 @@ mod small;
 pub mod vote;
 mod watermark;
 
+pub mod archive;
 mod cache;
+pub mod chunk_disk;
 pub mod derived;
 pub mod garbled_tail;
 pub mod journal;
 mod log;
 pub mod log_match;
 mod offsets;
+mod packed;
 pub mod patch;
 pub mod recovery;
 pub mod repair;
@@ -49,6 +52,7 @@ pub mod payload;
 #[cfg(test)]
 mod samples;
 
+pub mod eraser;
 pub mod events;
 pub mod history;
 
@@ -57,6 +61,7 @@ pub mod fuzz;
 
 pub use self::{
     checkpoint::Checkpoint,
+    chunk_disk::ChunkDisk,
     disk::{Disk, Done, FileDisk},
     error::{Damage, OpenError},
     events::{EventReader, Stored},

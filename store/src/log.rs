@@ -268,6 +268,14 @@ impl Log {
         self.evict();
     }
 
+    /// Records the hash of a sealed chunk that was rewritten, and forgets its former frames.
+    pub(crate) fn rewritten(&mut self, chunk: SealedChunk) {
+        self.chunk_mut(chunk.first).expect("a sealed chunk stays").phase = Phase::Sealed(chunk);
+        while let Some(oldest) = self.recent.pop_front_if(|oldest| oldest.index < chunk.next) {
+            self.recent_bytes -= oldest.bytes();
+        }
+    }
+
     fn evict(&mut self) {
         while self.recent_bytes > self.recent_bytes_max {
             let Some(oldest) = self.recent.front() else { return };

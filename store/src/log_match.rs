@@ -16,6 +16,7 @@ use crate::{
     frame::Frame,
     lost_tail::LostTail,
     patch::{frame_at, last_committed},
+    payload::is_same_entry,
     recovery::chunk_files,
     repair::{self, copy_file},
     scan::{Scan, ScanStep},
@@ -58,6 +59,12 @@ pub fn committed(disk: &dyn Disk, chunk_bytes: u64) -> Result<Option<LogIndex>, 
     Ok(committed)
 }
 
+/// Returns whether two frames hold the same entry, of which either may be blanked.
+#[must_use]
+pub fn is_same_frame(one: &Frame, other: &Frame) -> bool {
+    *one == Frame { payload: one.payload.clone(), ..other.clone() } && is_same_entry(&one.payload, &other.payload)
+}
+
 /// Compares the valid frames at the start of a copy with the node's own. Up to the first difference, both have the same
 /// offsets, so damage of the own chunk does not end the comparison. A frame that `is_own` rejects counts as damage.
 fn compare_copy(
@@ -75,7 +82,7 @@ fn compare_copy(
         let (offset, index) = (copy.location.offset, copy.next);
         match (frame_at(&mut own, offset, index)?.filter(&is_own), frame_at(&mut copy, offset, index)?) {
             (own, None) => return Ok(Comparison { is_longer: own.is_some(), ..found }),
-            (Some(own), Some(copied)) if own != copied => {
+            (Some(own), Some(copied)) if !is_same_frame(&own, &copied) => {
                 return Ok(Comparison { first_difference: Some(index), has_last: false, ..found });
             }
             (own, Some(_)) => found.has_last = own.is_some(),

@@ -10,7 +10,7 @@ use evener_core::id::LogIndex;
 
 use crate::{
     chunk::{CHUNK_HEADER_BYTES, chunk_file, create, encode_header, is_full},
-    disk::{Disk, Op},
+    disk::{Disk, Form, Op},
     frame::{Frame, FrameLocation},
     repair::copy_file,
     scan::{Scan, ScanStep},
@@ -64,6 +64,10 @@ impl Patch {
     ) -> io::Result<Self> {
         let file = chunk_file(chunk);
         let len = disk.len(&file)?.ok_or(io::ErrorKind::NotFound)?;
+        // Only a plain chunk has its frames at their offsets.
+        if disk.form(&file)? != Form::Plain {
+            return Ok(Self { chunk, chunk_bytes, writes: Vec::new(), before_intact: 0 });
+        }
         let mut own = Scan::new(disk, chunk, len);
         let mut copy = Scan::of_file(disk, copy_file(chunk), chunk, disk.len(&copy_file(chunk))?.unwrap_or(0));
         let (mut writes, mut before_intact) = (Vec::new(), 0);

@@ -35,6 +35,7 @@ use crate::{
     varint,
 };
 
+mod blank;
 mod kinds;
 mod locate;
 #[cfg(test)]
@@ -42,6 +43,7 @@ mod tests;
 mod unchecked;
 mod versioned;
 
+pub(crate) use blank::{Blanking, blank, is_same_entry};
 pub(crate) use locate::locate_event;
 pub use unchecked::UncheckedAppends;
 

@@ -220,7 +220,7 @@ fn initialize(disk: &dyn Disk) -> Result<(VoteRecord, Watermark), OpenError> {
 }
 
 /// Removes the copies that were interrupted.
-fn remove_unfinished(disk: &dyn Disk) -> io::Result<()> {
+pub fn remove_unfinished(disk: &dyn Disk) -> io::Result<()> {
     let unfinished = disk.list(CHUNK_DIR)?.into_iter().filter(|name| name.ends_with(UNFINISHED));
     disk.perform(unfinished.map(|name| Op::Remove { file: format!("{CHUNK_DIR}/{name}") }).collect())
 }

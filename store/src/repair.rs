@@ -15,7 +15,9 @@ use crate::{
     verify::verify_chunk_in,
 };
 
-pub(crate) fn copy_file(chunk: LogIndex) -> String {
+/// Returns the file of the copy of a chunk.
+#[must_use]
+pub fn copy_file(chunk: LogIndex) -> String {
     chunk_file(chunk) + UNFINISHED
 }
 
@@ -132,6 +134,10 @@ pub fn place_copy(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) -> io::Res
 }
 
 pub(crate) fn verify_copy(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) -> io::Result<()> {
+    // The head has its own checksum, and the rest is checked whenever it is downloaded.
+    if disk.form(&copy_file(chunk))?.is_archived() && hash_of_copy(disk, chunk, chunk_bytes)?.is_some() {
+        return Ok(());
+    }
     let first_damage = verify_chunk_in(disk, copy_file(chunk), chunk, chunk_bytes).into_iter().next();
     first_damage.map_or(Ok(()), |damage| Err(damage.into()))
 }

@@ -11,7 +11,7 @@ use crate::{
     footer::{self, Footer, Summary, TRAILER_BYTES},
 };
 
-/// A chunk that never changes again.
+/// A chunk that gets no more frames. An erasure changes its hash, but none of its offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SealedChunk {
     /// The index of its first frame.

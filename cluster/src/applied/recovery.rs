@@ -12,6 +12,7 @@ use std::{
 
 use evener_core::{
     command::{Change, Command, Entry, Operate, Outcome},
+    erasure::StorageChange,
     event::EventContent,
     id::{ClusterId, ContextId, LogIndex, NodeId},
     time::Timestamp,
@@ -99,6 +100,7 @@ impl AppliedState {
         let (view, pace, background) = (Arc::new(view), Arc::new(pace), Arc::default());
         let applied_state = Self { view, index, journal: Some(journal.clone()), pace, background };
         applied_state.update_merged();
+        applied_state.update_erased();
         Ok((applied_state, journal, recovered))
     }
 
@@ -164,6 +166,9 @@ impl AppliedState {
         if entry.commands.iter().any(changes_merged) {
             self.update_merged();
         }
+        if entry.commands.iter().any(erases) {
+            self.update_erased();
+        }
         self.index.apply(index, recorded, entry, payload, outcomes);
     }
 
@@ -205,6 +210,32 @@ impl AppliedState {
     /// Informs the index of the merged contexts.
     fn update_merged(&self) {
         self.index.set_merged(self.view.with_state(|state, _| state.merged_contexts()));
+    }
+
+    fn update_erased(&self) {
+        self.index.set_erased(self.view.with_state(|state, _| state.storage.rules_for_reads()));
+    }
+
+    /// Replaces both checkpoints, so that neither has what the state has forgotten, and no start has to apply earlier
+    /// entries. With `indexes`, no start has to index them either.
+    pub(crate) async fn renew_checkpoints(&self, indexes: bool) -> io::Result<()> {
+        let own = self.clone();
+        // In a task of its own, so that a stop waits for a checkpoint instead of cancelling it.
+        let renewal = tokio::spawn(async move {
+            let _one = own.pace.checkpoint.lock().await;
+            if indexes {
+                own.index.complete_recent_part(1);
+            }
+            own.write_checkpoint().await?;
+            own.write_checkpoint().await
+        });
+        renewal.await.map_err(io::Error::other)??;
+        if indexes {
+            let index = self.index.clone();
+            self.background.run(move || index.write_complete_parts()).await?;
+            self.write_index_files();
+        }
+        Ok(())
     }
 
     /// Writes a checkpoint of the current state.
@@ -294,6 +325,10 @@ impl AppliedState {
         let _last = self.pace.checkpoint.lock().await;
         self.pace.stopped.store(true, Relaxed);
     }
+}
+
+const fn erases<E>(command: &Command<E>) -> bool {
+    matches!(command, Command::Storage(StorageChange::Erase(_) | StorageChange::EraseCopies(..)))
 }
 
 /// Returns whether a command may change the merged contexts.

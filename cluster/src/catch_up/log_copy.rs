@@ -102,7 +102,7 @@ pub(crate) async fn read_part(node: &Cluster, request: ReadLog) -> Result<LogPar
     let holds = |chunk: &ChunkInfo| chunk.first <= request.chunk.min(last);
     let chunk = node.journal.chunks().into_iter().rfind(holds).map(|chunk| chunk.first).unwrap_or_default();
     let journal = node.journal.clone();
-    let read = blocking::run(move || journal.read_chunk(chunk, request.offset, last, PART_BYTES_MAX));
+    let read = blocking::run(move || journal.read_stored_chunk(chunk, request.offset, last, PART_BYTES_MAX));
     let part = node.file_requests.copy_reads.run(read).await?.map_err(|error| failed(error.to_string()))?;
     let part = part.ok_or_else(|| failed(format!("no chunk starts with entry {chunk}")))?;
     Ok(LogPart { chunk, last, end: part.end, sealed: part.sealed, next: part.next, bytes: part.bytes.into() })
@@ -164,9 +164,15 @@ impl<'s> Source<'s> {
         last: Option<LogIndex>,
     ) -> Result<Copied, String> {
         let (mut offset, mut request) = (0, ReadLog { chunk: entry, offset: 0, last });
+        let mut length = 0;
         loop {
             let begun = Instant::now();
             let LogPart { chunk, last, end, sealed, next, bytes } = self.read(request).await?;
+            // The member has replaced its file with another version.
+            if std::mem::replace(&mut length, end) != end && offset > 0 {
+                (offset, request.offset) = (0, 0);
+                continue;
+            }
             let read = bytes.len() as u64;
             if read == 0 && offset < end {
                 return Err(format!("{} sent nothing from offset {offset} of {end} bytes on", self.at));

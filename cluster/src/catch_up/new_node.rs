@@ -67,7 +67,15 @@ impl NewNode<'_> {
         Ok(end)
     }
 
-    async fn copy_chunk(&self, Copied { chunk, last, .. }: Copied) -> Result<(), String> {
+    /// Copies a chunk, a second time if that fails: the member may have rewritten it meanwhile.
+    async fn copy_chunk(&self, end: Copied) -> Result<(), String> {
+        match self.copy_chunk_once(end).await {
+            Ok(()) => Ok(()),
+            Err(_) => self.copy_chunk_once(end).await,
+        }
+    }
+
+    async fn copy_chunk_once(&self, Copied { chunk, last, .. }: Copied) -> Result<(), String> {
         let copied = self.source.copy_chunk(self.disk, chunk, Some(last)).await?;
         let (disk, chunk_bytes) = (self.disk.clone(), self.chunk_bytes);
         // All that an interrupted copy has left was committed.

@@ -158,6 +158,7 @@ impl Cluster {
     ///
     /// The disk fails.
     pub fn verify_chunk(&self, part: &ChunkPart) -> io::Result<(u128, Option<String>)> {
+        let _held = self.journal.hold_chunks();
         let hash = hash_file(&*self.disk, &chunk_file(part.chunk), part.end)
             .inspect_err(|_| _ = self.start_repair(part.chunk))?;
         // Frames after the part may be incomplete, because they are being written.

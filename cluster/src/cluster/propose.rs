@@ -100,7 +100,7 @@ impl Cluster {
     }
 
     /// Returns an error if not all members understand this level.
-    pub(super) fn check_level(&self, needed: FeatureLevel) -> Result<(), Error> {
+    pub(crate) fn check_level(&self, needed: FeatureLevel) -> Result<(), Error> {
         let level = self.applied_state.view.state().level;
         if needed <= level {
             return Ok(());

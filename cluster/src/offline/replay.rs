@@ -67,7 +67,7 @@ impl Replay {
         StateView::recover(checkpoint, check_membership).is_ok_and(|recorded| {
             recorded.last() == self.view.last()
                 && recorded.membership() == self.view.membership()
-                && *recorded.state() == *self.view.state()
+                && recorded.state().without_erasable() == self.view.state().without_erasable()
         })
     }
 }

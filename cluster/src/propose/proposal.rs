@@ -72,6 +72,7 @@ fn repeatable(command: &Command) -> bool {
         | Command::Drain(..)
         | Command::Access(_)
         | Command::Announce(..)
+        | Command::Storage(_)
         | Command::RaiseLevel(_) => true,
         // The second one would be rejected as stale, although the first one succeeded.
         Command::Advance(_)

@@ -52,8 +52,7 @@ impl Searches {
         let cancelled = unwanted.0.clone();
         let thread = tokio::task::spawn_blocking(move || {
             // The search counts as running until it has ended, even if the caller no longer waits.
-            let _permit = permit;
-            search(cancelled)
+            evener_store::archive::waiting(permit, || search(cancelled))
         });
         result_of(thread).await
     }

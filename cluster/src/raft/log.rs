@@ -39,6 +39,9 @@ const READ_BYTES_MAX: usize = 1 << 20;
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 const REPAIR_CHECK: Duration = Duration::from_millis(100);
 
+/// How often a read of archived entries is tried again. It waits for as long as the archive is unavailable.
+const ARCHIVE_RETRY: Duration = Duration::from_secs(1);
+
 /// The journal, as openraft uses it.
 #[derive(Clone)]
 pub(super) struct Log {
@@ -74,6 +77,10 @@ impl Log {
             let journal = self.journal.clone();
             // A slow disk must not delay heartbeats, which have the same threads.
             let read = blocking::start(move || journal.read(from, to, bytes_max)).await.map_err(io::Error::other)?;
+            if read.as_ref().is_err_and(|error| evener_store::archive::Unavailable::of(error).is_some()) {
+                sleep(ARCHIVE_RETRY).await;
+                continue;
+            }
             if read.is_ok() || self.journal.damaged_chunks().is_empty() || begun.elapsed() > REPAIR_TIMEOUT {
                 return read?.into_iter().map(entry_of).collect();
             }

@@ -62,7 +62,7 @@ fn successor(node: &Cluster) -> Option<NodeId> {
 
 fn measure(node: &Cluster) {
     let before = *node.disk_status.borrow();
-    let log = node.journal.log_bytes();
+    let log = node.journal.log_bytes().saturating_sub(node.storage.saved_bytes());
     let room = match node.journal.space() {
         Ok(space) => DiskStatus { log, ..before }.measured(space, node.config.disk_reserve, node.journal.chunk_bytes()),
         Err(error) => {

@@ -1,7 +1,9 @@
 //! The tasks that run until the node stops.
 
+pub(crate) mod archive_task;
 pub(crate) mod clock_watch;
 pub(crate) mod disk_task;
+pub(crate) mod erasure_task;
 pub(crate) mod guard_task;
 pub(crate) mod heartbeat_task;
 pub(crate) mod leader_duties;
@@ -14,3 +16,4 @@ pub(crate) mod scrub_task;
 pub(crate) mod security_task;
 pub(crate) mod session_task;
 pub(crate) mod succession;
+pub(crate) mod sweep_task;

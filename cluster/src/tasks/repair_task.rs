@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use evener_core::id::LogIndex;
-use evener_store::{ChunkInfo, Damage, Frame, chunk::chunk_file, log_match};
+use evener_store::{ChunkInfo, Damage, Frame, chunk::chunk_file, disk::Form, log_match, repair::copy_file};
 use tokio::{sync::Notify, time::timeout};
 
 use crate::{
@@ -66,20 +66,20 @@ enum Failure {
 
 /// Repairs a chunk from memory, then from one member after the other: each may have only some of its frames intact.
 async fn repair(node: &Cluster, chunk: LogIndex) -> Result<(), Failure> {
+    let _one = node.storage.copying.lock().await;
     let Some(mut damage) = patch(node, chunk).await? else { return Ok(()) };
     let (mut others, mut failure) = (node.other_peers(), String::new());
     for at in &others {
         let last = info(node, chunk).map(|info| info.last).min(node.journal.last_final());
         let Some(last) = last.filter(|last| *last >= chunk) else { break };
         // Without a limit of the rate: Raft may be waiting for the chunk, and stops the node after a minute.
-        let (source, journal) = (Source::new(&node.links, at, 0), node.journal.clone());
-        match source.copy_chunk(&node.disk, chunk, Some(last)).await {
+        match Source::new(&node.links, at, 0).copy_chunk(&node.disk, chunk, Some(last)).await {
             Ok(_) if !is_of_same_log(node, chunk).await => {
                 failure = format!(" (the copy from {at} has different entries than this node)");
                 continue;
             }
             // If the copy cannot replace the chunk, its frames are used.
-            Ok(_) => drop(blocking::run(move || journal.replace_chunk(chunk)).await),
+            Ok(_) => drop(replace(node, chunk).await),
             Err(why) => failure = format!(" (failed to copy it from {at}: {why})"),
         }
         let Some(left) = patch(node, chunk).await? else { return Ok(()) };
@@ -97,6 +97,19 @@ async fn repair(node: &Cluster, chunk: LogIndex) -> Result<(), Failure> {
         Finding::Majority(why) => Failure::Retry(Unrepaired { stops_appends: true, why: why + &failure }),
         Finding::Lost(why) => Failure::Stop(why),
     })
+}
+
+/// Replaces a sealed chunk with its copy. If an erasure has changed either, the frames of both are combined.
+async fn replace(node: &Cluster, chunk: LogIndex) -> io::Result<()> {
+    let journal = node.journal.clone();
+    let replaced = blocking::run(move || journal.replace_chunk(chunk)).await;
+    let has_versions = node.state().storage.round > LogIndex(0) || node.disk.form(&copy_file(chunk))? != Form::Plain;
+    if replaced.is_ok() || !has_versions {
+        return replaced;
+    }
+    let eraser = node.eraser().0;
+    let mended = blocking::run(move || eraser.mend(chunk)).await?;
+    node.place_chunk(chunk, mended.packed.bytes, mended.hash).await
 }
 
 /// Returns whether the copy of a chunk agrees with the chunk's intact frames; removes it otherwise.

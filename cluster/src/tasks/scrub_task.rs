@@ -69,6 +69,8 @@ impl Cluster {
 
 async fn chunks(node: &Cluster) {
     for chunk in node.journal.chunks() {
+        let stored = node.journal.form(chunk.first).ok().and_then(evener_store::disk::Form::stored_bytes);
+        let chunk = evener_store::ChunkInfo { bytes: stored.unwrap_or(chunk.bytes), ..chunk };
         // A chunk is checked as a whole. Read at once, it would delay the syncs of the log.
         let step = LOAD_BYTES_MIN.max(node.config.scrub_bytes_per_second / LOADS_PER_SECOND_MAX);
         for offset in (0..chunk.bytes).step_by(step as usize) {

@@ -74,6 +74,11 @@ pub trait EventContent {
     /// Returns [`Event::data_kind`] and [`Event::data`].
     fn data(&self) -> (DataKind, &[u8]);
 
+    /// Returns [`Event::is_erased`].
+    fn is_erased(&self) -> bool {
+        self.key_id() == Event::ERASED_KEY && self.data().0 == DataKind::None && self.extensions().len() == 0
+    }
+
     /// Returns a copy that owns its texts and its payload.
     fn to_event(&self) -> Event {
         let ([time, content_type, schema], (data_kind, data)) = (self.descriptions(), self.data());
@@ -134,6 +139,9 @@ pub trait EventContent {
 
     /// Returns a number that is the same for two events with the same content, and practically never for others.
     fn digest(&self) -> u64 {
+        if self.is_erased() {
+            return Event::ERASED_DIGEST;
+        }
         let mut digest = hash::Hasher::new();
         content(self, self.id(), self.given_id(), |part| digest.part(part));
         digest.finish()
@@ -151,6 +159,9 @@ pub trait EventContent {
 
     /// Returns the digest that the event would have if it had been stored under `bare`, its [`bare_id`](Self::bare_id).
     fn bare_digest(&self, bare: Uuid) -> u64 {
+        if self.is_erased() {
+            return Event::ERASED_DIGEST;
+        }
         let mut digest = hash::Hasher::new();
         content(self, bare, None, |part| digest.part(part));
         digest.finish()

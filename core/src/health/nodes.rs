@@ -29,6 +29,10 @@ pub struct NodeFacts {
     pub clock_ahead_ms: Option<i64>,
     /// The chunks of its log that are damaged.
     pub damaged_chunks: u64,
+    /// Why it cannot read or write the archive.
+    pub archive_failure: Option<String>,
+    /// Why it cannot do its part of an erasure.
+    pub erasure_failure: Option<String>,
     /// The recent restarts of its actors.
     pub restarts: u64,
     /// The time until its certificate expires.
@@ -49,6 +53,12 @@ impl NodeFacts {
             let chunks = some(self.damaged_chunks, "damaged chunk");
             let advice = "Start the members that are down; if none has an intact copy, restore a backup.";
             add(Code::Damage, format!("The log has {chunks}, not repaired yet. {advice}"), "evener cluster verify");
+        }
+        if let Some(why) = &self.archive_failure {
+            let advice = "Appends and recent events are not affected. Check the bucket and the node's credentials.";
+            add(Code::Archive, format!("The archive is unavailable: {why}. {advice}"), "evener storage");
+        } else if let Some(why) = &self.erasure_failure {
+            add(Code::Erasure, format!("Chunks cannot be rewritten: {why}. The node keeps trying."), "evener erasures");
         }
         if let Some(time) = self.fsync.filter(|time| *time > thresholds.fsync_max) {
             let message = format!(

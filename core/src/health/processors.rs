@@ -140,7 +140,7 @@ impl ProcessorFacts {
             (code, format!("{} waiting for {text}.", self.share(count)), remedy)
         });
         let dead = (self.dead > 0).then(|| {
-            let advice = "`evener dead-letter why` shows the causes; fix them, then retry.";
+            let advice = "`evener dead-letter why NAME` shows the causes; fix them, then retry.";
             (
                 Code::DeadSequences,
                 format!("{} will not be tried again. {advice}", some(self.dead, "dead sequence")),

@@ -203,11 +203,16 @@ impl Letters {
         marks.filter_map(|mark| mark.edited.as_ref()).map(|payload| payload.data.len()).sum()
     }
 
+    /// Returns the positions of those that have an edited payload.
+    pub fn edited(&self) -> impl Iterator<Item = Position> {
+        let marks = self.chunks.iter().flat_map(|chunk| &chunk.marks);
+        marks.filter(|mark| mark.edited.is_some()).map(|mark| mark.position)
+    }
+
     /// Returns how many have an edited payload, from a position on.
     #[must_use]
     pub fn edited_from(&self, position: Position) -> usize {
-        let marks = self.chunks.iter().flat_map(|chunk| &chunk.marks);
-        marks.filter(|mark| mark.position >= position && mark.edited.is_some()).count()
+        self.edited().filter(|edited| *edited >= position).count()
     }
 
     /// Adds one after the others; returns whether its position is after theirs. Otherwise nothing changes.

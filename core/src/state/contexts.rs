@@ -10,6 +10,7 @@ use crate::{
     limits::LimitName,
     merge::Source,
     reason::{Invalid, LimitReached, NotFound},
+    tail::Tail,
 };
 
 /// The contexts that every cluster has from the beginning.
@@ -57,7 +58,8 @@ impl State {
         if self.contexts.len() >= max as usize {
             return Outcome::Refused(RefusalReason::Limit(LimitReached::new(LimitName::Contexts, max)));
         }
-        self.contexts.insert(id, Context { name: name.into(), appended: index, ..Context::default() });
+        let tail = Tail::of(self.storage.deleted.remove(&id).unwrap_or_default(), []);
+        self.contexts.insert(id, Context { name: name.into(), tail, appended: index, ..Context::default() });
         self.mark_changed(index);
         Outcome::Changed(1)
     }
@@ -111,29 +113,41 @@ impl State {
         Outcome::Changed(1)
     }
 
-    /// Deletes a context without events: the log is kept in full, so events cannot be deleted.
+    /// Deletes a context without events. Only an erasure deletes others.
     pub(super) fn delete_context(&mut self, index: LogIndex, name: &str) -> Outcome {
+        self.deletion_refusal(name, false).unwrap_or_else(|| {
+            self.remove_context(index, context::named(name));
+            Outcome::Changed(1)
+        })
+    }
+
+    /// Returns why a context cannot be deleted.
+    pub(super) fn deletion_refusal(&self, name: &str, erases: bool) -> Option<Outcome> {
         let id = context::named(name);
         let Some(known) = self.contexts.get(&id).filter(|known| known.name == name) else {
-            return not_found(NotFound::Context(id));
+            return Some(not_found(NotFound::Context(id)));
         };
         if FIXED.contains(&id) {
-            return invalid(Invalid::FixedContext(name.into()));
+            return Some(invalid(Invalid::FixedContext(name.into())));
         }
         let events = known.tail.head().0;
-        if events > 0 {
-            return invalid(Invalid::ContextWithEvents { name: name.into(), events });
+        if events > 0 && !erases {
+            return Some(invalid(Invalid::ContextWithEvents { name: name.into(), events }));
         }
         let has_it = |context: &&Context| context.merges.iter().any(|source| source.context == id);
         if let Some(merged) = self.contexts.values().find(has_it) {
-            return invalid(Invalid::SourceContext { name: name.into(), merged: merged.name.clone() });
+            return Some(invalid(Invalid::SourceContext { name: name.into(), merged: merged.name.clone() }));
         }
-        if let Some(user) = self.processors.values().find(|processor| processor.definition.context == id) {
-            return invalid(Invalid::ContextInUse { name: name.into(), processor: user.definition.name.clone() });
-        }
+        let user = self.processors.values().find(|processor| processor.definition.context == id)?;
+        Some(invalid(Invalid::ContextInUse { name: name.into(), processor: user.definition.name.clone() }))
+    }
+
+    pub(super) fn remove_context(&mut self, index: LogIndex, id: ContextId) {
         self.contexts.remove(&id);
+        self.storage.retention.remove(&id);
+        self.storage.copies.contexts.retain(|_, context| *context != id);
+        self.forget_copies(index, |_| false);
         self.mark_changed(index);
-        Outcome::Changed(1)
     }
 
     /// Forgets events beyond the limits for the tails of all contexts together, first those of the context that was

@@ -5,8 +5,9 @@ use alloc::sync::Arc;
 use super::{State, invalid, not_found, processor_not_found};
 use crate::{
     command::{Outcome, Selection},
+    erasure::blank_edit,
     id::LogIndex,
-    letter::{Letter, LetterEdit, Letters, SequenceKey},
+    letter::{Letter, LetterEdit, Letters, Payload, SequenceKey},
     limits::{LimitExceeded, LimitName, Measured},
     processor::{DefinitionEdit, Handler, Processor},
     reason::{Invalid, NotFound},
@@ -65,7 +66,8 @@ impl State {
             }
             return not_found(NotFound::Letter { processor: name.into(), sequence: sequence.name.clone(), position });
         };
-        if letter.edited.as_deref() == payload.as_ref() {
+        let blank = |payload: &Payload| (payload.kind, blank_edit(&payload.data));
+        if letter.edited.as_deref().map(blank) == payload.as_ref().map(blank) {
             return Outcome::Changed(0);
         }
         let bytes = edited - letter.edited_bytes() + payload.as_ref().map_or(0, |payload| payload.data.len());
@@ -74,6 +76,8 @@ impl State {
             return Outcome::Refused(exceeded.into());
         }
         set_aside.letters.set_edited(position, payload.clone().map(Arc::new));
+        self.storage.copies.contexts.insert(id, processor.definition.context);
+        payload.iter().for_each(|payload| self.storage.copies.add_edit(index, id, position, &payload.data));
         if is_first {
             set_aside.restart_schedule(now);
             if !self.drains() {

@@ -81,6 +81,7 @@ impl State {
         let now = self.recorded;
         let bounds = Bounds { limits: self.limits, is_listed: self.level < FeatureLevel::BOUNDS };
         let processor = self.processors.get_mut(&id).ok_or(RefusalReason::Fenced)?;
+        self.storage.copies.contexts.insert(id, processor.definition.context);
         let changed = core::mem::replace(&mut processor.changed, index);
         match letter {
             LetterMove::SetAside { segment, epoch, sequence, position, kind, failure } => {
@@ -322,6 +323,12 @@ impl State {
                 }
                 None => super::not_found(NotFound::Sequence { processor, component, sequence }),
             };
+        }
+        if let Selection::Caused(text) = selection
+            && !meant.is_empty()
+        {
+            let positions = selected().map(|(_, set_aside)| set_aside.first().position);
+            self.storage.copies.searches.entry(text.clone()).or_default().extend(positions);
         }
         for sequence in &meant {
             if !self.drains() {

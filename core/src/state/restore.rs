@@ -44,6 +44,7 @@ impl State {
         self.programs.clear();
         self.removals.clear();
         self.restore_access();
+        self.restore_storage();
         for share in self.processors.values_mut().flat_map(|processor| processor.segments.values_mut()) {
             share.claim.pin = None;
             share.claim.bars.clear();

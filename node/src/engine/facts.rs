@@ -26,6 +26,8 @@ pub(super) fn of_node(Report { status, details }: &Report, now: Timestamp) -> No
         version: status.version.clone(),
         data: details.as_ref().map_or("", |details| &details.data).into(),
         applied: status.applied,
+        archive_failure: None,
+        erasure_failure: None,
         free_bytes: disk.free_bytes,
         reserve_bytes: disk.reserve_bytes,
         is_full: details.as_ref().map_or(disk.free_bytes < disk.reserve_bytes, |details| details.is_full),

@@ -77,6 +77,8 @@ async fn overview(engine: &Engine) -> Overview {
     let up = members.iter().filter(|member| member.votes && member.is_up()).count() as u64;
     let facts = Facts {
         trouble: status.trouble,
+        unswept: Vec::new(),
+        retaining: Vec::new(),
         members,
         processors: processors.iter().map(|it| facts::of_processor(&engine.cluster().state(), it, log)).collect(),
         backup_age: last_backup.map(|time| now.since(Timestamp(time))),

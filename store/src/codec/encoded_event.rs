@@ -4,7 +4,9 @@ use evener_core::event::{DataKind, Event, EventContent, GivenId};
 use smallvec::SmallVec;
 use uuid::Uuid;
 
-use super::{DecodeError, EXTENSIONS, GIVEN_UUID, KEY_ID, MESSAGE_BYTES_MAX, check_limit, data_kind_of};
+use super::{
+    DATA_KIND, DecodeError, ERASED, EXTENSIONS, GIVEN_UUID, KEY_ID, MESSAGE_BYTES_MAX, check_limit, data_kind_of,
+};
 
 const WHAT: &str = "an event";
 /// Bytes of the id and the flags.
@@ -26,6 +28,8 @@ pub struct EncodedEvent<'b> {
     key_id: u32,
     data_kind: DataKind,
     data: &'b [u8],
+    /// The number of bytes after the schema.
+    erasable: u32,
 }
 
 /// The parts of an encoded event by which it is routed, and its payload.
@@ -54,6 +58,23 @@ pub(crate) fn borrow_event(bytes: &[u8]) -> Result<EncodedEvent<'_>, DecodeError
 pub(crate) fn event_parts(bytes: &[u8]) -> Result<EventParts<'_>, DecodeError> {
     let EncodedEvent { kind, stream, key, data_kind, data, .. } = borrow_event(bytes)?;
     Ok(EventParts { kind, stream, key, data_kind, data })
+}
+
+/// Turns the event in `bytes` into its stub, which has the same length.
+pub(crate) fn blank_event(bytes: &mut [u8]) -> Result<(), DecodeError> {
+    let kept = bytes.len() - borrow_event(bytes)?.erasable as usize;
+    bytes[kept..].fill(0);
+    let flags = u16::from_le_bytes([bytes[HEAD_BYTES - 2], bytes[HEAD_BYTES - 1]]);
+    let flags = flags & !(1 << EXTENSIONS | 1 << KEY_ID | 3 << DATA_KIND) | 1 << ERASED;
+    bytes[HEAD_BYTES - 2..HEAD_BYTES].copy_from_slice(&flags.to_le_bytes());
+    Ok(())
+}
+
+/// Returns whether the event in `bytes` is a stub. Most other events are not decoded for that.
+#[inline]
+pub(crate) fn is_stub(bytes: &[u8]) -> bool {
+    let may_be = Values::of(bytes).is_ok_and(|values| values.has(ERASED) || values.has(KEY_ID));
+    may_be && borrow_event(bytes).is_ok_and(|event| event.is_erased())
 }
 
 /// Returns the tags of the event in `bytes`.
@@ -110,6 +131,7 @@ impl<'b> Values<'b> {
             given => given.map(GivenId::Text),
         };
         let descriptions = [self.optional(3, checked)?, self.optional(4, checked)?, self.optional(5, checked)?];
+        let erasable = self.rest.len() as u32;
         let mut extensions = Vec::new();
         if self.has(EXTENSIONS) {
             for _ in 0..self.count()? {
@@ -117,7 +139,8 @@ impl<'b> Values<'b> {
             }
         }
         let key_id = if self.has(KEY_ID) { self.number(size_of::<u32>())? as u32 } else { 0 };
-        let Self { id, rest: data, .. } = self;
+        let (key_id, data) = if self.has(ERASED) { (Event::ERASED_KEY, &self.rest[..0]) } else { (key_id, self.rest) };
+        let id = self.id;
         Ok(EncodedEvent {
             id,
             given_id,
@@ -131,6 +154,7 @@ impl<'b> Values<'b> {
             key_id,
             data_kind,
             data,
+            erasable,
         })
     }
 

@@ -19,7 +19,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::{LogEvent, ReadError};
 use crate::{
-    codec::{DecodeError, EventParts, event_parts, tags_of},
+    codec::{DecodeError, EventParts, event_parts, is_stub, tags_of},
     index::Index,
 };
 
@@ -70,7 +70,8 @@ impl Block {
         }
         let position = Position(self.shared.first.0 + (self.start + nth) as u64);
         let index = Some(self.shared.index.clone());
-        let new = LogEvent::new(position, event.recorded, &event.bytes, index);
+        let new = LogEvent::new(position, event.recorded, &event.bytes, index)
+            .map(|new| new.in_entry(event.context, event.index));
         let new = Arc::new(new.map_err(|source| event.unreadable(position, source))?);
         Ok(Arc::clone(event.shared.get_or_init(|| new)))
     }
@@ -93,6 +94,8 @@ impl fmt::Debug for Block {
 /// An event of a block, encoded.
 #[derive(Debug)]
 pub struct BlockEvent {
+    /// The context of its entry.
+    context: ContextId,
     index: LogIndex,
     recorded: Timestamp,
     /// A part of the payload of its entry.
@@ -102,8 +105,8 @@ pub struct BlockEvent {
 }
 
 impl BlockEvent {
-    pub(super) const fn new(index: LogIndex, recorded: Timestamp, bytes: Bytes) -> Self {
-        Self { index, recorded, bytes, shared: OnceLock::new() }
+    pub(super) const fn new(context: ContextId, index: LogIndex, recorded: Timestamp, bytes: Bytes) -> Self {
+        Self { context, index, recorded, bytes, shared: OnceLock::new() }
     }
 
     /// Returns the error of a read that needs this event, which cannot be decoded.
@@ -119,6 +122,12 @@ impl BlockEvent {
     /// The event cannot be decoded.
     pub fn parts(&self) -> Result<EventParts<'_>, DecodeError> {
         event_parts(&self.bytes)
+    }
+
+    /// Returns whether it is the stub of an erased event.
+    #[must_use]
+    pub fn is_erased(&self) -> bool {
+        is_stub(&self.bytes)
     }
 
     /// Returns its tags.
@@ -282,7 +291,7 @@ mod tests {
     use super::*;
 
     fn shared(first: u64, count: u64) -> BlockEvents {
-        let event = |_| BlockEvent::new(LogIndex(1), Timestamp(0), Bytes::new());
+        let event = |_| BlockEvent::new(ContextId::DEFAULT, LogIndex(1), Timestamp(0), Bytes::new());
         let index = (Index::default(), ContextId(0));
         BlockEvents::new(Position(first), (first..first + count).map(event).collect(), index)
     }

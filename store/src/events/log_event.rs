@@ -9,7 +9,7 @@ use std::{
 
 use evener_core::{
     event::DataKind,
-    id::{ContextId, Position},
+    id::{ContextId, LogIndex, Position},
     sequence::Sequencing,
     time::Timestamp,
     worker::EventNames,
@@ -17,7 +17,7 @@ use evener_core::{
 
 use super::Stored;
 use crate::{
-    codec::{DecodeError, EventParts, event_parts, put_event, take_event},
+    codec::{DecodeError, EventParts, event_parts, is_stub, put_event, take_event},
     index::Index,
 };
 
@@ -36,6 +36,8 @@ pub struct LogEvent {
     data: u32,
     /// The index, from which its revision is read when it is decoded.
     index: Option<(Index, ContextId)>,
+    /// Its entry, with the context of that.
+    entry: Option<(ContextId, LogIndex)>,
     decoded: OnceLock<Stored>,
     /// The name that a function of the program gave its sequence.
     sequence: Option<Box<str>>,
@@ -66,13 +68,57 @@ impl LogEvent {
         );
         let data = u32::try_from(bytes.len() - data.len()).expect("an event is far below 4 GiB");
         let (bytes, decoded) = (bytes.into(), OnceLock::new());
-        Ok(Self { position, recorded, bytes, kind, stream, key, data_kind, data, index, decoded, sequence: None })
+        Ok(Self {
+            position,
+            recorded,
+            bytes,
+            kind,
+            stream,
+            key,
+            data_kind,
+            data,
+            index,
+            entry: None,
+            decoded,
+            sequence: None,
+        })
     }
 
     /// Returns the event with the name that [`Sequencing::Function`] gives its sequence.
     #[must_use]
     pub fn in_sequence(&self, name: &str) -> Self {
         Self { sequence: Some(name.into()), ..self.clone() }
+    }
+
+    pub(super) fn in_entry(self, context: ContextId, entry: LogIndex) -> Self {
+        Self { entry: Some((context, entry)), ..self }
+    }
+
+    /// Returns whether it is the stub of an erased event.
+    #[must_use]
+    pub fn is_erased(&self) -> bool {
+        is_stub(&self.bytes)
+    }
+
+    /// Returns its stub if it is erased by now, although it may have been read before that.
+    #[must_use]
+    pub fn stub(&self) -> Option<Self> {
+        let (Some((index, _)), Some((context, entry))) = (&self.index, self.entry) else {
+            return self.is_erased().then(|| self.clone());
+        };
+        let stub = index.stub(context, entry, &self.bytes)?;
+        let stub = Self::new(self.position, self.recorded, &stub, self.index.clone()).ok()?;
+        Some(Self { entry: self.entry, sequence: self.sequence.clone(), ..stub })
+    }
+
+    /// Returns it with another payload, which is erased together with its own.
+    #[must_use]
+    pub fn with_payload(&self, data_kind: DataKind, data: Vec<u8>) -> Self {
+        let mut stored = Stored::clone(self);
+        if !self.is_erased() {
+            (stored.event.data_kind, stored.event.data) = (data_kind, data);
+        }
+        Self { index: self.index.clone(), entry: self.entry, sequence: self.sequence.clone(), ..stored.into() }
     }
 
     /// Returns its type.

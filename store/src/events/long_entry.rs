@@ -4,7 +4,7 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use evener_core::id::LogIndex;
+use evener_core::id::{ContextId, LogIndex};
 
 use crate::{
     frame::FrameLocation,
@@ -38,6 +38,11 @@ impl<'j> LongEntry<'j> {
         let (start, len) = journal.payload_on_disk(entry).filter(|(_, len)| len / LONG_PAYLOAD_BYTES >= events)?;
         let checksums = index.checksums(entry).ok().filter(|found| found.len() == len.div_ceil(BLOCK_BYTES))?;
         Some(Self { journal, start, len, checksums, parts: Vec::new(), requested: Vec::new() })
+    }
+
+    /// Returns its context, which follows its time.
+    pub(super) fn context(&mut self) -> Option<ContextId> {
+        Some(ContextId(u32::from_le_bytes(*self.read(8..12)?.first_chunk()?)))
     }
 
     /// Returns the bytes of an event. After `None`, a read of the whole entry tells what is wrong.

@@ -16,7 +16,7 @@ use evener_core::{
 
 use super::Stored;
 use crate::{
-    codec::{DecodeError, EncodedEvent, borrow_event, put_event, stream_of},
+    codec::{DecodeError, EncodedEvent, borrow_event, is_stub, put_event, stream_of},
     index::Index,
 };
 
@@ -82,6 +82,20 @@ impl PackedEvents {
             events.push(Stored { position, revision, recorded, event: event.into() });
         }
         Ok(events)
+    }
+
+    /// Returns the position of the first stub.
+    #[must_use]
+    pub fn first_erased(&self) -> Option<Position> {
+        records(&self.bytes).find(|record| is_stub(record.event)).map(|record| record.position)
+    }
+
+    /// Returns them without the stubs.
+    #[must_use]
+    pub fn without_erased(&self) -> Self {
+        let mut packer = Packer::default();
+        records(&self.bytes).filter(|record| !is_stub(record.event)).for_each(|record| packer.push(&record));
+        packer.finish()
     }
 
     /// Returns them from the first one that was recorded at this time or later.

@@ -162,6 +162,14 @@ impl Index {
         continues
     }
 
+    /// Returns the entry from which on a start has to read the log, because no file has the index.
+    #[must_use]
+    pub fn written_next(&self) -> LogIndex {
+        let parts = self.0.parts.read();
+        let in_memory = parts.complete.iter().find(|part| matches!(part, CompletePart::Memory(_)));
+        in_memory.map_or(parts.recent.first, CompletePart::first)
+    }
+
     /// Returns the number of streams, tags and types in the newest part.
     #[must_use]
     pub fn recent_names(&self) -> usize {
@@ -202,7 +210,8 @@ impl Index {
         }
     }
 
-    fn write_complete_parts(&self) -> io::Result<()> {
+    /// Does the first half of [`write_files`](Self::write_files): it merges nothing.
+    pub fn write_complete_parts(&self) -> io::Result<()> {
         let Some(files) = &self.0.files else { return Ok(()) };
         let _one_at_a_time = self.0.writing.lock();
         loop {

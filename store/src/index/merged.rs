@@ -63,9 +63,10 @@ impl Index {
     }
 
     /// Returns a number that changes with the sources of a merged context: one that was deleted and created again has
-    /// other events. 0 for all other contexts.
+    /// other events. It also changes with each erasure.
     pub(crate) fn version(&self, context: ContextId) -> u64 {
-        self.0.parts.read().merged.contexts.get(&context).map_or(0, |(_, version)| *version)
+        let erasures = self.0.hidden.changes.load(std::sync::atomic::Ordering::SeqCst);
+        erasures << 32 | self.0.parts.read().merged.contexts.get(&context).map_or(0, |(_, version)| *version)
     }
 
     /// Returns whether a context is a merged one.

@@ -30,6 +30,25 @@ impl Journal {
         self.inner.disk.prefetch(&chunk_file(chunk), offset, len);
     }
 
+    /// Reads as [`read_chunk`](Self::read_chunk) does, but a whole sealed chunk in the form in which it is stored.
+    pub fn read_stored_chunk(
+        &self,
+        chunk: LogIndex,
+        offset: u64,
+        last: LogIndex,
+        bytes_max: usize,
+    ) -> io::Result<Option<ChunkPart>> {
+        let _held = self.hold_chunks();
+        let Some((part, end)) =
+            self.read_chunk(chunk, offset, last, 0)?.filter(|part| part.sealed).zip(self.form(chunk)?.stored_bytes())
+        else {
+            return self.read_chunk(chunk, offset, last, bytes_max);
+        };
+        let len = end.saturating_sub(offset).min(bytes_max as u64) as usize;
+        let bytes = self.inner.disk.read_stored(&chunk_file(chunk), offset.min(end), len)?;
+        Ok(Some(ChunkPart { bytes, end, ..part }))
+    }
+
     /// Reads at most `bytes_max` bytes of a chunk's file from `offset` on, for a copy of the log up to frame `last`,
     /// which must be applied and durable. Returns `None` if there is no such chunk.
     pub fn read_chunk(

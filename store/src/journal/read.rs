@@ -136,7 +136,8 @@ impl Journal {
 impl Inner {
     /// Returns the offsets around a frame of a sealed chunk. May read the disk, so the writer must not be locked.
     pub(super) fn page(&self, chunk: &SealedChunk, index: LogIndex) -> io::Result<Page> {
-        self.noting_damage(chunk.first, self.offsets.page(&*self.disk, chunk, index))
+        let (_held, chunk) = self.current(chunk);
+        self.noting_damage(chunk.first, self.offsets.page(&*self.disk, &chunk, index))
     }
 
     fn sealed_extent(&self, chunk: &SealedChunk, from: LogIndex, to: LogIndex, bytes_max: usize) -> io::Result<Extent> {

@@ -20,6 +20,7 @@
 //! | 16 | `Surveyed` | the value |
 //! | 17 | `Access` | the value |
 //! | 18 | `Announce` | the node, its session, the processor and the number of workers |
+//! | 19 | `Storage` | the value |
 //!
 //! ```text
 //! version 0           [body]
@@ -63,8 +64,9 @@ use crate::{
     varint,
 };
 
-/// The kind number of an announcement of workers, the latest kind.
-const KIND_ANNOUNCE: u16 = 18;
+/// The kind number of a change of storage, the latest kind.
+const KIND_STORAGE: u16 = 19;
+
 const EMIT_HEAD: &str = "the head of emitted events";
 
 /// The version from which on a body has fields.
@@ -101,6 +103,7 @@ pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) -> u16 {
         Command::HookDone(done) => put(out, done),
         Command::Restore(cluster) => put(out, cluster),
         Command::Surveyed(surveyed) => put(out, surveyed),
+        Command::Storage(change) => put(out, change),
         Command::Access(change) => put(out, change),
         Command::Announce(node, session, processor, workers) => put(out, &(node, session, processor, workers)),
         Command::Unreadable { body, .. } => out.extend_from_slice(body),
@@ -210,7 +213,8 @@ const fn number_of(command: &Command) -> u16 {
         Command::Restore(_) => 15,
         Command::Surveyed(_) => 16,
         Command::Access(_) => 17,
-        Command::Announce(..) => KIND_ANNOUNCE,
+        Command::Announce(..) => 18,
+        Command::Storage(_) => KIND_STORAGE,
         Command::Unreadable { kind, .. } => *kind,
     }
 }
@@ -242,7 +246,7 @@ pub(super) fn take_command<'p, E: From<EncodedEvent<'p>>>(
     body: &'p [u8],
 ) -> Result<Command<E>, DecodeError> {
     let kind = kind_of(row);
-    if !(1..=KIND_ANNOUNCE).contains(&kind) {
+    if !(1..=KIND_STORAGE).contains(&kind) {
         return Err(DecodeError::UnknownKind { number, kind });
     }
     let (fields, body) = fields_and_body(row, body)?;
@@ -276,6 +280,7 @@ pub(super) fn take_command<'p, E: From<EncodedEvent<'p>>>(
         }
         15 => Command::Restore(take_body("a restore", body)?),
         16 => Command::Surveyed(take_body("the result of a survey", body)?),
+        KIND_STORAGE => Command::Storage(take_body("a change of storage", body)?),
         17 => Command::Access(take_body("a change of access", body)?),
         _ => {
             let (node, session, processor, workers) = take_body("an announcement of workers", body)?;

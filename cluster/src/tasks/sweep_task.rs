@@ -1,0 +1,145 @@
+//! Makes a node's chunks agree with their records: rewrites those with another hash, and replaces old archived ones
+//! with their heads.
+
+use std::{collections::BTreeMap, io, sync::atomic::Ordering::Relaxed};
+
+use evener_core::{
+    erasure::{ChunkRecord, Object, StorageChange},
+    id::LogIndex,
+};
+use evener_store::{ChunkInfo, disk::Form, recovery::remove_unfinished};
+
+use crate::{
+    blocking,
+    cluster::{Cluster, storage::Duty},
+};
+
+/// Runs until the node stops.
+pub(crate) async fn run(node: Cluster) {
+    let mut sweeper = Sweeper { node: &node, checkpointed: LogIndex(0), rewritten: BTreeMap::new(), settled: None };
+    loop {
+        let result = sweeper.sweep().await;
+        node.rest(Duty::Sweep, result).await;
+    }
+}
+
+struct Sweeper<'n> {
+    node: &'n Cluster,
+    /// Both checkpoints include this entry.
+    checkpointed: LogIndex,
+    /// The round and the hash of rewritten chunks that are ahead of their records.
+    rewritten: BTreeMap<LogIndex, (LogIndex, u128)>,
+    /// The last due entry and the sealed chunks for which nothing was left to do.
+    settled: Option<(LogIndex, Vec<ChunkInfo>)>,
+}
+
+impl Sweeper<'_> {
+    async fn sweep(&mut self) -> io::Result<()> {
+        let node = self.node;
+        let (due, round) = node.with_state(|state, _| (state.storage.sweep_due, state.storage.round));
+        if due == LogIndex(0) || !node.is_current() {
+            return Ok(());
+        }
+        let (sealed, open): (Vec<_>, Vec<_>) = node.journal.chunks().into_iter().partition(|it| it.hash.is_some());
+        let seen = (due, sealed);
+        if self.settled.as_ref() != Some(&seen) || !node.journal.damaged_chunks().is_empty() {
+            self.settled = None;
+            // On a full disk there may be room for a checkpoint only after the chunks have shrunk.
+            let renewed = if self.checkpointed < round { self.checkpoint(false).await } else { Ok(()) };
+            let swept = self.chunks(seen.1.clone()).await;
+            let (_one, disk) = (node.storage.copying.lock().await, node.disk.clone());
+            node.applied_state.background.run(move || remove_unfinished(&*disk)).await?;
+            renewed.and(swept)?;
+            self.settled = Some(seen);
+        }
+        let is_news = node.with_state(|state, _| {
+            let has_sealed_all = open.iter().all(|chunk| state.storage.record(chunk.first).is_none());
+            has_sealed_all && state.storage.swept.get(&node.me()) < Some(&due)
+        });
+        if is_news {
+            node.report(StorageChange::Swept(node.me(), due)).await;
+        }
+        Ok(())
+    }
+
+    async fn checkpoint(&mut self, indexes: bool) -> io::Result<()> {
+        let last = self.node.with_state(|_, last| last);
+        self.node.applied_state.renew_checkpoints(indexes).await?;
+        self.checkpointed = last;
+        Ok(())
+    }
+
+    /// Sweeps the chunks, the newest first. A failure of one does not hold up the others.
+    async fn chunks(&mut self, chunks: Vec<ChunkInfo>) -> io::Result<()> {
+        let (node, journal) = (self.node, self.node.journal.clone());
+        let forms = move || chunks.into_iter().map(|chunk| Ok((chunk, journal.form(chunk.first)?))).collect();
+        let forms: Vec<(ChunkInfo, Form)> = blocking::run(forms).await?;
+        let (mut local, mut saved, mut result) = (0, 0, Ok(()));
+        let mut drops = node.bucket().is_ok();
+        for (chunk, form) in forms.into_iter().rev() {
+            local += if form.is_archived() { 0 } else { form.stored_bytes().unwrap_or(chunk.bytes) };
+            let Some(record) = node.state().storage.record(chunk.first).cloned() else { continue };
+            let is_unwanted = drops && local > node.config.storage.local_bytes;
+            let is_damaged = drops && node.journal.damaged_chunks().contains(&chunk.first);
+            let swept = match &record.object {
+                Some(object) if form == Form::Archived(object.head_bytes, object.head_hash) && !is_damaged => Ok(()),
+                Some(object) if form.is_archived() || is_damaged => self.keep_head(chunk.first, &record, object).await,
+                Some(object) if is_unwanted => match self.drop_frames(chunk, &record, object).await {
+                    Ok(true) => Ok(()),
+                    kept => {
+                        drops = kept.is_ok();
+                        self.rewrite(chunk, form, &record).await.and(kept.map(drop))
+                    }
+                },
+                // It was copied from a member that has applied more of the log.
+                None if form.is_archived() => Ok(()),
+                _ => self.rewrite(chunk, form, &record).await,
+            };
+            result = result.and(swept);
+            saved += node.journal.form(chunk.first)?.stored_bytes().map_or(0, |it| chunk.bytes.saturating_sub(it));
+        }
+        node.storage.saved.store(saved, Relaxed);
+        result
+    }
+
+    /// Replaces a chunk with its head, unless a start would then need the archive. Returns whether it did.
+    async fn drop_frames(&mut self, chunk: ChunkInfo, record: &ChunkRecord, object: &Object) -> io::Result<bool> {
+        let index = &self.node.applied_state.index;
+        let lacks_index = || index.written_next() <= chunk.last;
+        if self.checkpointed < chunk.last || (lacks_index() && index.recent_names() > 0) {
+            self.checkpoint(lacks_index()).await?;
+        }
+        if lacks_index() {
+            return Ok(false);
+        }
+        self.keep_head(chunk.first, record, object).await.map(|()| true)
+    }
+
+    async fn keep_head(&self, chunk: LogIndex, record: &ChunkRecord, object: &Object) -> io::Result<()> {
+        let head = self.node.fetch_head(chunk, record.round, object).await?;
+        let _one = self.node.storage.copying.lock().await;
+        self.node.place_chunk(chunk, head, record.hash).await
+    }
+
+    async fn rewrite(&mut self, chunk: ChunkInfo, form: Form, record: &ChunkRecord) -> io::Result<()> {
+        let (node, first) = (self.node, chunk.first);
+        if chunk.hash == Some(record.hash) && (form != Form::Plain || !record.has_blanks) {
+            self.rewritten.remove(&first);
+            return Ok(());
+        }
+        let (mut eraser, round) = node.eraser();
+        let known = self.rewritten.get(&first).filter(|(of, hash)| *of >= record.round && Some(*hash) == chunk.hash);
+        if known.is_some() {
+            return Ok(());
+        }
+        let rewritten = node.applied_state.background.run(move || eraser.rewrite(first, "")).await?;
+        node.pace(chunk.bytes.saturating_sub(rewritten.packed.bytes.len() as u64)).await;
+        let one = node.storage.copying.lock().await;
+        node.place_chunk(first, rewritten.packed.bytes, rewritten.hash).await?;
+        drop(one);
+        if rewritten.hash != record.hash && node.report(StorageChange::Reexamine(first, round)).await {
+            self.rewritten.insert(first, (round, rewritten.hash));
+        }
+        Ok(())
+    }
+}

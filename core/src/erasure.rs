@@ -1,0 +1,239 @@
+//! Erasing events and archiving chunks: what the log records about both.
+//!
+//! An erasure has four [stages](Stage), and these invariants:
+//!
+//! - Its [`Rules`] are kept for ever, and every read applies them. So no old copy of a chunk can show an erased event.
+//! - Erasing *blanks* bytes: no entry changes its length, and a blanked entry has the same outcomes as the original.
+//!   So nodes may apply any mixture of the two.
+//! - The state forgets a cause or an edited payload before any node blanks it in the log.
+//! - The log records the hash that each examined chunk should have. A node rewrites any chunk with another one,
+//!   wherever it came from, and so needs no record of its own progress.
+
+mod copies;
+mod rules;
+
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+    vec::Vec,
+};
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+pub use self::{
+    copies::{Copies, blank_edit, failure_criteria, reported_failure},
+    rules::{Key, RULES_MAX, Rules, snapshot_context, snapshot_tag},
+};
+use crate::{
+    id::{ContextId, LogIndex, NodeId, Position, ProcessorId},
+    time::Timestamp,
+};
+
+/// The completed erasures that the state lists.
+pub const COMPLETED_KEPT: usize = 1_024;
+
+/// The events of a context that an erasure selects, among those that exist then.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Target {
+    /// Those of a stream.
+    Stream(String),
+    /// Those with a tag.
+    Tag(String),
+    /// The one at this position, which has this id.
+    Event(Position, Uuid),
+    /// Those recorded before this time, which are in the entries before this one.
+    Before(Timestamp, LogIndex),
+    /// Those in the entries before this one, whose retention period has ended.
+    Expired(LogIndex),
+    /// All of them; the context is deleted.
+    Context,
+    /// None, but the snapshots for which a later one has the same stream and name.
+    SupersededSnapshots,
+}
+
+/// A request to erase events.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Erase {
+    /// A repetition with the same id has no effect.
+    pub id: Uuid,
+    /// The name of the context.
+    pub context: String,
+    /// The events.
+    pub target: Target,
+    /// Their number when the request was made.
+    pub events: u64,
+    /// The requester, if known.
+    pub principal: Option<String>,
+    /// The requester's reason.
+    pub reason: String,
+}
+
+/// How far an erasure has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stage {
+    /// Nodes that have applied it hide the events. Their copies have not been found yet.
+    Hiding,
+    /// The events and their copies are hidden. The leader examines the chunks of this round.
+    Examining(LogIndex),
+    /// This entry recorded the last of the chunks. The members rewrite their files.
+    Rewriting(LogIndex),
+    /// No member has the bytes, nor has the archive, since this time.
+    Complete(Timestamp),
+}
+
+/// An erasure in the log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Erasure {
+    /// What was requested.
+    pub request: Erase,
+    /// Its entry.
+    pub index: LogIndex,
+    /// When it was recorded.
+    pub recorded: Timestamp,
+    /// How far it has come.
+    pub stage: Stage,
+}
+
+/// What the leader has found in a sealed chunk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChunkRecord {
+    /// The round whose rules were applied.
+    pub round: LogIndex,
+    /// The hash in its footer, after blanking.
+    pub hash: u128,
+    /// Whether it has blanked bytes or padding, so that packing it frees space.
+    pub has_blanks: bool,
+    /// Whether it has content that the index cannot find, so that every erasure has to examine it.
+    pub has_copies: bool,
+    /// Its object in the archive.
+    pub object: Option<Object>,
+}
+
+/// An object of the archive that was uploaded, read back and verified.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Object {
+    /// Tells it from other uploads of the same chunk and round.
+    pub upload: u64,
+    /// Its length.
+    pub bytes: u64,
+    /// The length of its head, which nodes keep in place of the chunk.
+    pub head_bytes: u64,
+    /// The XXH3-128 of the head.
+    pub head_hash: u128,
+}
+
+/// A change of [`Storage`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StorageChange {
+    /// Events are erased.
+    Erase(Erase),
+    /// Events of a context are erased after this many milliseconds, or never.
+    Retain(ContextId, Option<u64>),
+    /// Whether the processor of this name receives stubs.
+    DeliverStubs(String, bool),
+    /// A node hides what was erased up to this entry.
+    Hidden(NodeId, LogIndex),
+    /// Snapshots and reports of failures with these keys are erased, in the entries before this one.
+    EraseCopies(Vec<(ContextId, Key)>, LogIndex),
+    /// The causes and edited payloads of these events are forgotten.
+    Forget(Vec<(ContextId, Position)>),
+    /// A round begins.
+    BeginRound {
+        /// The round in which this one was prepared.
+        previous: LogIndex,
+        /// It is for the erasures up to this entry.
+        through: LogIndex,
+        /// Their copies up to this entry were found.
+        as_of: LogIndex,
+        /// The chunks to examine.
+        chunks: Vec<LogIndex>,
+    },
+    /// A chunk was examined in a round. Without a new record, nothing in it has to change.
+    Examined(LogIndex, LogIndex, Option<ChunkRecord>),
+    /// Rewriting a chunk in a round has not given the hash of its earlier record.
+    Reexamine(LogIndex, LogIndex),
+    /// The files of a member agree with the records up to this entry.
+    Swept(NodeId, LogIndex),
+    /// All members have swept up to this entry, and the archive has no object that was replaced by then.
+    Complete(LogIndex),
+    /// The archive is at this location, unless it has objects elsewhere.
+    Archive(String),
+    /// Zeros that fill a chunk, so that it is sealed and can be rewritten.
+    Pad(String),
+}
+
+/// The replicated state of erasures and of the archive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Storage {
+    /// The unfinished erasures and the latest completed ones, oldest first.
+    pub erasures: Vec<Erasure>,
+    /// The rules of all erasures that are past [`Stage::Hiding`].
+    pub rules: Rules,
+    /// What blanking has to know about earlier entries.
+    pub copies: Copies,
+    /// The entry that began the current round; 0 before the first.
+    pub round: LogIndex,
+    /// The chunks to examine, each with the first round that waits for it.
+    pub unexamined: BTreeMap<LogIndex, LogIndex>,
+    /// The examined chunks, each with the entry that recorded it.
+    pub chunks: BTreeMap<LogIndex, (LogIndex, ChunkRecord)>,
+    /// The last entry after which members have to sweep.
+    pub sweep_due: LogIndex,
+    /// See [`StorageChange::Hidden`].
+    pub hidden: BTreeMap<NodeId, LogIndex>,
+    /// See [`StorageChange::Swept`].
+    pub swept: BTreeMap<NodeId, LogIndex>,
+    /// The retention periods in milliseconds.
+    pub retention: BTreeMap<ContextId, u64>,
+    /// The heads of contexts that were deleted with their events. One that is created again continues there.
+    pub deleted: BTreeMap<ContextId, Position>,
+    /// The processors that receive stubs.
+    pub stub_readers: BTreeSet<ProcessorId>,
+    /// The location of the archive.
+    pub archive: Option<String>,
+}
+
+impl Storage {
+    /// Returns the erasure with this id.
+    #[must_use]
+    pub fn erasure(&self, id: Uuid) -> Option<&Erasure> {
+        self.erasures.iter().rfind(|erasure| erasure.request.id == id)
+    }
+
+    /// Returns the erasures in [`Stage::Hiding`].
+    pub fn hiding(&self) -> impl Iterator<Item = &Erasure> {
+        self.erasures.iter().filter(|erasure| erasure.stage == Stage::Hiding)
+    }
+
+    /// Returns the rules that reads apply: those of all erasures.
+    #[must_use]
+    pub fn rules_for_reads(&self) -> Rules {
+        let mut rules = self.rules.clone();
+        self.hiding().for_each(|erasure| rules.add(erasure, erasure.index));
+        rules
+    }
+
+    /// Returns whether any chunk is in the archive.
+    #[must_use]
+    pub fn has_objects(&self) -> bool {
+        self.chunks.values().any(|(_, record)| record.object.is_some())
+    }
+
+    /// Returns the record of a chunk.
+    #[must_use]
+    pub fn record(&self, chunk: LogIndex) -> Option<&ChunkRecord> {
+        self.chunks.get(&chunk).map(|(_, record)| record)
+    }
+
+    /// Returns the entry from which on an upload of a chunk in a round is obsolete; `None` if it is or may become the
+    /// chunk's object. It may be deleted once all members have swept up to that entry.
+    #[must_use]
+    pub fn obsolete_since(&self, chunk: LogIndex, round: LogIndex, upload: u64) -> Option<LogIndex> {
+        let Some((since, ChunkRecord { round: recorded, object: Some(object), .. })) = self.chunks.get(&chunk) else {
+            return (round < self.round).then_some(LogIndex(0));
+        };
+        let is_current = (round, upload) == (*recorded, object.upload);
+        (!is_current && (round < self.round || round == *recorded)).then_some(*since)
+    }
+}

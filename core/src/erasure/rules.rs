@@ -1,0 +1,159 @@
+//! Which events are erased. The rules need only an event and its entry, so they also select the events of refused
+//! appends, which have no position.
+
+use alloc::{collections::BTreeMap, format, string::String};
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_128_with_seed;
+
+use super::{Erasure, Target};
+use crate::{
+    context,
+    event::EventContent,
+    id::{ContextId, LogIndex},
+    shared_map::SharedMap,
+};
+
+/// The rules from which on no more streams, tags or single events are erased. Every checkpoint has all of them.
+pub const RULES_MAX: usize = 1_000_000;
+
+const SNAPSHOT_TAG: &str = "context=";
+
+/// Returns the context that holds the snapshots of all others.
+#[must_use]
+pub fn snapshot_context() -> ContextId {
+    context::named("snapshots")
+}
+
+/// Returns the tag of the snapshots of a context.
+#[must_use]
+pub fn snapshot_tag(of: ContextId) -> String {
+    format!("{SNAPSHOT_TAG}{of}")
+}
+
+/// The hash of what a rule selects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Key(u128);
+
+impl Key {
+    fn stream(stream: &str) -> Self {
+        Self(xxh3_128_with_seed(stream.as_bytes(), 1))
+    }
+
+    fn tag(tag: &str) -> Self {
+        Self(xxh3_128_with_seed(tag.as_bytes(), 2))
+    }
+
+    /// Selects the event with this id.
+    #[must_use]
+    pub fn event(id: Uuid) -> Self {
+        Self(xxh3_128_with_seed(id.as_bytes(), 3))
+    }
+
+    /// Selects the snapshots of this stream.
+    #[must_use]
+    pub fn snapshots(stream: &str) -> Self {
+        Self(xxh3_128_with_seed(stream.as_bytes(), 4))
+    }
+}
+
+/// The rules of all contexts. A clone is cheap.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rules(BTreeMap<ContextId, ContextRules>);
+
+/// Each rule applies to the entries before the one that it names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct ContextRules {
+    all: LogIndex,
+    keys: SharedMap<Key, LogIndex>,
+    /// All refused appends: a program may have repeated one under another id.
+    refused: LogIndex,
+    superseded: LogIndex,
+    /// The highest of `all` and `keys`.
+    end: LogIndex,
+}
+
+impl ContextRules {
+    fn selects(&self, entry: LogIndex, keys: impl IntoIterator<Item = Key>) -> bool {
+        let applies = |key| self.keys.get(&key).is_some_and(|before| entry < *before);
+        entry < self.all || (entry < self.end && keys.into_iter().any(applies))
+    }
+}
+
+impl Rules {
+    /// Adds the rule of an erasure, whose copies are in the entries up to `as_of`.
+    pub fn add(&mut self, erasure: &Erasure, as_of: LogIndex) {
+        let (context, index) = (context::named(&erasure.request.context), erasure.index);
+        let rules = self.0.entry(context).or_default();
+        if !matches!(erasure.request.target, Target::Expired(_) | Target::SupersededSnapshots) {
+            rules.refused = rules.refused.max(as_of.next());
+        }
+        let all = match &erasure.request.target {
+            Target::Stream(stream) => return self.add_key(context, Key::stream(stream), index),
+            Target::Tag(tag) => return self.add_key(context, Key::tag(tag), index),
+            Target::Event(_, id) => return self.add_key(context, Key::event(*id), index),
+            Target::SupersededSnapshots => return rules.superseded = index,
+            Target::Before(_, before) | Target::Expired(before) => index.min(*before),
+            // An append may precede it in its own entry.
+            Target::Context => index.next(),
+        };
+        (rules.all, rules.end) = (rules.all.max(all), rules.end.max(all));
+        if rules.keys.values().any(|before| *before <= all) {
+            rules.keys.retain(|_, before| *before > all);
+        }
+    }
+
+    /// Erases what a key selects in the entries before this one.
+    pub fn add_key(&mut self, context: ContextId, key: Key, before: LogIndex) {
+        let rules = self.0.entry(context).or_default();
+        let known = rules.keys.get_or_insert_with(&key, || before);
+        (*known, rules.end) = (before.max(*known), rules.end.max(before));
+    }
+
+    /// Returns the number that [`RULES_MAX`] limits.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.0.values().map(|rules| rules.keys.len()).sum()
+    }
+
+    /// Returns the entry from which on no event is erased.
+    #[must_use]
+    pub fn end(&self) -> LogIndex {
+        self.0.values().map(|rules| rules.end).max().unwrap_or_default()
+    }
+
+    /// Returns the entry before which all events of a context are erased.
+    #[must_use]
+    pub fn all_before(&self, context: ContextId) -> LogIndex {
+        self.0.get(&context).map_or(LogIndex(0), |rules| rules.all)
+    }
+
+    /// Returns whether an event in an entry of a context is erased.
+    #[must_use]
+    pub fn erases(&self, context: ContextId, entry: LogIndex, event: &impl EventContent) -> bool {
+        let id = core::iter::once(event.id()).map(Key::event);
+        let keys = id.chain(event.stream().into_iter().map(Key::stream)).chain(event.tags().map(Key::tag));
+        let of_snapshot = event.stream().into_iter().flat_map(|stream| [Key::stream(stream), Key::snapshots(stream)]);
+        self.0.get(&context).is_some_and(|rules| rules.selects(entry, keys))
+            || self.of_snapshot(context, event).is_some_and(|rules| rules.selects(entry, of_snapshot))
+    }
+
+    /// Returns whether the refused appends in an entry of a context are erased.
+    #[must_use]
+    pub fn erases_refused(&self, context: ContextId, entry: LogIndex) -> bool {
+        self.0.get(&context).is_some_and(|rules| entry < rules.refused)
+    }
+
+    /// Returns the entry before which a later snapshot replaces this event; 0 if it is no snapshot.
+    #[must_use]
+    pub fn superseded_before(&self, context: ContextId, event: &impl EventContent) -> LogIndex {
+        self.of_snapshot(context, event).map_or(LogIndex(0), |rules| rules.superseded)
+    }
+
+    /// Returns the rules of the context that an event is a snapshot of.
+    fn of_snapshot(&self, context: ContextId, event: &impl EventContent) -> Option<&ContextRules> {
+        let of = event.tags().find_map(|tag| tag.strip_prefix(SNAPSHOT_TAG)?.parse().ok())?;
+        self.0.get(&ContextId(of)).filter(|_| context == snapshot_context())
+    }
+}

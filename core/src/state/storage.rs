@@ -1,0 +1,217 @@
+//! The stages of erasures, and the records of chunks.
+
+use alloc::{collections::BTreeSet, vec::Vec};
+
+use super::{State, invalid, not_found, processor_not_found};
+use crate::{
+    command::{Outcome, RefusalReason},
+    context,
+    erasure::{COMPLETED_KEPT, ChunkRecord, Erase, Erasure, Stage, StorageChange, Target},
+    id::{ContextId, LogIndex, NodeId, Position},
+    limits::{LimitExceeded, LimitName, Measured},
+    processor::Processor,
+    reason::{Invalid, NotFound},
+};
+
+const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
+
+impl State {
+    pub(super) fn change_storage(&mut self, index: LogIndex, change: &StorageChange) -> Outcome {
+        let storage = &mut self.storage;
+        match change {
+            StorageChange::Pad(_) => return Outcome::Done,
+            StorageChange::Erase(request) if storage.erasure(request.id).is_some() => return Outcome::Done,
+            StorageChange::Erase(request) => match self.erase_refusal(request) {
+                Some(refusal) => return refusal,
+                None => self.erase(index, request),
+            },
+            StorageChange::Retain(context, None) => drop(storage.retention.remove(context)),
+            StorageChange::Retain(context, Some(period)) => match self.refusal_unless_own(*context) {
+                Some(refusal) => return refusal,
+                None => drop(self.storage.retention.insert(*context, *period)),
+            },
+            StorageChange::DeliverStubs(name, wanted) => {
+                let Some(id) = self.id_of(name) else { return processor_not_found(name) };
+                self.storage.stub_readers.retain(|other| *other != id && self.processors.contains_key(other));
+                self.storage.stub_readers.extend(wanted.then_some(id));
+            }
+            StorageChange::Hidden(node, entry) => drop(storage.hidden.insert(*node, *entry)),
+            StorageChange::Swept(node, entry) => drop(storage.swept.insert(*node, *entry)),
+            StorageChange::EraseCopies(keys, before) => {
+                keys.iter().for_each(|(context, key)| storage.rules.add_key(*context, *key, index.min(*before)));
+            }
+            StorageChange::Forget(events) => {
+                let events: BTreeSet<_> = events.iter().copied().collect();
+                self.forget_copies(index, |event| events.contains(&event));
+            }
+            StorageChange::BeginRound { previous: round, .. }
+            | StorageChange::Examined(_, round, _)
+            | StorageChange::Reexamine(_, round)
+                if *round != storage.round =>
+            {
+                return OUTDATED;
+            }
+            StorageChange::BeginRound { through, as_of, chunks, .. } => {
+                self.begin_round(index, *through, *as_of, chunks);
+            }
+            StorageChange::Examined(chunk, round, record) => {
+                if !may_replace(storage.record(*chunk), *round, record.as_ref()) {
+                    return OUTDATED;
+                }
+                storage.unexamined.remove(chunk);
+                storage.chunks.extend(record.clone().map(|record| (*chunk, (index, record))));
+                self.end_examinations(index);
+            }
+            StorageChange::Reexamine(chunk, round) => {
+                if storage.record(*chunk).is_some_and(|record| record.round < *round) {
+                    storage.unexamined.entry(*chunk).or_insert(*round);
+                }
+            }
+            StorageChange::Complete(swept) if *swept > self.swept_by_all() => return OUTDATED,
+            StorageChange::Complete(swept) => self.complete_erasures(*swept),
+            StorageChange::Archive(location) => {
+                if !self.storage.has_objects() {
+                    // Uploads to the previous location are outdated.
+                    (self.storage.archive, self.storage.round) = (Some(location.clone()), index);
+                }
+            }
+        }
+        self.changed = index;
+        Outcome::Done
+    }
+
+    /// Returns the refusal of an erasure; `None` if it would be accepted.
+    #[must_use]
+    pub fn erase_refusal(&self, request: &Erase) -> Option<Outcome> {
+        let (limits, id) = (&self.limits, context::named(&request.context));
+        let (limit, max, bytes) = (LimitName::ReasonBytes, limits.reason_bytes_max, request.reason.len());
+        if let Err(exceeded) = LimitExceeded::check(limit, max, bytes, || Measured::Reason) {
+            return Some(Outcome::Refused(exceeded.into()));
+        }
+        if self.contexts.get(&id).is_some_and(|known| known.name != request.context) {
+            return Some(not_found(NotFound::Context(id)));
+        }
+        let deletion = (request.target == Target::Context).then(|| self.deletion_refusal(&request.context, true));
+        self.refusal_unless_own(id).or(deletion.flatten())
+    }
+
+    /// Refuses a context without events of its own.
+    fn refusal_unless_own(&self, context: ContextId) -> Option<Outcome> {
+        let Some(known) = self.contexts.get(&context) else { return Some(not_found(NotFound::Context(context))) };
+        (!known.merges.is_empty()).then(|| invalid(Invalid::MergedContext(known.name.clone())))
+    }
+
+    fn erase(&mut self, index: LogIndex, request: &Erase) {
+        let id = context::named(&request.context);
+        match request.target {
+            Target::Context => {
+                self.storage.deleted.insert(id, self.head(id));
+                self.remove_context(index, id);
+            }
+            // It includes the previous one, of which there would be very many.
+            Target::Expired(_) => self.storage.erasures.retain(|known| {
+                let is_expiry = matches!(known.request.target, Target::Expired(_));
+                !is_expiry || known.request.context != request.context || known.stage == Stage::Hiding
+            }),
+            _ => {}
+        }
+        let (request, recorded) = (request.clone(), self.recorded);
+        self.storage.erasures.push(Erasure { request, index, recorded, stage: Stage::Hiding });
+    }
+
+    fn begin_round(&mut self, index: LogIndex, through: LogIndex, as_of: LogIndex, chunks: &[LogIndex]) {
+        let storage = &mut self.storage;
+        for erasure in storage.erasures.iter_mut().filter(|it| it.stage == Stage::Hiding && it.index <= through) {
+            storage.rules.add(erasure, as_of);
+            erasure.stage = Stage::Examining(index);
+        }
+        (storage.round, storage.copies.as_of) = (index, as_of);
+        for chunk in chunks {
+            storage.unexamined.entry(*chunk).or_insert(index);
+        }
+        self.contexts.values_mut().for_each(|context| context.tail.forget_digests());
+        self.end_examinations(index);
+    }
+
+    fn end_examinations(&mut self, index: LogIndex) {
+        let waiting = self.storage.unexamined.values().min().copied();
+        for erasure in &mut self.storage.erasures {
+            if matches!(erasure.stage, Stage::Examining(round) if waiting.is_none_or(|waiting| round < waiting)) {
+                erasure.stage = Stage::Rewriting(index);
+            }
+        }
+        self.storage.sweep_due = index;
+    }
+
+    fn complete_erasures(&mut self, swept: LogIndex) {
+        let storage = &mut self.storage;
+        for erasure in &mut storage.erasures {
+            if matches!(erasure.stage, Stage::Rewriting(due) if due <= swept) {
+                erasure.stage = Stage::Complete(self.recorded);
+            }
+        }
+        let completed = storage.erasures.iter().take_while(|erasure| matches!(erasure.stage, Stage::Complete(_)));
+        let surplus = completed.count().saturating_sub(COMPLETED_KEPT);
+        storage.erasures.drain(..surplus);
+        storage.hidden.retain(|node, _| self.members.contains_key(node));
+        storage.swept.retain(|node, _| self.members.contains_key(node));
+    }
+
+    /// Returns the entry up to which all active nodes hide erased events.
+    #[must_use]
+    pub fn hidden_by_all(&self) -> LogIndex {
+        let hidden = |node| self.storage.hidden.get(node).copied().unwrap_or_default();
+        self.sessions.keys().map(hidden).min().unwrap_or_default()
+    }
+
+    /// Returns the entry up to which all members have swept.
+    #[must_use]
+    pub fn swept_by_all(&self) -> LogIndex {
+        let swept = |node| self.storage.swept.get(node).copied().unwrap_or_default();
+        self.members.keys().map(swept).min().unwrap_or_default()
+    }
+
+    /// Returns the members whose files may still have the bytes of an erasure.
+    #[must_use]
+    pub fn unswept(&self, erasure: &Erasure) -> Vec<NodeId> {
+        let has_bytes = |node: &NodeId| match erasure.stage {
+            Stage::Hiding | Stage::Examining(_) => true,
+            Stage::Rewriting(due) => self.storage.swept.get(node) < Some(&due),
+            Stage::Complete(_) => false,
+        };
+        self.members.keys().copied().filter(has_bytes).collect()
+    }
+
+    /// Returns the processors that read the events of a context, each with the first position of its own context that
+    /// it still needs.
+    pub fn needed_by_processors(&self, context: ContextId) -> impl Iterator<Item = (&Processor, Position)> {
+        let reads = move |processor: &&Processor| {
+            let own = processor.definition.context;
+            let mut sources = self.contexts.get(&own).into_iter().flat_map(|known| &known.merges);
+            !processor.role.is_released() && (own == context || sources.any(|source| source.context == context))
+        };
+        self.processors.values().filter(reads).filter_map(|processor| {
+            let tokens = processor.segments.values().map(|share| share.token.low());
+            let letters = processor.set_aside.values().map(|set_aside| set_aside.first().position);
+            let reset = self.resets.contains_key(&processor.id).then_some(Position(0));
+            Some((processor, tokens.chain(letters).chain(reset).min()?))
+        })
+    }
+
+    /// A backup has all chunks, and the archive belongs to the former cluster.
+    pub(super) fn restore_storage(&mut self) {
+        self.storage.archive = None;
+        self.storage.chunks.values_mut().for_each(|(_, record)| record.object = None);
+    }
+}
+
+/// Returns whether the result of a round may replace the record of a chunk. An archived chunk stays archived, and gets
+/// at most one object per round: so any other upload of that round can be deleted.
+fn may_replace(known: Option<&ChunkRecord>, round: LogIndex, new: Option<&ChunkRecord>) -> bool {
+    match (known, new) {
+        (_, None) => true,
+        (_, Some(new)) if new.round != round => false,
+        (Some(known @ ChunkRecord { object: Some(_), .. }), Some(new)) => new.object.is_some() && known.round < round,
+        _ => true,
+    }
+}

@@ -1,0 +1,33 @@
+//! The interface to object storage. Like that of the disk it is completion-based, and needs no runtime.
+
+use std::{fmt, io, ops::Range};
+
+use bytes::Bytes;
+
+/// Called once with the result of a request: on any thread, and perhaps before the request returns.
+pub type Reply<T> = Box<dyn FnOnce(io::Result<T>) + Send>;
+
+/// Objects below one prefix of a bucket. No method blocks, and every request ends in bounded time. A missing object is
+/// [`io::ErrorKind::NotFound`].
+pub trait Bucket: Send + Sync + 'static {
+    /// Returns its URL, without credentials.
+    fn location(&self) -> String;
+
+    /// Reads a range of an object, which is not empty.
+    fn get(&self, name: &str, range: Range<u64>, reply: Reply<Bytes>);
+
+    /// Creates or replaces an object, atomically.
+    fn put(&self, name: &str, bytes: Bytes, reply: Reply<()>);
+
+    /// Returns the full names and the lengths of all objects below a directory, which may be `""`.
+    fn list(&self, directory: &str, reply: Reply<Vec<(String, u64)>>);
+
+    /// Deletes an object. A missing one is no error.
+    fn delete(&self, name: &str, reply: Reply<()>);
+}
+
+impl fmt::Debug for dyn Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.location())
+    }
+}

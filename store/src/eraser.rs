@@ -1,0 +1,164 @@
+//! Applies the rules of erasures to the entries of a chunk.
+
+mod survey;
+
+use std::{collections::BTreeMap, io};
+
+use evener_core::{
+    criteria::{Criteria, Criterion},
+    erasure::{Copies, Rules, Storage, reported_failure},
+    event::EventContent,
+    id::{ContextId, LogIndex, Position, ProcessorId},
+};
+
+pub use self::survey::{Survey, count};
+use crate::{
+    codec::{EncodedEvent, borrow_event},
+    events::EventReader,
+    frame::{FRAME_BYTES_MAX, Frame, FrameKind},
+    index::Wanted,
+    journal::Rewritten,
+    payload::{Blanking, blank},
+    verdict::Verdict,
+};
+
+/// Blanks one chunk.
+pub struct Eraser {
+    reader: EventReader,
+    rules: Rules,
+    copies: Copies,
+    /// Whether the events that have copies are erased.
+    known: BTreeMap<(ContextId, Position), bool>,
+    /// Whether it has found anything that is erased, blanked already or not.
+    pub has_erased: bool,
+    /// Whether it has found padding.
+    pub has_padding: bool,
+    /// Whether it has left content that the index cannot find.
+    pub has_copies: bool,
+}
+
+impl Eraser {
+    /// Creates one for the current round.
+    #[must_use]
+    pub fn new(reader: EventReader, storage: &Storage) -> Self {
+        let (rules, copies) = (storage.rules.clone(), storage.copies.clone());
+        let (known, has_erased, has_padding, has_copies) = Default::default();
+        Self { reader, rules, copies, known, has_erased, has_padding, has_copies }
+    }
+
+    /// Returns a sealed chunk without what is erased, as the archive's `object` unless that is empty.
+    pub fn rewrite(&mut self, chunk: LogIndex, object: &str) -> io::Result<Rewritten> {
+        self.reader.journal.clone().rewrite(chunk, object, false, |frame, verdict| self.blank(frame, verdict))
+    }
+
+    /// Returns a damaged chunk with the frames of its copy, of whatever version that is, and without erased events.
+    pub fn mend(mut self, chunk: LogIndex) -> io::Result<Rewritten> {
+        // Deciding on causes needs their events, which may be the damaged ones. The next sweep blanks them.
+        self.copies.as_of = LogIndex(0);
+        self.reader.journal.clone().rewrite(chunk, "", true, |frame, verdict| self.blank(frame, verdict))
+    }
+
+    /// Reads the applied entries of `[from, to)` until it has found anything that is erased.
+    pub fn examine(&mut self, mut from: LogIndex, to: LogIndex) -> io::Result<()> {
+        while from < to && !self.has_erased {
+            let frames = self.reader.journal.read_applied(from, to, FRAME_BYTES_MAX)?;
+            let (last, _) = frames.last().ok_or_else(|| io::Error::other(format!("entry {from} is not applied")))?;
+            from = last.index.next();
+            for (frame, verdict) in frames.iter().filter(|(frame, _)| frame.kind == FrameKind::Commands) {
+                self.blank(frame, verdict)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn blank(&mut self, frame: &Frame, verdict: &Verdict) -> io::Result<Vec<u8>> {
+        blank(&frame.payload, &mut InEntry { eraser: self, verdict })
+    }
+
+    /// Returns whether the rules erase the event at a position, also of a merged context.
+    fn erases(&mut self, context: ContextId, position: Position) -> io::Result<bool> {
+        if let Some(known) = self.known.get(&(context, position)) {
+            return Ok(*known);
+        }
+        let Some(location) = self.reader.index.location(context, position)? else { return Ok(false) };
+        let mut erases = location.index < self.rules.all_before(context) && !self.reader.index.is_merged(context);
+        if !erases && location.index < self.rules.end() {
+            let read = self.reader.fetch_stored(&[location], 0, |location, own, _, event| {
+                erases = self.rules.erases(own, location.index, &borrow_event(event)?);
+                Ok(true)
+            });
+            read.map_err(survey::io_error)?;
+        }
+        self.known.insert((context, position), erases);
+        Ok(erases)
+    }
+
+    fn erases_letter(&mut self, processor: ProcessorId, position: Position) -> io::Result<bool> {
+        self.copies.contexts.get(&processor).copied().map_or(Ok(true), |context| self.erases(context, position))
+    }
+
+    /// Notes what happens to content that the index cannot find, and returns it.
+    const fn note_copy(&mut self, is_erased: bool) -> bool {
+        self.has_erased |= is_erased;
+        self.has_copies |= !is_erased;
+        is_erased
+    }
+}
+
+struct InEntry<'e> {
+    eraser: &'e mut Eraser,
+    verdict: &'e Verdict,
+}
+
+impl InEntry<'_> {
+    fn is_superseded(&self, event: &EncodedEvent<'_>) -> io::Result<bool> {
+        let Verdict { index, context, first, events, .. } = *self.verdict;
+        let before = self.eraser.rules.superseded_before(context, event);
+        if index >= before || event.stream().is_none() {
+            return Ok(false);
+        }
+        let same = Criterion { types: vec![event.kind().into()], tags: event.tags().map(String::from).collect() };
+        let wanted = Wanted { context, criteria: &Criteria(vec![same]), stream: event.stream(), backwards: false };
+        let later = Position(first.0 + u64::from(events))..Position(u64::MAX);
+        let next = self.eraser.reader.index.matches(wanted, later).next().transpose()?;
+        Ok(next.is_some_and(|next| next[0].index < before))
+    }
+}
+
+impl Blanking for InEntry<'_> {
+    fn event(&mut self, command: usize, event: &EncodedEvent<'_>) -> io::Result<bool> {
+        let (&Verdict { index, context, ref accepted, .. }, rules) = (self.verdict, &self.eraser.rules);
+        let is_refused = accepted.binary_search(&(command as u32)).is_err();
+        let is_erased = rules.erases(context, index, event)
+            || if is_refused { rules.erases_refused(context, index) } else { self.is_superseded(event)? };
+        if is_erased && self.eraser.copies.contested.contains(&event.id()) {
+            let id = event.id();
+            tracing::warn!(%index, %id, "an erased event stays in the files: an old entry's outcome depends on it");
+            return Ok(false);
+        }
+        if is_refused || (context == ContextId::SYSTEM && reported_failure(event).is_some()) {
+            return Ok(self.eraser.note_copy(is_erased));
+        }
+        self.eraser.has_erased |= is_erased;
+        Ok(is_erased)
+    }
+
+    fn cause(&mut self, processor: ProcessorId, position: Position, cause: &str) -> io::Result<Option<String>> {
+        let eraser = &mut *self.eraser;
+        let is_erased = self.verdict.index <= eraser.copies.as_of && eraser.erases_letter(processor, position)?;
+        Ok(eraser.note_copy(is_erased).then(|| eraser.copies.blank_cause(position, cause)))
+    }
+
+    fn edit(&mut self, data: &[u8]) -> io::Result<bool> {
+        let (eraser, index) = (&mut *self.eraser, self.verdict.index);
+        let mut is_erased = index <= eraser.copies.as_of;
+        for (processor, position) in eraser.copies.edited(index, data).collect::<Vec<_>>() {
+            is_erased = is_erased && eraser.erases_letter(processor, position)?;
+        }
+        Ok(eraser.note_copy(is_erased))
+    }
+
+    fn padding(&mut self) {
+        self.eraser.has_padding = true;
+    }
+}

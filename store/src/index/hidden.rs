@@ -1,0 +1,44 @@
+//! The rules by which readers turn erased events into stubs, whether or not their chunks were rewritten.
+
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+use evener_core::{
+    erasure::Rules,
+    id::{ContextId, LogIndex},
+};
+use parking_lot::RwLock;
+
+use super::Index;
+use crate::codec::{borrow_event, is_stub, put_event, take_event};
+
+#[derive(Default)]
+pub(super) struct Hidden {
+    rules: RwLock<Rules>,
+    /// [`Rules::end`], so that reading later events takes no lock.
+    end: AtomicU64,
+    pub changes: AtomicU64,
+}
+
+impl Index {
+    /// Sets which events are erased.
+    pub fn set_erased(&self, rules: Rules) {
+        let (hidden, end) = (&self.0.hidden, rules.end());
+        *hidden.rules.write() = rules;
+        hidden.end.store(end.0, SeqCst);
+        hidden.changes.fetch_add(1, SeqCst);
+    }
+
+    /// Returns the stub of an encoded event in an entry of a context, if it is erased. It does not reveal the length of
+    /// the payload, as a blanked event does.
+    #[inline]
+    pub(crate) fn stub(&self, context: ContextId, entry: LogIndex, event: &[u8]) -> Option<Vec<u8>> {
+        let hidden = &self.0.hidden;
+        let erases = || borrow_event(event).is_ok_and(|event| hidden.rules.read().erases(context, entry, &event));
+        if !(is_stub(event) || entry.0 < hidden.end.load(SeqCst) && erases()) {
+            return None;
+        }
+        let mut stub = Vec::new();
+        put_event(&mut stub, &take_event(event).ok()?.into_stub());
+        Some(stub)
+    }
+}

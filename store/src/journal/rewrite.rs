@@ -1,0 +1,137 @@
+//! Replaces a sealed chunk with another version of itself: blanked, packed or archived.
+
+use std::io;
+
+use evener_core::id::LogIndex;
+use parking_lot::RwLockReadGuard;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{Inner, Journal};
+use crate::{
+    chunk::{CHUNK_HEADER_BYTES, chunk_file, encode_header},
+    disk::Form,
+    error::Damage,
+    footer::{self, Footer},
+    frame::{Frame, FrameKind, FrameLocation},
+    packed::{Packed, Packer},
+    patch::frame_at,
+    recovery::read_footer,
+    repair::{self, copy_file},
+    scan::Scan,
+    sealed::SealedChunk,
+    verdict::Verdict,
+};
+
+/// A version of a chunk that is not written yet.
+pub struct Rewritten {
+    /// Its file.
+    pub packed: Packed,
+    /// The hash in its footer.
+    pub hash: u128,
+}
+
+impl Journal {
+    /// Returns the form in which a chunk is stored.
+    pub fn form(&self, chunk: LogIndex) -> io::Result<Form> {
+        self.inner.disk.form(&chunk_file(chunk))
+    }
+
+    /// Keeps all chunks from being replaced by other versions until the result is dropped.
+    #[must_use]
+    pub fn hold_chunks(&self) -> impl Sized {
+        self.inner.versions.read_recursive()
+    }
+
+    /// Returns a sealed chunk with the payloads that `blank` returns, for the archive's `object` unless that is empty.
+    /// With `mends`, frames are taken from the copy written by [`repair::write_copy`] where that has them.
+    pub(crate) fn rewrite(
+        &self,
+        first: LogIndex,
+        object: &str,
+        mends: bool,
+        mut blank: impl FnMut(&Frame, &Verdict) -> io::Result<Vec<u8>>,
+    ) -> io::Result<Rewritten> {
+        let (disk, _held) = (&*self.inner.disk, self.hold_chunks());
+        let chunk = self.sealed_chunk_of(first).ok_or_else(|| io::Error::other("the chunk is not sealed"))?;
+        if !mends {
+            // The new hash must not vouch for damage.
+            self.verify_chunk(first)?;
+        }
+        let own_footer = chunk.read_footer(disk).map(|(footer, _)| footer);
+        let footer = own_footer.or_else(|error| if mends { self.footer_of_copy(&chunk) } else { Err(error) });
+        let Footer { ends, terms, verdicts, .. } = footer?;
+        let files = mends.then(|| copy_file(first)).into_iter().chain([chunk_file(first)]);
+        let scan = |file: String| {
+            let len = disk.len(&file)?.unwrap_or(0);
+            Ok(Scan::of_file(disk, file, first, len).yielding())
+        };
+        let mut scans = files.map(scan).collect::<io::Result<Vec<_>>>()?;
+
+        let header = encode_header(first, self.inner.chunk_bytes);
+        let (mut hash, mut packer, mut bytes) = (Xxh3::new(), Packer::default(), Vec::new());
+        hash.update(&header);
+        let mut offset = CHUNK_HEADER_BYTES as u64;
+        for (end, verdict) in ends.iter().map(|end| u64::from(*end)).zip(&verdicts) {
+            let (_, term) = terms[terms.partition_point(|(first, _)| *first <= verdict.index) - 1];
+            let fits = |frame: &Frame| frame.term == term && offset + frame.bytes() as u64 == end;
+            let read = |scan| frame_at(scan, offset, verdict.index).map(|frame| frame.filter(fits)).transpose();
+            let lost = || Err(Damage::new(chunk_file(first), offset, "the frame is invalid").into());
+            let mut frame = scans.iter_mut().find_map(read).unwrap_or_else(lost)?;
+            if frame.kind == FrameKind::Commands {
+                frame.payload = blank(&frame, verdict)?.into();
+            }
+            assert!(fits(&frame), "blanking keeps the length of an entry");
+            bytes.clear();
+            frame.encode(FrameLocation { chunk: first, offset }, &mut bytes);
+            hash.update(&bytes);
+            packer.add(&bytes);
+            offset = end;
+        }
+        let (footer, hash) = footer::encode(first, &ends, &terms, &verdicts, hash).map_err(io::Error::other)?;
+        Ok(Rewritten { packed: packer.finish(&header, &footer, object), hash })
+    }
+
+    /// Verifies the copy written by [`repair::write_copy`], and puts it in the place of its sealed chunk. It must have
+    /// this hash. A crash leaves one version or the other.
+    pub fn place_version(&self, first: LogIndex, hash: u128) -> io::Result<()> {
+        let Inner { disk, chunk_bytes, .. } = &*self.inner;
+        let chunk = self.sealed_chunk_of(first).ok_or_else(|| io::Error::other("the chunk is not sealed"))?;
+        if self.footer_of_copy(&chunk)?.hash != hash {
+            return Err(io::Error::other(format!("the copy of {} has another hash", chunk_file(first))));
+        }
+        repair::verify_copy(&**disk, first, *chunk_bytes)?;
+        let _alone = self.inner.versions.write();
+        let placed = repair::place_verified_copy(&**disk, first, *chunk_bytes);
+        // The sync of the directory may have failed after the renaming.
+        if placed.is_ok() || matches!(disk.len(&copy_file(first)), Ok(None)) {
+            self.inner.writer.lock().log.rewritten(SealedChunk { hash, ..chunk });
+            self.inner.damaged.lock().remove(&first);
+        }
+        placed
+    }
+
+    /// Returns the footer of the copy of a chunk, which must have the same offsets and terms.
+    fn footer_of_copy(&self, chunk: &SealedChunk) -> io::Result<Footer> {
+        let (disk, file) = (&*self.inner.disk, copy_file(chunk.first));
+        let len = disk.len(&file)?.unwrap_or(0);
+        let terms = self.inner.writer.lock().log.terms_in(chunk.first, chunk.next);
+        let expected = (chunk.bytes, chunk.end, chunk.next.0 - chunk.first.0, &terms);
+        match read_footer(disk, &file, chunk.first, len, self.inner.chunk_bytes)? {
+            Some((footer, bytes))
+                if (len, len - bytes.len() as u64, footer.ends.len() as u64, &footer.terms) == expected =>
+            {
+                Ok(footer)
+            }
+            _ => Err(io::Error::other(format!("{file} is no version of its chunk"))),
+        }
+    }
+}
+
+impl Inner {
+    /// Returns the present version of a chunk, which stays until the guard is dropped.
+    pub(super) fn current(&self, chunk: &SealedChunk) -> (RwLockReadGuard<'_, ()>, SealedChunk) {
+        let held = self.versions.read_recursive();
+        let current = self.writer.lock().log.chunk_of(chunk.first).and_then(|chunk| chunk.sealed());
+        (held, current.unwrap_or(*chunk))
+    }
+}
