@@ -7,6 +7,7 @@ use evener_core::{
     append::{Append, Appended},
     command::{Command, Emit, Entry, Handled, Outcome},
     criteria::{Criteria, Criterion},
+    erasure::{ChunkRecord, Copies, Erase, Erasure, Key, Object, Rules, Stage, Storage, StorageChange, Target},
     event::{DataKind, Event},
     id::{ContextId, Epoch, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId, Term},
     time::Timestamp,
@@ -228,4 +229,81 @@ pub(crate) fn accepted(outcomes: &[Outcome]) -> (Position, Vec<u32>, u32) {
         }
     }
     (first.unwrap_or_default(), accepted, events)
+}
+
+/// Returns an erasure for each kind of target.
+fn erasures() -> [Erase; 7] {
+    let targets = [
+        Target::Context,
+        Target::Before(Timestamp(3), LogIndex(4)),
+        Target::Expired(LogIndex(5)),
+        Target::SupersededSnapshots,
+        Target::Stream("s".into()),
+        Target::Tag("t=1".into()),
+        Target::Event(Position(1), Uuid::from_u128(2)),
+    ];
+    targets.map(|target| {
+        let (context, principal, reason) = ("c".into(), Some("p".into()), "r".into());
+        Erase { id: Uuid::from_u128(6), context, target, events: 7, principal, reason }
+    })
+}
+
+fn chunk_record() -> ChunkRecord {
+    let object = Some(Object { upload: 1, bytes: 2, head_bytes: 3, head_hash: u128::MAX });
+    ChunkRecord { round: LogIndex(4), hash: 5, has_blanks: true, has_copies: true, object }
+}
+
+/// Returns each kind of change of storage.
+pub(crate) fn storage_changes() -> Vec<StorageChange> {
+    let (context, node, [one, two, three]) = (ContextId(7), NodeId(8), [1, 2, 3].map(LogIndex));
+    let keys = vec![(context, Key::snapshots("s")), (context, Key::event(Uuid::from_u128(2)))];
+    let others = [
+        StorageChange::Retain(context, Some(9)),
+        StorageChange::DeliverStubs("p".into(), true),
+        StorageChange::Hidden(node, one),
+        StorageChange::EraseCopies(keys, one),
+        StorageChange::Forget(vec![(context, Position(4))]),
+        StorageChange::BeginRound { previous: one, through: two, as_of: three, chunks: vec![LogIndex(0)] },
+        StorageChange::Examined(one, two, Some(chunk_record())),
+        StorageChange::Reexamine(one, two),
+        StorageChange::Swept(node, one),
+        StorageChange::Complete(one),
+        StorageChange::Archive("s3://b/p".into()),
+        StorageChange::Pad("\0\0".into()),
+    ];
+    erasures().map(StorageChange::Erase).into_iter().chain(others).collect()
+}
+
+/// Returns a state of storage with every field set.
+pub(crate) fn storage() -> Storage {
+    let (node, processor) = (NodeId(1), ProcessorId(2));
+    let (context, entry, position, recorded) = (ContextId(3), LogIndex(4), Position(5), Timestamp(6));
+    let stages = [Stage::Hiding, Stage::Examining(entry), Stage::Rewriting(entry), Stage::Complete(recorded)];
+    let erasures = erasures().into_iter().zip(stages.into_iter().cycle()).zip((7..).map(LogIndex));
+    let erasures: Vec<_> =
+        erasures.map(|((request, stage), index)| Erasure { request, index, recorded, stage }).collect();
+    let mut rules = Rules::default();
+    erasures.iter().for_each(|erasure| rules.add(erasure, entry));
+    let copies = Copies {
+        as_of: entry,
+        contexts: [(processor, context)].into(),
+        edits: [(entry, vec![(processor, position, 1)])].into(),
+        searches: [("t".into(), [position].into())].into(),
+        contested: [Uuid::from_u128(1)].into(),
+    };
+    Storage {
+        erasures,
+        rules,
+        copies,
+        round: entry,
+        unexamined: [(entry, entry)].into(),
+        chunks: [(entry, (entry, chunk_record()))].into(),
+        sweep_due: entry,
+        hidden: [(node, entry)].into(),
+        swept: [(node, entry)].into(),
+        retention: [(context, 1)].into(),
+        deleted: [(context, position)].into(),
+        stub_readers: [processor].into(),
+        archive: Some("s3://b/p".into()),
+    }
 }

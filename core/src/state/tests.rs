@@ -7,6 +7,7 @@ mod claims;
 mod contexts;
 mod drain;
 mod edit;
+mod erasure;
 mod full_nodes;
 mod letters;
 mod loans;

@@ -62,6 +62,7 @@ const GOLDEN: &[(u16, &str)] = &[
     (16, include_str!("golden/16.hex")),
     (17, include_str!("golden/17.hex")),
     (18, include_str!("golden/18.hex")),
+    (19, include_str!("golden/19.hex")),
 ];
 
 const RAISE: &str = "the layout of the replicated state, or the effect of commands on it, has changed: raise VERSION \
@@ -345,6 +346,7 @@ fn draining(state: &mut State) {
     state.operations.back_mut().unwrap().goal = Some(Goal::Reset(ProcessorId(1)));
     state.drains_early = true;
     state.access = access();
+    state.storage = crate::samples::storage();
     let processor = state.processors.get_mut(&ProcessorId(3)).unwrap();
     let sequence = SequenceKey { component: ComponentId(0), name: "r".into() };
     processor.recalled.insert(sequence, Loan { node: NodeId(2), epoch: Epoch(5) });

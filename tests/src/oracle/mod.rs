@@ -14,6 +14,7 @@ pub mod committed;
 pub mod durable;
 pub mod effects;
 pub mod emitted;
+pub mod erased;
 pub mod failover;
 pub mod handled;
 pub mod history;
@@ -46,7 +47,7 @@ pub struct LogEvent {
 /// A violation of a promise.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Violation {
-    /// The promise: `P1` to `P10`, or `liveness`.
+    /// The promise: `P1` to `P11`, or `liveness`.
     pub promise: &'static str,
     /// The event, call or segment, and how the promise is broken.
     pub what: String,

@@ -95,6 +95,17 @@ impl Backups {
         result.is_ok()
     }
 
+    /// Takes a last backup, and restores it. Returns its files and the restored node.
+    pub(super) async fn last(&self) -> Result<(DiskImage, Arc<Machine>, Cluster), String> {
+        let last = self.take(Acknowledged::new()).await.then(|| self.taken.lock().last().cloned()).flatten();
+        if let Some(violation) = self.violations.lock().first() {
+            return Err(violation.what.clone());
+        }
+        let last = last.ok_or("a backup failed after the faults")?;
+        let (machine, node) = self.restore(&last, &mut SimRng::new(self.seed)).await?;
+        Ok((last.image, machine, node))
+    }
+
     /// Takes a last backup of the settled cluster, whose events are `logs`. Restores it, and one of the earlier ones.
     pub async fn check(&self, acknowledged: Acknowledged, logs: &Logs) -> Vec<Violation> {
         let mut rng = SimRng::new(self.seed).derive("restores");

@@ -113,4 +113,8 @@ pub enum Recovery {
     IndexRepair,
     /// A damaged checkpoint was rewritten or replaced.
     CheckpointRepair,
+    /// An erased event is in no file any more.
+    Erased,
+    /// A node has dropped an archived chunk.
+    Archived,
 }

@@ -8,6 +8,7 @@ use evener_core::{
     state::State,
     version::Role,
 };
+use evener_store::Disk;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{client::read_log, handlers, machine::Machine, operators, plan::Plan, sim_cluster::SimCluster};
@@ -30,6 +31,14 @@ pub fn check(plan: &Plan, cluster: &SimCluster) {
         violations.extend(check_handlings(plan, &members[0].1.cluster.state(), &history, &first.log));
     }
     violations.extend(oracle::replicas::check(&replicas));
+    for (machine, process) in &members {
+        let disk = machine.chunks();
+        let is_archived = |file: &&String| disk.form(file).is_ok_and(|form| form.is_archived());
+        let archived = sealed_chunks(machine).keys().filter(is_archived).count() as u64;
+        cluster.recoveries.lock().add(super::fault_kind::Recovery::Archived, archived);
+        let status = process.cluster.storage_status();
+        violations.extend(status.archive_failure.or(status.erasure_failure).map(Violation::liveness));
+    }
     violations.sort();
     violations.dedup();
     cluster.monitor.report(violations);
@@ -51,8 +60,11 @@ fn check_handlings(plan: &Plan, state: &State, history: &History, log: &[LogEven
 
 /// Returns hashes of all chunks except the last, which is still being written.
 fn sealed_chunks(machine: &Machine) -> BTreeMap<String, u64> {
-    let files = machine.disk().image().files().into_iter().filter(|(file, _)| file.ends_with(".chunk"));
-    let mut chunks: BTreeMap<_, _> = files.map(|(file, bytes)| (file, xxh3_64(&bytes))).collect();
+    let disk = machine.chunks();
+    let files =
+        machine.disk().image().files().into_iter().map(|(file, _)| file).filter(|file| file.ends_with(".chunk"));
+    let hash = |file: &str| Some(xxh3_64(&disk.read(file, 0, disk.len(file).ok()?? as usize).ok()?));
+    let mut chunks: BTreeMap<_, _> = files.map(|file| (file.clone(), hash(&file).unwrap_or_default())).collect();
     chunks.pop_last();
     chunks
 }

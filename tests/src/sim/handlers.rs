@@ -78,6 +78,7 @@ pub struct HandlerContext {
     pub seed: u64,
     /// The database of the processor with a `Checkpoint`.
     pub database: Database,
+    pub(super) quoting: super::quoting::Quoting,
     /// The state of the database of the other processors: the highest epoch of each segment.
     highest: Arc<Mutex<BTreeMap<(String, SegmentId), Epoch>>>,
 }
@@ -87,7 +88,14 @@ impl HandlerContext {
     pub fn new(history: &Arc<Mutex<History>>, trace: &Trace, seed: u64) -> Self {
         let (history, rng) = (history.clone(), SimRng::new(seed));
         let database = Database::new(rng.derive("database"), trace);
-        Self { history, trace: trace.clone(), seed: rng.derive("handlers").number(), database, highest: Arc::default() }
+        Self {
+            history,
+            trace: trace.clone(),
+            seed: rng.derive("handlers").number(),
+            database,
+            quoting: Default::default(),
+            highest: Arc::default(),
+        }
     }
 
     /// Returns the processors for a process on `node`; its handlers hang once `killed` is cancelled.
@@ -96,7 +104,11 @@ impl HandlerContext {
         let runner = Recorder { handler_context: self.clone(), node, killed: killed.clone() };
         let runner: Arc<dyn Runner> = Arc::new(runner);
         let recorded = PROCESSOR_NAMES.map(|name| (definition(name), runner.clone()));
-        recorded.into_iter().chain(exactly_once::processors(self.seed, &self.database)).collect()
+        recorded
+            .into_iter()
+            .chain([self.quoting.embedded()])
+            .chain(exactly_once::processors(self.seed, &self.database))
+            .collect()
     }
 
     /// Returns whether the database accepts a write under the epoch of this delivery.

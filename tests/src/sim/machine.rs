@@ -183,6 +183,11 @@ impl Machine {
         self.inner.lock().disk.clone()
     }
 
+    /// Returns the disk, with all chunks as plain ones.
+    pub fn chunks(&self) -> evener_store::ChunkDisk {
+        self.monitor.chunks(&self.disk())
+    }
+
     /// Returns whether the disk holds a member.
     pub fn has_identity(&self) -> bool {
         Identity::read(&self.disk()).is_ok_and(|identity| identity.is_some())

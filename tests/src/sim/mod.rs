@@ -36,7 +36,9 @@ mod workers;
 pub mod application;
 pub mod backups;
 pub mod database;
+mod erasures;
 pub mod exactly_once;
+mod quoting;
 
 pub mod final_check;
 pub mod log_cursor;

@@ -5,7 +5,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use evener_cluster::Cluster;
 use evener_core::id::LogIndex;
-use evener_store::{Disk, codec, disk::FaultyDisk};
+use evener_store::{
+    ChunkDisk, Disk,
+    archive::{Archive, MemoryBucket},
+    codec,
+    disk::FaultyDisk,
+};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64;
@@ -20,6 +25,8 @@ const CHECK_INTERVAL_ENTRIES: u64 = 128;
 #[derive(Clone)]
 pub struct Monitor {
     inner: Arc<Mutex<Inner>>,
+    /// The archive of the run.
+    pub bucket: Arc<MemoryBucket>,
     trace: Trace,
     broken: CancellationToken,
 }
@@ -39,7 +46,7 @@ impl Monitor {
     /// Creates the monitor of a run.
     #[must_use]
     pub fn new(trace: &Trace) -> Self {
-        Self { inner: Arc::default(), trace: trace.clone(), broken: CancellationToken::new() }
+        Self { inner: Arc::default(), bucket: Arc::default(), trace: trace.clone(), broken: CancellationToken::new() }
     }
 
     /// Checks a node that has just started: first its whole log, then regularly what is new.
@@ -54,20 +61,27 @@ impl Monitor {
     }
 
     /// Checks the state and the whole log of a node.
-    pub fn check_all(&self, node: &Cluster, disk: &dyn Disk) {
+    pub fn check_all(&self, node: &Cluster, disk: &FaultyDisk) {
         self.inner.lock().cursors.remove(node.name());
         self.check_new(node, disk);
     }
 
     /// Checks the state of a node, and the entries that were not committed at its last check.
-    pub fn check_new(&self, node: &Cluster, disk: &dyn Disk) {
+    pub fn check_new(&self, node: &Cluster, disk: &FaultyDisk) {
         let mut inner = self.inner.lock();
         if inner.disabled {
             return;
         }
-        let found = [inner.check_log(node, disk), inner.check_state(node)];
+        let found = [inner.check_log(node, &self.chunks(disk)), inner.check_state(node)];
         drop(inner);
         self.report(found.into_iter().flatten());
+    }
+
+    /// Returns a disk on which all chunks look plain, whatever fault the bucket has.
+    #[must_use]
+    pub fn chunks(&self, disk: &FaultyDisk) -> ChunkDisk {
+        let bucket = MemoryBucket { objects: self.bucket.objects.lock().clone().into(), fault: Mutex::default() };
+        ChunkDisk::new(Arc::new(disk.clone()), Archive::new(Some(Arc::new(bucket)), 0))
     }
 
     /// Stops checking logs and states, before a fault that is beyond the promises.
@@ -116,7 +130,8 @@ impl Inner {
     }
 
     fn check_state(&mut self, node: &Cluster) -> Option<Violation> {
-        let (applied, hash) = node.with_state(|state, applied| (applied, xxh3_64(&codec::encode_image(state))));
+        let (applied, hash) =
+            node.with_state(|state, applied| (applied, xxh3_64(&codec::encode_image(&state.without_erasable()))));
         self.states.check(node.name(), applied, hash)
     }
 }

@@ -56,6 +56,10 @@ pub struct Plan {
     pub meddled: bool,
     /// Whether an [application](super::application) with contexts, `Emit`, `Checkpoint` and backups runs too.
     pub application: bool,
+    /// Whether events are erased, and expire.
+    pub erases: bool,
+    /// The chunks that nodes keep, if older ones are archived.
+    pub local_chunks: Option<u64>,
     /// The number of clients that append.
     pub clients: u64,
     /// The size of a chunk, small enough that chunks are sealed and truncated.
@@ -90,6 +94,8 @@ impl Plan {
             turnover: membership_rng.pick(&[Turnover::Nobody, Turnover::Joins, Turnover::Leaves, Turnover::Wiped]),
             meddled: membership_rng.once_in(2),
             application: SimRng::new(seed).derive("has application").once_in(3),
+            erases: SimRng::new(seed).derive("erases").once_in(2),
+            local_chunks: SimRng::new(seed).derive("archives").pick(&[None, None, Some(0), Some(3)]),
             liveness: LIVENESS,
             idle: Duration::from_secs(60),
             kinds,
@@ -117,6 +123,8 @@ impl Plan {
             turnover: Turnover::Nobody,
             meddled: false,
             application: false,
+            erases: false,
+            local_chunks: None,
             liveness: LIVENESS,
             idle: Duration::ZERO,
             kinds: vec![kind],

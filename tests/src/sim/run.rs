@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     application::Application,
     client::{self, RunContext, Writer},
+    erasures::{self, Erasures},
     fault_injector::FaultInjector,
     final_check, handlers,
     machine::Process,
@@ -87,6 +88,8 @@ impl Run {
             .then(|| Application::new(&self.context, &self.cluster.handler_context, self.plan.seed));
         let mut load = self.start_load();
         load.extend(application.clone().map(|application| tokio::spawn(application.run())));
+        let erasures = self.plan.erases.then(|| Erasures::new(&self.context, &self.cluster, self.plan.seed));
+        load.extend(erasures.clone().map(|erasures| tokio::spawn(erasures.run())));
         let has_workers = self.plan.scenario.is_none() && SimRng::new(self.plan.seed).derive("has workers").once_in(3);
         let workers = has_workers.then(Workers::default);
         load.extend(workers.clone().map(|workers| tokio::spawn(workers.start(self.context.clone(), self.plan.seed))));
@@ -100,6 +103,9 @@ impl Run {
         cluster.monitor.report(Box::pin(Settling { plan, cluster, context }.check(load)).await);
         final_check::check(plan, cluster);
         cluster.monitor.report(workers.and_then(|workers| workers.check(cluster)));
+        if let Some(erasures) = erasures.filter(|_| cluster.monitor.violations().is_empty()) {
+            cluster.monitor.report(Box::pin(erasures.check()).await);
+        }
         if let Some(application) = application.filter(|_| cluster.monitor.violations().is_empty()) {
             let members: Vec<_> = cluster.members().into_iter().map(|(_, process)| process.cluster).collect();
             cluster.monitor.report(Box::pin(application.check(&members)).await);
@@ -137,6 +143,10 @@ impl Run {
             (1..=self.plan.clients).map(|number| tokio::spawn(Writer::new(context, number, &rng).run())).collect();
         load.push(tokio::spawn(client::read(context.clone(), rng.derive("reader"))));
         load.push(tokio::spawn(turnover::run(self.cluster.clone(), self.plan.clone())));
+        if self.plan.local_chunks.is_some() {
+            let bucket = self.cluster.monitor.bucket.clone();
+            load.push(tokio::spawn(erasures::break_bucket(context.clone(), bucket, rng.derive("bucket"))));
+        }
         if self.plan.meddled {
             load.push(tokio::spawn(operators::run(context.clone(), rng.derive("people"))));
             load.push(tokio::spawn(tokens::run(context.clone(), rng.derive("tokens"))));

@@ -5,11 +5,13 @@ use std::{collections::BTreeSet, time::Duration};
 use evener::engine::{Reply, Request};
 use evener_core::{
     clocks,
+    erasure::Stage,
     id::{LogIndex, Position, ProcessorId},
     processor::Processor,
+    state::State,
     version::Role,
 };
-use evener_store::payload::decode_entry;
+use evener_store::{Disk, chunk::CHUNK_DIR, payload::decode_entry};
 use tokio::{
     task::JoinHandle,
     time::{sleep, timeout},
@@ -18,6 +20,7 @@ use tokio::{
 use super::{
     client::{RunContext, Writer},
     log_cursor::LogCursor,
+    machine::Machine,
     plan::{Plan, Turnover},
     sim_cluster::{SimCluster, until},
     sim_rng::SimRng,
@@ -128,7 +131,10 @@ impl Settling<'_> {
                 };
                 let mut done = all.map(|p| p.low() == Some(head(p)) && p.set_aside.is_empty() && is_scaled(p));
                 let barred = state.balance_view(slowest).next_bar_end().is_some();
-                let is_pending = barred || !state.promotions.is_empty() || !state.resets.is_empty();
+                let is_pending = barred
+                    || !state.promotions.is_empty()
+                    || !state.resets.is_empty()
+                    || !self.is_storage_settled(state, &members[0].0);
                 done.all(|done| done) && !is_pending && oracle::balanced::check(state).is_empty()
             });
             if caught_up {
@@ -159,16 +165,29 @@ impl Settling<'_> {
             .then(|| format!("an idle cluster's log went from {before:?} to {after:?}: {:?}", self.last_entry()))
     }
 
+    /// Returns whether all erasures are complete, and all sealed chunks but the first are archived if any are to be.
+    fn is_storage_settled(&self, state: &State, machine: &Machine) -> bool {
+        let storage = &state.storage;
+        let chunks = machine.disk().list(CHUNK_DIR).map_or(0, |files| files.len());
+        let archived = storage.chunks.values().filter(|(_, record)| record.object.is_some()).count();
+        storage.erasures.iter().all(|erasure| matches!(erasure.stage, Stage::Complete(_)))
+            && storage.unexamined.is_empty()
+            && state.swept_by_all() >= storage.sweep_due
+            && (self.plan.local_chunks.is_none() || archived + 2 >= chunks)
+    }
+
     fn last_entry(&self) -> Option<String> {
         let (machine, process) = self.cluster.members().into_iter().next()?;
-        let (mut cursor, disk) = (LogCursor::new(process.cluster.chunk_bytes()), machine.disk());
+        let (mut cursor, disk) = (LogCursor::new(process.cluster.chunk_bytes()), machine.chunks());
         let last = std::iter::from_fn(|| cursor.read(&disk)).last()?;
         Some(format!("{:?} in term {}", decode_entry(&last.payload).ok(), last.term))
     }
 
     fn node_statuses(&self) -> impl Iterator<Item = String> {
         self.context.machines.iter().map(|machine| match machine.process() {
-            Some(process) => format!("{}: {:?}", machine.name, process.cluster.status()),
+            Some(process) => {
+                format!("{}: {:?} {:?}", machine.name, process.cluster.status(), process.cluster.storage_status())
+            }
             None => format!("{} is not up", machine.name),
         })
     }
@@ -188,6 +207,9 @@ impl Settling<'_> {
                 })
                 .collect();
             states.extend(oracle::balanced::check(state).iter().map(|what| format!("{what:?}")));
+            let storage = &state.storage;
+            let (stage, due) = (storage.erasures.last().map(|it| it.stage), storage.sweep_due);
+            states.push(format!("{stage:?}; {:?} are unexamined; {:?} of {due}", storage.unexamined, storage.swept));
             states.push(format!(
                 "the next bar ends at {:?}",
                 state.balance_view(process.cluster.log_time()).next_bar_end()

@@ -71,6 +71,13 @@ impl SimCluster {
         config.join = machines.iter().map(|machine| machine.peer()).collect();
         config.capabilities = handlers::capabilities();
         config.capabilities.extend(exactly_once::capabilities().into_iter().filter(|_| plan.application));
+        config.capabilities.extend(plan.erases.then(|| (super::quoting::NAME.into(), vec![1])));
+        // Slow enough that faults interrupt the work on a chunk.
+        config.storage.bytes_per_second = (4 << 20).min(plan.chunk_bytes * 128);
+        if let Some(chunks) = plan.local_chunks {
+            config.storage.bucket = Some(monitor.bucket.clone());
+            config.storage.local_bytes = chunks * plan.chunk_bytes;
+        }
         let handler_context = HandlerContext::new(&Arc::default(), trace, plan.seed);
         let (recoveries, exclusive) = Default::default();
         Self {

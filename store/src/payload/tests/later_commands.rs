@@ -40,7 +40,7 @@ pub(super) fn of_version_4() -> Vec<Command> {
 /// Returns the commands that feature level 10 and later ones added.
 pub(super) fn since_level_10() -> Vec<Command> {
     let of_level_15 = vec![Command::Announce(NodeId(1), SessionId(2), ProcessorId(3), 4)];
-    [with_concurrency(), of_level_13(), of_level_14(), of_level_15].concat()
+    [with_concurrency(), of_level_13(), of_level_14(), of_level_15, of_level_16()].concat()
 }
 
 /// Returns the commands that have a field for the events that are handled at the same time.
@@ -52,6 +52,10 @@ pub(super) fn with_concurrency() -> Vec<Command> {
         operate(Change::Edit("p".into(), edit(1))),
         operate(Change::Edit("p".into(), edit(8))),
     ]
+}
+
+fn of_level_16() -> Vec<Command> {
+    crate::samples::storage_changes().into_iter().map(Command::Storage).collect()
 }
 
 /// Returns the commands that feature level 13 added.

@@ -37,7 +37,7 @@ impl Aftermath {
 
 /// Returns whether a node is up, has all its committed entries on disk, and has no damaged file.
 pub(super) fn is_whole(machine: &Machine) -> bool {
-    let (Some(process), disk) = (machine.process(), machine.disk()) else { return false };
+    let (Some(process), disk) = (machine.process(), machine.chunks()) else { return false };
     let Ok(log) = verify::verify_log(&disk, process.cluster.chunk_bytes(), &mut |_, _| Ok(None)) else { return false };
     (log.damage.is_empty() && log.tail.is_none())
         && last_committed_on_disk(&process.cluster).is_none_or(|last| log.frames > last.0)

@@ -1,0 +1,288 @@
+//! An application whose events are erased and expire during the faults, and the faults of the bucket. It does one thing
+//! at a time, so it knows exactly which events are erased.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use evener_cluster::{Cluster, Error, Selector};
+use evener_core::{
+    append::Request,
+    command::{Change, LetterChange, Selection},
+    context,
+    erasure::{Erase, Stage, StorageChange, Target, snapshot_tag},
+    event::{DataKind, Event},
+    id::Position,
+    letter::LetterEdit,
+};
+use evener_store::archive::{BucketFault, MemoryBucket};
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
+
+use super::{
+    backups::Backups,
+    client::{RunContext, read_log},
+    fault_kind::Recovery,
+    operators, quoting,
+    sim_cluster::SimCluster,
+    sim_rng::SimRng,
+};
+use crate::oracle::{
+    Violation,
+    erased::{Expected, canary, check_file, check_log, violation},
+};
+
+/// Its contexts: one with erasures, one with a retention period, one that is deleted, and that of the snapshots.
+const PEOPLE: &str = "people";
+const VISITS: &str = "visits";
+const TENANT: &str = "tenant";
+const SNAPSHOTS: &str = "snapshots";
+
+const RETENTION: Duration = Duration::from_secs(1);
+
+/// The time after which a request is repeated at another node.
+const ANSWER_WAIT: Duration = Duration::from_secs(2);
+
+/// The application. Clones refer to the same one.
+#[derive(Clone)]
+pub(super) struct Erasures {
+    run: RunContext,
+    cluster: SimCluster,
+    backups: Backups,
+    seed: u64,
+    logs: Arc<Mutex<BTreeMap<&'static str, Vec<Expected>>>>,
+}
+
+/// Gives the bucket one fault after the other, until the run stops.
+pub(super) async fn break_bucket(run: RunContext, bucket: Arc<MemoryBucket>, mut rng: SimRng) {
+    use BucketFault::{LostReplies, Unreachable, WrongReads, WrongWrites};
+    while !run.stop.is_cancelled() {
+        sleep(rng.time(Duration::from_secs(1), Duration::from_secs(6))).await;
+        let fault = rng.pick(&[Unreachable, WrongReads, WrongWrites, LostReplies]);
+        run.trace.record(format_args!("the bucket has the fault {fault:?}"));
+        *bucket.fault.lock() = Some(fault);
+        sleep(rng.time(Duration::from_millis(200), Duration::from_secs(2))).await;
+        *bucket.fault.lock() = None;
+    }
+}
+
+impl Erasures {
+    pub(super) fn new(run: &RunContext, cluster: &SimCluster, seed: u64) -> Self {
+        let seed = SimRng::new(seed).derive("erasures").number();
+        Self {
+            run: run.clone(),
+            cluster: cluster.clone(),
+            backups: Backups::new(run, seed),
+            seed,
+            logs: Arc::default(),
+        }
+    }
+
+    /// Works until the run stops.
+    pub(super) async fn run(self) {
+        let backing_up = async {
+            while !self.run.stop.is_cancelled() {
+                sleep(Duration::from_secs(3)).await;
+                self.run.stop.run_until_cancelled(self.backups.take(BTreeMap::new())).await;
+            }
+        };
+        let rng = &mut SimRng::new(self.seed);
+        tokio::join!(self.work(rng), backing_up);
+    }
+
+    async fn work(&self, rng: &mut SimRng) {
+        let contexts = [PEOPLE, VISITS, TENANT, SNAPSHOTS].map(|name| Change::CreateContext(name.into()));
+        let merge = Change::MergeContexts(quoting::NAME.into(), vec![PEOPLE.into(), VISITS.into()]);
+        let create = Change::Create(Box::new(self.cluster.handler_context.quoting.embedded().0));
+        for change in contexts.into_iter().chain([merge, create]) {
+            operators::propose(&self.run, rng, change, u64::MAX).await;
+        }
+        self.change(rng, StorageChange::Retain(context::of(VISITS), Some(RETENTION.as_millis() as u64))).await;
+        while !self.run.stop.is_cancelled() {
+            for _ in 0..rng.between(5, 25) {
+                self.append(rng).await;
+                sleep(rng.time(Duration::ZERO, Duration::from_millis(60))).await;
+            }
+            self.meddle(rng).await;
+            self.erase(rng).await;
+        }
+        let mut expired = 0;
+        while expired < self.logs.lock().get(VISITS).map_or(0, Vec::len) {
+            sleep(RETENTION).await;
+            let expiry = self.ask(rng, async |node| Ok(node.expiry(context::of(VISITS), RETENTION).await)).await;
+            expired = expiry.map_or(0, |expiry| expiry.erased.0 as usize);
+        }
+        self.logs.lock().entry(VISITS).or_default().iter_mut().for_each(|expected| expected.is_erased = true);
+    }
+
+    /// Sends a request to random nodes until one answers.
+    async fn ask<T, F: Future<Output = Result<T, Error>>>(&self, rng: &mut SimRng, send: impl Fn(Cluster) -> F) -> T {
+        loop {
+            if let Some(process) = rng.pick(&self.run.machines).process() {
+                match process.killed.run_until_cancelled(timeout(ANSWER_WAIT, send(process.cluster))).await {
+                    Some(Ok(Ok(answer))) => return answer,
+                    Some(Ok(Err(error))) => self.run.trace.record(format_args!("the eraser gets: {error}")),
+                    Some(Err(_)) | None => {}
+                }
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    async fn change(&self, rng: &mut SimRng, change: StorageChange) {
+        let change = &change;
+        self.ask(rng, move |node| async move { node.change_storage(change.clone()).await }).await;
+        self.run.trace.record(format_args!("the log has {change:?}"));
+    }
+
+    /// Appends a new event, or an earlier one again.
+    async fn append(&self, rng: &mut SimRng) {
+        let (name, id) = (rng.pick(&[PEOPLE, PEOPLE, PEOPLE, VISITS, TENANT, SNAPSHOTS]), rng.uuid());
+        let tag =
+            if name == SNAPSHOTS { snapshot_tag(context::of(PEOPLE)) } else { format!("t={}", rng.between(0, 5)) };
+        let json = format!("\"{}\"", canary(id));
+        let new = Event {
+            id,
+            kind: "personal".into(),
+            stream: Some(format!("s{}", rng.between(0, 7))),
+            tags: vec![tag],
+            extensions: vec![("secret".into(), json.clone())],
+            data_kind: DataKind::Json,
+            data: (json + &" ".repeat(rng.pick(&[0, 0, 10, 500]))).into(),
+            ..Event::default()
+        };
+        let (position, event) = {
+            let mut logs = self.logs.lock();
+            let has_stream = logs.entry(PEOPLE).or_default().iter().any(|it| it.event.stream == new.stream);
+            if name == SNAPSHOTS && !has_stream {
+                return;
+            }
+            let log = logs.entry(name).or_default();
+            let position = if rng.once_in(8) { rng.between(0, log.len() as u64) as usize } else { log.len() };
+            log.extend((position == log.len()).then_some(Expected { event: new, is_erased: false }));
+            (position, log[position].event.clone())
+        };
+        let request = &Request { context: context::of(name), request: id, events: vec![event], ..Request::default() };
+        let append = move |node: Cluster| async move {
+            node.barrier().await?;
+            node.append(request).await
+        };
+        assert_eq!(self.ask(rng, append).await.first.0, position as u64, "an event is stored once, erased or not");
+    }
+
+    /// Edits a letter, twice, and retries letters by their cause: the outcomes of both depend on what is blanked.
+    async fn meddle(&self, rng: &mut SimRng) {
+        let node = self.ask(rng, async |node| node.barrier().await.map(|_| node)).await;
+        let letter = node.with_state(|state, _| {
+            let (sequence, set_aside) = state.processor(quoting::NAME)?.set_aside.iter().next()?;
+            Some((sequence.name.clone(), set_aside.first().position))
+        });
+        let Some((sequence, position)) = letter else { return };
+        let stored = node.events().get(context::of(quoting::NAME), position).ok().flatten();
+        let is_person =
+            |id| self.logs.lock().get(PEOPLE).into_iter().flatten().any(|it| it.event.id == id && !it.is_erased);
+        let edit = stored.filter(|stored| is_person(stored.event.id)).map(|stored| {
+            let edit = LetterEdit::json(sequence, format!("\"edited {}\"", canary(stored.event.id)));
+            Change::EditLetter(quoting::NAME.into(), edit.at(position))
+        });
+        let caused = Selection::Caused(quoting::COMPLAINT.into());
+        let retry = Change::Letters(quoting::NAME.into(), caused, LetterChange::Retry);
+        for change in [edit.clone(), edit, Some(retry)].into_iter().flatten() {
+            operators::propose(&self.run, rng, change, u64::MAX).await;
+        }
+    }
+
+    async fn erase(&self, rng: &mut SimRng) {
+        let count = self.logs.lock().entry(PEOPLE).or_default().len() as u64;
+        let Some(position) = count.checked_sub(1).map(|last| Position(rng.between(0, last))) else { return };
+        let read = move |node: Cluster| async move {
+            node.barrier().await?;
+            Ok(node.events().get(context::of(PEOPLE), position)?)
+        };
+        let some = self.ask(rng, read).await.expect("it was acknowledged");
+        let (name, selector) = &rng.pick(&[
+            (PEOPLE, Selector::Stream(some.event.stream.unwrap_or_default())),
+            (PEOPLE, Selector::Tag(some.event.tags[0].clone())),
+            (PEOPLE, Selector::Position(position)),
+            (PEOPLE, Selector::Before(some.recorded)),
+            (PEOPLE, Selector::SupersededSnapshots),
+            (TENANT, Selector::Context),
+        ]);
+        let prepared =
+            self.ask(rng, move |node| async move { node.prepare_erasure(name, selector.clone()).await }).await;
+        let request = Erase { id: rng.uuid(), ..prepared };
+        self.change(rng, StorageChange::Erase(request.clone())).await;
+        self.expect(name, &request);
+        let is_hidden =
+            |node: &Cluster| node.state().storage.erasure(request.id).is_some_and(|it| it.stage != Stage::Hiding);
+        while !is_hidden(&self.ask(rng, async |node| Ok(node)).await) {
+            sleep(Duration::from_millis(50)).await;
+        }
+        let expected = self.logs.lock().entry(PEOPLE).or_default().clone();
+        let node = self.ask(rng, async |node| node.barrier().await.map(|_| node)).await;
+        let log = read_log(&node, context::of(PEOPLE)).ok();
+        self.cluster.monitor.report(log.and_then(|log| check_log(node.name(), &log, &expected)));
+        if *name == TENANT {
+            operators::propose(&self.run, rng, Change::CreateContext(TENANT.into()), u64::MAX).await;
+        }
+    }
+
+    /// Marks the events and the snapshots that an erasure selects.
+    fn expect(&self, name: &'static str, request: &Erase) {
+        let (mut logs, mut streams) = (self.logs.lock(), BTreeSet::new());
+        for (position, Expected { event, is_erased }) in (0..).zip(logs.entry(name).or_default()) {
+            let is_selected = match &request.target {
+                Target::Stream(stream) => event.stream.as_ref() == Some(stream),
+                Target::Tag(tag) => event.tags.contains(tag),
+                Target::Event(at, _) => at.0 == position,
+                _ => position < request.events,
+            };
+            *is_erased |= is_selected;
+            streams.extend(event.stream.clone().filter(|_| is_selected && name == PEOPLE));
+        }
+        for Expected { event, is_erased } in logs.entry(SNAPSHOTS).or_default().iter_mut().rev() {
+            *is_erased |= event.stream.as_ref().is_some_and(|stream| streams.contains(stream));
+            streams.extend(event.stream.clone().filter(|_| request.target == Target::SupersededSnapshots));
+        }
+    }
+
+    /// Checks the nodes of a cluster that has settled, the bucket, the next backup, and a cluster restored from that.
+    pub(super) async fn check(&self) -> Vec<Violation> {
+        let logs = self.logs.lock().clone();
+        let erased: BTreeSet<Uuid> = logs.values().flatten().filter(|it| it.is_erased).map(|it| it.event.id).collect();
+        self.cluster.recoveries.lock().add(Recovery::Erased, erased.len() as u64);
+        let objects = self.cluster.monitor.bucket.objects.lock().clone();
+        let mut found: Vec<_> = objects.iter().filter_map(|(name, bytes)| check_file(name, bytes, &erased)).collect();
+        let mut nodes: Vec<_> = self.cluster.members().into_iter().map(|(machine, it)| (machine, it.cluster)).collect();
+        if nodes.iter().any(|(_, node)| node.state().clone() != *nodes[0].1.state()) {
+            found.push(violation("the states of the nodes differ".into()));
+        }
+        let mut images = Vec::new();
+        match self.backups.last().await {
+            Ok((backup, machine, node)) => {
+                images.push(("the backup".to_owned(), backup));
+                nodes.push((machine, node));
+            }
+            Err(why) => found.push(violation(why)),
+        }
+        for (machine, node) in nodes {
+            images.push((machine.name.clone(), machine.disk().image()));
+            found.extend(logs.iter().filter_map(|(name, expected)| match read_log(&node, context::of(name)) {
+                Ok(log) => check_log(node.name(), &log, expected),
+                Err(why) => Some(violation(why)),
+            }));
+        }
+        for (place, image) in images {
+            let check = |(file, bytes): (String, Vec<u8>)| check_file(&format!("{file} of {place}"), &bytes, &erased);
+            found.extend(image.files().into_iter().filter_map(check));
+        }
+        let handled = self.cluster.handler_context.quoting.0.lock();
+        let due = logs[VISITS].iter().chain(logs.get(PEOPLE).into_iter().flatten().filter(|it| !it.is_erased));
+        let missed = due.filter(|it| !handled.contains(&it.event.id));
+        found.extend(missed.map(|it| violation(format!("the event {} was never handled", it.event.id))));
+        found
+    }
+}
