@@ -24,7 +24,7 @@ impl Coordinator {
         let bounds = self.bounds_at(view.rate);
         let places = || {
             let behind = self.segments.values().filter(|owned| owned.from < self.head && owned.has_room(bounds));
-            behind.map(|owned| owned.from)
+            behind.map(|owned| owned.from).filter(|from| !self.fetching.contains(from))
         };
         let next_turn = self.read_from.0.saturating_add(APART);
         let Some(from) = places().filter(|from| from.0 > next_turn).min().or_else(|| places().min()) else { return };

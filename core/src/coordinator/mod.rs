@@ -147,6 +147,11 @@ pub enum Input<T> {
         /// Why they have no names.
         cause: String,
     },
+    /// The answer to [`Effect::Read`] if the event at this position has to be downloaded. Segments that are there wait
+    /// for [`Input::Fetched`], and the others are read meanwhile.
+    Fetching(Position),
+    /// The download has ended, successfully or not.
+    Fetched(Position),
     /// A worker reports.
     Report(WorkerId, Report),
     /// A worker is paused, and none of its handlers runs.
@@ -234,6 +239,8 @@ pub struct Coordinator {
     /// The number of workers made so far.
     workers_started: u64,
     reading: bool,
+    /// The positions whose events are being downloaded.
+    fetching: Vec<Position>,
     /// Where the last read began.
     read_from: Position,
     /// Since when progress over foreign events waits.
@@ -261,6 +268,7 @@ impl Coordinator {
             loans: Loans::default(),
             workers_started: 0,
             reading: false,
+            fetching: Vec::new(),
             read_from: Position(0),
             foreign_since: None,
             first_unsent: None,
@@ -280,6 +288,11 @@ impl Coordinator {
             Input::SessionLost => self.lose_session(&mut effects),
             Input::Head(head) => self.head = self.head.max(head),
             Input::Block { from, to, works } => self.block(now, from, to, works, &mut effects),
+            Input::Fetching(position) => {
+                self.reading = false;
+                self.fetching.push(position);
+            }
+            Input::Fetched(position) => self.fetching.retain(|other| *other != position),
             Input::Unnamed { position, cause } => self.unnamed(now, position, &cause),
             Input::Report(worker, report) => self.report(worker, report),
             Input::WorkerPaused(worker) => {

@@ -11,13 +11,13 @@ use evener_core::{
     sequence::Sequencing,
     worker::EventNames as _,
 };
-use evener_store::events::{BLOCK_BYTES_MAX, Query};
+use evener_store::events::{BLOCK_BYTES_MAX, EventReader, Query};
 use tokio::time::{Instant, sleep};
 
 use super::{
     NodeServices,
     routing::{Unrouted, route},
-    services::error_chain,
+    services::{error_chain, is_archived},
 };
 use crate::handler::{MissingComponent, Runner};
 
@@ -51,7 +51,7 @@ pub(super) async fn list(
     let (mut next, begun) = (from, Instant::now());
     while next <= last && begun.elapsed() < LIST_TIME_MAX {
         let read = match &lookup {
-            Some(lookup) => search.in_index(lookup, next),
+            Some(lookup) => search.in_index(lookup, next).await,
             None => search.in_block(next).await,
         };
         let (to, letters) = match read {
@@ -88,20 +88,21 @@ type Step = (Position, Vec<(Position, String)>);
 
 impl Search<'_> {
     /// Reads only the events that the index selects.
-    fn in_index(&self, lookup: &Lookup<'_>, from: Position) -> Result<Step, Unrouted> {
+    async fn in_index(&self, lookup: &Lookup<'_>, from: Position) -> Result<Step, Unrouted> {
         let name = self.definition.sequencing.component_name(self.sequence.component);
         let component = name.map(|name| self.runner.component(name).ok_or_else(|| MissingComponent::CAUSE.to_owned()));
         let component = component.transpose()?;
-        let query = Query {
-            context: self.definition.context,
-            from,
-            to: Some(self.last.next()),
-            limit: LIST_PAGE,
-            criteria: &lookup.criteria,
-            stream: lookup.stream,
-            backwards: false,
+        let (context, to) = (self.definition.context, Some(self.last.next()));
+        let (criteria, stream) = (lookup.criteria.clone(), lookup.stream.map(str::to_owned));
+        let read = move |events: &EventReader| {
+            let (criteria, stream) = (&criteria, stream.as_deref());
+            let query = Query { context, from, to, limit: LIST_PAGE, criteria, stream, backwards: false };
+            events.read_within(&query, BLOCK_BYTES_MAX)
         };
-        let page = self.services.cluster().events().read_within(&query, BLOCK_BYTES_MAX);
+        let page = match read(self.services.cluster().events()) {
+            Err(error) if is_archived(&error) => self.services.fetch(read).await,
+            page => page,
+        };
         let mut page = page.map_err(|error| error_chain(&error))?;
         // Of several tags with the same name, only the first one names the sequence.
         page.events.retain(|stored| self.policy.name(&stored.event) == self.sequence.name);

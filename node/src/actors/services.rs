@@ -1,8 +1,8 @@
 //! The services that a node's actors use: the cluster, handler threads, the status board, clocks and random numbers.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
-use evener_cluster::{Applied, Cluster, Leadership, transport::Clock};
+use evener_cluster::{Applied, Cluster, Leadership, SearchPhase, transport::Clock};
 use evener_core::{
     checkpoint::Origin,
     command::{Command, Emit, Outcome},
@@ -14,11 +14,15 @@ use evener_core::{
     state::State,
     time::{Moment, Timestamp},
 };
-use evener_store::events::{Block, ReadError};
+use evener_store::{
+    EventReader,
+    archive::{DOWNLOADS_MAX, Unavailable},
+    events::{Block, ReadError},
+};
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::{
-    sync::watch,
+    sync::{Semaphore, watch},
     time::{Instant, timeout},
 };
 use uuid::{Builder, Uuid};
@@ -51,6 +55,8 @@ pub struct NodeServices {
     /// Processors whose coordinator has running handlers or unsent progress.
     busy: watch::Sender<BTreeSet<ProcessorId>>,
     slots: Slots,
+    /// Bounds the reads that wait for the archive, so that those of clients have room too.
+    fetches: Semaphore,
     started: Instant,
     rng: Mutex<SmallRng>,
 }
@@ -75,6 +81,7 @@ impl NodeServices {
             stopping: watch::Sender::new(false),
             busy: watch::Sender::new(BTreeSet::new()),
             slots: Slots::new(OperatingSettings::default().progress_wait),
+            fetches: Semaphore::new(DOWNLOADS_MAX / 4),
             started: Instant::now(),
             rng: Mutex::new(SmallRng::seed_from_u64(seed)),
         }
@@ -231,7 +238,7 @@ impl NodeServices {
         self.cluster.emit(context, emits).await
     }
 
-    /// Reads events from this position on.
+    /// Reads events from this position on, and waits for the archive if the first one is there.
     pub async fn block(
         &self,
         context: ContextId,
@@ -239,7 +246,35 @@ impl NodeServices {
         events_max: usize,
         bytes_max: usize,
     ) -> Result<Block, ReadError> {
-        self.cluster.events().block(context, from, events_max, bytes_max)
+        match self.ready_block(context, from, events_max, bytes_max) {
+            Err(error) if is_archived(&error) => self.fetch(move |events| events.block(context, from, 1, 1)).await,
+            read => read,
+        }
+    }
+
+    /// Reads events from this position on, and ends before those that have yet to be downloaded.
+    pub(super) fn ready_block(
+        &self,
+        context: ContextId,
+        from: Position,
+        mut events_max: usize,
+        bytes_max: usize,
+    ) -> Result<Block, ReadError> {
+        loop {
+            match self.cluster.events().block(context, from, events_max, bytes_max) {
+                Err(error) if is_archived(&error) && events_max > 1 => events_max = events_max.div_ceil(4),
+                read => return read,
+            }
+        }
+    }
+
+    /// Reads on a thread that may wait for the archive.
+    pub(super) async fn fetch<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&EventReader) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let _turn = self.fetches.acquire().await;
+        self.cluster.search(SearchPhase::Continue, read).await.map_err(|error| io::Error::other(error.message))?
     }
 
     /// Reads one event.
@@ -303,6 +338,11 @@ impl NodeServices {
             }
         }
     }
+}
+
+/// Returns whether a read has failed because it needs the archive.
+pub(super) fn is_archived(error: &ReadError) -> bool {
+    Unavailable::of(error).is_some()
 }
 
 /// Returns the text of an error with its sources.
