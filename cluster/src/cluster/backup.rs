@@ -7,7 +7,7 @@ use evener_core::{
     time::Timestamp,
 };
 use evener_store::{
-    Damage,
+    ChunkInfo, Damage,
     chunk::chunk_file,
     journal::ChunkPart,
     verify::{hash_file, verify_chunk},
@@ -50,6 +50,19 @@ impl Cluster {
             heads: state.heads(),
             level: state.level,
         }))
+    }
+
+    /// Returns this node's chunks, oldest first.
+    #[must_use]
+    pub fn chunks(&self) -> Vec<ChunkInfo> {
+        self.journal.chunks()
+    }
+
+    /// Returns the bytes of this node's index files, which are neither backed up nor archived.
+    #[must_use]
+    pub fn index_bytes(&self) -> u64 {
+        let names = self.disk.list("index").unwrap_or_default();
+        names.iter().filter_map(|name| self.disk.len(&format!("index/{name}")).ok()?).sum()
     }
 
     /// Waits until this node's files have the log up to entry `last`, which some node has applied.

@@ -21,7 +21,8 @@ use evener_core::{
 use evener_store::{
     Disk, Done, Frame, FrameKind, Identity, Journal, JournalSettings, OpenError, Verdict,
     chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file, chunk_first},
-    disk::Op,
+    chunk_disk::pack,
+    disk::{Form, Op},
     frame::FrameLocation,
     payload::{Payload, encode_entry, read_entry},
     recovery::adopt_chunks,
@@ -238,6 +239,15 @@ fn copy(source: &dyn Disk, target: &dyn Disk, chunk_bytes: u64, end: Option<Fram
         };
         if len <= CHUNK_HEADER_BYTES as u64 {
             break;
+        }
+        // A packed chunk is slower to read, so it has to save some space.
+        if end.is_none_or(|end| end.chunk > first)
+            && source.form(&file)? != Form::Plain
+            && let Some(packed) = pack(source, first, chunk_bytes)?.filter(|it| it.bytes.len() as u64 <= len - len / 8)
+        {
+            let write = Op::Write { file: file.clone(), offset: 0, bytes: packed.bytes };
+            target.perform(vec![Op::Create { file: file.clone(), preallocate: 0 }, write, Op::SyncData { file }])?;
+            continue;
         }
         // As by the journal, a chunk that accepts more frames has space for them.
         let preallocate = if len < chunk_bytes { chunk_bytes } else { 0 };
