@@ -264,6 +264,10 @@ codes! {
         "check the database and its log, then repeat the request",
         "The program stores its events in a database, which did not answer or returned the error in the message. \
          Nothing was stored.";
+    BUCKET = "EV0411" Overloaded 503 "a bucket cannot be used at the moment",
+        "check the bucket, and the AWS variables of the process that uses it; then try again",
+        "The bucket of the archive or of a backup is slow or unreachable, refuses the credentials, or returns wrong \
+         bytes. Events that a node has on its disk stay readable, and processors wait for archived ones.";
 
     UNKNOWN_SETTING = "EV0500" Invalid 400 "there is no such setting",
         "`evener config` lists all settings",

@@ -296,6 +296,12 @@ impl From<RefusalReason> for ApiError {
     }
 }
 
+/// Returns whether a failure was caused by the archive. Reports of damage and errors of peers keep only its text.
+#[cfg(server)]
+pub(crate) fn is_of_archive(message: &str) -> bool {
+    message.contains(&evener_store::archive::Unavailable(String::new()).to_string())
+}
+
 #[cfg(server)]
 impl From<evener_cluster::Error> for ApiError {
     fn from(error: evener_cluster::Error) -> Self {
@@ -304,6 +310,9 @@ impl From<evener_cluster::Error> for ApiError {
         let refused = refusal.map(|refusal| Self::from(*refusal)).or_else(|| why.map(|why| Self::from(*why)));
         let error = match (refused, class) {
             (Some(refused), _) => refused,
+            (None, Theirs::Refused | Theirs::Overloaded) if is_of_archive(&message) => {
+                Self::new(&codes::BUCKET, message)
+            }
             (None, _) if reason == Some(ErrorReason::ConditionBudget) => {
                 Self::new(&codes::LIMIT, message).hint("a condition searches only the events from its marker on")
             }

@@ -137,6 +137,8 @@ extern crate self as evener;
 pub mod codes;
 pub(crate) mod connector;
 pub mod event;
+#[cfg(server)]
+pub mod object_storage;
 pub mod status;
 pub(crate) mod text;
 

@@ -29,8 +29,10 @@ pub use evener_core::access::Role;
 pub use handling::{Handling, ShowHandling};
 pub use overview::{
     Explain, Explanation, Finding, GetHealth, GetOverview, Health, ListActors, ListSettings, NodeActors, NodeSettings,
-    NodeSummary, Overview, ProcessorSummary, Sample, Vitals,
+    NodeStorage, NodeSummary, Overview, ProcessorSummary, Sample, Vitals,
 };
+#[cfg(server)]
+pub(crate) use reply::Rewrites;
 pub use reply::{
     Attempt, BackupPart, BusySequence, Cluster, ClusterReport, ComponentName, Context, Cut, DeadLetter, Disk,
     EditedPayload, Letter, Member, Note, Operation, OperationState, Page, Processor, Replay, Reply, Room,

@@ -155,6 +155,29 @@ pub struct Vitals {
     pub restarts: u64,
     /// The protection of its ports.
     pub security: Option<Security>,
+    /// Where its log is stored.
+    pub storage: Option<NodeStorage>,
+}
+
+/// How much of the log is on a node's disk, and in the archive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct NodeStorage {
+    /// The bytes of the whole log, as it was written.
+    pub log_bytes: u64,
+    /// The bytes of its chunks on this node, after erasures and archiving.
+    pub local_bytes: u64,
+    /// The bytes of the index, which is never archived.
+    pub index_bytes: u64,
+    /// The bytes of the objects in the archive.
+    pub archived_bytes: u64,
+    /// The node's setting `store.archive`.
+    pub archive: Option<String>,
+    /// Why it cannot read or write the archive.
+    pub archive_failure: Option<String>,
+    /// Why it cannot do its part of an erasure, or drop archived chunks.
+    pub erasure_failure: Option<String>,
 }
 
 /// A processor in the overview.

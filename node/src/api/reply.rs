@@ -23,6 +23,8 @@ mod cluster_report;
 mod sequences;
 mod status_report;
 
+#[cfg(server)]
+pub(crate) use backup::Rewrites;
 pub use backup::{BackupPart, Cut, VerifiedChunk, VerifiedFiles};
 pub use cluster_report::{ClusterReport, Worker};
 pub use sequences::{Attempt, BusySequence, ComponentName, DeadLetter, EditedPayload, Letter};

@@ -73,6 +73,9 @@ pub struct BackupRequest {
 impl BackupRequest {
     /// The `offset` by which a client reports that its backup is complete. Every server answers it without bytes.
     pub const COMPLETED: u64 = 1 << 52;
+    /// The `offset` whose bytes are a JSON description of the chunks that erasures have rewritten. A server that knows
+    /// of no erasure answers it without bytes.
+    pub const REWRITES: u64 = Self::COMPLETED + 1;
 }
 
 /// Which events to read.

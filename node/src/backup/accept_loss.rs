@@ -3,7 +3,10 @@
 use std::{path::Path, sync::Arc};
 
 use evener_cluster::accept_loss::{accept, find};
-use evener_store::{Disk, FileDisk, Identity};
+use evener_store::{
+    ChunkDisk, Disk, FileDisk, Identity,
+    archive::{Archive, waiting},
+};
 use serde::Serialize;
 
 use super::{manifest::Manifest, not_read};
@@ -29,18 +32,19 @@ pub struct AcceptedLoss {
 /// # Errors
 ///
 /// The directory holds no node, is in use, or has damage that no crash explains.
-pub fn accept_loss(directory: &Path, dry_run: bool) -> Result<AcceptedLoss, ApiError> {
-    let disk = FileDisk::open_read_only(directory).map_err(not_read)?;
+pub fn accept_loss(directory: &Path, archive: Archive, dry_run: bool) -> Result<AcceptedLoss, ApiError> {
+    let disk = ChunkDisk::new(Arc::new(FileDisk::open_read_only(directory).map_err(not_read)?), archive.clone());
     let is_backup = Manifest::read(&disk)?.is_some();
     let Some(identity) = (if is_backup { None } else { Identity::read(&disk).map_err(not_read)? }) else {
         let hint = "use the directory that you passed to `evener serve --data`";
         return Err(ApiError::new(&codes::FILE, format!("{} holds no node", disk.name())).hint(hint));
     };
-    let loss = find(&disk, &identity).map_err(not_read)?;
+    let loss = waiting((), || find(&disk, &identity)).map_err(not_read)?;
     drop(disk);
     if loss.is_some() && !dry_run {
-        let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(directory).map_err(not_read)?);
-        accept(&disk, &identity).map_err(not_read)?;
+        let files = Arc::new(FileDisk::open(directory).map_err(not_read)?);
+        let disk: Arc<dyn Disk> = Arc::new(ChunkDisk::new(files, archive));
+        waiting((), || accept(&disk, &identity)).map_err(not_read)?;
     }
     let committed = loss.and_then(|loss| loss.committed).map(|committed| committed.0);
     let last = loss.and_then(|loss| loss.last).map(|last| last.0);

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use serde::Serialize;
 use tokio::time::sleep;
 
+use super::source::rewrites;
 use crate::{
     api::{Answers, Ask, BackupPart, BackupRequest, VerifiedChunk, VerifiedFiles, ask},
     codes,
@@ -17,6 +18,10 @@ use crate::{
 const SEALING_TRIES: usize = 100;
 /// The wait between two of these requests.
 const SEALING_WAIT: Duration = Duration::from_millis(50);
+
+/// How often a chunk that an erasure has rewritten is compared before a difference counts.
+const REWRITTEN_TRIES: usize = 3;
+const REWRITTEN_WAIT: Duration = Duration::from_secs(1);
 
 /// The result of comparing the logs of several nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -33,6 +38,8 @@ pub struct Comparison {
     pub chunks: u64,
     /// The number of their bytes on each node.
     pub bytes: u64,
+    /// The number of chunks that were verified but not compared, because an erasure is rewriting them.
+    pub being_rewritten: u64,
     /// The nodes that did not answer, with the reasons.
     pub unanswered: BTreeMap<String, String>,
     /// All damage and differences.
@@ -81,7 +88,7 @@ pub async fn compare(
     }
     request.verify = true;
     loop {
-        let parts = ask_all(&remaining, request).await;
+        let (parts, is_being_rewritten) = ask_for_one_version(&remaining, request).await;
         let mut answered = Vec::new();
         for (node, part) in remaining.iter().zip(parts) {
             match part {
@@ -93,7 +100,11 @@ pub async fn compare(
             }
         }
         remaining = answered.iter().map(|(node, _)| *node).collect();
-        let parts: Vec<_> = answered.into_iter().map(|(_, part)| part).collect();
+        let mut parts: Vec<_> = answered.into_iter().map(|(_, part)| part).collect();
+        if is_being_rewritten {
+            parts.iter_mut().for_each(|part| part.content.hash.clear());
+            found.being_rewritten += 1;
+        }
         let Some(part) = compare_chunk(&parts, &mut found.damage) else { return Err(none_answered(&found)) };
         (found.chunks, found.bytes) = (found.chunks + 1, found.bytes + part.end);
         progress(&found);
@@ -159,6 +170,29 @@ fn compare_chunk<'a>(parts: &'a [Verified<'a>], damage: &mut Vec<Difference>) ->
         damage.push(Difference { node: part.node.to_owned(), chunk: Some(part.chunk), found });
     }
     Some(best)
+}
+
+/// Calls [`ask_all`], and also returns whether a running erasure explains that intact copies differ.
+async fn ask_for_one_version(
+    nodes: &[&(String, &dyn Answers)],
+    request: BackupRequest,
+) -> (Vec<Result<BackupPart, ApiError>>, bool) {
+    let mut parts = ask_all(nodes, request).await;
+    for _ in 1..REWRITTEN_TRIES {
+        let verified = parts.iter().flatten().filter_map(|part| Some((part.chunk, part.verified.as_ref()?)));
+        let intact: Vec<_> = verified.filter(|(_, verified)| verified.damage.is_none()).collect();
+        let Some(&(chunk, _)) = intact.iter().find(|other| **other != intact[0]) else { break };
+        let known = join_all(nodes.iter().map(|(_, answers)| rewrites(*answers, None))).await;
+        if !known.iter().flatten().any(|(_, known)| known.chunks.contains_key(&chunk)) {
+            break;
+        } else if known.iter().any(|known| known.as_ref().map_or(true, |(_, known)| known.is_pending)) {
+            return (parts, true);
+        }
+        // The erasure may have ended just now.
+        sleep(REWRITTEN_WAIT).await;
+        parts = ask_all(nodes, request).await;
+    }
+    (parts, false)
 }
 
 /// Asks all nodes to verify a chunk. A full chunk gets its footer on each node by itself, so those that have not

@@ -1,31 +1,39 @@
 //! Copies the log of a running cluster into a directory: everything else follows from the log. A later backup into the
 //! same directory copies only what is new, if the log of the cluster still has the end of what was copied before.
 //!
-//! The order of writes that survives an interruption: the bytes of a file are appended after those that the manifest
-//! has; each file is synced and checked; then the manifest is replaced. So the directory always has the backup that its
+//! The order of writes that survives an interruption: a chunk is verified in memory; its bytes are appended after those
+//! that the manifest has or, if an erasure has changed those, go into a file with another name; the file is synced;
+//! the manifest is replaced; files that it does not name are removed. So the directory always has the backup that its
 //! manifest describes. A backup into one file is written from its beginning, and gets its name at the end.
 
-use std::{collections::BTreeMap, io, ops::Range, path::Path, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::Path,
+    sync::Arc,
+};
 
 use evener_core::id::LogIndex;
 use evener_store::{
-    Disk, FileDisk,
-    chunk::{CHUNK_DIR, chunk_file},
+    ChunkDisk, Disk, FileDisk,
+    archive::Archive,
+    chunk::{CHUNK_DIR, chunk_file, chunk_file_bytes_max},
+    chunk_disk::pack,
     disk::Op,
-    verify::{hash_file, verify_chunk},
+    verify::{hash, hash_file, verify_chunk},
 };
 use serde::Serialize;
-use tokio::time::{Instant, sleep, sleep_until};
-use xxhash_rust::xxh3::Xxh3;
 
 use super::{
+    chunk_copy::ChunkCopy,
     directory::entries,
-    manifest::{FileEntry, MANIFEST, Manifest, hex},
+    manifest::{FileEntry, MANIFEST, Manifest, PACKED, PLAIN, chunk_in, hex, version_file},
     not_read,
+    source::Source,
     tar_file::{TarFile, is_tar},
 };
 use crate::{
-    api::{Answers, Ask, BackupPart, BackupRequest, Cut, ask},
+    api::{Answers, Ask, BackupRequest, Cut, ask},
     codes,
     error::ApiError,
 };
@@ -36,24 +44,27 @@ pub const BACKUP_RATE: u64 = 64 << 20;
 
 /// The bytes of earlier sealed chunks that a backup reads again, to find damage on its disk: a second of work.
 const CHECKED_BYTES: u64 = 1 << 30;
+const CHECKED_BYTES_IN_BUCKET: u64 = 64 << 20;
 
 /// The bytes at the end of a backup that are compared with the cluster's log. This exceeds the longest entry, so it
 /// includes an entry's timestamp, which differs between histories.
-const COMPARED_BYTES: u64 = 2 << 20;
+const COMPARED_BYTES: usize = 2 << 20;
 
-/// The bytes at the end of a sealed chunk that identify it: they contain the hash of the chunk.
-const FOOTER_END_BYTES: u64 = 64;
-/// The error text for an answer that does not match its request.
-const OTHER_PART: &str = "it is not the requested part";
-
-/// How often a chunk is copied if it is damaged, and how long the server gets to repair it before the next time.
-const COPY_ATTEMPTS: u32 = 5;
-const REPAIR_WAIT: Duration = Duration::from_secs(2);
+/// What a backup is written to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Medium {
+    /// An interrupted backup is continued, and a file can grow.
+    Directory,
+    /// It is written once.
+    Tar,
+    /// A file is written as a whole.
+    Bucket,
+}
 
 /// The result of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Backup {
-    /// The directory, or the tar file.
+    /// The directory, the tar file, or the URL.
     pub directory: String,
     /// The id of the cluster.
     pub cluster: String,
@@ -68,6 +79,8 @@ pub struct Backup {
     pub copied: u64,
     /// The number of older backups that were deleted.
     pub deleted: u64,
+    /// Whether it may have bytes of events that were erased before it began, because that erasure is not complete.
+    pub has_erased_bytes: bool,
 }
 
 /// Copies the log of the cluster that `answers` into a directory, or into a new file if `target` ends in `.tar`. Copies
@@ -82,7 +95,7 @@ pub async fn backup(answers: &dyn Answers, target: &Path, rate: u64) -> Result<B
         backup_to_tar(answers, TarFile::create(target)?, rate).await?
     } else {
         check_target(target)?;
-        backup_to(answers, &FileDisk::open(target).map_err(not_read)?, rate, true).await?
+        backup_to(answers, &FileDisk::open(target).map_err(not_read)?, rate, Medium::Directory).await?
     };
     report_completed(answers, &done).await;
     Ok(done)
@@ -95,7 +108,7 @@ pub(super) async fn report_completed(answers: &dyn Answers, done: &Backup) {
 }
 
 async fn backup_to_tar(answers: &dyn Answers, tar: TarFile, rate: u64) -> Result<Backup, ApiError> {
-    let copied = backup_to(answers, &tar, rate, false).await;
+    let copied = backup_to(answers, &tar, rate, Medium::Tar).await;
     let done = copied.and_then(|done| tar.finish(&done.cut).map_err(|error| not_written(&tar, &error)).map(|()| done));
     if done.is_err() {
         // The error that ended the backup is reported. If this fails too, the next backup replaces the file.
@@ -118,65 +131,78 @@ pub(super) fn check_target(directory: &Path) -> Result<(), ApiError> {
     Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("use a new directory, or one that holds an earlier backup"))
 }
 
-/// Copies the log to `disk`. If this is interrupted, and `is_continued`, the next backup continues it.
+/// Backs up the log to a directory or a tar file.
 pub(super) async fn backup_to(
     answers: &dyn Answers,
     disk: &dyn Disk,
     rate: u64,
-    is_continued: bool,
+    medium: Medium,
 ) -> Result<Backup, ApiError> {
     let known = Manifest::read(disk)?;
-    let files = known.iter().flat_map(|manifest| &manifest.files);
-    let rate = if rate == 0 { u64::MAX } else { rate };
-    let mut copy = Copy { answers, disk, files: BTreeMap::new(), copied: 0, rate, begun: Instant::now() };
-    copy.files = files.filter_map(|entry| Some((entry.chunk()?, entry.clone()))).collect();
-    copy.forget_unusable().map_err(|error| not_written(disk, &error))?;
-    // A part without bytes.
-    let first = copy.ask(BackupRequest { offset: u64::MAX, ..BackupRequest::default() }).await?;
-    let Some(cut) = first.cut.clone() else { return Err(odd("the first part has no cut")) };
-    let mut manifest = match known {
-        Some(known) => copy.check_history(&known, &first, &cut).await.map(|()| known)?,
-        None => {
-            let begun = Manifest::new(first.cluster, first.chunk_bytes);
-            if is_continued {
-                begun.write(disk).map_err(|error| not_written(disk, &error))?;
-            }
-            begun
-        }
-    };
-    // Sealed chunks never change, so the copy continues after them.
-    let open = copy.files.iter().find(|(_, entry)| !entry.sealed).or(copy.files.iter().next_back());
-    let mut next = Some(open.map_or(first.chunk, |(first, _)| first.0));
-    while let Some(chunk) = next {
-        // What is written to a tar file cannot be replaced.
-        let attempts = if is_continued { COPY_ATTEMPTS } else { 1 };
-        next = copy.intact_chunk(LogIndex(chunk), &cut, manifest.chunk_bytes, attempts).await?;
+    let (manifest, done) = copy_log(Source::open(answers, rate).await?, disk, known, medium).await?;
+    let written = manifest.write(disk).and_then(|()| remove_unnamed(disk, &manifest.names().collect()));
+    written.map(|()| done).map_err(|error| not_written(disk, &error))
+}
+
+/// Removes the files of chunks that are not `needed`: replaced versions, and what interrupted backups have left.
+pub(super) fn remove_unnamed(disk: &dyn Disk, needed: &BTreeSet<String>) -> io::Result<()> {
+    let unnamed = chunk_files(disk)?.into_iter().filter(|(_, file)| !needed.contains(file));
+    disk.perform(unnamed.map(|(_, file)| Op::Remove { file }).chain([Op::SyncDir { dir: CHUNK_DIR.into() }]).collect())
+}
+
+fn chunk_files(disk: &dyn Disk) -> io::Result<BTreeSet<(LogIndex, String)>> {
+    let files = disk.list(CHUNK_DIR)?.into_iter().map(|name| format!("{CHUNK_DIR}/{name}"));
+    Ok(files.filter_map(|file| Some((chunk_in(&file)?, file))).collect())
+}
+
+/// Copies what the `known` backup lacks, and returns the new manifest, which is not written yet.
+pub(super) async fn copy_log(
+    source: Source<'_>,
+    disk: &dyn Disk,
+    known: Option<Manifest>,
+    medium: Medium,
+) -> Result<(Manifest, Backup), ApiError> {
+    let failed = |error: io::Error| not_written(disk, &error);
+    let mut manifest = Manifest::new(source.first.cluster, source.first.chunk_bytes);
+    let files = known.iter().flat_map(|known| &known.files).filter_map(|it| Some((it.chunk()?, it.clone()))).collect();
+    let (found, mut next) = (chunk_files(disk).map_err(failed)?, Some(source.first.chunk));
+    let has_erased_bytes = source.rewrites.is_pending;
+    let mut copy = Copy { source, disk, medium, files, found, unusable: BTreeSet::new(), has_erased_bytes };
+    copy.find_unusable().map_err(failed)?;
+    match known {
+        Some(known) => copy.check_history(&known).await?,
+        None if medium == Medium::Directory => manifest.write(disk).map_err(failed)?,
+        None => {}
     }
-    let copied = copy.copied;
-    manifest.files = copy.files.into_values().collect();
-    manifest.cut = Some(cut.clone());
-    manifest.write(disk).map_err(|error| not_written(disk, &error))?;
+    while let Some(chunk) = next {
+        next = copy.chunk(LogIndex(chunk)).await?;
+    }
+    let Copy { source: Source { cut, copied, .. }, files, has_erased_bytes, .. } = copy;
+    (manifest.files, manifest.cut) = (files.into_values().collect(), Some(cut.clone()));
     let bytes = manifest.files.iter().map(|entry| entry.bytes).sum();
     let (directory, cluster, files) = (disk.name(), manifest.cluster.to_string(), manifest.files.len() as u64);
-    Ok(Backup { directory, cluster, cut, files, bytes, copied, deleted: 0 })
+    Ok((manifest, Backup { directory, cluster, cut, files, bytes, copied, deleted: 0, has_erased_bytes }))
 }
 
 /// A copy in progress.
 struct Copy<'a> {
-    answers: &'a dyn Answers,
+    source: Source<'a>,
     disk: &'a dyn Disk,
+    medium: Medium,
     /// The files of the backup so far.
     files: BTreeMap<LogIndex, FileEntry>,
-    copied: u64,
-    rate: u64,
-    begun: Instant,
+    /// The chunks whose earlier files are missing, too short or damaged.
+    unusable: BTreeSet<LogIndex>,
+    /// All files that were there at the beginning.
+    found: BTreeSet<(LogIndex, String)>,
+    has_erased_bytes: bool,
 }
 
 impl Copy<'_> {
     /// Checks that the directory's backup is an earlier one of the same log. A cluster that was started with older
     /// copies of its disks has the same id, and other entries in the places of those that it has lost.
-    async fn check_history(&mut self, known: &Manifest, first: &BackupPart, cut: &Cut) -> Result<(), ApiError> {
-        let directory = self.disk.name();
+    async fn check_history(&mut self, known: &Manifest) -> Result<(), ApiError> {
+        let (directory, first, last) = (self.disk.name(), &self.source.first, self.source.cut.entry);
         if (known.cluster, known.chunk_bytes) != (first.cluster, first.chunk_bytes) {
             let (known, server) = (known.cluster, first.cluster);
             let message =
@@ -184,9 +210,9 @@ impl Copy<'_> {
             return Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("give this cluster a directory of its own"));
         }
         let Some(before) = known.cut.as_ref().map(|before| before.entry) else { return Ok(()) };
-        let found = if before > cut.entry {
-            format!("the cluster has it only up to {}", cut.entry)
-        } else if self.server_has_end(cut.entry).await? {
+        let found = if before > last {
+            format!("the cluster has it only up to {last}")
+        } else if self.server_has_end().await? {
             return Ok(());
         } else {
             "the cluster has other entries in their places".to_owned()
@@ -196,19 +222,18 @@ impl Copy<'_> {
         Err(ApiError::new(&codes::OTHER_BACKUP, message).hint(hint))
     }
 
-    /// Returns whether the server's log up to entry `last` has the last bytes of the backup.
-    async fn server_has_end(&mut self, last: u64) -> Result<bool, ApiError> {
+    /// Returns whether the server's log has the last entries of the backup.
+    async fn server_has_end(&mut self) -> Result<bool, ApiError> {
         let mut left = COMPARED_BYTES;
-        for (first, entry) in self.files.clone().into_iter().rev().filter(|(_, entry)| entry.bytes > 0) {
-            let from = entry.bytes.saturating_sub(left);
-            if self.server_has(first, from..entry.bytes, last).await? {
-                left -= entry.bytes - from;
-            } else if is_intact(self.disk, &entry) {
+        for first in self.files.keys().rev().copied().collect::<Vec<_>>() {
+            let Some(own) = self.known(first) else {
+                self.unusable.insert(first);
+                continue;
+            };
+            if !self.server_has(&own, own.bytes.len().saturating_sub(left)).await? {
                 return Ok(false);
-            } else {
-                // The file is damaged here, and is copied again.
-                self.files.insert(first, FileEntry { bytes: 0, sealed: false, ..entry });
             }
+            left = left.saturating_sub(own.bytes.len());
             if left == 0 {
                 break;
             }
@@ -216,172 +241,146 @@ impl Copy<'_> {
         Ok(true)
     }
 
-    /// Returns whether these bytes of a chunk here are those of the server's log up to entry `last`.
+    /// Returns whether the server's log has the entries of a chunk here, from an offset on.
     ///
     /// # Errors
     ///
-    /// The bytes cannot be read; or they differ and the server's chunk is damaged, so the answer is unknown.
-    async fn server_has(&self, first: LogIndex, mut bytes: Range<u64>, last: u64) -> Result<bool, ApiError> {
-        let file = chunk_file(first);
-        while !bytes.is_empty() {
-            let part = match self.part(first, bytes.start, last).await {
+    /// The bytes differ and the server's chunk is damaged, so the answer is unknown.
+    async fn server_has(&mut self, own: &ChunkCopy, mut offset: usize) -> Result<bool, ApiError> {
+        while offset < own.bytes.len() {
+            let part = match self.source.part(own.first, offset as u64).await {
                 // No chunk begins with that entry.
                 Err(error) if error.is(&codes::BAD_BODY) => return Ok(false),
                 part => part?,
             };
-            let len = part.bytes.len().min((bytes.end - bytes.start) as usize);
+            let len = part.bytes.len().min(own.bytes.len() - offset);
             if len == 0 {
                 // The server may not have written the footer of a full chunk yet.
                 return Ok(!part.sealed && part.end >= part.chunk_bytes);
             }
-            if self.disk.read(&file, bytes.start, len).map_err(|error| not_written(self.disk, &error))?
-                != part.bytes[..len]
-            {
-                return self.verified_chunk_has(first, bytes.end, last).await;
+            if own.bytes[offset..][..len] != part.bytes[..len] {
+                return Ok(self.source.intact(own.first, Vec::new()).await?.continues(own));
             }
-            bytes.start += len as u64;
+            offset += len;
         }
         Ok(true)
     }
 
-    /// Returns whether the server's chunk begins with the first `len` bytes of the chunk here, judging only by bytes
-    /// that have the hash of a verified chunk. A verification alone says nothing about an earlier answer: another node
-    /// may have sent that, or a repair may have ended in between.
-    async fn verified_chunk_has(&self, first: LogIndex, len: u64, last: u64) -> Result<bool, ApiError> {
-        let file = chunk_file(first);
-        let BackupPart { verified, end, sealed, chunk_bytes, .. } = self.verify(first, last).await?;
-        let verified = verified.ok_or_else(|| odd(OTHER_PART))?;
-        if let Some(found) = verified.damage {
-            return Err(damaged_source(&file, &found));
-        }
-        let (mut whole, mut common, mut offset) = (Xxh3::new(), Xxh3::new(), 0);
-        while offset < end {
-            let bytes = self.part(first, offset, last).await?.bytes;
-            if bytes.is_empty() {
-                return Err(odd(OTHER_PART));
-            }
-            let before = |limit: u64| &bytes[..limit.saturating_sub(offset).min(bytes.len() as u64) as usize];
-            whole.update(before(end));
-            common.update(before(end.min(len)));
-            offset += bytes.len() as u64;
-        }
-        if hex(whole.digest128()) != verified.hash {
-            return Err(damaged_source(&file, "a node sent bytes that differ from a verified copy"));
-        }
-        let here = hash_file(self.disk, &file, end.min(len)).map_err(|error| not_written(self.disk, &error))?;
-        Ok(here == common.digest128() && (end >= len || (!sealed && end >= chunk_bytes)))
-    }
-
-    /// Makes the server verify a chunk of its log up to entry `last`, and begin to repair any damage.
-    async fn verify(&self, first: LogIndex, last: u64) -> Result<BackupPart, ApiError> {
-        self.ask(BackupRequest { last: Some(last), chunk: Some(first.0), verify: true, ..BackupRequest::default() })
-            .await
-    }
-
-    /// Returns the next bytes of a chunk of the server's log up to entry `last`.
-    async fn part(&self, first: LogIndex, offset: u64, last: u64) -> Result<BackupPart, ApiError> {
-        let request = BackupRequest { last: Some(last), chunk: Some(first.0), offset, ..BackupRequest::default() };
-        let part = self.ask(request).await?;
-        if (part.chunk, part.offset) == (first.0, offset) { Ok(part) } else { Err(odd(OTHER_PART)) }
-    }
-
-    /// Forgets files that are missing, too short or damaged, so that they are copied again. Of the sealed ones, which
-    /// several backups may share, it reads only some, beginning anywhere: the next backups read the others.
-    fn forget_unusable(&mut self) -> io::Result<()> {
-        let there = self.disk.list(CHUNK_DIR)?;
-        let (mut entries, mut checked): (Vec<_>, _) = (self.files.iter_mut().collect(), 0);
+    /// Finds the files that have to be copied again. Of the sealed ones, which several backups may share, it reads only
+    /// some, beginning anywhere: the next backups read the others.
+    fn find_unusable(&mut self) -> io::Result<()> {
+        let mut left = if self.medium == Medium::Bucket { CHECKED_BYTES_IN_BUCKET } else { CHECKED_BYTES };
+        let mut entries: Vec<_> = self.files.iter().filter(|(_, entry)| entry.sealed).collect();
         let begin = rand::random_range(0..entries.len().max(1));
         entries.rotate_left(begin);
         for (first, entry) in entries {
-            let file = chunk_file(*first);
-            let is_there = there.iter().any(|name| file.ends_with(name));
-            let is_whole = is_there && self.disk.len(&file)?.unwrap_or(0) >= entry.bytes;
-            let is_checked = !entry.sealed || checked < CHECKED_BYTES;
-            checked += if entry.sealed { entry.bytes } else { 0 };
-            if !is_whole || is_checked && !is_intact(self.disk, entry) {
-                (entry.bytes, entry.sealed) = (0, false);
+            if self.disk.len(&entry.file)? < Some(entry.bytes) || left > 0 && !is_intact(self.disk, entry) {
+                self.unusable.insert(*first);
             }
+            left = left.saturating_sub(entry.bytes);
         }
         Ok(())
     }
 
-    async fn ask(&self, request: BackupRequest) -> Result<BackupPart, ApiError> {
-        ask::Backup(request).send(self.answers).await
+    /// Returns a chunk of the earlier backup, if it is intact.
+    fn known(&self, first: LogIndex) -> Option<ChunkCopy> {
+        let entry = self.files.get(&first).filter(|entry| is_intact(self.disk, entry))?;
+        self.load(first, &entry.file, entry.bytes, entry.sealed)
     }
 
-    /// Copies what is missing of a chunk, and returns the next chunk. If it is damaged on the server, waits for its
-    /// repair.
-    async fn intact_chunk(
-        &mut self,
-        first: LogIndex,
-        cut: &Cut,
-        chunk_bytes: u64,
-        mut attempts: u32,
-    ) -> Result<Option<u64>, ApiError> {
-        loop {
-            let error = match self.chunk(first, cut.entry, chunk_bytes).await {
-                Err(error) if error.is(&codes::UNREADABLE) => error,
-                copied => return copied,
+    /// Reads and unpacks the first `len` bytes of a file.
+    fn load(&self, first: LogIndex, file: &str, len: u64, sealed: bool) -> Option<ChunkCopy> {
+        let read = |disk: &dyn Disk, len: u64| {
+            let len = (len <= chunk_file_bytes_max(self.source.first.chunk_bytes)).then_some(len as usize)?;
+            Some(ChunkCopy { first, bytes: disk.read(file, 0, len).ok()?.into(), sealed, next: None })
+        };
+        let stored = read(self.disk, len)?;
+        if !file.ends_with(PACKED) {
+            return Some(stored);
+        }
+        let unpacked = ChunkDisk::new(Arc::new(stored), Archive::default());
+        read(&unpacked, unpacked.len(file).ok()??)
+    }
+
+    /// Copies a chunk, or what is missing of it, and returns the next chunk.
+    async fn chunk(&mut self, first: LogIndex) -> Result<Option<u64>, ApiError> {
+        let whole = self.files.get(&first).filter(|entry| entry.sealed && !self.unusable.contains(&first));
+        let versions = self.source.rewrites.chunks.get(&first.0);
+        let (is_whole, is_rewritten) = (whole.is_some(), versions.is_some());
+        let is_current = |entry: &FileEntry| {
+            versions.is_none_or(|versions| versions.iter().any(|it| entry.file == version_file(first, it, PACKED)))
+        };
+        if whole.is_some_and(is_current) {
+            return match self.files.range(first.next()..).next() {
+                Some((next, _)) => Ok(Some(next.0)),
+                None => Ok(self.source.part(first, u64::MAX).await?.next),
             };
-            let checked = self.verify(first, cut.entry).await;
-            let needs_no_repair = checked.is_ok_and(|part| part.verified.is_none_or(|it| it.damage.is_none()));
-            attempts -= 1;
-            if attempts == 0 {
-                return Err(error);
-            }
-            if !needs_no_repair {
-                sleep(REPAIR_WAIT).await;
-            }
         }
+        let copy = match self.leftover(first).await? {
+            Some(copy) => copy,
+            None => {
+                let known = if is_rewritten { None } else { self.known(first) };
+                self.source.current(first, known.map(|known| known.bytes.into()).unwrap_or_default()).await?
+            }
+        };
+        let is_current = self.source.is_current(&copy);
+        self.has_erased_bytes |= !is_current;
+        // An outdated version may have bytes that the one here has lost already.
+        if is_current || !is_whole {
+            let entry = self.store(&copy, is_rewritten).map_err(|error| not_written(self.disk, &error))?;
+            self.files.insert(first, entry);
+        }
+        Ok(copy.next)
     }
 
-    /// Copies what is missing of a chunk of the log up to entry `last`, and returns the next chunk.
-    async fn chunk(&mut self, first: LogIndex, last: u64, chunk_bytes: u64) -> Result<Option<u64>, ApiError> {
-        let file = chunk_file(first);
-        let (known, is_sealed) = self.files.get(&first).map_or((0, false), |entry| (entry.bytes, entry.sealed));
-        let mut part = self.part(first, known, last).await?;
-        // This server may not have written a footer that another one had.
-        if part.end < known && !is_sealed {
-            return Err(odd(OTHER_PART));
-        }
-        if part.bytes.is_empty() && known > 0 {
-            return Ok(part.next);
-        }
-        let failed = |error: io::Error| not_written(self.disk, &error);
-        // An interrupted backup may have left the whole chunk.
-        let is_there = known == 0 && part.sealed && self.disk.len(&file).map_err(failed)? == Some(part.end);
-        let is_same = is_there
-            && verify_chunk(self.disk, first, chunk_bytes).is_empty()
-            && self.server_has(first, part.end.saturating_sub(FOOTER_END_BYTES)..part.end, last).await?;
-        if !is_same {
-            // It is not truncated first: kept backups may share it, and this copy may be interrupted.
-            self.disk.perform(vec![Op::Create { file: file.clone(), preallocate: 0 }]).map_err(failed)?;
-            loop {
-                sleep_until(self.begun + Duration::from_secs_f64(self.copied as f64 / self.rate as f64)).await;
-                let (offset, bytes) = (part.offset, part.bytes.len() as u64);
-                let write = Op::Write { file: file.clone(), offset, bytes: std::mem::take(&mut part.bytes) };
-                self.disk.perform(vec![write]).map_err(failed)?;
-                self.copied += bytes;
-                if offset + bytes >= part.end {
-                    break;
-                }
-                part = self.part(first, offset + bytes, last).await?;
-                if part.bytes.is_empty() {
-                    return Err(odd(OTHER_PART));
-                }
-            }
-            let is_longer = self.disk.len(&file).map_err(failed)? > Some(part.end);
-            let truncate = is_longer.then(|| Op::Truncate { file: file.clone(), len: part.end });
-            self.disk
-                .perform(truncate.into_iter().chain([Op::SyncData { file: file.clone() }]).collect())
-                .map_err(failed)?;
-            if let Some(damage) = verify_chunk(self.disk, first, chunk_bytes).first() {
-                return Err(damaged_source(&file, &damage.found));
+    /// Returns the current version of a sealed chunk, if an interrupted backup has left it.
+    async fn leftover(&self, first: LogIndex) -> Result<Option<ChunkCopy>, ApiError> {
+        let (chunk_bytes, named) = (self.source.first.chunk_bytes, self.files.get(&first).map(|entry| &entry.file));
+        for (_, file) in self.found.range((first, String::new())..(first.next(), String::new())) {
+            if Some(file) != named
+                && let Ok(Some(len)) = self.disk.len(file)
+                && (len > chunk_bytes || file.ends_with(PACKED))
+                && let Some(copy) = self.load(first, file, len, true)
+                && self.source.is_current(&copy)
+                && verify_chunk(&copy, first, chunk_bytes).is_empty()
+                && let Some(part) = self.source.confirm(&copy).await?
+            {
+                return Ok(Some(ChunkCopy { next: part.next, ..copy }));
             }
         }
-        let hash = hex(hash_file(self.disk, &file, part.end).map_err(failed)?);
-        self.files.insert(first, FileEntry { file, bytes: part.end, sealed: part.sealed, hash });
-        Ok(part.next)
+        Ok(None)
+    }
+
+    /// Writes a chunk. Bytes that a manifest names are only ever overwritten with what they should be, which repairs
+    /// them for all backups that share the file.
+    fn store(&self, copy: &ChunkCopy, packs: bool) -> io::Result<FileEntry> {
+        let ChunkCopy { first, sealed, .. } = *copy;
+        let packed = if packs && sealed { pack(copy, first, self.source.first.chunk_bytes)? } else { None };
+        let (bytes, form) = packed.map_or_else(|| (copy.bytes.clone(), PLAIN), |packed| (packed.bytes, PACKED));
+        let is_prefix = |known: &FileEntry| {
+            known.file == chunk_file(first)
+                && bytes.get(..known.bytes as usize).is_some_and(|prefix| hex(hash(prefix)) == known.hash)
+        };
+        let (known, len, hash) = (self.files.get(&first), bytes.len() as u64, hex(hash(&bytes)));
+        let (file, offset) = if form == PLAIN && self.medium != Medium::Bucket && known.is_none_or(is_prefix) {
+            (chunk_file(first), known.filter(|known| is_intact(self.disk, known)).map_or(0, |known| known.bytes))
+        } else {
+            (version_file(first, copy.version().as_ref().unwrap_or(&hash), form), 0)
+        };
+        let (entry, there) = (FileEntry { file: file.clone(), bytes: len, sealed, hash }, self.disk.len(&file)?);
+        let mut ops = Vec::new();
+        if there != Some(len) || !is_intact(self.disk, &entry) {
+            ops.push(Op::Create { file: file.clone(), preallocate: 0 });
+            ops.push(Op::Write { file: file.clone(), offset, bytes: bytes.slice(offset as usize..) });
+            ops.extend((there > Some(len)).then(|| Op::Truncate { file: file.clone(), len }));
+        }
+        ops.push(Op::SyncData { file });
+        self.disk.perform(ops)?;
+        // A bucket has read it back already.
+        if self.medium != Medium::Bucket && !is_intact(self.disk, &entry) {
+            return Err(io::Error::other(format!("{} differs from what was written", entry.file)));
+        }
+        Ok(entry)
     }
 }
 
@@ -390,20 +389,8 @@ fn is_intact(disk: &dyn Disk, entry: &FileEntry) -> bool {
     hash_file(disk, &entry.file, entry.bytes).is_ok_and(|hash| hex(hash) == entry.hash)
 }
 
-/// Returns the error of a chunk that is damaged on the server, or in its new copy.
-fn damaged_source(file: &str, found: &str) -> ApiError {
-    ApiError::new(&codes::UNREADABLE, format!("{file} is damaged: {found}")).hint(
-        "the server's disk or the backup disk is damaged: try again, perhaps with another --server, and see `evener \
-         cluster verify`",
-    )
-}
-
-fn not_written(disk: &dyn Disk, error: &io::Error) -> ApiError {
+pub(super) fn not_written(disk: &dyn Disk, error: &io::Error) -> ApiError {
     let hint = "free space on the disk, enlarge it, or check its permissions; then try again: a backup directory keeps \
         what was already copied";
     ApiError::new(&codes::FILE, format!("failed to write the backup in {}: {error}", disk.name())).hint(hint)
-}
-
-fn odd(why: &str) -> ApiError {
-    ApiError::new(&codes::NOT_EVENER, format!("failed to read the server's answer: {why}"))
 }

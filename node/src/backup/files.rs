@@ -3,22 +3,24 @@
 use std::{collections::BTreeMap, io, sync::Arc};
 
 use evener_store::{
-    Disk, Done,
+    ChunkDisk, Disk, Done,
+    archive::Archive,
+    chunk::chunk_file,
     disk::{Op, Space},
 };
 
-use super::manifest::Manifest;
+use super::manifest::{FileEntry, Manifest};
 
-/// A disk with the files of a backup.
-pub(super) struct BackupFiles {
+/// A disk with the files of a backup, under the names that a node gives them.
+struct BackupFiles {
     disk: Arc<dyn Disk>,
-    bytes: BTreeMap<String, u64>,
+    files: BTreeMap<String, FileEntry>,
 }
 
-impl BackupFiles {
-    pub(super) fn new(disk: Arc<dyn Disk>, manifest: &Manifest) -> Self {
-        Self { disk, bytes: manifest.files.iter().map(|entry| (entry.file.clone(), entry.bytes)).collect() }
-    }
+/// Returns the log in a backup, with every chunk as it would be in plain form.
+pub(super) fn log_of(disk: Arc<dyn Disk>, manifest: &Manifest, archive: Archive) -> ChunkDisk {
+    let files = manifest.files.iter().filter_map(|entry| Some((chunk_file(entry.chunk()?), entry.clone()))).collect();
+    ChunkDisk::new(Arc::new(BackupFiles { disk, files }), archive)
 }
 
 /// Returns the names of those files that are in a directory.
@@ -26,7 +28,7 @@ pub(super) fn names_in<'a>(dir: &str, files: impl Iterator<Item = &'a String>) -
     files.filter_map(|file| Some(file.strip_prefix(dir)?.strip_prefix('/')?.to_owned())).collect()
 }
 
-fn read_only() -> io::Error {
+pub(super) fn read_only() -> io::Error {
     io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "a backup is read-only")
 }
 
@@ -42,19 +44,19 @@ impl Disk for BackupFiles {
 
     fn read(&self, file: &str, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         let end = offset.checked_add(len as u64).ok_or(io::ErrorKind::InvalidInput)?;
-        match self.bytes.get(file) {
-            Some(bytes) if end <= *bytes => self.disk.read(file, offset, len),
+        match self.files.get(file) {
+            Some(entry) if end <= entry.bytes => self.disk.read(&entry.file, offset, len),
             Some(_) => Err(io::ErrorKind::UnexpectedEof.into()),
             None => Err(io::ErrorKind::NotFound.into()),
         }
     }
 
     fn len(&self, file: &str) -> io::Result<Option<u64>> {
-        Ok(self.bytes.get(file).copied())
+        Ok(self.files.get(file).map(|entry| entry.bytes))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
-        Ok(names_in(dir, self.bytes.keys()))
+        Ok(names_in(dir, self.files.keys()))
     }
 
     fn space(&self) -> io::Result<Space> {

@@ -20,7 +20,7 @@ use std::{
 use evener_store::{Disk, FileDisk, chunk::CHUNK_DIR, disk::Op};
 
 use super::{
-    create::{Backup, backup_to, check_target, report_completed},
+    create::{Backup, Medium, backup_to, check_target, report_completed},
     manifest::{MANIFEST, Manifest},
     not_read, open_backup,
 };
@@ -69,7 +69,7 @@ pub async fn backup_and_keep(
             share(&latest, &next, &manifest).and_then(|()| manifest.write(&disk)).map_err(failed)?;
         }
     }
-    let mut done = backup_to(answers, &disk, rate, true).await?;
+    let mut done = backup_to(answers, &disk, rate, Medium::Directory).await?;
     let named = directory.join(name(&done.cut.recorded));
     // It was made at the same time of the log, so the new one has everything that it has.
     delete(&named).and_then(|()| fs::rename(&next, &named)).map_err(failed)?;
@@ -89,9 +89,14 @@ pub async fn backup_and_keep(
 }
 
 /// Returns the name of a backup as of this time in RFC 3339; names are in the order of their times.
-fn name(recorded: &str) -> String {
+pub(super) fn name(recorded: &str) -> String {
     let time = recorded.parse::<jiff::Timestamp>().unwrap_or_default();
     time.strftime("%Y-%m-%dT%H%M%S.%3fZ").to_string()
+}
+
+/// Returns whether a text has the form of a backup's [`name`].
+pub(super) fn is_name(text: &str) -> bool {
+    text.replace(|c: char| c.is_ascii_digit(), "0") == "0000-00-00T000000.000Z"
 }
 
 /// Returns the backups in a directory, oldest first.
@@ -99,9 +104,7 @@ pub(super) fn kept(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        let digits = |c: char| if c.is_ascii_digit() { '0' } else { c };
-        let shape: String = entry.file_name().to_string_lossy().chars().map(digits).collect();
-        if shape == "0000-00-00T000000.000Z" && entry.file_type()?.is_dir() {
+        if is_name(&entry.file_name().to_string_lossy()) && entry.file_type()?.is_dir() {
             found.push(entry.path());
         }
     }

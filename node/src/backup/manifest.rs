@@ -3,13 +3,17 @@
 //! The files are those of the log, which only grow. So a file may be longer than the manifest says: a later backup
 //! into the same directory was interrupted, and the rest does not count. The manifest is replaced atomically, after the
 //! files are synced.
+//!
+//! Format 2 adds the names `FIRST.VERSION.chunk` and `FIRST.VERSION.packed`, so that two versions of a chunk can exist
+//! side by side. `VERSION` is the hash in the chunk's footer or, if it has none, that of the file. A manifest without
+//! such names has format 1, which earlier releases can read.
 
 use std::io;
 
 use evener_core::id::LogIndex;
 use evener_store::{
     Disk,
-    chunk::{CHUNK_DIR, chunk_first},
+    chunk::{CHUNK_DIR, chunk_file, chunk_first},
     disk::Op,
     verify::hash,
 };
@@ -20,8 +24,11 @@ use crate::{api::Cut, codes, error::ApiError};
 
 /// Its name in the directory of a backup.
 pub(super) const MANIFEST: &str = "backup.json";
-/// The version of its format.
-const VERSION: u32 = 1;
+/// The latest version of its format.
+const VERSION: u32 = 2;
+/// The extensions of a chunk as it was written, and of one without its runs of zeros.
+pub(super) const PLAIN: &str = "chunk";
+pub(super) const PACKED: &str = "packed";
 /// The longest manifest: that of a log of some ten terabytes.
 const MANIFEST_BYTES_MAX: u64 = 32 << 20;
 
@@ -51,7 +58,7 @@ pub(super) struct FileEntry {
     pub file: String,
     /// How many of its bytes belong to the backup.
     pub bytes: u64,
-    /// Whether they are a sealed chunk, which never changes again.
+    /// Whether they are a sealed chunk, which only an erasure changes.
     pub sealed: bool,
     /// The XXH3-128 of these bytes, as `xxh128sum` prints it.
     pub hash: String,
@@ -60,14 +67,34 @@ pub(super) struct FileEntry {
 impl FileEntry {
     /// Returns the first entry in the file, or `None` if a backup has no such file.
     pub(super) fn chunk(&self) -> Option<LogIndex> {
-        chunk_first(self.file.strip_prefix(CHUNK_DIR)?.strip_prefix('/')?)
+        chunk_in(&self.file)
     }
+}
+
+/// Returns the file of one version of a chunk.
+pub(super) fn version_file(first: LogIndex, version: &str, extension: &str) -> String {
+    format!("{CHUNK_DIR}/{:020}.{version}.{extension}", first.0)
+}
+
+/// Returns the first entry in a file, or `None` if a backup has no such file.
+pub(super) fn chunk_in(file: &str) -> Option<LogIndex> {
+    let name = file.strip_prefix(CHUNK_DIR)?.strip_prefix('/')?;
+    let [first, version, extension @ (PLAIN | PACKED)] = name.split('.').collect::<Vec<_>>()[..] else {
+        return chunk_first(name);
+    };
+    let (first, version) = (LogIndex(first.parse().ok()?), hex(u128::from_str_radix(version, 16).ok()?));
+    (version_file(first, &version, extension) == file).then_some(first)
 }
 
 impl Manifest {
     /// Returns the manifest of a backup that has nothing yet.
     pub(super) const fn new(cluster: Uuid, chunk_bytes: u64) -> Self {
         Self { version: VERSION, cluster, chunk_bytes, cut: None, files: Vec::new(), hash: String::new() }
+    }
+
+    /// Returns the names of its files.
+    pub(super) fn names(&self) -> impl Iterator<Item = String> {
+        self.files.iter().map(|entry| entry.file.clone())
     }
 
     /// Reads the manifest; returns `None` if there is none.
@@ -147,7 +174,8 @@ impl Manifest {
     /// Returns its text, with the right hash.
     fn encode(&self) -> Vec<u8> {
         let text = |manifest: &Self| serde_json::to_string_pretty(manifest).expect("a manifest is plain values") + "\n";
-        let without = Self { hash: String::new(), ..self.clone() };
+        let has_versions = self.files.iter().any(|it| it.chunk().is_some_and(|first| it.file != chunk_file(first)));
+        let without = Self { version: if has_versions { VERSION } else { 1 }, hash: String::new(), ..self.clone() };
         text(&Self { hash: hex(hash(text(&without).as_bytes())), ..without }).into_bytes()
     }
 }

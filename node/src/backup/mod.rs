@@ -1,11 +1,14 @@
-//! Data at rest: backups of a cluster, in a directory or in a file, their restore, and verification of backups and of
-//! the data of a stopped node; and accepting what a crash has destroyed of that.
+//! Data at rest: backups of a cluster, in a directory, a file or a bucket, their restore, and verification of backups
+//! and of the data of a stopped node; and accepting what a crash has destroyed of that.
 
 mod accept_loss;
+mod bucket_disk;
+mod chunk_copy;
 mod compare;
 mod create;
 mod directory;
 mod files;
+pub mod in_bucket;
 mod kept;
 mod manifest;
 #[cfg(feature = "testing")]
@@ -13,6 +16,7 @@ mod manifest;
 pub mod on_disks;
 mod report;
 mod restore;
+mod source;
 mod tar_file;
 mod verify;
 
@@ -23,7 +27,10 @@ use std::{fs, path::Path, sync::Arc};
 
 use evener_store::{Disk, FileDisk, chunk::CHUNK_DIR, error::OpenError};
 
-use crate::{codes, error::ApiError};
+use crate::{
+    codes,
+    error::{ApiError, is_of_archive},
+};
 
 use manifest::{MANIFEST, Manifest};
 use tar_file::TarFile;
@@ -35,9 +42,9 @@ pub use directory::is_unused;
 pub use evener_cluster::restore::{RestorePoint, RestoredProcessor};
 pub use kept::backup_and_keep;
 pub use report::{Damage, Positions, Report};
-pub use restore::{Restore, restore};
+pub use restore::{Restore, restore, restore_with};
 pub use tar_file::is_tar;
-pub use verify::verify;
+pub use verify::{verify, verify_with};
 
 /// The files of a backup, and which of their bytes belong to it.
 type OpenBackup = (Arc<dyn Disk>, Manifest);
@@ -70,6 +77,7 @@ fn open_backup(directory: &Path) -> Result<Option<OpenBackup>, ApiError> {
 /// Converts the error of reading a directory.
 fn not_read(error: OpenError) -> ApiError {
     match &error {
+        _ if is_of_archive(&error.to_string()) => without_archive(&error.to_string()),
         OpenError::Locked { .. } => ApiError::new(&codes::DATA_LOCKED, error.to_string())
             .hint("stop the node first; on running nodes, use `evener cluster verify` or `evener backup`"),
         OpenError::Damaged(_) => ApiError::new(&codes::DAMAGED, error.to_string()),
@@ -77,4 +85,11 @@ fn not_read(error: OpenError) -> ApiError {
             ApiError::new(&codes::FILE, error.to_string())
         }
     }
+}
+
+/// Returns the error for archived chunks of a stopped node that cannot be read.
+fn without_archive(why: &str) -> ApiError {
+    let hint =
+        "pass the cluster's archive with --archive s3://BUCKET/PREFIX, and set the AWS variables as on its nodes";
+    ApiError::new(&codes::BUCKET, why).hint(hint)
 }

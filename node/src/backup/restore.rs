@@ -18,8 +18,10 @@ use evener_core::{
     time::Timestamp,
 };
 use evener_store::{
-    Disk, FileDisk,
+    ChunkDisk, Disk, FileDisk,
+    archive::{Archive, waiting},
     chunk::{CHUNK_DIR, chunk_file, chunk_first},
+    disk::Form,
     error::OpenError,
     verify::hash_file,
 };
@@ -29,12 +31,18 @@ use uuid::Uuid;
 use super::{
     OpenBackup,
     directory::entries,
-    files::BackupFiles,
+    files::log_of,
     kept::several_backups,
     manifest::{FileEntry, MANIFEST, Manifest, hex},
-    not_read, open_backup,
+    not_read, open_backup, without_archive,
 };
-use crate::{api::Cut, codes, error::ApiError, model::reset, text::describe::time_text};
+use crate::{
+    api::Cut,
+    codes,
+    error::{ApiError, is_of_archive},
+    model::reset,
+    text::describe::time_text,
+};
 
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -63,38 +71,66 @@ pub struct Restore {
 /// The backup is damaged, incomplete, or of a newer version, it ends before the point, or the directory is not empty.
 /// Nothing is written then.
 pub fn restore(backup: &Path, data: &Path, to: RestorePoint, paused: bool) -> Result<Restore, ApiError> {
+    restore_with(backup, Archive::default(), data, to, paused)
+}
+
+/// Does what [`restore`](fn@restore) does, and reads a node's archived chunks from `archive`.
+///
+/// # Errors
+///
+/// The same, or archived chunks cannot be read.
+pub fn restore_with(
+    backup: &Path,
+    archive: Archive,
+    data: &Path,
+    to: RestorePoint,
+    paused: bool,
+) -> Result<Restore, ApiError> {
     check_empty(data)?;
     let (source, manifest) = match open_backup(backup)? {
         Some((source, manifest)) => {
             check_backup(&source, &manifest)?;
             (source, manifest)
         }
-        None => open_node(backup)?,
+        None => waiting((), || open_node(backup, archive.clone()))?,
     };
-    let target: Arc<dyn Disk> = Arc::new(FileDisk::open(data).map_err(not_read)?);
-    restore_to(&source, &manifest, to, taken_by(backup, &manifest), paused, &target)
+    let (log, target) = (log_of(source, &manifest, archive), open_target(data)?);
+    waiting((), || restore_to(&log, &manifest, to, taken_by(backup, &manifest), paused, &target))
+}
+
+pub(super) fn open_target(data: &Path) -> Result<Arc<dyn Disk>, ApiError> {
+    Ok(Arc::new(FileDisk::open(data).map_err(not_read)?))
+}
+
+pub(super) fn now() -> Timestamp {
+    timestamp(SystemTime::now())
+}
+
+fn timestamp(time: SystemTime) -> Timestamp {
+    Timestamp(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX))
 }
 
 /// Returns the latest time at which a backup can have been taken. Its log only tells the time of the last entry, which
 /// may be much earlier in an idle cluster. A stopped node has no manifest, and is current.
 fn taken_by(backup: &Path, manifest: &Manifest) -> Timestamp {
-    let timestamp = |time: SystemTime| {
-        Timestamp(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX))
-    };
     let written_last = if backup.is_file() { backup.to_owned() } else { backup.join(MANIFEST) };
     let written = fs::metadata(written_last).and_then(|file| file.modified()).ok().map(timestamp);
     // A manifest that was extracted from a tar file has the time of the last entry.
     let recorded = manifest.cut.as_ref().and_then(|cut| reset::time(&cut.recorded).ok());
-    written.filter(|_| written > recorded).unwrap_or_else(|| timestamp(SystemTime::now()))
+    written.filter(|_| written > recorded).unwrap_or_else(now)
 }
 
 /// Opens the data directory of a stopped node as a backup with all of its log: what is left if a majority of the nodes
 /// is lost.
-fn open_node(directory: &Path) -> Result<OpenBackup, ApiError> {
+fn open_node(directory: &Path, archive: Archive) -> Result<OpenBackup, ApiError> {
     let disk: Arc<dyn Disk> = Arc::new(FileDisk::open_read_only(directory).map_err(not_read)?);
-    let report = verify_directory(&*disk).map_err(not_read)?.ok_or_else(|| no_backup(directory))?;
+    let log = ChunkDisk::new(disk.clone(), archive);
+    let report = verify_directory(&log).map_err(not_read)?.ok_or_else(|| no_backup(directory))?;
     // The log alone is restored.
     if let Some(damaged) = report.log.damage.iter().find(|damaged| damaged.damage.file.starts_with(CHUNK_DIR)) {
+        if is_of_archive(&damaged.damage.found) {
+            return Err(without_archive(&format!("{}: {}", damaged.damage.file, damaged.damage.found)));
+        }
         let message = format!("{} is damaged: {}; nothing was restored", directory.display(), damaged.damage);
         return Err(
             ApiError::new(&codes::BACKUP_DAMAGED, message).hint("restore a backup, or another node's directory")
@@ -105,7 +141,7 @@ fn open_node(directory: &Path) -> Result<OpenBackup, ApiError> {
     for chunk in disk.list(CHUNK_DIR).map_err(OpenError::io("list the chunks")).map_err(not_read)? {
         let Some(first) = chunk_first(&chunk) else { continue };
         let file = chunk_file(first);
-        let bytes = match first == end.chunk {
+        let bytes = match first == end.chunk && log.form(&file).is_ok_and(|form| form == Form::Plain) {
             true => end.offset,
             false => disk.len(&file).map_err(OpenError::io("read the log")).map_err(not_read)?.unwrap_or(0),
         };
@@ -122,7 +158,7 @@ fn no_backup(directory: &Path) -> ApiError {
 }
 
 /// Checks that a directory is empty, or does not exist. A refused restore may have left the files that it is locked by.
-fn check_empty(data: &Path) -> Result<(), ApiError> {
+pub(super) fn check_empty(data: &Path) -> Result<(), ApiError> {
     let failed = |error| ApiError::new(&codes::FILE, format!("failed to read {}: {error}", data.display()));
     let names = |directory: &Path| entries(directory).map_err(failed);
     let mut there = names(data)?;
@@ -146,9 +182,8 @@ pub(super) fn check_backup(source: &Arc<dyn Disk>, manifest: &Manifest) -> Resul
         );
         return Err(ApiError::new(&codes::NO_BACKUP, message).hint("restore it with a newer version of evener"));
     }
-    let files = BackupFiles::new(source.clone(), manifest);
     for entry in &manifest.files {
-        let why = match hash_file(&files, &entry.file, entry.bytes) {
+        let why = match hash_file(&**source, &entry.file, entry.bytes) {
             Ok(hash) if hex(hash) == entry.hash => continue,
             Ok(_) => "its bytes do not match the hash in the manifest".to_owned(),
             Err(error) => format!("it cannot be read: {error}"),
@@ -161,7 +196,7 @@ pub(super) fn check_backup(source: &Arc<dyn Disk>, manifest: &Manifest) -> Resul
 
 /// Restores a verified backup, which has everything that was recorded until `taken`.
 pub(super) fn restore_to(
-    source: &Arc<dyn Disk>,
+    source: &ChunkDisk,
     manifest: &Manifest,
     to: RestorePoint,
     taken: Timestamp,
@@ -174,15 +209,15 @@ pub(super) fn restore_to(
 
 /// Restores a verified backup as the cluster with these ids.
 pub(super) fn restore_as(
-    source: &Arc<dyn Disk>,
+    source: &ChunkDisk,
     manifest: &Manifest,
     to: RestorePoint,
     taken: Timestamp,
     new: NewCluster,
     target: &Arc<dyn Disk>,
 ) -> Result<Restore, ApiError> {
-    let files = BackupFiles::new(source.clone(), manifest);
-    let up_to = |to| restore::restore(&files, manifest.chunk_bytes, to, target, new);
+    let target: &Arc<dyn Disk> = &(Arc::new(ChunkDisk::new(target.clone(), Archive::default())) as _);
+    let up_to = |to| restore::restore(source, manifest.chunk_bytes, to, target, new);
     let restored = match (up_to(to), to) {
         (Err(RestoreError::AfterEnd { .. }), RestorePoint::Time(time)) if time <= taken => up_to(RestorePoint::End),
         (restored, _) => restored,

@@ -24,7 +24,13 @@ use evener_store::{
 use futures::future::BoxFuture;
 use uuid::Uuid;
 
-use super::{create::backup_to, manifest::Manifest, restore::restore_to, verify::verify_backup, *};
+use super::{
+    create::{Medium, backup_to},
+    manifest::Manifest,
+    restore::restore_to,
+    verify::verify_backup,
+    *,
+};
 use crate::{
     Node,
     api::{Answers, Reply, Request},
@@ -69,7 +75,7 @@ fn disk(image: &DiskImage) -> MemoryDisk {
 }
 
 async fn back_up(node: &Node, calls: usize, disk: &MemoryDisk) -> Result<Backup, ApiError> {
-    backup_to(&Limited { node: node.clone(), left: calls.into() }, disk, u64::MAX, true).await
+    backup_to(&Limited { node: node.clone(), left: calls.into() }, disk, u64::MAX, Medium::Directory).await
 }
 
 fn verified(image: &DiskImage) -> Result<Report, ApiError> {
@@ -189,7 +195,7 @@ async fn a_backup_of_another_cluster_or_of_a_newer_version_is_left_alone() {
         .unwrap();
         verified(&disk.image()).unwrap_err()
     };
-    assert!(replaced("\"version\": 1", "\"version\": 2").is(&codes::NO_BACKUP));
+    assert!(replaced("\"version\": 1", "\"version\": 3").is(&codes::NO_BACKUP));
     assert!(replaced("\"default\": 1", "\"default\": 2").is(&codes::BACKUP_DAMAGED));
 }
 
@@ -234,7 +240,7 @@ async fn a_backup_keeps_its_rate_and_has_no_limit_at_zero() {
         let answers = Limited { node, left: usize::MAX.into() };
         for (rate, seconds) in [(1 << 20, 3), (0, 0)] {
             let begun = tokio::time::Instant::now();
-            backup_to(&answers, &disk(&DiskImage::default()), rate, true).await.unwrap();
+            backup_to(&answers, &disk(&DiskImage::default()), rate, Medium::Directory).await.unwrap();
             assert_eq!(begun.elapsed().as_secs(), seconds, "{chunk_bytes:?} at {rate} bytes per second");
         }
     }
@@ -359,7 +365,8 @@ fn restored(backup: &MemoryDisk, to: RestorePoint) -> Result<(Restore, MemoryDis
     let source: Arc<dyn Disk> = Arc::new(backup.clone());
     let (manifest, data) = (Manifest::read(&*source)?.expect("it is a backup"), MemoryDisk::new());
     let target: Arc<dyn Disk> = Arc::new(data.clone());
-    restore_to(&source, &manifest, to, Timestamp(0), false, &target).map(|done| (done, data))
+    restore_to(&files::log_of(source, &manifest, Default::default()), &manifest, to, Timestamp(0), false, &target)
+        .map(|done| (done, data))
 }
 
 #[tokio::test]

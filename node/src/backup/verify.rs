@@ -3,16 +3,25 @@
 use std::{path::Path, sync::Arc};
 
 use evener_cluster::verify::{CopyReport, DirectoryReport, verify_copy, verify_directory};
-use evener_store::{Disk, FileDisk, verify::hash_file};
+use evener_store::{
+    ChunkDisk, Disk, FileDisk,
+    archive::{Archive, waiting},
+    chunk::chunk_file,
+    verify::hash_file,
+};
 
 use super::{
     Report,
-    files::BackupFiles,
+    files::log_of,
     kept::several_backups,
     manifest::{MANIFEST, Manifest, hex},
-    not_read, open_backup,
+    not_read, open_backup, without_archive,
 };
-use crate::{api::Cut, codes, error::ApiError};
+use crate::{
+    api::Cut,
+    codes,
+    error::{ApiError, is_of_archive},
+};
 
 /// Verifies a backup, or the data directory of a stopped node. Nothing in it changes.
 ///
@@ -20,9 +29,21 @@ use crate::{api::Cut, codes, error::ApiError};
 ///
 /// The directory or file cannot be read, is in use, or holds neither. Damage is part of the report.
 pub fn verify(directory: &Path) -> Result<Report, ApiError> {
+    verify_with(directory, Archive::default())
+}
+
+/// Does what [`verify`] does, and reads a node's archived chunks from `archive`.
+///
+/// # Errors
+///
+/// Those of [`verify`]; or nothing is damaged, but archived chunks cannot be read.
+pub fn verify_with(directory: &Path, archive: Archive) -> Result<Report, ApiError> {
     match open_backup(directory)? {
         Some((disk, manifest)) => verify_backup(disk, &manifest),
-        None => verify_node(&FileDisk::open_read_only(directory).map_err(not_read)?),
+        None => {
+            let files = Arc::new(FileDisk::open_read_only(directory).map_err(not_read)?);
+            waiting((), || verify_node(&ChunkDisk::new(files, archive)))
+        }
     }
 }
 
@@ -35,8 +56,16 @@ fn verify_node(disk: &dyn Disk) -> Result<Report, ApiError> {
         let hint = "use the directory that you passed to `evener serve --data` or `evener backup`";
         return Err(ApiError::new(&codes::FILE, message).hint(hint));
     };
-    let DirectoryReport { identity, log, events, checkpoints, torn, .. } = found;
+    let DirectoryReport { identity, mut log, events, checkpoints, torn, .. } = found;
+    let unread: Vec<_> = log.damage.extract_if(.., |damaged| is_of_archive(&damaged.damage.found)).collect();
     let mut report = Report::new(disk.name(), "node", log, next_for_node);
+    if let Some(first) = unread.first() {
+        let note = format!("{} of the archived chunks could not be verified: {}", unread.len(), first.damage.found);
+        if report.ok {
+            return Err(without_archive(&format!("the files in {} are intact, but {note}", disk.name())));
+        }
+        report.notes.push(note);
+    }
     if let Some(identity) = identity {
         report.cluster = Some(identity.cluster.to_string());
         report.node = Some(identity.name).filter(|name| !name.is_empty());
@@ -65,14 +94,17 @@ fn next_for_node(file: &str) -> &'static str {
 /// Verifies the backup on `disk`: the hashes of its files, and that its log gives what the manifest records.
 pub(super) fn verify_backup(disk: Arc<dyn Disk>, manifest: &Manifest) -> Result<Report, ApiError> {
     let cut = manifest.complete(&*disk)?;
-    let files = BackupFiles::new(disk.clone(), manifest);
+    let files = log_of(disk.clone(), manifest, Archive::default());
     let CopyReport { mut log, heads, events } = verify_copy(&files, manifest.chunk_bytes).map_err(not_read)?;
     let damage = |file: &str, found: &str| {
         evener_store::Damage { file: file.to_owned(), offset: 0, frame: None, found: found.to_owned() }.into()
     };
     for entry in &manifest.files {
+        let in_log = entry.chunk().map(chunk_file);
+        let of_entry = log.damage.iter_mut().filter(|damaged| Some(&damaged.damage.file) == in_log.as_ref());
+        of_entry.for_each(|damaged| damaged.damage.file.clone_from(&entry.file));
         let known = log.damage.iter().any(|damaged| damaged.damage.file == entry.file);
-        if !known && hash_file(&files, &entry.file, entry.bytes).map(hex).ok().as_ref() != Some(&entry.hash) {
+        if !known && hash_file(&*disk, &entry.file, entry.bytes).map(hex).ok().as_ref() != Some(&entry.hash) {
             log.damage.push(damage(&entry.file, "its bytes do not match the hash in the manifest"));
         }
     }

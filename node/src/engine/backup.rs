@@ -3,14 +3,15 @@
 
 use std::io;
 
+use evener_cluster::Cluster;
 use evener_core::id::LogIndex;
 use evener_store::journal::ChunkPart;
 
 use super::local::Engine;
 use crate::{
-    api::{BackupPart, BackupRequest, Cut, VerifiedChunk, VerifiedFiles},
+    api::{BackupPart, BackupRequest, Cut, Rewrites, VerifiedChunk, VerifiedFiles},
     codes,
-    error::ApiError,
+    error::{ApiError, is_of_archive},
     text::describe::time_text,
 };
 
@@ -30,6 +31,9 @@ pub(super) async fn part(engine: &Engine, request: BackupRequest) -> Result<Back
             (cut.last, Some(Cut { entry, recorded, heads: heads.collect(), level: cut.level.0 }))
         }
     };
+    // A new backup needs the state of its cut; any other request needs one that includes `last`.
+    let describe = || (request.offset == BackupRequest::REWRITES).then(|| rewrites(cluster, last));
+    let at_cut = cut.as_ref().and_then(|_| describe());
     cluster.wait_on_disk(last).await.map_err(|error| engine.api_error(error))?;
     let (id, chunk_bytes) = (cluster.id().0, cluster.chunk_bytes());
     let BackupRequest { chunk, offset, verify, others, .. } = request;
@@ -57,9 +61,32 @@ pub(super) async fn part(engine: &Engine, request: BackupRequest) -> Result<Back
         sealed: part.sealed,
         next: part.next.map(|next| next.0),
         others,
-        bytes: part.bytes.into(),
+        bytes: at_cut.or_else(describe).unwrap_or(part.bytes).into(),
         verified,
     })
+}
+
+/// Returns the encoded [`Rewrites`] of the erasures up to entry `last`.
+fn rewrites(cluster: &Cluster, last: LogIndex) -> Vec<u8> {
+    let mut found = cluster.with_state(|state, _| {
+        let mut erasures = state.storage.erasures.iter().filter(|erasure| erasure.index <= last);
+        let blanked = state.storage.chunks.iter().filter(|(_, (_, record))| record.has_blanks);
+        Rewrites {
+            is_pending: erasures.any(|erasure| state.unswept(erasure).contains(&cluster.me())),
+            chunks: blanked.map(|(first, (_, record))| (first.0, vec![format!("{:032x}", record.hash)])).collect(),
+        }
+    });
+    if found == Rewrites::default() {
+        return Vec::new();
+    }
+    // The node's own version may be ahead of the record, or lack only later erasures.
+    for chunk in cluster.chunks().into_iter().filter(|_| !found.is_pending) {
+        if let Some((versions, hash)) = found.chunks.get_mut(&chunk.first.0).zip(chunk.hash) {
+            versions.push(format!("{hash:032x}"));
+            versions.dedup();
+        }
+    }
+    serde_json::to_vec(&found).expect("rewrites are plain values")
 }
 
 /// Returns a part of a chunk: with its bytes, or with the result of verifying the chunk.
@@ -73,6 +100,11 @@ async fn read_chunk(
     let (cluster, refused) = (engine.cluster(), |error| engine.api_error(error));
     if verify {
         let found = cluster.verify_chunk_queued(chunk, offset, last).await.map_err(refused)?.map_err(unreadable)?;
+        if let Some((part, _, Some(why))) = &found
+            && is_of_archive(why)
+        {
+            return Err(ApiError::new(&codes::BUCKET, format!("failed to read chunk {} from the archive", part.chunk)));
+        }
         return Ok(
             found.map(|(part, hash, damage)| (part, Some(VerifiedChunk { hash: format!("{hash:032x}"), damage })))
         );
@@ -89,7 +121,8 @@ async fn verify_other_files(engine: &Engine, offset: u64) -> Result<VerifiedFile
 }
 
 fn unreadable(error: io::Error) -> ApiError {
-    ApiError::new(&codes::UNREADABLE, format!("failed to read the log: {error}"))
+    let message = format!("failed to read the log: {error}");
+    ApiError::new(if is_of_archive(&message) { &codes::BUCKET } else { &codes::UNREADABLE }, message)
 }
 
 #[cfg(test)]

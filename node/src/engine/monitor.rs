@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::last_backup::LastBackup;
 use crate::{
-    api::Sample,
+    api::{NodeStorage, Sample},
     runners::remote::RemotePrograms,
     settings::{OperatingSettings, SecuritySettings, Settings, values},
 };
@@ -21,11 +21,13 @@ use crate::{
 const READINGS_MAX: usize = 360;
 /// The number of measurements from which the growth of the log is extrapolated.
 const FORECAST_READINGS_MIN: usize = 30;
+/// The bytes beyond the local budget from which uploads count as slower than appends.
+const ARCHIVE_BACKLOG_BYTES: u64 = 1 << 30;
 
 /// See the [module](self).
 #[derive(Default)]
 pub(crate) struct Monitor {
-    settings: OperatingSettings,
+    pub(super) settings: OperatingSettings,
     /// Whether the node runs on this machine's disk and clock, and not in a simulation.
     pub(super) is_real: bool,
     pub(super) data: String,
@@ -41,7 +43,7 @@ pub(crate) struct Monitor {
 pub(super) struct Reading {
     pub at: Instant,
     pub sample: Sample,
-    pub log_bytes: u64,
+    pub storage: NodeStorage,
     pub restarts: u64,
 }
 
@@ -90,12 +92,23 @@ impl Monitor {
         self.readings.lock().iter().map(|reading| reading.sample.clone()).collect()
     }
 
-    /// Returns the days in which the log grows by so many bytes at its recent rate.
-    pub(super) fn days_left(&self, bytes: u64) -> Option<f64> {
+    /// Returns the days in which this node's files grow by so many bytes at their recent rates.
+    pub(super) fn days_left(&self, bytes: u64, now: &NodeStorage) -> Option<f64> {
         let readings = self.readings.lock();
         let (first, last) = (readings.front()?, readings.back()?);
-        let (grown, days) =
-            (last.log_bytes.saturating_sub(first.log_bytes), (last.at - first.at).as_secs_f64() / 86_400.0);
+        let grown = |size: fn(&NodeStorage) -> u64| size(&last.storage).saturating_sub(size(&first.storage));
+        let (index, budget) = (grown(|it| it.index_bytes), self.settings.archive_local_bytes.0);
+        let beyond_budget = bytes.checked_sub(budget.saturating_sub(now.local_bytes));
+        let (bytes, grown) = match beyond_budget {
+            _ if now.archive.is_none() => (bytes, grown(|it| it.local_bytes) + index),
+            // The chunks stop growing at their budget, so the index fills the rest.
+            Some(rest) if now.archive_failure.is_none() && now.erasure_failure.is_none() => {
+                let is_behind = now.local_bytes > budget.saturating_add(ARCHIVE_BACKLOG_BYTES);
+                (rest, index + if is_behind { grown(|it| it.local_bytes) } else { 0 })
+            }
+            _ => (bytes, grown(|it| it.log_bytes) + index),
+        };
+        let days = (last.at - first.at).as_secs_f64() / 86_400.0;
         (readings.len() >= FORECAST_READINGS_MIN && grown > 0).then(|| days * bytes as f64 / grown as f64)
     }
 
@@ -113,12 +126,34 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_the_index_fills_a_disk_while_the_archive_keeps_up() {
+        let (monitor, begun) = (Monitor::default(), Instant::now());
+        for day in 0..FORECAST_READINGS_MIN as u64 {
+            let (log_bytes, local_bytes, index_bytes) = ((9 * day) << 20, day << 20, day << 20);
+            let storage = NodeStorage { log_bytes, local_bytes, index_bytes, ..NodeStorage::default() };
+            let at = begun + Duration::from_secs(day * 86_400);
+            monitor.record(Reading { at, sample: Sample::default(), storage, restarts: 0 });
+        }
+        let days = |local_gib: u64, archive_failure| {
+            let (archive, local_bytes) = (Some("s3://b".into()), local_gib << 30);
+            let now = NodeStorage { archive, local_bytes, archive_failure, ..NodeStorage::default() };
+            monitor.days_left(2_000 << 20, &now).unwrap().round() as u64
+        };
+        assert_eq!([0, 7, 8, 10].map(|local_gib| days(local_gib, None)), [200, 976, 2_000, 1_000]);
+        assert_eq!(days(8, Some("it is down".into())), 200);
+    }
+
+    #[test]
     fn the_forecast_and_the_restarts_cover_the_window() {
         let (monitor, begun) = (Monitor::default(), Instant::now());
         for nth in 1..=2 * READINGS_MAX {
             let at = begun + monitor.interval() * nth as u32;
-            monitor.record(Reading { at, sample: Sample::default(), log_bytes: 10 * nth as u64, restarts: 2 });
-            assert_eq!(monitor.days_left(3 * 86_400).map(f64::round), (nth >= FORECAST_READINGS_MIN).then_some(3.0));
+            let storage = NodeStorage { local_bytes: 10 * nth as u64, ..NodeStorage::default() };
+            monitor.record(Reading { at, sample: Sample::default(), storage: storage.clone(), restarts: 2 });
+            assert_eq!(
+                monitor.days_left(3 * 86_400, &storage).map(f64::round),
+                (nth >= FORECAST_READINGS_MIN).then_some(3.0)
+            );
             assert_eq!(monitor.recent_restarts(2), if nth < READINGS_MAX { 2 } else { 0 });
         }
         assert_eq!(monitor.samples().len(), READINGS_MAX);

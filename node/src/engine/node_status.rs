@@ -23,7 +23,7 @@ use super::{
     votes,
 };
 use crate::{
-    api::{Cluster, ClusterReport, Context, Disk, Member, NodeActors, StateHash, Status, Unowned, Vitals},
+    api::{Cluster, ClusterReport, Context, Disk, Member, NodeActors, NodeStorage, StateHash, Status, Unowned, Vitals},
     process::usage,
     status::{SegmentsWanted, StatusBoard},
     text::describe::time_text,
@@ -34,6 +34,20 @@ const ACTORS_MAX: usize = 256;
 /// Why a segment has no owner, if nothing prevents it from having one.
 pub(super) const BEING_ASSIGNED: &str = "the balancer will assign it with its next plan";
 
+/// Returns where this node's log is stored.
+pub(super) fn storage(engine: &Engine) -> NodeStorage {
+    let (status, monitor) = (engine.cluster().storage_status(), engine.monitor());
+    NodeStorage {
+        log_bytes: status.log_bytes,
+        local_bytes: status.local_bytes,
+        index_bytes: if monitor.is_real { engine.cluster().index_bytes() } else { 0 },
+        archived_bytes: status.archived_bytes,
+        archive: monitor.settings.archive.clone(),
+        archive_failure: status.archive_failure,
+        erasure_failure: status.erasure_failure,
+    }
+}
+
 /// Returns what this node tells the others.
 pub(super) fn report(engine: &Engine) -> Report {
     let (mut status, monitor) = (status(engine), engine.monitor());
@@ -41,8 +55,10 @@ pub(super) fn report(engine: &Engine) -> Report {
     actors.sort_by_key(|actor| (actor.kind == "worker", actor.last_error.is_none(), Reverse(actor.queue)));
     let omitted = actors.drain(actors.len().min(ACTORS_MAX)..).len() as u64;
     actors.sort_by(|a, b| a.name.cmp(&b.name));
+    let storage = storage(engine);
     let vitals = Vitals {
-        days_left: monitor.days_left(status.disk.free_bytes.saturating_sub(status.disk.reserve_bytes)),
+        days_left: monitor.days_left(status.disk.free_bytes.saturating_sub(status.disk.reserve_bytes), &storage),
+        storage: Some(storage),
         fsync_ms: engine.cluster().sync_time().map(|time| time.as_micros() as f64 / 1_000.0),
         cpu_seconds: monitor.is_real.then(usage::cpu_seconds),
         memory_bytes: monitor.is_real.then(usage::memory_bytes).flatten(),

@@ -191,5 +191,5 @@ pub(super) fn unread(error: ReadError) -> ApiError {
         why = format!("{why}: {source}");
         at = source;
     }
-    ApiError::new(&codes::UNREADABLE, why)
+    ApiError::new(if crate::error::is_of_archive(&why) { &codes::BUCKET } else { &codes::UNREADABLE }, why)
 }

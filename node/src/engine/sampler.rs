@@ -3,7 +3,7 @@
 use evener_core::{id::ContextId, processor::Processor, state::State};
 use tokio::time::{Instant, sleep};
 
-use super::{local::Engine, monitor::Reading};
+use super::{local::Engine, monitor::Reading, node_status::storage};
 use crate::api::Sample;
 
 /// Takes measurements until the node stops.
@@ -19,8 +19,8 @@ pub(crate) async fn take_samples(engine: Engine) {
         }
         let append_rate = events(&cluster.state()).saturating_sub(before) as f64 / begun.elapsed().as_secs_f64();
         let sample = Sample { time: cluster.wall_time().0, append_rate, ..lag(&engine).await };
-        let (log_bytes, restarts) = (cluster.status().disk.log, engine.board().restarts());
-        monitor.record(Reading { at: Instant::now(), sample, log_bytes, restarts });
+        let (storage, restarts) = (storage(&engine), engine.board().restarts());
+        monitor.record(Reading { at: Instant::now(), sample, storage, restarts });
     }
 }
 

@@ -27,6 +27,10 @@ pub struct OverviewMetrics {
     last_backup: Gauge,
     cpu: Counter<f64, AtomicU64>,
     memory: Gauge,
+    written: Gauge,
+    index: Gauge,
+    archived: Gauge,
+    archive_failing: Gauge,
 }
 
 impl OverviewMetrics {
@@ -45,6 +49,11 @@ impl OverviewMetrics {
         all.register("disk_days_left", days, self.days_left.clone());
         let fsync = "median time of this node's recent writes to the log; 0 if there were none";
         all.register_with_unit("fsync", fsync, Unit::Seconds, self.fsync.clone());
+        let written = "size of the whole log as it was written, before erasures and archiving";
+        all.register_with_unit("log_written", written, Unit::Bytes, self.written.clone());
+        all.register_with_unit("index", "size of this node's index files", Unit::Bytes, self.index.clone());
+        all.register_with_unit("archive", "size of the objects in the archive", Unit::Bytes, self.archived.clone());
+        all.register("archive_failing", "one if this node cannot use the archive", self.archive_failing.clone());
         let backup = "Unix time at which the last backup was completed; 0 if none is known";
         all.register_with_unit("backup_last_timestamp", backup, Unit::Seconds, self.last_backup.clone());
     }
@@ -81,6 +90,12 @@ impl OverviewMetrics {
             self.fsync.set(own.fsync_ms.unwrap_or(0.0) / 1_000.0);
             self.cpu.inner().store(own.cpu_seconds.unwrap_or(0.0).to_bits(), Relaxed);
             self.memory.set(own.memory_bytes.unwrap_or(0) as i64);
+            if let Some(storage) = &own.storage {
+                self.written.set(storage.log_bytes as i64);
+                self.index.set(storage.index_bytes as i64);
+                self.archived.set(storage.archived_bytes as i64);
+                self.archive_failing.set(storage.archive_failure.is_some().into());
+            }
         }
     }
 }

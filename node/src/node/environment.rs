@@ -106,6 +106,9 @@ pub(super) fn config(
     config.disk_reserve = settings.disk_reserve.map(|size| size.0);
     config.scrub_bytes_per_second = settings.scrub_rate.0;
     config.copy_bytes_per_second = settings.copy_rate.0;
+    config.storage.local_bytes = operating.archive_local_bytes.0;
+    config.storage.cache_bytes = operating.archive_cache_bytes.0.try_into().unwrap_or(usize::MAX);
+    config.storage.bytes_per_second = operating.rewrite_bytes_per_second.0;
     config
 }
 

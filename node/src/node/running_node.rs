@@ -24,6 +24,7 @@ use crate::{
     handler::{Handlers, Runner},
     metrics::Metrics,
     model::start::CreateRequest,
+    object_storage::Bucket,
     process::{logs::Log, open_files, thread_progress::ThreadProgress, threads::Threads},
     runners::remote::RemotePrograms,
     security::{Duties, Setup},
@@ -63,11 +64,10 @@ pub(super) struct RunningNode {
 
 /// Assembles a node and starts it.
 pub(super) async fn start(
-    settings: Settings,
-    security: SecuritySettings,
-    operating: OperatingSettings,
+    (settings, security, operating): (Settings, SecuritySettings, OperatingSettings),
     standalone: bool,
     environment: Option<Environment>,
+    bucket: Option<Arc<dyn Bucket>>,
     contexts: Vec<(String, Vec<String>)>,
     embedded: Vec<(CreateRequest, Arc<dyn Runner>)>,
     log: Option<Log>,
@@ -102,7 +102,8 @@ pub(super) async fn start(
         let Definition { name, criteria, .. } = definition;
         (name.clone(), criteria.program())
     });
-    let config = config(&settings, &operating, standalone, http, environment.seed, programs);
+    let mut config = config(&settings, &operating, standalone, http, environment.seed, programs);
+    config.storage.bucket = bucket;
     let random_id = config.random_id;
 
     let (cluster, duties) = start_cluster(config, &environment, setup, cluster_threads).await?;

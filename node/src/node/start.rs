@@ -1,6 +1,6 @@
 //! The builder of a node: its settings and its processors.
 
-use std::{ffi::OsString, path::Path};
+use std::{ffi::OsString, path::Path, sync::Arc};
 
 use futures::future::BoxFuture;
 
@@ -14,6 +14,7 @@ use crate::{
     codes,
     error::ApiError,
     handler::{Processor, Ready},
+    object_storage::Bucket,
     process::logs::{self, Log},
     settings::{Loaded, OperatingSettings, SecuritySettings, Settings, Sources},
 };
@@ -29,7 +30,10 @@ pub struct NodeBuilder {
     environment: Option<Environment>,
     processors: Vec<Processor>,
     log: Option<Log>,
+    open_bucket: Option<OpenBucket>,
 }
+
+type OpenBucket = Box<dyn FnOnce(&str) -> Result<Arc<dyn Bucket>, ApiError> + Send + Sync>;
 
 impl Node {
     /// Creates a node from the program's arguments (the flags of `evener serve`), `EVENER_*` variables, `evener.toml`,
@@ -77,7 +81,16 @@ impl Node {
     /// belong to a node already, unless `bootstrap` or `join` is set.
     pub fn with(settings: Settings) -> NodeBuilder {
         let (security, operating, processors) = Default::default();
-        NodeBuilder { settings, security, operating, standalone: false, environment: None, processors, log: None }
+        NodeBuilder {
+            settings,
+            security,
+            operating,
+            standalone: false,
+            environment: None,
+            processors,
+            log: None,
+            open_bucket: None,
+        }
     }
 
     /// Creates a node for a test: a single node in memory that uses the current runtime and its clock, so that a test
@@ -114,8 +127,6 @@ impl Node {
     /// ```
     #[cfg(any(test, feature = "testing"))]
     pub fn ephemeral() -> NodeBuilder {
-        use std::sync::Arc;
-
         use evener_cluster::{sim_wire, transport::PausableClock};
         use evener_store::disk::{DiskImage, MemoryDisk};
 
@@ -139,6 +150,15 @@ impl NodeBuilder {
     /// Adds a processor. Every node of the cluster that has it can run it.
     pub fn processor(mut self, processor: impl Ready) -> Self {
         self.processors.push(processor.ready());
+        self
+    }
+
+    /// Sets the function that opens the URL in [`OperatingSettings::archive`], such as `evener_s3::open`.
+    pub fn object_storage(
+        mut self,
+        open: impl FnOnce(&str) -> Result<Arc<dyn Bucket>, ApiError> + Send + Sync + 'static,
+    ) -> Self {
+        self.open_bucket = Some(Box::new(open));
         self
     }
 
@@ -198,9 +218,14 @@ impl NodeBuilder {
     }
 
     async fn check_and_start(self) -> Result<Node, ApiError> {
-        let Self { settings, security, operating, standalone, environment, processors, log } = self;
+        let Self { settings, security, operating, standalone, environment, processors, log, open_bucket } = self;
         settings.check_with(&security)?;
         operating.check()?;
+        let unsupported = || {
+            ApiError::new(&codes::BAD_SETTING, "store.archive is set, but this program has no object storage")
+                .hint("add the crate evener-s3, and call `.object_storage(evener_s3::open)` on the node's builder")
+        };
+        let bucket = operating.archive.as_deref().map(|url| open_bucket.ok_or_else(unsupported)?(url)).transpose()?;
         let contexts = processors.iter().flat_map(Processor::named_contexts).cloned().collect();
         let embedded: Vec<_> = processors
             .into_iter()
@@ -213,7 +238,8 @@ impl NodeBuilder {
             let message = format!("two processors of this program are named {:?}", twice[0]);
             return Err(ApiError::new(&codes::EXISTS, message));
         }
-        running_node::start(settings, security, operating, standalone, environment, contexts, embedded, log).await
+        running_node::start((settings, security, operating), standalone, environment, bucket, contexts, embedded, log)
+            .await
     }
 }
 

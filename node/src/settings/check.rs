@@ -25,6 +25,9 @@ const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// A node takes 360 samples in this time.
 const HEALTH_WINDOW_MIN: Duration = Duration::from_secs(10);
 
+/// At a lower rate, an erasure would seem never to end.
+const REWRITE_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
+
 impl OperatingSettings {
     pub(crate) fn check(&self) -> Result<(), ApiError> {
         let is_bad = |zone: &String| zone.len() > ZONE_BYTES_MAX || evener_core::name::check(zone).is_err();
@@ -32,6 +35,8 @@ impl OperatingSettings {
             "node.zone must be one word of at most 63 bytes, without slashes or commas"
         } else if self.progress_wait > PROGRESS_WAIT_MAX {
             "processing.progress_wait must be at most 2s"
+        } else if (1..REWRITE_BYTES_PER_SECOND_MIN).contains(&self.rewrite_bytes_per_second.0) {
+            "store.rewrite_bytes_per_second must be at least 64KiB, or 0 for no limit"
         } else if self.health_window < HEALTH_WINDOW_MIN {
             "health.window must be at least 10s"
         } else {

@@ -251,8 +251,8 @@ settings! {
         "How long a node without a leader still accepts tokens, which may have been revoked meanwhile",
         "longer than an election";
 
-    /// Settings of a node's zone, its progress reports and the health verdict. They have the same sources as
-    /// [`Settings`].
+    /// Settings of a node's zone, its progress reports, its archive and the health verdict. They have the same sources
+    /// as [`Settings`].
     #[non_exhaustive]
     OperatingSettings in 2:
     "node.zone" zone: Option<String> = "", "zone",
@@ -265,6 +265,18 @@ settings! {
         "Shortest interval between this node's progress reports, while they cover fewer than 32 events of a processor \
          and no client waits for them; at most 2s",
         "at low rates, a report for every event would triple the writes; a crash repeats the unreported events";
+    "store.archive" archive: Option<String> = "", "archive",
+        "Move old chunks of the log to this bucket, as s3://BUCKET/PREFIX; the same on all nodes",
+        "every node keeps the whole log";
+    "store.archive_local_bytes" archive_local_bytes: Size = "8GiB", "archive-local-bytes",
+        "Keep this much of the newest archived chunks on this node's disk too",
+        "recent events are read most, and stay readable while the bucket is down";
+    "store.archive_cache_bytes" archive_cache_bytes: Size = "64MiB", "archive-cache-bytes",
+        "Memory for events that were read from the archive; at least 16MiB is used",
+        "enough for four replays with read-ahead";
+    "store.rewrite_bytes_per_second" rewrite_bytes_per_second: Size = "64MiB", "rewrite-bytes-per-second",
+        "Rewrite or upload at most this much of the log per second, for erasures and the archive; 0 sets no limit",
+        "a small part of what a disk can do, so that appends continue";
     "health.lag_max" lag_max: Duration = "60s", "lag-max",
         "Warn if an event has waited longer than this for its handler",
         "longer than a takeover or a deployment";

@@ -119,6 +119,7 @@ pub(crate) const LAYERS: &[Layer] = &[
     Layer { package: "evener-brokers", folder: "integrations/brokers", allowed: INTEGRATION },
     Layer { package: "evener-mongodb", folder: "integrations/mongodb", allowed: INTEGRATION },
     Layer { package: "evener-otlp", folder: "integrations/otlp", allowed: INTEGRATION },
+    Layer { package: "evener-s3", folder: "integrations/s3", allowed: INTEGRATION },
     Layer { package: "evener-tests", folder: "tests", allowed: Allowed::AllExcept(&[]) },
 ];
 

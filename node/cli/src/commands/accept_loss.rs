@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use super::{
     args::confirm,
+    bucket::ArchiveArg,
     output::{Format, wrapped},
 };
 use evener::{
@@ -28,6 +29,8 @@ pub(super) struct Args {
     /// Do not ask for confirmation: required without a terminal, as in scripts
     #[arg(short, long)]
     yes: bool,
+    #[command(flatten)]
+    archive: ArchiveArg,
     /// Output format
     #[arg(short, long, value_name = "FORMAT", default_value = "table")]
     output: Format,
@@ -36,7 +39,7 @@ pub(super) struct Args {
 impl Args {
     /// Asks for confirmation if there is a loss, accepts it, and prints the next step.
     pub(super) fn run(self) -> Result<(), ApiError> {
-        let found = accept_loss(&self.directory, true)?;
+        let found = accept_loss(&self.directory, self.archive.open()?, true)?;
         let (node, risk) = (&found.node, risk(&found));
         if !found.has_lost_tail {
             return self.output.show(&found, || format!("no change: the log of {node} has lost nothing in a crash\n"));
@@ -47,7 +50,7 @@ impl Args {
         if !self.yes {
             confirm("accept-loss", &risk)?;
         }
-        let accepted = accept_loss(&self.directory, false)?;
+        let accepted = accept_loss(&self.directory, self.archive.open()?, false)?;
         self.output.show_done(&accepted, || wrapped(&words(&accepted)))
     }
 }

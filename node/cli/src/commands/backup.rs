@@ -1,4 +1,4 @@
-//! `evener backup DIR|FILE.tar`
+//! `evener backup DIR|FILE.tar|URL`
 
 use std::{
     collections::BTreeMap,
@@ -10,17 +10,17 @@ use std::{
 use super::{
     Server,
     args::measured_time,
-    block_on,
+    block_on, bucket,
     output::{count, print_error, some},
 };
 use evener::{
     codes,
     error::{ApiError, Class},
     settings::{Size, Value},
-    storage::{Backup, backup, backup_and_keep, is_tar},
+    storage::{Backup, backup, backup_and_keep, in_bucket, is_tar},
 };
 
-/// Back up the cluster into a directory or a file on this machine
+/// Back up the cluster into a directory, a file or a bucket
 ///
 /// Copies the log while the cluster runs: events, processors with their progress, and set-aside events, all as of the
 /// same moment. Another backup into the same directory copies only what is new. An interrupted backup is resumed by the
@@ -30,10 +30,12 @@ use evener::{
 /// the others.
 ///
 /// A path that ends in .tar is a new file: a tar archive with the whole backup, which appears when it is complete.
+///
+/// s3://BUCKET/PREFIX works like a directory, and uses the AWS environment variables.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// New directory, or one that holds an earlier backup of this cluster; or a new file whose name ends in .tar
-    #[arg(value_name = "DIR|FILE.tar")]
+    /// Directory or s3:// URL that is new or holds a backup of this cluster; or a new file whose name ends in .tar
+    #[arg(value_name = "DIR|FILE.tar|URL")]
     target: PathBuf,
     /// Maximum number of bytes copied per second; 0 means no limit
     #[arg(long, value_name = "SIZE", value_parser = rate, default_value = "64MiB")]
@@ -92,6 +94,13 @@ impl Args {
             let message = "a backup is not written to stdout, as it is read again to verify it";
             return Err(ApiError::new(&codes::USAGE, message).hint("name a file, such as backup.tar"));
         }
+        if let Some(url) = bucket::url(&self.target) {
+            bucket::open(url)?;
+            if is_tar(&self.target) || in_bucket::split_url(url).1.is_some() {
+                let message = format!("{url} is named like a tar file or like one of several kept backups");
+                return Err(ApiError::new(&codes::USAGE, message).hint("name a prefix, such as s3://BUCKET/backups"));
+            }
+        }
         if is_tar(&self.target) && (self.keep.is_some() || self.schedule.is_some()) {
             let message =
                 format!("{} can hold only one backup, so --keep and --schedule do not apply", self.target.display());
@@ -105,11 +114,20 @@ impl Args {
     fn back_up(&self) -> Result<(), ApiError> {
         let client = self.server.client()?;
         let done = block_on(async {
+            if let Some(url) = bucket::url(&self.target) {
+                return in_bucket::backup(&client, bucket::open(url)?, self.rate.0, self.keep).await;
+            }
             match self.keep {
                 Some(keep) => backup_and_keep(&client, &self.target, self.rate.0, keep).await,
                 None => backup(&client, &self.target, self.rate.0).await,
             }
         })?;
+        if done.has_erased_bytes {
+            eprintln!(
+                "warning: this backup may still have the bytes of erased events; back up again when `evener erasures` \
+                 shows that all erasures are complete"
+            );
+        }
         self.server.format().show_done(&done, || words(&done))
     }
 }
@@ -122,7 +140,7 @@ pub(super) fn stored_events(heads: &BTreeMap<String, u64>) -> String {
 }
 
 fn words(done: &Backup) -> String {
-    let Backup { directory, cluster, cut, files, bytes, copied, deleted } = done;
+    let Backup { directory, cluster, cut, files, bytes, copied, deleted, .. } = done;
     let deleted = match deleted {
         0 => String::new(),
         deleted => format!("  deleted {}\n", some(*deleted, "older backup")),

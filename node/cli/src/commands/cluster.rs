@@ -151,7 +151,12 @@ fn verified(found: &Comparison) -> String {
     let read = format!("{}, {} bytes, up to entry {}", some(*chunks, "chunk"), count(*bytes), count(*entry));
     let mut lines = vec![format!("cluster {cluster}: {read}, on {}", nodes.join(", "))];
     lines.extend(found.unanswered.iter().map(|(node, why)| format!("  {node} did not answer: {why}")));
-    if found.damage.is_empty() {
+    if found.being_rewritten > 0 {
+        lines.push(format!(
+            "  verified but not compared, as an erasure is running: {}",
+            some(found.being_rewritten, "chunk")
+        ));
+    } else if found.damage.is_empty() {
         lines.push("  nothing is damaged, and all of them have the same log".into());
     }
     lines.extend(found.damage.iter().map(|Difference { node, chunk, found }| match chunk {

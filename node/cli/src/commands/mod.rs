@@ -2,6 +2,7 @@
 //! `engine`, the errors by `codes`.
 
 mod args;
+mod bucket;
 mod leaderless;
 mod output;
 mod usage;
@@ -34,6 +35,7 @@ mod bundle;
 mod cluster;
 mod doctor;
 mod status;
+mod storage;
 mod top;
 mod wait;
 mod why;
@@ -115,6 +117,7 @@ enum Command {
     Status(status::Args),
     Actors(actors::Args),
     Bundle(bundle::Args),
+    Storage(storage::Args),
     Backup(backup::Args),
     Restore(restore::Args),
     Verify(verify::Args),
@@ -175,6 +178,7 @@ impl Command {
             Self::Operations(command) => command.run(),
             Self::Wait(command) => command.run(),
             Self::Status(args) => args.run(),
+            Self::Storage(args) => args.run(),
             Self::Backup(args) => args.run(),
             Self::Restore(args) => args.run(),
             Self::Verify(args) => args.run(),

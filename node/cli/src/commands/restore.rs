@@ -10,12 +10,13 @@ use evener_core::{
 use super::{
     args::{name, number},
     backup::stored_events,
+    bucket::{self, ArchiveArg},
     output::{Format, count, some},
 };
 use evener::{
     error::ApiError,
     reset,
-    storage::{Restore, RestorePoint, RestoredProcessor, restore},
+    storage::{Restore, RestorePoint, RestoredProcessor, in_bucket, restore_with},
 };
 
 /// Restore a backup as a new cluster
@@ -26,7 +27,7 @@ use evener::{
 /// one are refused; processors continue from the progress in the backup.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Directory or tar file of the backup, or directory of a stopped node
+    /// Directory, tar file or s3:// URL of the backup, or directory of a stopped node
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
     /// New or empty data directory
@@ -45,6 +46,8 @@ pub(super) struct Args {
     /// Pause all processors, to inspect the backup without running handlers; `evener processor resume` resumes them
     #[arg(long)]
     paused: bool,
+    #[command(flatten)]
+    archive: ArchiveArg,
     /// Output format
     #[arg(short, long, value_name = "FORMAT", default_value = "table")]
     output: Format,
@@ -59,7 +62,10 @@ impl Args {
             (None, Some(time)) => RestorePoint::Time(reset::time(&time)?),
             (None, None) => RestorePoint::End,
         };
-        let done = restore(&self.backup, &self.data, to, self.paused)?;
+        let done = match bucket::url(&self.backup).map(in_bucket::split_url) {
+            Some((url, name)) => in_bucket::restore(bucket::open(url)?, name, &self.data, to, self.paused)?,
+            None => restore_with(&self.backup, self.archive.open()?, &self.data, to, self.paused)?,
+        };
         if matches!(to, RestorePoint::Time(_)) && done.left_out.is_empty() {
             let end = &done.cut.recorded;
             eprintln!("warning: the backup has no event after {end}; if the cluster had any, use a later backup");

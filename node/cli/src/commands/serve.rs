@@ -97,7 +97,9 @@ impl Args {
         let first_start = evener::storage::is_unused(&settings.data);
         let (welcome_settings, login) = (settings.clone(), login_text(&settings, &security));
         block_on(async {
-            let builder = processors.into_iter().fold(Node::with(settings), NodeBuilder::processor);
+            let builder = processors
+                .into_iter()
+                .fold(Node::with(settings).object_storage(super::bucket::open), NodeBuilder::processor);
             let node = builder.security(|own| *own = security).operating(|own| *own = operating).start().await?;
             if first_start {
                 telemetry.log.print(&welcome(

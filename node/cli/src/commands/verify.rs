@@ -2,11 +2,14 @@
 
 use std::path::PathBuf;
 
-use super::output::{Format, count, some, wrapped};
+use super::{
+    bucket::{self, ArchiveArg},
+    output::{Format, count, some, wrapped},
+};
 use evener::{
     codes,
     error::ApiError,
-    storage::{Report, verify},
+    storage::{Report, in_bucket, verify_with},
 };
 
 /// Verify every byte of a backup, or of a stopped node's data
@@ -15,12 +18,14 @@ use evener::{
 /// footers. Changes nothing. Lists all damage with the events that it affects; the exit status is then 4.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Directory or tar file of a backup, or data directory of a stopped node
+    /// Directory, tar file or s3:// URL of a backup, or data directory of a stopped node
     #[arg(value_name = "BACKUP", required_unless_present = "data")]
     directory: Option<PathBuf>,
     /// The same as BACKUP
     #[arg(long, value_name = "DIR", conflicts_with = "directory")]
     data: Option<PathBuf>,
+    #[command(flatten)]
+    archive: ArchiveArg,
     /// Output format
     #[arg(short, long, value_name = "FORMAT", default_value = "table")]
     output: Format,
@@ -30,7 +35,10 @@ impl Args {
     /// Verifies the directory and prints the report.
     pub(super) fn run(self) -> Result<(), ApiError> {
         let directory = self.directory.or(self.data).expect("clap requires one of them");
-        let report = verify(&directory)?;
+        let report = match bucket::url(&directory).map(in_bucket::split_url) {
+            Some((url, name)) => in_bucket::verify(bucket::open(url)?, name)?,
+            None => verify_with(&directory, self.archive.open()?)?,
+        };
         self.output.show(&report, || words(&report))?;
         match report.damage.len() as u64 {
             0 => Ok(()),

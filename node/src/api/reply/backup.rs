@@ -72,3 +72,13 @@ pub struct Cut {
     /// The feature level that a build must understand to apply the log.
     pub level: u16,
 }
+
+/// What the erasures up to the last entry of a backup have rewritten.
+#[cfg(server)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rewrites {
+    /// Whether the files of the node may still have bytes that they erase.
+    pub is_pending: bool,
+    /// The chunks with blanks or padding, each with the hashes in the footers of its current versions.
+    pub chunks: BTreeMap<u64, Vec<String>>,
+}

@@ -1,0 +1,114 @@
+//! Requests to S3. They run on threads of their own, so that signing and copying a chunk delays nothing else.
+
+use std::{error::Error, io, iter, ops::Range, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use evener::object_storage::{Bucket, Reply};
+use futures::TryStreamExt;
+use object_store::{ObjectStore, ObjectStoreExt, aws::AmazonS3, path::Path, prefix::PrefixStore};
+use tokio::{
+    runtime::{Builder, Runtime},
+    time::timeout,
+};
+
+/// One thread can download while another hashes an upload.
+const THREADS: usize = 2;
+
+/// The time limit of a request with its retries, and the bytes for each of which it gets another second.
+const REQUEST_WAIT: Duration = Duration::from_secs(30);
+const BYTES_PER_SECOND_MIN: u64 = 256 << 10;
+
+/// The longest description of a failure, in characters: a proxy may answer with a whole page.
+const CAUSE_CHARS_MAX: usize = 300;
+
+/// The objects below a prefix.
+pub(crate) struct S3Bucket {
+    location: String,
+    store: Arc<dyn ObjectStore>,
+    /// `None` only while it is dropped.
+    runtime: Option<Runtime>,
+}
+
+impl S3Bucket {
+    pub(crate) fn new(location: String, store: AmazonS3, prefix: Path) -> io::Result<Self> {
+        let runtime = Builder::new_multi_thread().worker_threads(THREADS).thread_name("evener-s3").enable_all().build();
+        Ok(Self { location, store: Arc::new(PrefixStore::new(store, prefix)), runtime: Some(runtime?) })
+    }
+
+    fn send<T: Send + 'static>(&self, reply: Reply<T>, request: impl Future<Output = io::Result<T>> + Send + 'static) {
+        // The inner task makes sure that a panic is answered too.
+        let answer = async { reply(tokio::spawn(request).await.map_err(io::Error::other).flatten()) };
+        self.runtime.as_ref().expect("it is not being dropped").spawn(answer);
+    }
+}
+
+impl Drop for S3Bucket {
+    fn drop(&mut self) {
+        // It may be dropped in a task, which must not wait for threads.
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+impl Bucket for S3Bucket {
+    fn location(&self) -> String {
+        self.location.clone()
+    }
+
+    fn get(&self, name: &str, range: Range<u64>, reply: Reply<Bytes>) {
+        let (store, path) = (self.store.clone(), Path::from(name));
+        self.send(reply, async move { in_time(range.end - range.start, store.get_range(&path, range)).await });
+    }
+
+    fn put(&self, name: &str, bytes: Bytes, reply: Reply<()>) {
+        let (store, path) = (self.store.clone(), Path::from(name));
+        self.send(reply, async move { in_time(bytes.len() as u64, store.put(&path, bytes.into())).await.map(drop) });
+    }
+
+    fn list(&self, directory: &str, reply: Reply<Vec<(String, u64)>>) {
+        let (store, path) = (self.store.clone(), Path::from(directory));
+        self.send(reply, async move {
+            let (mut objects, mut found) = (store.list(Some(&path)), Vec::new());
+            while let Some(object) = in_time(0, objects.try_next()).await? {
+                found.push((object.location.to_string(), object.size));
+            }
+            // A console creates a folder as an object with the name of the prefix.
+            found.retain(|(name, _)| !name.is_empty());
+            Ok(found)
+        });
+    }
+
+    fn delete(&self, name: &str, reply: Reply<()>) {
+        let (store, path) = (self.store.clone(), Path::from(name));
+        self.send(reply, async move {
+            match in_time(0, store.delete(&path)).await {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                deleted => deleted,
+            }
+        });
+    }
+}
+
+/// Waits for a request that transfers this many bytes.
+async fn in_time<T>(bytes: u64, request: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
+    let wait = REQUEST_WAIT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {wait:?}"));
+    timeout(wait, request).await.map_err(late)?.map_err(|error| {
+        let is_missing = matches!(error, object_store::Error::NotFound { .. });
+        io::Error::new(if is_missing { io::ErrorKind::NotFound } else { io::ErrorKind::Other }, describe(&error))
+    })
+}
+
+/// Returns the root cause of an error. Of an answer it keeps the code and the message: the rest may repeat a token.
+fn describe(error: &(dyn Error + 'static)) -> String {
+    let whole = error.to_string();
+    let element = |name: &str| Some(whole.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    let root = iter::successors(Some(error), |error| (*error).source()).last().unwrap_or(error);
+    let cause = match element("Code") {
+        Some(code) => format!("{code}: {}", element("Message").unwrap_or_default().trim_end_matches('.')),
+        None if whole.contains("/latest/api/token") => {
+            format!("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are not set, and the instance has no role: {root}")
+        }
+        None => root.to_string(),
+    };
+    cause.chars().filter(|c| !c.is_control()).take(CAUSE_CHARS_MAX).collect()
+}

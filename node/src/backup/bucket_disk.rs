@@ -1,0 +1,204 @@
+//! The objects below a prefix as the files of a backup. Like those of a directory, its operations block.
+//!
+//! A bucket has no locks. Instead, a backup puts a random id into the object `writer`, and changes nothing more once
+//! that has another id: of two backups that overlap, the earlier one fails.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, OnceLock, mpsc},
+    thread,
+};
+
+use bytes::Bytes;
+use evener_store::{
+    Disk, Done,
+    archive::{Bucket, Reply},
+    chunk::{CHUNK_BYTES_MAX, chunk_file_bytes_max},
+    disk::{Op, Space},
+};
+use parking_lot::Mutex;
+
+use super::{
+    chunk_copy::read_range,
+    files::{names_in, read_only},
+    manifest::{MANIFEST, hex},
+};
+use crate::{codes, error::ApiError};
+
+/// The object with the id of the latest backup that has begun.
+pub(super) const WRITER: &str = "writer";
+
+/// The bytes of one download, and the downloads that run at a time.
+const RANGE_BYTES: usize = 4 << 20;
+const RANGES_MAX: usize = 4;
+
+/// A backup in a bucket.
+#[derive(Clone)]
+pub(super) struct BucketDisk {
+    shared: Arc<Shared>,
+    /// The name of a kept backup, which is the directory of its manifest. All backups share the other files.
+    kept: Option<String>,
+}
+
+struct Shared {
+    bucket: Arc<dyn Bucket>,
+    lengths: Mutex<BTreeMap<String, u64>>,
+    /// The object that was read last.
+    cached: Mutex<Option<(String, Bytes)>>,
+    writer: OnceLock<Bytes>,
+    /// The first failure of the bucket. No request follows it, and it is reported in place of what looks like damage.
+    failure: OnceLock<String>,
+}
+
+impl BucketDisk {
+    /// Lists the objects of a bucket.
+    pub(super) fn open(bucket: Arc<dyn Bucket>) -> Result<Self, ApiError> {
+        let (lengths, cached, writer, failure) = Default::default();
+        let disk = Self { shared: Arc::new(Shared { bucket, lengths, cached, writer, failure }), kept: None };
+        disk.refresh().map_err(|error| disk.error(&error.to_string()))?;
+        Ok(disk)
+    }
+
+    /// Returns the result of work on this disk, unless the bucket has failed meanwhile.
+    pub(super) fn checked<T>(&self, result: Result<T, ApiError>) -> Result<T, ApiError> {
+        self.shared.failure.get().map_or(result, |why| Err(self.error(why)))
+    }
+
+    fn error(&self, why: &str) -> ApiError {
+        ApiError::new(&codes::BUCKET, format!("failed to use {}: {why}", self.name()))
+    }
+
+    /// Returns the kept backup with this name, or the only one.
+    pub(super) fn of(&self, kept: Option<&str>) -> Self {
+        Self { shared: self.shared.clone(), kept: kept.map(str::to_owned) }
+    }
+
+    /// Returns the names of all objects.
+    pub(super) fn objects(&self) -> Vec<String> {
+        self.shared.lengths.lock().keys().cloned().collect()
+    }
+
+    /// Lists the objects again.
+    pub(super) fn refresh(&self) -> io::Result<()> {
+        *self.shared.lengths.lock() = self.request(|bucket, reply| bucket.list("", reply))()?.into_iter().collect();
+        *self.shared.cached.lock() = None;
+        Ok(())
+    }
+
+    /// Stops any other backup, and permits changes.
+    pub(super) fn take_over(&self) -> io::Result<()> {
+        self.upload(WRITER, self.shared.writer.get_or_init(|| hex(rand::random()).into()))?;
+        self.refresh()
+    }
+
+    fn check_writer(&self) -> io::Result<()> {
+        let own = self.shared.writer.get().ok_or_else(read_only)?;
+        let found = self.request(|bucket, reply| bucket.get(WRITER, 0..own.len() as u64, reply))()?;
+        if found == own { Ok(()) } else { Err(self.fail("another backup has begun to write there".into())) }
+    }
+
+    fn object(&self, file: &str) -> String {
+        self.kept.as_ref().filter(|_| file == MANIFEST).map_or_else(|| file.into(), |kept| format!("{kept}/{file}"))
+    }
+
+    fn fail(&self, why: String) -> io::Error {
+        io::Error::other(self.shared.failure.get_or_init(|| why).clone())
+    }
+
+    /// Sends a request, and returns the function that waits for its reply.
+    fn request<T: Send + 'static>(&self, send: impl FnOnce(&dyn Bucket, Reply<T>)) -> impl FnOnce() -> io::Result<T> {
+        let (reply, result) = mpsc::channel();
+        if self.shared.failure.get().is_none() {
+            send(&*self.shared.bucket, Box::new(move |result| drop(reply.send(result))));
+        }
+        move || result.recv().map_err(io::Error::other).and_then(|it| it).map_err(|error| self.fail(error.to_string()))
+    }
+
+    /// Passes the consecutive ranges of an object to `take`, each with its offset.
+    fn download(&self, name: &str, len: u64, mut take: impl FnMut(usize, Bytes)) -> io::Result<()> {
+        let ranges: Vec<_> = (0..len).step_by(RANGE_BYTES).map(|at| at..len.min(at + RANGE_BYTES as u64)).collect();
+        for ranges in ranges.chunks(RANGES_MAX) {
+            let sent = ranges.iter().cloned().map(|it| self.request(move |bucket, reply| bucket.get(name, it, reply)));
+            for (range, wait) in ranges.iter().zip(sent.collect::<Vec<_>>()) {
+                let bytes = wait()?;
+                if bytes.len() as u64 != range.end - range.start {
+                    return Err(self.fail(format!("{name} has changed its length")));
+                }
+                take(range.start as usize, bytes);
+            }
+        }
+        Ok(())
+    }
+
+    /// Uploads an object, and compares it with what the bucket returns.
+    fn upload(&self, name: &str, bytes: &Bytes) -> io::Result<()> {
+        *self.shared.cached.lock() = None;
+        self.request(|bucket, reply| bucket.put(name, bytes.clone(), reply))()?;
+        let mut is_same = true;
+        self.download(name, bytes.len() as u64, |offset, part| is_same &= bytes[offset..].starts_with(&part))?;
+        self.shared.lengths.lock().insert(name.into(), bytes.len() as u64);
+        if is_same { Ok(()) } else { Err(self.fail(format!("it returns other bytes of {name} than it was sent"))) }
+    }
+}
+
+impl Disk for BucketDisk {
+    fn submit(&self, ops: Vec<Op>, done: Done) {
+        let result = self.perform(ops);
+        thread::spawn(|| done(result));
+    }
+
+    /// Removes files, or writes one whole file and perhaps renames it.
+    fn perform(&self, ops: Vec<Op>) -> io::Result<()> {
+        let mut written: Option<(String, Bytes)> = None;
+        for op in ops {
+            match (op, &mut written) {
+                (Op::Write { file, offset: 0, bytes }, None) => written = Some((file, bytes)),
+                (Op::Rename { from, to }, Some((file, _))) if from == *file => *file = to,
+                (Op::Remove { file }, _) => {
+                    let name = self.object(&file);
+                    self.check_writer()?;
+                    self.request(|bucket, reply| bucket.delete(&name, reply))()?;
+                    self.shared.lengths.lock().remove(&name);
+                }
+                // An upload replaces all of an object, durably.
+                (Op::Create { .. } | Op::Truncate { .. } | Op::SyncData { .. } | Op::SyncDir { .. }, _) => {}
+                _ => return Err(io::Error::new(io::ErrorKind::Unsupported, "an object is written as a whole")),
+            }
+        }
+        let Some((file, bytes)) = written else { return Ok(()) };
+        self.check_writer()?;
+        self.upload(&self.object(&file), &bytes)
+    }
+
+    fn read(&self, file: &str, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        let (name, mut cached) = (self.object(file), self.shared.cached.lock());
+        cached.take_if(|(known, _)| *known != name);
+        if let Some((_, bytes)) = &*cached {
+            return read_range(bytes, offset, len);
+        }
+        let whole = self.len(file)?.ok_or(io::ErrorKind::NotFound)?;
+        if whole > chunk_file_bytes_max(CHUNK_BYTES_MAX) {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        let mut bytes = Vec::with_capacity(whole as usize);
+        self.download(&name, whole, |_, part| bytes.extend_from_slice(&part))?;
+        read_range(&cached.insert((name, bytes.into())).1, offset, len)
+    }
+
+    fn len(&self, file: &str) -> io::Result<Option<u64>> {
+        Ok(self.shared.lengths.lock().get(&self.object(file)).copied())
+    }
+
+    fn list(&self, dir: &str) -> io::Result<Vec<String>> {
+        Ok(names_in(dir, self.shared.lengths.lock().keys()))
+    }
+
+    fn space(&self) -> io::Result<Space> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn name(&self) -> String {
+        self.kept.iter().fold(self.shared.bucket.location(), |location, kept| format!("{location}/{kept}"))
+    }
+}

@@ -1,0 +1,94 @@
+//! One chunk in memory, where a backup verifies and packs it before anything is written.
+
+use std::{io, iter, thread};
+
+use bytes::Bytes;
+use evener_core::id::LogIndex;
+use evener_store::{
+    Disk, Done, Frame,
+    chunk::CHUNK_HEADER_BYTES,
+    disk::{Op, Space},
+    frame::FrameLocation,
+    log_match::is_same_frame,
+};
+
+use super::{files::read_only, manifest::hex};
+
+/// The last bytes of a sealed chunk, which begin with its hash.
+pub(super) const FOOTER_END_BYTES: usize = 24;
+
+/// The bytes of a chunk. As a disk, it has them under every name.
+pub(super) struct ChunkCopy {
+    pub first: LogIndex,
+    pub bytes: Bytes,
+    /// Whether they include the footer.
+    pub sealed: bool,
+    /// The next chunk of the backup.
+    pub next: Option<u64>,
+}
+
+/// Returns the hash in the footer with which these bytes end.
+pub(super) fn footer_hash(bytes: &[u8]) -> Option<String> {
+    Some(hex(u128::from_le_bytes(*bytes.last_chunk::<FOOTER_END_BYTES>()?.first_chunk()?)))
+}
+
+impl ChunkCopy {
+    /// Returns the hash in its footer, which changes when an erasure rewrites it.
+    pub(super) fn version(&self) -> Option<String> {
+        footer_hash(&self.bytes).filter(|_| self.sealed)
+    }
+
+    /// Returns whether it begins with the entries of another copy. Either may have blanked ones.
+    pub(super) fn continues(&self, earlier: &Self) -> bool {
+        let mut own = self.frames();
+        earlier.frames().all(|frame| own.next().is_some_and(|own| is_same_frame(&own, &frame)))
+    }
+
+    /// Returns whether nothing follows its frames. A verification takes zeros there for unused space.
+    pub(super) fn ends_with_frame(&self) -> bool {
+        CHUNK_HEADER_BYTES + self.frames().map(|frame| frame.bytes()).sum::<usize>() == self.bytes.len()
+    }
+
+    fn frames(&self) -> impl Iterator<Item = Frame> {
+        let mut offset = CHUNK_HEADER_BYTES.min(self.bytes.len());
+        iter::from_fn(move || {
+            let location = FrameLocation { chunk: self.first, offset: offset as u64 };
+            Frame::decode(location, &self.bytes.slice(offset..)).ok().inspect(|frame| offset += frame.bytes())
+        })
+    }
+}
+
+/// Reads a range of a file that is in memory.
+pub(super) fn read_range(bytes: &[u8], offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    Ok(bytes.get(offset as usize..).and_then(|rest| rest.get(..len)).ok_or(io::ErrorKind::UnexpectedEof)?.to_vec())
+}
+
+impl Disk for ChunkCopy {
+    fn submit(&self, _: Vec<Op>, done: Done) {
+        thread::spawn(|| done(Err(read_only())));
+    }
+
+    fn perform(&self, _: Vec<Op>) -> io::Result<()> {
+        Err(read_only())
+    }
+
+    fn read(&self, _: &str, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        read_range(&self.bytes, offset, len)
+    }
+
+    fn len(&self, _: &str) -> io::Result<Option<u64>> {
+        Ok(Some(self.bytes.len() as u64))
+    }
+
+    fn list(&self, _: &str) -> io::Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
+    fn space(&self) -> io::Result<Space> {
+        Ok(Space::default())
+    }
+
+    fn name(&self) -> String {
+        "memory".into()
+    }
+}
