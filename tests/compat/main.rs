@@ -1,6 +1,7 @@
 //! This build together with the previous release. `tests/compat/run` prepares that release and runs these tests.
 #![allow(clippy::unwrap_used, reason = "a panic in a test is its report")]
 
+mod archive;
 mod clients;
 mod rolling_upgrade;
 

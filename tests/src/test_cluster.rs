@@ -29,6 +29,8 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The nodes of one cluster, and the folder for all their files.
 pub struct TestCluster {
+    /// Variables for all nodes that are added from now on, and for all commands.
+    pub env: Vec<(String, String)>,
     folder: TempDir,
     program: PathBuf,
     nodes: BTreeMap<String, NodeProcess>,
@@ -91,7 +93,14 @@ impl TestCluster {
         let keep = std::env::var_os("EVENER_KEEP").is_some();
         let mut folder = tempfile::Builder::new();
         let folder = folder.prefix("evener-test-").disable_cleanup(keep).tempdir().expect("a folder can be made");
-        Self { folder, program: program.into(), nodes: BTreeMap::new(), ports: Vec::new(), login: None }
+        Self {
+            env: Vec::new(),
+            folder,
+            program: program.into(),
+            nodes: BTreeMap::new(),
+            ports: Vec::new(),
+            login: None,
+        }
     }
 
     /// Returns the folder of all files.
@@ -166,7 +175,8 @@ impl TestCluster {
             Some(first) => all.extend(["--join".to_owned(), first.peer.clone()]),
         }
         all.extend(args.iter().map(|arg| (*arg).to_owned()));
-        let env = env.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let env = env.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        let env = self.env.iter().cloned().chain(env).collect();
         self.nodes.insert(
             name.into(),
             NodeProcess { http, peer, args: all, env, program: program.into(), child: None, frozen: false },
@@ -371,6 +381,7 @@ impl TestCluster {
     /// Runs a client command, and returns its output.
     pub async fn run(&self, args: &[&str]) -> Output {
         let mut command = Command::new(&self.program);
+        command.envs(self.env.iter().cloned());
         command.args(args).env("EVENER_SERVER", self.all_urls()).stdin(Stdio::null()).kill_on_drop(true);
         if let Some((ca, token)) = &self.login {
             command.env("EVENER_CA", ca).env("EVENER_TOKEN", token);
