@@ -9,7 +9,7 @@ use evener_core::{
     event::Event,
     id::Position,
     limits::LimitExceeded,
-    reason::{Existing, NotFound},
+    reason::{Existing, Invalid, NotFound},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -292,7 +292,13 @@ impl From<RefusalReason> for ApiError {
                 &codes::INVALID_CHANGE
             }
         };
-        Self::new(code, describe::refusal_reason(&why))
+        let error = Self::new(code, describe::refusal_reason(&why));
+        match why {
+            RefusalReason::Invalid(Invalid::ContextWithEvents { .. }) => error.hint(
+                "to erase them permanently, add --erase-events, or send POST /erasures with \"delete_context\": true",
+            ),
+            _ => error,
+        }
     }
 }
 

@@ -239,6 +239,15 @@ macro_rules! verbs {
                     kind: DeleteContext, counts: "context";
                 };
             }
+            erasures {
+                Erase: Destroys(Admin) POST "/erasures", "erase", "erase the payloads and extensions of events"
+                    json Erase -> api::Erasure;
+                Erasures: Reads(Admin) GET "/erasures", "erasures", "list erasures and retention periods"
+                    json ListErasures -> api::Erasures;
+                Retain: Destroys(Admin) POST "/contexts/{name}/retention", "context retain",
+                    "set the period after which the events of a context are erased"
+                    json Retain -> api::Retention;
+            }
             cluster {
                 Status: Reads(Observe) GET "/status", "status", "show the status of this node and its actors"
                     asks -> Status(Box<api::Status>);

@@ -13,6 +13,7 @@ mod busiest;
 mod caller;
 
 mod change;
+mod erasures;
 mod facts;
 mod handling;
 mod health;
@@ -29,6 +30,7 @@ mod pace;
 pub(crate) mod peers;
 mod read;
 mod replay;
+mod retention;
 mod sampler;
 pub(crate) mod snapshot_rules;
 mod snapshots;

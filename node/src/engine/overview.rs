@@ -75,10 +75,11 @@ async fn overview(engine: &Engine) -> Overview {
         members.push(member);
     }
     let up = members.iter().filter(|member| member.votes && member.is_up()).count() as u64;
+    let (retaining, unswept) = (retaining(engine).await, unswept(engine, &members));
     let facts = Facts {
         trouble: status.trouble,
-        unswept: Vec::new(),
-        retaining: Vec::new(),
+        unswept,
+        retaining,
         members,
         processors: processors.iter().map(|it| facts::of_processor(&engine.cluster().state(), it, log)).collect(),
         backup_age: last_backup.map(|time| now.since(Timestamp(time))),
@@ -99,6 +100,23 @@ async fn overview(engine: &Engine) -> Overview {
         workers,
         samples: monitor.samples(),
     }
+}
+
+/// Returns the members that are down and whose files may have erased bytes.
+fn unswept(engine: &Engine, members: &[MemberFacts]) -> Vec<String> {
+    let state = engine.cluster().state();
+    let nodes = state.storage.erasures.last().map(|last| state.unswept(last)).unwrap_or_default();
+    let is_down = |name: &String| members.iter().any(|member| member.name == *name && !member.is_up());
+    nodes.into_iter().map(|node| state.name_of(node)).filter(is_down).collect()
+}
+
+/// Returns the processors that keep expired events from being erased.
+async fn retaining(engine: &Engine) -> Vec<String> {
+    let retentions = timeout(ANSWER_WAIT / 4, engine.retentions()).await.ok().and_then(Result::ok);
+    let mut names: Vec<_> = retentions.into_iter().flatten().flat_map(|it| it.waits_for).collect();
+    names.sort();
+    names.dedup();
+    names
 }
 
 /// Returns the verdict of a node that does not know its cluster yet.

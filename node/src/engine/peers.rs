@@ -62,6 +62,9 @@ impl Peers {
         let mut answers = self.answers.lock().await;
         let now = Instant::now();
         answers.retain(|_, answer| now.duration_since(answer.at) < REMEMBERED);
+        // A report from before an erasure may quote its events.
+        let round = cluster.state().storage.round;
+        answers.retain(|_, answer| answer.status.as_ref().is_none_or(|report| report.status.applied >= round.0));
         let unknown = members.iter().copied().filter(|node| !answers.contains_key(node));
         let asked = join_all(unknown.map(async |node| (node, status(cluster, node).await))).await;
         for (node, status) in asked {
@@ -72,7 +75,7 @@ impl Peers {
 }
 
 /// Requests the status of a member; `None` if it does not answer, or its answer is malformed.
-async fn status(cluster: &Cluster, node: NodeId) -> Option<Report> {
+pub(super) async fn status(cluster: &Cluster, node: NodeId) -> Option<Report> {
     read(&cluster.member_status(node, ANSWER_WAIT).await.ok()?)
 }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `evener.sequence-{set-aside,dead}.v1` | `processor`, `sequence`, `position`, `type`, `attempts`, `cause` |
 //! | `evener.processor-{created,deleted,paused,resumed,reset}.v1` | `processor`, `reason`, `principal` |
+//! | `evener.events-erased.v1` | the erasure as it was requested |
 //!
 //! If the processor has components, `component` names the one whose sequence it is.
 //!
@@ -13,9 +14,11 @@
 
 use std::time::Duration;
 
+use evener_cluster::SearchPhase;
 use evener_core::{
     append,
     command::Outcome,
+    erasure::{Erasure, Target, reported_failure},
     event::{DataKind, Event},
     id::{ClusterId, ComponentId, ContextId, LogIndex},
     incident::Incident,
@@ -24,7 +27,7 @@ use evener_core::{
 };
 use serde_json::{Value, json};
 
-use super::local::Engine;
+use super::{erasures, local::Engine};
 use crate::cloudevent;
 
 /// The delay before an append that failed is repeated.
@@ -56,7 +59,7 @@ pub(crate) async fn report(engine: Engine) {
 async fn append_after(engine: &Engine, reported: &mut LogIndex) -> bool {
     let (events, until) = {
         let state = engine.cluster().state();
-        let latest = state.last_report();
+        let latest = state.last_report().max(state.storage.erasures.last().map_or(LogIndex(0), |last| last.index));
         if latest <= *reported {
             return true;
         }
@@ -65,7 +68,7 @@ async fn append_after(engine: &Engine, reported: &mut LogIndex) -> bool {
     let tag_bytes_max = engine.cluster().state().limits.tag_bytes_max as usize;
     for mut event in events {
         event.tags.retain(|tag| tag.len() <= tag_bytes_max);
-        let events = vec![event];
+        let events = vec![if may_quote_erased(engine, &event).await { without_cause(event) } else { event }];
         let request = cloudevent::request_id(&events);
         let request = append::Request { context: ContextId::SYSTEM, request, events, ..append::Request::default() };
         match engine.append_own(&request).await {
@@ -82,6 +85,21 @@ async fn append_after(engine: &Engine, reported: &mut LogIndex) -> bool {
     true
 }
 
+/// Returns whether this reports the failure of an event that is erased by now. The erasure finds only stored reports.
+async fn may_quote_erased(engine: &Engine, report: &Event) -> bool {
+    let has_erasures = !engine.cluster().state().storage.erasures.is_empty();
+    let Some((processor, position)) = reported_failure(report).filter(|_| has_erasures) else { return false };
+    let Some(context) = engine.cluster().state().storage.copies.contexts.get(&processor).copied() else { return true };
+    let found = engine.cluster().search(SearchPhase::Continue, move |events| events.get(context, position)).await;
+    !matches!(found, Ok(Ok(Some(stored))) if !stored.event.is_erased())
+}
+
+fn without_cause(report: Event) -> Event {
+    let mut data: Value = serde_json::from_slice(&report.data).unwrap_or_default();
+    data["cause"] = "".into();
+    Event { data: data.to_string().into_bytes(), ..report }
+}
+
 /// Returns the events that report what entries after `reported` did, in the order of the log.
 fn events_after(state: &State, reported: LogIndex) -> Vec<Event> {
     let operations = state.operations.iter().filter(|operation| operation.index > reported);
@@ -89,7 +107,10 @@ fn events_after(state: &State, reported: LogIndex) -> Vec<Event> {
         operations.filter_map(|operation| Some((operation.index, of_operation(state.cluster, operation)?)));
     let incidents = state.incidents.iter().filter(|incident| incident.index > reported);
     let incidents = incidents.map(|incident| (incident.index, of_incident(state, incident)));
-    let mut events: Vec<_> = operations.chain(incidents).collect();
+    let is_requested = |erasure: &&Erasure| !matches!(erasure.request.target, Target::Expired(_));
+    let erasures = state.storage.erasures.iter().filter(|erasure| erasure.index > reported).filter(is_requested);
+    let erasures = erasures.map(|erasure| (erasure.index, of_erasure(state.cluster, erasure)));
+    let mut events: Vec<_> = operations.chain(incidents).chain(erasures).collect();
     events.sort_by_key(|(index, _)| *index);
     events.into_iter().map(|(_, event)| event).collect()
 }
@@ -123,6 +144,12 @@ fn of_operation(cluster: ClusterId, operation: &Operation) -> Option<Event> {
     }
     let id = operation.operation.to_string();
     Some(event(cluster, id, format!("evener.{done}.v1"), processor, operation.recorded, &data))
+}
+
+fn of_erasure(cluster: ClusterId, Erasure { request, recorded, .. }: &Erasure) -> Event {
+    let (tag, data) = (erasures::audit_tag(request.id), json!(erasures::requested(request)));
+    let event = event(cluster, tag.clone(), erasures::AUDIT_TYPE.into(), "", *recorded, &data);
+    Event { stream: None, key: Some("audit".into()), tags: vec!["audit".into(), tag], ..event }
 }
 
 fn of_incident(state: &State, incident: &Incident) -> Event {

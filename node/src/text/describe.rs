@@ -337,7 +337,7 @@ fn invalid(wrong: &Invalid) -> String {
         }
         Invalid::FixedContext(name) => format!("the context {name} belongs to every cluster"),
         Invalid::ContextWithEvents { name, events } => {
-            format!("the context {name} has {events} events, and events are kept permanently")
+            format!("the context {name} has {events} events")
         }
         Invalid::MergedContext(name) => {
             format!("the context {name} is merged from other contexts and has no events of its own: name one of those")

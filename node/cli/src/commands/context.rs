@@ -4,11 +4,13 @@ use clap::Subcommand;
 
 use super::{
     Server,
-    args::{ChangeArgs, name},
+    args::{ChangeArgs, DestructiveArgs, name},
+    erase::erase,
+    erasures::RetainArgs,
     output::{count, table},
 };
 use evener::{
-    engine::{Context, What, ask},
+    engine::{Context, Erase, What, ask},
     error::ApiError,
 };
 
@@ -47,11 +49,21 @@ pub(super) enum Command {
         #[command(flatten)]
         changing: ChangeArgs,
     },
-    /// Delete a context that has no events
+    Retain(RetainArgs),
+    /// Delete a context that has no events, or erase them with it
     Delete {
         /// Name of the context
         #[arg(value_parser = name())]
         name: String,
+        /// Erase its events permanently, as `evener erase` does
+        #[arg(long, requires = "reason")]
+        erase_events: bool,
+        /// Erase them without asking for confirmation
+        #[arg(short, long, requires = "erase_events")]
+        yes: bool,
+        /// Wait until their bytes have left the files of all members
+        #[arg(long, requires = "erase_events", conflicts_with = "dry_run")]
+        wait: bool,
         #[command(flatten)]
         changing: ChangeArgs,
     },
@@ -69,7 +81,11 @@ impl Command {
                 let action = format!("merge {} into context {name}", sources.join(", "));
                 changing.change(&action, What::MergeContexts(name, sources, Some(remove)))
             }
-            Self::Delete { name, changing } => {
+            Self::Retain(args) => args.run(),
+            Self::Delete { name, erase_events: true, yes, wait, changing } => {
+                erase(Erase::delete_context(name), wait, DestructiveArgs { yes, changing })
+            }
+            Self::Delete { name, changing, .. } => {
                 changing.change(&format!("delete context {name}"), What::DeleteContext(name))
             }
         }

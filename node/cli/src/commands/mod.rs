@@ -13,6 +13,8 @@ mod snapshot;
 mod append;
 mod bridge;
 mod copy;
+mod erase;
+mod erasures;
 mod export;
 mod fold;
 mod import;
@@ -91,6 +93,9 @@ enum Command {
     Tail(tail::Args),
     Snapshot(snapshot::Args),
     Tracking(tracking::Args),
+    Erase(erase::Args),
+    /// List erasures with their progress, and retention periods
+    Erasures(Server),
     #[command(subcommand)]
     Token(token::Command),
     /// Manage processors
@@ -168,6 +173,8 @@ impl Command {
             Self::Snapshot(args) => args.run(),
             Self::Token(command) => command.run(),
             Self::Tracking(args) => args.run(),
+            Self::Erase(args) => args.run(),
+            Self::Erasures(server) => erasures::list(&server),
             Self::Processor(command) => command.run(),
             Self::Context(command) => command.run(),
             Self::DeadLetter(command) => command.run(),

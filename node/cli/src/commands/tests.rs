@@ -20,7 +20,7 @@ fn every_verb_has_a_command_with_a_help_text() {
         let takes = |flag: &str| found.get_arguments().any(|arg| arg.get_long() == Some(flag));
         if matches!(row.effect, Effect::Changes | Effect::Destroys) {
             assert!(takes("reason") && takes("dry-run") && takes("server"), "{}", row.words);
-            assert_eq!(takes("yes"), row.effect == Effect::Destroys, "{}", row.words);
+            assert_eq!(takes("yes"), row.effect == Effect::Destroys || takes("erase-events"), "{}", row.words);
         }
     }
 }

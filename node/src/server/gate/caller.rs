@@ -304,18 +304,25 @@ impl Answers for Caller {
 
     fn call_json<'r>(&'r self, request: &'r JsonRequest) -> BoxFuture<'r, Answer<Value>> {
         Box::pin(async move {
-            let (verb, fields) = request.parts();
+            let mut owned = request.clone();
+            if let JsonRequest::Erase(erase) = &mut owned {
+                erase.principal = self.principal().map(str::to_owned);
+                // The audit events and the erasure get the same id.
+                erase.operation.get_or_insert_with(uuid::Uuid::new_v4);
+            }
+            let (verb, fields) = owned.parts();
+            let is_of_erasures = matches!(verb, Verb::Erase | Verb::Erasures | Verb::Retain);
             let rule = |rights: &Rights<'_>| rights.json_request(verb.role(), request);
             let permitted = match self.0.identity {
                 // A token or an invitation would outlast the time in which the node is open to everyone.
-                Identity::Trusted if verb.role() == Role::Admin => {
+                Identity::Trusted if verb.role() == Role::Admin && !is_of_erasures => {
                     Err(ApiError::new(&codes::NEEDS_TLS, format!("`{}` needs a secure connection", verb.entry().words)))
                 }
                 _ if verb.entry().is_change() => self.permit_now(verb.role(), rule).await,
                 _ => self.permit(verb.role(), rule).await,
             };
             let fields = Some(fields).filter(|fields| verb.entry().is_change() && fields["dry_run"] != true);
-            let (caller, owned) = (self.clone(), request.clone());
+            let caller = self.clone();
             let answer = async move { caller.node().call_json(&owned).await };
             let mut reply = self.audited(verb, fields, permitted, answer).await?;
             if !verb.entry().is_change() {

@@ -49,6 +49,9 @@ GET /contexts                               | observe operate read
 POST /contexts                              | operate         | "name":"c"
 POST /contexts/{name}/merge                 | operate         | "sources":["orders"]
 DELETE /contexts/{name}                     | operate
+POST /contexts/{name}/retention             |                 | "period":"1d"
+POST /erasures                              |                 | "stream":"a"
+GET /erasures                               |
 GET /status                                 | observe operate
 GET /status/cluster                         | observe operate backup
 GET /health                                 | observe operate

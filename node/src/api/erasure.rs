@@ -1,0 +1,233 @@
+//! The requests and replies for erasures and retention periods.
+
+use std::time::Duration;
+
+use evener_core::id::Position;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::settings::Value;
+
+/// A request to erase the payloads and extensions of existing events, which exactly one field selects.
+///
+/// Once it is answered, no active node shows them. Their bytes leave the files later: see [`Erasure::stage`].
+///
+/// ```no_run
+/// use evener::{engine::Erase, prelude::*};
+///
+/// # async fn example(node: Node) -> Result {
+/// let erasure = node.get(Erase::stream("customer-7").because("request 1138")).await?;
+/// println!("{} events are erased", erasure.events);
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+#[must_use]
+pub struct Erase {
+    /// The id. A repetition with the same id erases nothing more, and returns the current stage.
+    pub operation: Option<Uuid>,
+    /// The context; `default` if absent.
+    pub context: Option<String>,
+    /// Selects the events of this stream.
+    pub stream: Option<String>,
+    /// Selects the events with this tag.
+    pub tag: Option<String>,
+    /// Selects the event at this position.
+    pub position: Option<u64>,
+    /// With `position`: the `event` of the erasure that this one repeats. No other event is erased.
+    pub event: Option<Uuid>,
+    /// Selects the events that were recorded before this time, in RFC 3339.
+    pub before: Option<String>,
+    /// Selects no events, but the snapshots for which a later one has the same stream and name.
+    #[serde(default)]
+    pub superseded_snapshots: bool,
+    /// Selects all events, and deletes the context.
+    #[serde(default)]
+    pub delete_context: bool,
+    /// The reason, which is kept. Only a dry run needs none.
+    pub reason: Option<String>,
+    /// Whether to count the events without erasing them.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// The requester, as the gate has established it.
+    #[serde(skip)]
+    pub(crate) principal: Option<String>,
+}
+
+impl Erase {
+    /// Selects the events of a stream.
+    pub fn stream(stream: impl Into<String>) -> Self {
+        Self { stream: Some(stream.into()), ..Self::with_id() }
+    }
+
+    /// Selects the events with a tag.
+    pub fn tag(tag: impl Into<String>) -> Self {
+        Self { tag: Some(tag.into()), ..Self::with_id() }
+    }
+
+    /// Selects one event.
+    pub fn position(position: Position) -> Self {
+        Self { position: Some(position.0), ..Self::with_id() }
+    }
+
+    /// Selects the events that were recorded before a time in RFC 3339.
+    pub fn before(time: impl Into<String>) -> Self {
+        Self { before: Some(time.into()), ..Self::with_id() }
+    }
+
+    /// Selects the snapshots that later ones have replaced.
+    pub fn superseded_snapshots() -> Self {
+        Self { superseded_snapshots: true, ..Self::with_id() }
+    }
+
+    /// Selects all events of a context, and deletes it.
+    pub fn delete_context(name: impl Into<String>) -> Self {
+        Self { delete_context: true, ..Self::with_id() }.in_context(name)
+    }
+
+    /// Sets the context of the events.
+    pub fn in_context(self, name: impl Into<String>) -> Self {
+        Self { context: Some(name.into()), ..self }
+    }
+
+    /// Sets the reason.
+    pub fn because(self, reason: impl Into<String>) -> Self {
+        Self { reason: Some(reason.into()), ..self }
+    }
+
+    /// Only counts the events.
+    pub fn dry_run(self) -> Self {
+        Self { dry_run: true, ..self }
+    }
+
+    fn with_id() -> Self {
+        Self { operation: Some(Uuid::new_v4()), ..Self::default() }
+    }
+}
+
+/// An erasure and its progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Erasure {
+    /// Its id.
+    pub operation: Uuid,
+    /// The context.
+    pub context: String,
+    /// What has selected the events: `stream`, `tag`, `position`, `before`, `superseded-snapshots`, `context` or
+    /// `retention`.
+    pub target: String,
+    /// The stream, the tag, the position or the time.
+    pub value: Option<String>,
+    /// The internal id of the event at that position.
+    pub event: Option<Uuid>,
+    /// The number of selected events, including those that were erased before.
+    pub events: u64,
+    /// The reason.
+    pub reason: String,
+    /// The name of the requester's token.
+    pub principal: Option<String>,
+    /// When it was recorded, in RFC 3339.
+    pub recorded: Option<String>,
+    /// `hiding`; `examining` once nothing shows the events; `rewriting`; `complete` once no member has their bytes; or
+    /// `dry-run`.
+    pub stage: String,
+    /// The members that this stage waits for.
+    #[serde(default)]
+    pub waits_for: Vec<String>,
+    /// The chunks of the log that are left to examine.
+    #[serde(default)]
+    pub chunks_left: u64,
+    /// When it was complete, in RFC 3339.
+    pub completed: Option<String>,
+}
+
+impl Erasure {
+    /// Returns whether the bytes have left the files of all members, and the archive.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.stage == "complete"
+    }
+
+    /// Returns the request that repeats it, as after a restore; `None` if no request selects its target.
+    #[must_use]
+    pub fn request(&self) -> Option<Erase> {
+        let request = match (self.target.as_str(), &self.value) {
+            ("stream", Some(stream)) => Erase::stream(stream),
+            ("tag", Some(tag)) => Erase::tag(tag),
+            ("position", Some(position)) => Erase::position(Position(position.parse().ok()?)),
+            ("before", Some(time)) => Erase::before(time),
+            ("superseded-snapshots", _) => Erase::superseded_snapshots(),
+            ("context", _) => Erase::delete_context(&self.context),
+            _ => return None,
+        };
+        let request = request.in_context(&self.context).because(&self.reason);
+        Some(Erase { operation: Some(self.operation), event: self.event, ..request })
+    }
+}
+
+/// A request to list the erasures and the retention periods.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ListErasures {}
+
+/// The erasures and the retention periods of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Erasures {
+    /// The unfinished erasures and the latest 1,024 complete ones, oldest first.
+    pub erasures: Vec<Erasure>,
+    /// The contexts that have a retention period.
+    pub retention: Vec<Retention>,
+}
+
+/// A request to set or remove the retention period of a context.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Retain {
+    /// The context.
+    pub name: String,
+    /// The time after which its events are erased, such as `90d`, or `forever`.
+    pub period: String,
+    /// The reason, for the audit event.
+    pub reason: Option<String>,
+    /// Whether to count the expired events without setting the period.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+impl Retain {
+    /// The period of a context whose events never expire.
+    pub const FOREVER: &str = "forever";
+
+    /// Returns the request to erase the events of a context after this period, or never.
+    #[must_use]
+    pub fn new(context: impl Into<String>, period: Option<Duration>) -> Self {
+        let period = period.as_ref().map_or_else(|| Self::FOREVER.into(), Value::show);
+        Self { name: context.into(), period, ..Self::default() }
+    }
+}
+
+/// The retention period of a context.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Retention {
+    /// The context.
+    pub context: String,
+    /// The period, such as `90d`, or `forever`.
+    pub period: String,
+    /// All events before this position are erased.
+    pub erased_before: u64,
+    /// The number of later events whose period has ended.
+    pub expired: u64,
+    /// The processors that still need some of those.
+    pub waits_for: Vec<String>,
+}
