@@ -9,7 +9,7 @@ use evener_core::{
     event::Event,
     id::Position,
     limits::LimitExceeded,
-    reason::{Existing, NotFound},
+    reason::{Existing, Invalid, NotFound},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -292,8 +292,20 @@ impl From<RefusalReason> for ApiError {
                 &codes::INVALID_CHANGE
             }
         };
-        Self::new(code, describe::refusal_reason(&why))
+        let error = Self::new(code, describe::refusal_reason(&why));
+        match why {
+            RefusalReason::Invalid(Invalid::ContextWithEvents { .. }) => error.hint(
+                "to erase them permanently, add --erase-events, or send POST /erasures with \"delete_context\": true",
+            ),
+            _ => error,
+        }
     }
+}
+
+/// Returns whether a failure was caused by the archive. Reports of damage and errors of peers keep only its text.
+#[cfg(server)]
+pub(crate) fn is_of_archive(message: &str) -> bool {
+    message.contains(&evener_store::archive::Unavailable(String::new()).to_string())
 }
 
 #[cfg(server)]
@@ -304,6 +316,9 @@ impl From<evener_cluster::Error> for ApiError {
         let refused = refusal.map(|refusal| Self::from(*refusal)).or_else(|| why.map(|why| Self::from(*why)));
         let error = match (refused, class) {
             (Some(refused), _) => refused,
+            (None, Theirs::Refused | Theirs::Overloaded) if is_of_archive(&message) => {
+                Self::new(&codes::BUCKET, message)
+            }
             (None, _) if reason == Some(ErrorReason::ConditionBudget) => {
                 Self::new(&codes::LIMIT, message).hint("a condition searches only the events from its marker on")
             }

@@ -6,6 +6,7 @@ mod answers;
 pub mod ask;
 mod borrowed_event;
 mod caller;
+mod erasure;
 mod handling;
 pub(crate) mod history;
 mod overview;
@@ -25,12 +26,15 @@ pub(crate) use ask::{Answer, mismatch};
 #[doc(hidden)]
 pub use borrowed_event::BorrowedEvent;
 pub use caller::{CallerRoles, WhoAmI};
+pub use erasure::{Erase, Erasure, Erasures, ListErasures, Retain, Retention};
 pub use evener_core::access::Role;
 pub use handling::{Handling, ShowHandling};
 pub use overview::{
     Explain, Explanation, Finding, GetHealth, GetOverview, Health, ListActors, ListSettings, NodeActors, NodeSettings,
-    NodeSummary, Overview, ProcessorSummary, Sample, Vitals,
+    NodeStorage, NodeSummary, Overview, ProcessorSummary, Sample, Vitals,
 };
+#[cfg(server)]
+pub(crate) use reply::Rewrites;
 pub use reply::{
     Attempt, BackupPart, BusySequence, Cluster, ClusterReport, ComponentName, Context, Cut, DeadLetter, Disk,
     EditedPayload, Letter, Member, Note, Operation, OperationState, Page, Processor, Replay, Reply, Room,

@@ -2,6 +2,7 @@
 //! `engine`, the errors by `codes`.
 
 mod args;
+mod bucket;
 mod leaderless;
 mod output;
 mod usage;
@@ -13,6 +14,8 @@ mod snapshot;
 mod append;
 mod bridge;
 mod copy;
+mod erase;
+mod erasures;
 mod export;
 mod fold;
 mod import;
@@ -34,6 +37,7 @@ mod bundle;
 mod cluster;
 mod doctor;
 mod status;
+mod storage;
 mod top;
 mod wait;
 mod why;
@@ -91,6 +95,9 @@ enum Command {
     Tail(tail::Args),
     Snapshot(snapshot::Args),
     Tracking(tracking::Args),
+    Erase(erase::Args),
+    /// List erasures with their progress, and retention periods
+    Erasures(Server),
     #[command(subcommand)]
     Token(token::Command),
     /// Manage processors
@@ -115,6 +122,7 @@ enum Command {
     Status(status::Args),
     Actors(actors::Args),
     Bundle(bundle::Args),
+    Storage(storage::Args),
     Backup(backup::Args),
     Restore(restore::Args),
     Verify(verify::Args),
@@ -168,6 +176,8 @@ impl Command {
             Self::Snapshot(args) => args.run(),
             Self::Token(command) => command.run(),
             Self::Tracking(args) => args.run(),
+            Self::Erase(args) => args.run(),
+            Self::Erasures(server) => erasures::list(&server),
             Self::Processor(command) => command.run(),
             Self::Context(command) => command.run(),
             Self::DeadLetter(command) => command.run(),
@@ -175,6 +185,7 @@ impl Command {
             Self::Operations(command) => command.run(),
             Self::Wait(command) => command.run(),
             Self::Status(args) => args.run(),
+            Self::Storage(args) => args.run(),
             Self::Backup(args) => args.run(),
             Self::Restore(args) => args.run(),
             Self::Verify(args) => args.run(),
