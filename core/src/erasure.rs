@@ -106,6 +106,8 @@ pub struct ChunkRecord {
     pub has_blanks: bool,
     /// Whether it has content that the index cannot find, so that every erasure has to examine it.
     pub has_copies: bool,
+    /// The first and the last entry with an event of which it has a cause or an edited payload.
+    pub quotes: Option<(LogIndex, LogIndex)>,
     /// Its object in the archive.
     pub object: Option<Object>,
 }

@@ -35,6 +35,8 @@ pub struct Eraser {
     pub has_padding: bool,
     /// Whether it has left content that the index cannot find.
     pub has_copies: bool,
+    /// The first and the last entry with an event of which it has left a cause or an edited payload.
+    pub quotes: Option<(LogIndex, LogIndex)>,
 }
 
 impl Eraser {
@@ -43,7 +45,7 @@ impl Eraser {
     pub fn new(reader: EventReader, storage: &Storage) -> Self {
         let (rules, copies) = (storage.rules.clone(), storage.copies.clone());
         let (known, has_erased, has_padding, has_copies) = Default::default();
-        Self { reader, rules, copies, known, has_erased, has_padding, has_copies }
+        Self { reader, rules, copies, known, has_erased, has_padding, has_copies, quotes: None }
     }
 
     /// Returns a sealed chunk without what is erased, as the archive's `object` unless that is empty.
@@ -55,6 +57,7 @@ impl Eraser {
     pub fn mend(mut self, chunk: LogIndex) -> io::Result<Rewritten> {
         // Deciding on causes needs their events, which may be the damaged ones. The next sweep blanks them.
         self.copies.as_of = LogIndex(0);
+        self.copies.contexts.clear();
         self.reader.journal.clone().rewrite(chunk, "", true, |frame, verdict| self.blank(frame, verdict))
     }
 
@@ -95,6 +98,20 @@ impl Eraser {
 
     fn erases_letter(&mut self, processor: ProcessorId, position: Position) -> io::Result<bool> {
         self.copies.contexts.get(&processor).copied().map_or(Ok(true), |context| self.erases(context, position))
+    }
+
+    /// Returns whether the cause or the edited payload of a letter in an entry is blanked.
+    fn erases_quote(&mut self, entry: LogIndex, processor: ProcessorId, position: Position) -> io::Result<bool> {
+        if entry <= self.copies.as_of && self.erases_letter(processor, position)? {
+            return Ok(true);
+        }
+        if let Some(context) = self.copies.contexts.get(&processor)
+            && let Some(event) = self.reader.index.location(*context, position)?
+        {
+            let (first, last) = self.quotes.unwrap_or((event.index, event.index));
+            self.quotes = Some((first.min(event.index), last.max(event.index)));
+        }
+        Ok(false)
     }
 
     /// Notes what happens to content that the index cannot find, and returns it.
@@ -145,7 +162,7 @@ impl Blanking for InEntry<'_> {
 
     fn cause(&mut self, processor: ProcessorId, position: Position, cause: &str) -> io::Result<Option<String>> {
         let eraser = &mut *self.eraser;
-        let is_erased = self.verdict.index <= eraser.copies.as_of && eraser.erases_letter(processor, position)?;
+        let is_erased = eraser.erases_quote(self.verdict.index, processor, position)?;
         Ok(eraser.note_copy(is_erased).then(|| eraser.copies.blank_cause(position, cause)))
     }
 
@@ -153,7 +170,7 @@ impl Blanking for InEntry<'_> {
         let (eraser, index) = (&mut *self.eraser, self.verdict.index);
         let mut is_erased = index <= eraser.copies.as_of;
         for (processor, position) in eraser.copies.edited(index, data).collect::<Vec<_>>() {
-            is_erased = is_erased && eraser.erases_letter(processor, position)?;
+            is_erased &= eraser.erases_quote(index, processor, position)?;
         }
         Ok(eraser.note_copy(is_erased))
     }

@@ -115,7 +115,11 @@ impl History for HistorySearch<'_> {
             let step = self.read(self.view.search_backward(context, item, from, to))?;
             self.probes_left.set(self.probes_left.get().saturating_sub(step.probes));
             if let Some(position) = step.found {
-                return Some((position, self.event_at(context, position)?.kind));
+                return Some(match self.reader.get(context, position) {
+                    // The conflict is certain, and only its description lacks the type.
+                    Err(error) if crate::archive::Unavailable::of(&error).is_some() => (position, "unknown".into()),
+                    read => (position, self.read(read)??.event.kind),
+                });
             }
             debug_assert!(step.reached < to, "every step makes progress");
             to = step.reached;

@@ -250,7 +250,14 @@ fn erasures() -> [Erase; 7] {
 
 fn chunk_record() -> ChunkRecord {
     let object = Some(Object { upload: 1, bytes: 2, head_bytes: 3, head_hash: u128::MAX });
-    ChunkRecord { round: LogIndex(4), hash: 5, has_blanks: true, has_copies: true, object }
+    ChunkRecord {
+        round: LogIndex(4),
+        hash: 5,
+        has_blanks: true,
+        has_copies: true,
+        quotes: Some((LogIndex(6), LogIndex(7))),
+        object,
+    }
 }
 
 /// Returns each kind of change of storage.

@@ -130,6 +130,8 @@ impl Cluster {
             let needed = needed.map(|(it, first)| (it.definition.name.clone(), it.definition.context, first));
             (state.storage.rules.all_before(context), needed.collect::<Vec<_>>(), last)
         });
+        // The index follows the state.
+        self.applied_state.view.wait_applied(last).await;
         // A clock that was far ahead for a moment leaves the log's time there.
         let (index, now) = (self.applied_state.index.clone(), self.log_time().min(self.wall_time()));
         blocking::run(move || {
@@ -143,7 +145,9 @@ impl Cluster {
                 waits_for.extend((first < expired).then_some(name));
                 end = end.min(first);
             }
-            Ok(Expiry { erased, expired, erasable: (end, entry_after(&index, context, end)?), waits_for })
+            // Up to the next event, so that the snapshots and repetitions that follow the last one expire with it.
+            let entry = index.location(context, end)?.map_or(last.next(), |next| next.index.min(last.next()));
+            Ok(Expiry { erased, expired, erasable: (end, entry), waits_for })
         })
         .await
     }

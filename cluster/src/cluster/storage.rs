@@ -45,6 +45,8 @@ pub(crate) struct LocalStorage {
     pub archive: Archive,
     /// Held while the copy of a chunk is written and placed.
     pub copying: tokio::sync::Mutex<()>,
+    /// Held for reading while the leader examines or uploads a chunk.
+    pub examining: tokio::sync::RwLock<()>,
     /// The bytes by which packing and archiving have shortened its files.
     pub saved: AtomicU64,
     /// Why the last step of a duty has failed.
@@ -66,8 +68,8 @@ pub(crate) enum Duty {
 
 impl LocalStorage {
     pub(crate) fn new(archive: Archive) -> Self {
-        let (copying, saved, failures) = Default::default();
-        Self { archive, copying, saved, failures }
+        let (copying, examining, saved, failures) = Default::default();
+        Self { archive, copying, examining, saved, failures }
     }
 
     pub(crate) fn saved_bytes(&self) -> u64 {

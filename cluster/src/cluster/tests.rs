@@ -8,6 +8,7 @@ mod damage;
 mod disk_reserve;
 mod divergence;
 mod elections;
+mod erasure;
 mod file_requests;
 mod host;
 mod log_contents;

@@ -2,7 +2,7 @@
 //! them, so openraft does not check for them.
 
 use evener_core::id::{LogIndex, Term};
-use evener_store::Journal;
+use evener_store::{Journal, log_match::is_same_frame};
 use openraft::raft::AppendEntriesRequest;
 
 use super::{
@@ -30,7 +30,7 @@ pub(super) fn contradicted_entry(journal: &Journal, request: &AppendEntriesReque
         let entry =
             request.entries.iter().take_while(|entry| Some(LogIndex(entry.log_id.index)) <= committed).last()?;
         let index = LogIndex(entry.log_id.index);
-        (journal.read(index, index.next(), 1).ok()?.pop()? != frame_of(entry.clone())).then_some(index)
+        (!is_same_frame(&journal.read(index, index.next(), 1).ok()?.pop()?, &frame_of(entry.clone()))).then_some(index)
     };
     let index = other_term.map(|(index, _)| index).or_else(other_content)?;
     // A former leader may have entries that were never committed. Raft refuses its request.

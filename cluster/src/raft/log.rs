@@ -46,12 +46,14 @@ const ARCHIVE_RETRY: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(super) struct Log {
     journal: Journal,
+    /// Where the last read for a follower has ended.
+    sent_next: Option<u64>,
     pub sync_times: Arc<SyncTimes>,
 }
 
 impl Log {
     pub(super) fn new(journal: Journal) -> Self {
-        Self { journal, sync_times: Arc::default() }
+        Self { journal, sent_next: None, sync_times: Arc::default() }
     }
 
     /// Raises the vote to the term of the last entry. It is lower if the entries were copied as files, or if the file
@@ -65,8 +67,18 @@ impl Log {
         }
     }
 
-    /// Reads entries. If their chunk is damaged, waits until it is repaired: openraft stops the node after an error.
+    /// Reads entries, and waits for the archive if it has them and is unavailable.
     async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        loop {
+            match self.try_read(from, to, bytes_max).await {
+                read if is_unavailable(&read) => sleep(ARCHIVE_RETRY).await,
+                read => return read,
+            }
+        }
+    }
+
+    /// Reads entries. If their chunk is damaged, waits until it is repaired: openraft stops the node after an error.
+    async fn try_read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let Some((first, _)) = self.journal.first() else { return Ok(Vec::new()) };
         let (from, to) = (LogIndex(from).max(first), LogIndex(to));
         if let Some(recent) = self.journal.read_recent(from, to, bytes_max) {
@@ -77,16 +89,20 @@ impl Log {
             let journal = self.journal.clone();
             // A slow disk must not delay heartbeats, which have the same threads.
             let read = blocking::start(move || journal.read(from, to, bytes_max)).await.map_err(io::Error::other)?;
-            if read.as_ref().is_err_and(|error| evener_store::archive::Unavailable::of(error).is_some()) {
-                sleep(ARCHIVE_RETRY).await;
-                continue;
-            }
-            if read.is_ok() || self.journal.damaged_chunks().is_empty() || begun.elapsed() > REPAIR_TIMEOUT {
+            if read.is_ok()
+                || is_unavailable(&read)
+                || self.journal.damaged_chunks().is_empty()
+                || begun.elapsed() > REPAIR_TIMEOUT
+            {
                 return read?.into_iter().map(entry_of).collect();
             }
             sleep(REPAIR_CHECK).await;
         }
     }
+}
+
+fn is_unavailable<T>(read: &io::Result<T>) -> bool {
+    read.as_ref().is_err_and(|error| evener_store::archive::Unavailable::of(error).is_some())
 }
 
 /// Returns the term of a journal's vote, as [`Log::raise_vote`] leaves it, and its candidate: 0 for none.
@@ -162,7 +178,17 @@ impl RaftLogReader<Types> for Log {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start, end, READ_BYTES_MAX).await
+        // A new leader finds the end of each follower's log by bisection, which must not wait for the archive. Although
+        // openraft asks for at least one entry, it sends an empty request, and that answers the question too.
+        if self.sent_next.replace(start) != Some(start) && self.journal.is_archived(LogIndex(start)) {
+            return Ok(Vec::new());
+        }
+        let read = self.try_read(start, end, READ_BYTES_MAX).await;
+        if is_unavailable(&read) {
+            sleep(ARCHIVE_RETRY).await;
+            return Ok(Vec::new());
+        }
+        read.inspect(|entries| self.sent_next = Some(start + entries.len() as u64))
     }
 
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend

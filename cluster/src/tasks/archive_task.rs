@@ -1,7 +1,7 @@
 //! The leader examines the chunks of a round, uploads chunks to the archive, deletes obsolete objects and completes
 //! erasures. Every node checks that it can read the archive.
 
-use std::{io, time::Duration};
+use std::{collections::BTreeMap, io, time::Duration};
 
 use evener_core::{
     erasure::{ChunkRecord, Object, Stage, StorageChange},
@@ -112,6 +112,7 @@ async fn examine_open(node: &Cluster, first: LogIndex) -> io::Result<()> {
 
 /// Records what a sealed chunk should be in this round. With `upload`, that version is in the archive afterwards.
 async fn examine(node: &Cluster, chunk: ChunkInfo, upload: Option<u64>) -> io::Result<()> {
+    let examining = node.storage.examining.read().await;
     let ((mut eraser, round), first) = (node.eraser(), chunk.first);
     let known = node.state().storage.record(first).cloned();
     let name = upload.map(|upload| object_name(node.id(), first, round, upload)).unwrap_or_default();
@@ -119,13 +120,18 @@ async fn examine(node: &Cluster, chunk: ChunkInfo, upload: Option<u64>) -> io::R
     let rewrite = move || eraser.rewrite(first, &object).map(|rewritten| (rewritten, eraser));
     let (rewritten, found) = node.applied_state.background.run(rewrite).await?;
     let (hash, has_blanks) = (rewritten.hash, found.has_erased || found.has_padding);
-    let mut record = Some(ChunkRecord { round, hash, has_blanks, has_copies: found.has_copies, object: None });
+    let (has_copies, quotes) = (found.has_copies, found.quotes);
+    let mut record = Some(ChunkRecord { round, hash, has_blanks, has_copies, quotes, object: None });
     record.take_if(|_| known.is_some_and(|known| known.hash == hash && known.object.is_some()));
     if let (Some(record), Some(upload)) = (&mut record, upload) {
         let failed = |error| io::Error::other(format!("failed to upload {name}: {error}"));
         record.object = Some(put(node, &name, upload, rewritten.packed).await.map_err(failed)?);
     }
-    node.report(StorageChange::Examined(first, round, record)).await;
+    if !node.report(StorageChange::Examined(first, round, record)).await && upload.is_some() {
+        // Another leader may have completed an erasure before this object arrived.
+        drop(collect(node).await);
+    }
+    drop(examining);
     node.pace(chunk.bytes).await;
     Ok(())
 }
@@ -202,6 +208,8 @@ async fn complete(node: &Cluster, collected: &mut Option<Instant>) -> io::Result
         (swept, is_due, was_tried || state.storage.has_objects())
     });
     if has_archive && (is_due || collected.is_none_or(|at| at.elapsed() >= COLLECT_INTERVAL)) {
+        // An upload of an earlier round may be on its way.
+        drop(node.storage.examining.write().await);
         let is_clean = collect(node).await?;
         *collected = Some(Instant::now());
         if !is_clean {
@@ -217,8 +225,18 @@ async fn complete(node: &Cluster, collected: &mut Option<Instant>) -> io::Result
 /// Deletes the obsolete objects that no member refers to. Returns whether these were all.
 async fn collect(node: &Cluster) -> io::Result<bool> {
     let (bucket, directory, mut is_clean) = (node.bucket()?, node.id().to_string(), true);
-    for (name, _) in request(|reply| bucket.list(&directory, reply)).await? {
-        let Some((chunk, round, upload)) = parse_object_name(node.id(), &name) else { continue };
+    let (records, chunks) = (node.state().storage.chunks.clone(), node.journal.chunks());
+    let names: BTreeMap<_, _> = request(|reply| bucket.list(&directory, reply)).await?.into_iter().collect();
+    // If the cluster was started from older copies of its disks, an unknown object may be the only copy of a chunk.
+    for (chunk, (_, ChunkRecord { round, object, .. })) in records {
+        let name = object.map(|object| object_name(node.id(), chunk, round, object.upload));
+        if let Some(name) = name.filter(|name| !names.contains_key(name)) {
+            return Err(io::Error::other(format!("the archive lacks {name}, so nothing in it is deleted")));
+        }
+    }
+    for name in names.into_keys() {
+        let is_known = |(first, ..): &(LogIndex, _, _)| chunks.binary_search_by_key(first, |chunk| chunk.first).is_ok();
+        let Some((chunk, round, upload)) = parse_object_name(node.id(), &name).filter(is_known) else { continue };
         match node.with_state(|state, _| (state.storage.obsolete_since(chunk, round, upload), state.swept_by_all())) {
             (Some(since), swept) if since <= swept => request(|reply| bucket.delete(&name, reply)).await?,
             (since, _) => is_clean &= since.is_none(),

@@ -5,11 +5,11 @@ use std::{io, time::Duration};
 
 use evener_core::{
     erasure::{Erase, Stage, StorageChange, Target},
-    id::ContextId,
+    id::{ContextId, LogIndex},
     state::State,
 };
 use evener_store::eraser::Survey;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::{
     cluster::{Cluster, storage::Duty},
@@ -18,6 +18,9 @@ use crate::{
 
 /// The time for failures and snapshots that are on their way into the log, before a node acknowledges an erasure.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
+
+/// How long a new round waits for the chunk that is being examined, whose result it would make outdated.
+const EXAMINATION_WAIT: Duration = Duration::from_secs(3);
 
 /// The keys or letters in one command.
 const ITEMS_MAX: usize = 8_192;
@@ -58,15 +61,31 @@ async fn acknowledge(node: &Cluster) {
 }
 
 async fn begin_round(node: &Cluster) -> io::Result<()> {
-    if !node.leads() || !node.is_current() {
-        return Ok(());
+    let through = node.state().hidden_by_all();
+    let Some(mut changes) = survey(node, through).await? else { return Ok(()) };
+    let is_forget = |change: &StorageChange| matches!(change, StorageChange::Forget(_));
+    if changes.iter().any(is_forget) {
+        // Until the state forgets a cause, it may be reported once more.
+        changes.retain(is_forget);
+        if !report_all(node, changes).await {
+            return Ok(());
+        }
+        sleep(SETTLE_TIME).await;
+        changes = survey(node, through).await?.unwrap_or_default();
     }
+    let _between_chunks = timeout(EXAMINATION_WAIT, node.storage.examining.write()).await;
+    report_all(node, changes).await;
+    Ok(())
+}
+
+/// Returns the changes that begin the round of the erasures up to an entry; `None` if none is due.
+async fn survey(node: &Cluster, through: LogIndex) -> io::Result<Option<Vec<StorageChange>>> {
+    let leads = node.leads() && node.is_current();
     let due = node.with_state(|state, as_of| {
-        let through = state.hidden_by_all();
-        let is_due = state.storage.hiding().any(|erasure| erasure.index <= through);
-        is_due.then(|| (state.storage.clone(), state.events_with_copies(), through, as_of))
+        let is_due = leads && state.storage.hiding().any(|erasure| erasure.index <= through);
+        is_due.then(|| (state.storage.clone(), state.events_with_copies(), as_of))
     });
-    let Some((storage, copied, through, as_of)) = due else { return Ok(()) };
+    let Some((storage, copied, as_of)) = due else { return Ok(None) };
     // The index follows the state.
     node.applied_state.view.wait_applied(as_of).await;
     let (events, previous) = (node.events.clone(), storage.round);
@@ -75,13 +94,17 @@ async fn begin_round(node: &Cluster) -> io::Result<()> {
     let letters = survey.letters.chunks(ITEMS_MAX).map(|letters| StorageChange::Forget(letters.to_vec()));
     let keys = survey.keys.chunks(ITEMS_MAX).map(|keys| StorageChange::EraseCopies(keys.to_vec(), as_of.next()));
     let begin = StorageChange::BeginRound { previous, through, as_of, chunks: survey.chunks.into_iter().collect() };
-    let changes: Vec<_> = letters.chain(keys).chain([begin]).collect();
+    Ok(Some(letters.chain(keys).chain([begin]).collect()))
+}
+
+/// Proposes changes until one fails, and returns whether none did.
+async fn report_all(node: &Cluster, changes: Vec<StorageChange>) -> bool {
     for change in changes {
         if !node.report(change).await {
-            break;
+            return false;
         }
     }
-    Ok(())
+    true
 }
 
 async fn expire(node: &Cluster) -> io::Result<()> {
@@ -115,8 +138,7 @@ async fn expire(node: &Cluster) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns whether the previous expiry of a context is long enough ago, and no round is being examined: each new one
-/// interrupts that.
+/// Returns whether the previous expiry of a context is long enough ago, and its chunks are examined.
 fn is_expiry_due(node: &Cluster, context: ContextId, period: Duration) -> bool {
     let (now, interval) = (node.log_time(), (period / EXPIRIES_PER_PERIOD).min(EXPIRY_INTERVAL_MAX));
     let state = node.state();

@@ -7,12 +7,15 @@ use evener_core::{
     erasure::{ChunkRecord, Object, StorageChange},
     id::LogIndex,
 };
-use evener_store::{ChunkInfo, disk::Form, recovery::remove_unfinished};
+use evener_store::{ChunkInfo, disk::Form, recovery::remove_unfinished, verify::verify_checkpoints};
 
 use crate::{
     blocking,
     cluster::{Cluster, storage::Duty},
 };
+
+/// The failures after which a sweep drops no more chunks: each may have waited for the bucket.
+const DROP_FAILURES_MAX: u32 = 3;
 
 /// Runs until the node stops.
 pub(crate) async fn run(node: Cluster) {
@@ -44,6 +47,13 @@ impl Sweeper<'_> {
         let seen = (due, sealed);
         if self.settled.as_ref() != Some(&seen) || !node.journal.damaged_chunks().is_empty() {
             self.settled = None;
+            if self.checkpointed == LogIndex(0) {
+                let disk = node.disk.clone();
+                let (intact, _) = blocking::run(move || Ok(verify_checkpoints(&*disk))).await?;
+                if let [(_, one), (_, other)] = &intact[..] {
+                    self.checkpointed = one.index.min(other.index);
+                }
+            }
             // On a full disk there may be room for a checkpoint only after the chunks have shrunk.
             let renewed = if self.checkpointed < round { self.checkpoint(false).await } else { Ok(()) };
             let swept = self.chunks(seen.1.clone()).await;
@@ -75,19 +85,19 @@ impl Sweeper<'_> {
         let forms = move || chunks.into_iter().map(|chunk| Ok((chunk, journal.form(chunk.first)?))).collect();
         let forms: Vec<(ChunkInfo, Form)> = blocking::run(forms).await?;
         let (mut local, mut saved, mut result) = (0, 0, Ok(()));
-        let mut drops = node.bucket().is_ok();
+        let mut tries_left = if node.bucket().is_ok() { DROP_FAILURES_MAX } else { 0 };
         for (chunk, form) in forms.into_iter().rev() {
             local += if form.is_archived() { 0 } else { form.stored_bytes().unwrap_or(chunk.bytes) };
             let Some(record) = node.state().storage.record(chunk.first).cloned() else { continue };
-            let is_unwanted = drops && local > node.config.storage.local_bytes;
-            let is_damaged = drops && node.journal.damaged_chunks().contains(&chunk.first);
+            let is_unwanted = tries_left > 0 && local > node.config.storage.local_bytes;
+            let is_damaged = tries_left > 0 && node.journal.damaged_chunks().contains(&chunk.first);
             let swept = match &record.object {
                 Some(object) if form == Form::Archived(object.head_bytes, object.head_hash) && !is_damaged => Ok(()),
                 Some(object) if form.is_archived() || is_damaged => self.keep_head(chunk.first, &record, object).await,
                 Some(object) if is_unwanted => match self.drop_frames(chunk, &record, object).await {
                     Ok(true) => Ok(()),
                     kept => {
-                        drops = kept.is_ok();
+                        tries_left -= u32::from(kept.is_err());
                         self.rewrite(chunk, form, &record).await.and(kept.map(drop))
                     }
                 },
@@ -107,7 +117,11 @@ impl Sweeper<'_> {
         let index = &self.node.applied_state.index;
         let lacks_index = || index.written_next() <= chunk.last;
         if self.checkpointed < chunk.last || (lacks_index() && index.recent_names() > 0) {
-            self.checkpoint(lacks_index()).await?;
+            match self.checkpoint(lacks_index()).await {
+                // Dropping older chunks makes room for it.
+                Err(error) if error.kind() == io::ErrorKind::StorageFull => return Ok(false),
+                result => result?,
+            }
         }
         if lacks_index() {
             return Ok(false);

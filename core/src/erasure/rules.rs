@@ -114,7 +114,8 @@ impl Rules {
     /// Returns the number that [`RULES_MAX`] limits.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.0.values().map(|rules| rules.keys.len()).sum()
+        let of_users = self.0.iter().filter(|(context, _)| **context != ContextId::SYSTEM);
+        of_users.map(|(_, rules)| rules.keys.len()).sum()
     }
 
     /// Returns the entry from which on no event is erased.

@@ -55,7 +55,7 @@ impl NodeFacts {
             add(Code::Damage, format!("The log has {chunks}, not repaired yet. {advice}"), "evener cluster verify");
         }
         if let Some(why) = &self.archive_failure {
-            let advice = "Appends and recent events are not affected. Check the bucket and the node's credentials.";
+            let advice = "Appends and live processing continue. Check the bucket and the node's credentials.";
             add(Code::Archive, format!("The archive is unavailable: {why}. {advice}"), "evener storage");
         } else if let Some(why) = &self.erasure_failure {
             add(Code::Erasure, format!("Chunks cannot be rewritten: {why}. The node keeps trying."), "evener erasures");

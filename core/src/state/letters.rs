@@ -307,6 +307,10 @@ impl State {
         let Some(processor) = self.processors.get_mut(&id) else {
             return super::not_found(NotFound::ProcessorNumber(id));
         };
+        // Zeros would select blanked causes, and not their originals.
+        if self.level >= FeatureLevel::ERASURE && matches!(selection, Selection::Caused(text) if text.contains('\0')) {
+            return Outcome::Changed(0);
+        }
         let selected = || processor.set_aside.iter().filter(|(key, set_aside)| selection.includes(key, set_aside));
         // Which event would be skipped is known once it is listed.
         let is_ready = |set_aside: &SetAside| change != LetterChange::Skip || set_aside.letters.to_list().is_none();

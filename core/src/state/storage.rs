@@ -91,6 +91,9 @@ impl State {
         if self.contexts.get(&id).is_some_and(|known| known.name != request.context) {
             return Some(not_found(NotFound::Context(id)));
         }
+        if matches!(request.target, Target::Expired(_)) && !self.storage.retention.contains_key(&id) {
+            return Some(OUTDATED);
+        }
         let deletion = (request.target == Target::Context).then(|| self.deletion_refusal(&request.context, true));
         self.refusal_unless_own(id).or(deletion.flatten())
     }

@@ -145,10 +145,8 @@ impl Survey {
                 survey.letters.push((context, position));
             }
         }
-        if has_copies || !survey.letters.is_empty() {
-            let may_have_copies = |chunk: &&LogIndex| storage.record(**chunk).is_none_or(|record| record.has_copies);
-            survey.chunks.extend(survey.log.iter().filter(may_have_copies));
-        }
+        let is_due = |chunk: &&LogIndex| storage.record(**chunk).is_none_or(|record| has_copies && record.has_copies);
+        survey.chunks.extend(survey.log.iter().filter(is_due));
         Ok(survey)
     }
 
@@ -162,7 +160,13 @@ impl Survey {
             _ => erasure.index.next(),
         };
         if let Target::Before(..) | Target::Expired(_) | Target::Context = target {
-            let start = self.chunk_of(storage.rules.all_before(context));
+            let from = storage.rules.all_before(context);
+            let quoting = storage
+                .chunks
+                .iter()
+                .filter(|(_, (_, record))| record.quotes.is_some_and(|(first, last)| first < end && from <= last));
+            self.chunks.extend(quoting.map(|(chunk, _)| chunk));
+            let start = self.chunk_of(from);
             self.chunks.extend(self.log[start..].iter().take_while(|chunk| **chunk < end));
         } else {
             self.add_chunks(index, events.clone())?;

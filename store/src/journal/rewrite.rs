@@ -22,6 +22,9 @@ use crate::{
     verdict::Verdict,
 };
 
+/// How long a new version waits for readers that hold the chunks, and may be waiting for the archive.
+const HOLD_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// A version of a chunk that is not written yet.
 pub struct Rewritten {
     /// Its file.
@@ -34,6 +37,12 @@ impl Journal {
     /// Returns the form in which a chunk is stored.
     pub fn form(&self, chunk: LogIndex) -> io::Result<Form> {
         self.inner.disk.form(&chunk_file(chunk))
+    }
+
+    /// Returns whether reading an entry needs the archive.
+    #[must_use]
+    pub fn is_archived(&self, entry: LogIndex) -> bool {
+        self.sealed_chunk_of(entry).is_some_and(|chunk| self.form(chunk.first).is_ok_and(Form::is_archived))
     }
 
     /// Keeps all chunks from being replaced by other versions until the result is dropped.
@@ -100,7 +109,11 @@ impl Journal {
             return Err(io::Error::other(format!("the copy of {} has another hash", chunk_file(first))));
         }
         repair::verify_copy(&**disk, first, *chunk_bytes)?;
-        let _alone = self.inner.versions.write();
+        let _alone = self
+            .inner
+            .versions
+            .try_write_for(HOLD_WAIT)
+            .ok_or_else(|| io::Error::other("a long read holds the chunks"))?;
         let placed = repair::place_verified_copy(&**disk, first, *chunk_bytes);
         // The sync of the directory may have failed after the renaming.
         if placed.is_ok() || matches!(disk.len(&copy_file(first)), Ok(None)) {

@@ -39,7 +39,7 @@ fn erase(log: &mut Log, chunks: Vec<LogIndex>) -> LogIndex {
 
 fn examined(log: &mut Log, round: LogIndex, upload: Option<u64>) -> Outcome {
     let object = upload.map(|upload| Object { upload, bytes: 2, head_bytes: 1, head_hash: 0 });
-    let record = ChunkRecord { round, hash: 0, has_blanks: true, has_copies: false, object };
+    let record = ChunkRecord { round, hash: 0, has_blanks: true, has_copies: false, quotes: None, object };
     change(log, StorageChange::Examined(CHUNK, round, Some(record)))
 }
 
