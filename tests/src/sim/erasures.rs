@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use evener::storage::in_bucket;
 use evener_cluster::{Cluster, Error, Selector};
 use evener_core::{
     append::Request,
@@ -52,6 +53,8 @@ pub(super) struct Erasures {
     run: RunContext,
     cluster: SimCluster,
     backups: Backups,
+    /// The bucket of further backups.
+    vault: Arc<MemoryBucket>,
     seed: u64,
     logs: Arc<Mutex<BTreeMap<&'static str, Vec<Expected>>>>,
 }
@@ -78,6 +81,7 @@ impl Erasures {
             backups: Backups::new(run, seed),
             seed,
             logs: Arc::default(),
+            vault: Arc::default(),
         }
     }
 
@@ -87,10 +91,19 @@ impl Erasures {
             while !self.run.stop.is_cancelled() {
                 sleep(Duration::from_secs(3)).await;
                 self.run.stop.run_until_cancelled(self.backups.take(BTreeMap::new())).await;
+                self.run.stop.run_until_cancelled(self.back_up_to_vault()).await;
             }
         };
         let rng = &mut SimRng::new(self.seed);
-        tokio::join!(self.work(rng), backing_up);
+        let faults = break_bucket(self.run.clone(), self.vault.clone(), rng.derive("vault"));
+        tokio::join!(self.work(rng), backing_up, faults);
+    }
+
+    /// Returns whether the backup is complete.
+    async fn back_up_to_vault(&self) -> bool {
+        let backup = Box::pin(in_bucket::backup(&self.backups, self.vault.clone(), 4 << 20, None)).await;
+        self.run.trace.record(format_args!("a backup into a bucket ends: {:?}", backup.as_ref().map(|it| &it.cut)));
+        backup.is_ok()
     }
 
     async fn work(&self, rng: &mut SimRng) {
@@ -254,7 +267,11 @@ impl Erasures {
         let logs = self.logs.lock().clone();
         let erased: BTreeSet<Uuid> = logs.values().flatten().filter(|it| it.is_erased).map(|it| it.event.id).collect();
         self.cluster.recoveries.lock().add(Recovery::Erased, erased.len() as u64);
-        let objects = self.cluster.monitor.bucket.objects.lock().clone();
+        if !(self.back_up_to_vault().await && in_bucket::verify(self.vault.clone(), None).is_ok_and(|it| it.ok)) {
+            return vec![violation("the backup in the bucket has failed, or is damaged".into())];
+        }
+        let mut objects = self.cluster.monitor.bucket.objects.lock().clone();
+        objects.extend(self.vault.objects.lock().clone());
         let mut found: Vec<_> = objects.iter().filter_map(|(name, bytes)| check_file(name, bytes, &erased)).collect();
         let mut nodes: Vec<_> = self.cluster.members().into_iter().map(|(machine, it)| (machine, it.cluster)).collect();
         if nodes.iter().any(|(_, node)| node.state().clone() != *nodes[0].1.state()) {
