@@ -15,6 +15,9 @@
 //! attribute with such a name is refused. `stream` is used if there is no `subject`, and rejected if it differs from
 //! it. An attribute that is `null` counts as absent. Line ends between JSON tokens become spaces, so that an event is
 //! always one line.
+//!
+//! The stub of an erased event ends in `"erased":true,"data_base64":null`. The null tells it from an event whose
+//! producer has an extension `erased`.
 
 mod identified;
 mod mistakes;
@@ -70,6 +73,9 @@ pub const ATTRIBUTES_MAX: usize = 1_024 + 16;
 /// Maximum nesting of arrays and objects in an event's data and in each of its extensions. Common parsers reject more
 /// than 128 levels, and the input line of a handler program adds two.
 pub const DATA_DEPTH_MAX: usize = 100;
+
+/// The attribute that marks a stub.
+const ERASED: &str = "erased";
 
 /// Why a JSON text is not a valid event. Each variant names the invalid attribute.
 #[derive(Debug, thiserror::Error)]
@@ -310,6 +316,10 @@ fn write(out: &mut String, event: &Event, place: Option<&Stored>, number: fn(Str
         }
     }
     match event.data_kind {
+        DataKind::None if event.is_erased() => {
+            attribute(ERASED, "true");
+            attribute("data_base64", "null");
+        }
         DataKind::None => {}
         DataKind::Json => attribute("data", &one_line(&String::from_utf8_lossy(&event.data))),
         DataKind::Binary => attribute("data_base64", &quoted(&BASE64_STANDARD.encode(&event.data))),

@@ -121,6 +121,12 @@ codes! {
          continue would skip those. Only the events before the restored head are unchanged: discard what you derived \
          from later ones, and read on with history 0. The error also occurs if the address now leads to another \
          cluster, or if the history is that of another context.";
+    ERASED = "EV0111" Refused 410 "a read has reached an erased event",
+        "set `erased` to `stubs` to get what remains of erased events, or to `skip` to leave them out",
+        "An erasure or a retention period has removed the payload of an event that the read selects, so a state that \
+         is derived from the others may be wrong. Loading an aggregate and deciding fail for the same reason. \
+         `conflict.position` is the event's position. A client that has no option `erased` can read from a later \
+         position.";
 
     CONDITION = "EV0200" Conflict 409 "a condition of an append does not hold",
         "read again from the marker, decide again, and append with the new marker",

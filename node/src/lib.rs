@@ -200,7 +200,7 @@ pub use self::{
     text::{json_text, masking, printable},
 };
 pub use aggregate::{Aggregate, Decision, DecisionError, Snapshots};
-pub use api::history::History;
+pub use api::{Erased, history::History};
 #[doc(inline)]
 pub use client::Credentials;
 pub use evener_core::{

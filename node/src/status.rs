@@ -7,6 +7,11 @@ use evener_core::time::Timestamp;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::event::LogEvent;
+
+/// Replaces a cause that may quote an erased event.
+const ERASED_CAUSE: &str = "an event has failed, and is erased";
+
 /// The status of one actor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(server, derive(schemars::JsonSchema))]
@@ -85,6 +90,8 @@ struct Board {
     restarts: Mutex<u64>,
     /// By the actor that reports them.
     standstills: Mutex<BTreeMap<String, Vec<Standstill>>>,
+    /// The events that the error and the standstills of each actor may quote.
+    quoted: Mutex<BTreeMap<String, Vec<LogEvent>>>,
     /// By the processor for which this node's program has handlers.
     segments_wanted: Mutex<BTreeMap<String, u32>>,
 }
@@ -125,12 +132,26 @@ impl StatusBoard {
     pub fn remove(&self, name: &str) {
         self.0.actors.lock().remove(name);
         self.0.standstills.lock().remove(name);
+        self.0.quoted.lock().remove(name);
+    }
+
+    /// Sets the events that an actor's texts may quote. They are hidden from the moment when one of them is erased.
+    pub(crate) fn set_quoted(&self, actor: &str, events: Vec<LogEvent>) {
+        self.0.quoted.lock().insert(actor.to_owned(), events);
+    }
+
+    fn quotes_erased(&self, actor: &str) -> bool {
+        self.0.quoted.lock().get(actor).into_iter().flatten().any(|event| event.stub().is_some())
     }
 
     /// Returns the status of all actors, by name.
     #[must_use]
     pub fn list(&self) -> Vec<ActorStatus> {
-        self.0.actors.lock().values().cloned().collect()
+        let mut all: Vec<_> = self.0.actors.lock().values().cloned().collect();
+        for status in all.iter_mut().filter(|status| self.quotes_erased(&status.name)) {
+            status.last_error = Some(ERASED_CAUSE.into());
+        }
+        all
     }
 
     /// Returns the number of segments that the program of this node requests, by processor.
@@ -142,7 +163,11 @@ impl StatusBoard {
     /// Returns all standstills on this node.
     #[must_use]
     pub fn standstills(&self) -> Vec<Standstill> {
-        self.0.standstills.lock().values().flatten().cloned().collect()
+        let mut all = self.0.standstills.lock().clone();
+        for (_, standstills) in all.iter_mut().filter(|(actor, _)| self.quotes_erased(actor)) {
+            standstills.iter_mut().for_each(|standstill| standstill.reason = ERASED_CAUSE.into());
+        }
+        all.into_values().flatten().collect()
     }
 }
 

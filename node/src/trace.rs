@@ -99,7 +99,9 @@ impl TraceContext {
 
     /// Adds it to the events that have no context, unless the append would then exceed a limit.
     pub(crate) fn add_to(&self, request: &mut Request, limits: &Limits) {
-        let is_untraced = |nth: &usize| !request.events[*nth].extensions.iter().any(is_context);
+        // With an extension, a stub would become an event.
+        let is_untraced =
+            |nth: &usize| !request.events[*nth].is_erased() && !request.events[*nth].extensions.iter().any(is_context);
         let untraced: Vec<_> = (0..request.events.len()).filter(is_untraced).collect();
         for (name, value) in self.fields() {
             let extension = (name.to_owned(), serde_json::Value::from(value).to_string());

@@ -148,11 +148,19 @@ impl EventStore for MongoStore {
     }
 
     fn read(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
-        Box::pin(snapshots::read(&self.shared, read))
+        Box::pin(snapshots::read(&self.shared, read, evener::Erased::Fail))
     }
 
     fn tail(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
         self.shared.tail(read)
+    }
+
+    fn read_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        Box::pin(snapshots::read(&self.shared, read, evener::Erased::Stubs))
+    }
+
+    fn tail_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        self.shared.tail_with_stubs(read)
     }
 
     fn head(&self, context: ContextId) -> BoxFuture<'_, Result<Position, ApiError>> {

@@ -359,9 +359,9 @@ impl State {
         self.tasks.spawn(async move {
             let block = services.block(definition.context, from, events_max, BLOCK_BYTES_MAX).await;
             let read = match block {
-                Ok(block) => {
-                    route(&definition, &*runner, &segments, from, &block).await.map(|works| (block.next(), works))
-                }
+                Ok(block) => route(&services, &definition, &*runner, &segments, from, &block)
+                    .await
+                    .map(|works| (block.next(), works)),
                 Err(error) => Err(Unrouted::Unreadable(error_chain(&error))),
             };
             let input = match read {

@@ -19,6 +19,7 @@ use evener_store::{
     events::ReadError,
     history::{HistorySearch, SHORT_CHECK_PROBES_MAX},
 };
+use parking_lot::Mutex;
 
 pub(crate) use self::positional_id::PositionalId;
 use super::NodeServices;
@@ -48,6 +49,8 @@ pub(super) struct HandlingNode {
     pub metrics: HandlerMetrics,
     /// The session in which the events were assigned to this node.
     pub session: Option<SessionId>,
+    /// Collects the events that fail in a run, which the worker's status may quote.
+    pub failed: Option<Arc<Mutex<Vec<LogEvent>>>>,
 }
 
 impl Host for HandlingNode {
@@ -65,7 +68,15 @@ impl Host for HandlingNode {
             Verdict::Unable { .. } | Verdict::NoHandler { .. } => self.metrics.failed("unable"),
             Verdict::Left { .. } => {}
         }
-        fault_of(verdict, self.random())
+        let fault = fault_of(verdict, self.random())?;
+        if let Some(failed) = &self.failed {
+            failed.lock().push(event.clone());
+        }
+        Some(fault)
+    }
+
+    fn wants_stubs(&self) -> bool {
+        self.services.look(|state, _| state.storage.stub_readers.contains(&self.processor_id))
     }
 
     fn wants(&self, event: &LogEvent) -> bool {

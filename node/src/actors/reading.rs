@@ -115,7 +115,7 @@ impl Search<'_> {
         let block = self.services.block(self.definition.context, from, events_max, BLOCK_BYTES_MAX).await;
         let block = block.map_err(|error| error_chain(&error))?;
         let segments = [Segment { id: self.sequence.hash() as u32, mask: u32::MAX }].into_iter().collect();
-        let works = route(self.definition, self.runner, &segments, from, &block).await?;
+        let works = route(self.services, self.definition, self.runner, &segments, from, &block).await?;
         let own = works.iter().filter(|work| work.event.sequence(self.policy) == self.sequence.name);
         Ok((block.next(), own.map(|work| (work.position, work.event.kind())).collect()))
     }

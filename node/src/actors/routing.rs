@@ -7,7 +7,7 @@ use evener_core::{
 };
 use evener_store::events::{Block, EventParts};
 
-use super::services::error_chain;
+use super::{NodeServices, services::error_chain};
 use crate::{
     event::LogEvent,
     handler::{MissingComponent, Runner, sequence_of},
@@ -30,6 +30,7 @@ impl From<String> for Unrouted {
 /// Returns the events of a block from `from` on that a processor wants and that these segments hold. An event is there
 /// once for each component that handles it.
 pub(super) async fn route(
+    services: &NodeServices,
     definition: &Definition,
     runner: &dyn Runner,
     segments: &SegmentSet,
@@ -43,6 +44,10 @@ pub(super) async fn route(
         Some(name) => Ok((id, policy, Some(runner.component(name).ok_or(MissingComponent::CAUSE)?))),
     };
     let components = definition.sequencing.components().map(with_runner).collect::<Result<Vec<_>, String>>()?;
+    let wants_stubs = services.look(|state, _| {
+        let readers = &state.storage.stub_readers;
+        !readers.is_empty() && state.defined(&definition.name).is_some_and(|known| readers.contains(&known.id))
+    });
     let mut works = Vec::new();
     // The places in `works` of events whose sequences a function names, for each component.
     let mut unnamed = vec![Vec::new(); components.len()];
@@ -52,7 +57,7 @@ pub(super) async fn route(
         let event_at = |nth| block.event(nth).map_err(|error| error_chain(&error));
         let EventParts { kind, stream, key, .. } = event.parts().map_err(broken)?;
         let tags = if has_tags { event.tags().map_err(broken)? } else { Vec::new() };
-        if !criteria.matches(kind, &tags) {
+        if !criteria.matches(kind, &tags) || (!wants_stubs && event.is_erased()) {
             continue;
         }
         for ((component, policy, own_runner), unnamed) in components.iter().zip(&mut unnamed) {

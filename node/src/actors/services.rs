@@ -6,7 +6,6 @@ use evener_cluster::{Applied, Cluster, Leadership, transport::Clock};
 use evener_core::{
     checkpoint::Origin,
     command::{Command, Emit, Outcome},
-    event::Event,
     id::{ContextId, Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SessionId},
     letter::{Payload, SequenceKey},
     processor::Processor,
@@ -25,7 +24,7 @@ use uuid::{Builder, Uuid};
 
 use super::tick::Slots;
 use crate::{
-    event::{LogEvent, Stored},
+    event::LogEvent,
     handler::{Handlers, SegmentCheckpoint},
     metrics::Metrics,
     settings::OperatingSettings,
@@ -265,10 +264,7 @@ impl NodeServices {
             set_aside.letters.at(position)?.edited.map(|payload| Payload::clone(&payload))
         });
         Ok(match edited {
-            Some(Payload { kind, data }) => {
-                let event = Event { data_kind: kind, data, ..stored.event.clone() };
-                Arc::new(Stored { event, ..Stored::clone(&stored) }.into())
-            }
+            Some(Payload { kind, data }) => Arc::new(stored.with_payload(kind, data)),
             None => stored,
         })
     }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem::take,
     sync::Arc,
 };
 
@@ -16,8 +17,10 @@ use evener_core::{
     worker::{Effect, FLOODED, Input, Settings},
 };
 use futures::FutureExt;
+use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::task::JoinSet;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     NodeServices,
@@ -82,6 +85,10 @@ pub(super) struct State {
     /// When the next combined log line is due.
     log_at: Option<Moment>,
     row: StatusRow,
+    /// The events that have failed in the current run.
+    failed: Arc<Mutex<Vec<LogEvent>>>,
+    /// Ends the wait at a failed event once that is erased.
+    erasure_watch: Option<AbortOnDropHandle<()>>,
 }
 
 impl Actor for WorkerActor {
@@ -117,6 +124,8 @@ impl Actor for WorkerActor {
             timer: Timer::default(),
             log_at: None,
             row,
+            failed: Arc::default(),
+            erasure_watch: None,
         })
     }
 
@@ -127,12 +136,16 @@ impl Actor for WorkerActor {
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
         let now = state.arguments.services.now();
+        let failed = matches!(input, Input::Ran { fault: Some(_), .. }).then(|| take(&mut *state.failed.lock()));
         for effect in state.handling.step(now, input) {
             state.perform(&me, effect);
         }
         while state.tasks.try_join_next().is_some() {}
         state.log_failures(&me, now);
         state.publish();
+        if let Some(failed) = failed.filter(|_| state.handling.machine.status().reason.is_some()) {
+            state.watch_for_erasure(me, failed);
+        }
         Ok(())
     }
 
@@ -152,7 +165,14 @@ impl State {
         match effect {
             Effect::Run { works, attempt } => {
                 let (component, _) = self.arguments.sequencing.component_of(self.arguments.settings.segment());
-                self.handling.run(self.host(component), works, attempt, answer);
+                let (runner, host) = self.host(component);
+                self.failed.lock().clear();
+                self.handling.run(
+                    (runner, HandlingNode { failed: Some(self.failed.clone()), ..host }),
+                    works,
+                    attempt,
+                    answer,
+                );
             }
             Effect::StopRun => self.handling.stop_run(),
             Effect::Try { sequence, position, attempt, right, mask, replaying } => {
@@ -192,6 +212,22 @@ impl State {
         }
     }
 
+    /// Ties the cause in the status to the events that it may quote, and retries as soon as one of them is erased.
+    fn watch_for_erasure(&mut self, me: ActorRef<Input<Arc<LogEvent>>>, mut failed: Vec<LogEvent>) {
+        let Arguments { services, name, .. } = &self.arguments;
+        services.board.set_quoted(name, failed.clone());
+        // A handler that fails on a stub keeps its schedule.
+        failed.retain(|event| event.stub().is_none());
+        let mut changes = services.cluster().changes();
+        self.erasure_watch = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            while changes.changed().await.is_ok() {
+                if failed.iter().any(|event| event.stub().is_some()) {
+                    return drop(me.cast(Input::Available));
+                }
+            }
+        })));
+    }
+
     fn close(&self) {
         for segment in self.arguments.id.segment.iter().chain(&self.lent) {
             drop(self.arguments.services.handlers.close(&self.arguments.runner, *segment));
@@ -220,6 +256,7 @@ impl State {
             runner,
             metrics: self.handler_metrics.clone(),
             session: *services.session().borrow(),
+            failed: None,
         };
         (host.runner.clone(), host)
     }

@@ -58,7 +58,7 @@ pub trait Answers: Send + Sync + 'static {
         self.call(request.clone())
     }
 
-    /// Answers a read or a tail without decoding the events.
+    /// Answers a read or a tail without decoding the events. Unlike [`call`](Self::call), it returns stubs.
     #[doc(hidden)]
     fn packed_page<'r>(
         &'r self,

@@ -6,6 +6,7 @@ mod answers;
 pub mod ask;
 mod borrowed_event;
 mod caller;
+mod erased;
 mod erasure;
 mod handling;
 pub(crate) mod history;
@@ -26,6 +27,7 @@ pub(crate) use ask::{Answer, mismatch};
 #[doc(hidden)]
 pub use borrowed_event::BorrowedEvent;
 pub use caller::{CallerRoles, WhoAmI};
+pub use erased::Erased;
 pub use erasure::{Erase, Erasure, Erasures, ListErasures, Retain, Retention};
 pub use evener_core::access::Role;
 pub use handling::{Handling, ShowHandling};

@@ -58,7 +58,7 @@ impl TimeRange {
 
     /// Returns a page with only the events in this range, up to the limit of the read.
     pub(crate) fn select(&self, mut page: Page<PackedEvents>, read: &Read) -> Result<Page<PackedEvents>, ApiError> {
-        if !self.is_bounded() {
+        if !self.is_bounded() && read.limit.is_none_or(|limit| page.events.len() as u64 <= limit) {
             return Ok(page);
         }
         let mut selected = Vec::new();

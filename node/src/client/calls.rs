@@ -13,7 +13,7 @@ use super::{
     transport::CONNECT_TIMEOUT,
 };
 use crate::{
-    api::{Read, TimeRange, Verb, history::History},
+    api::{Erased, Read, TimeRange, Verb, history::History},
     connector::{root_cause, timed_out},
     error::ApiError,
 };
@@ -49,12 +49,12 @@ impl Client {
         server: &str,
         until: Option<Instant>,
         read: &Read,
-        times: TimeRange,
+        filters: (TimeRange, Erased),
         history: History,
         is_tail: bool,
     ) -> Result<(Connection, PageStream), ApiError> {
         let mut connection = self.connection(server, until).await?;
-        let begun = timeout(ATTEMPT_TIMEOUT, connection.read(read, times, history, is_tail));
+        let begun = timeout(ATTEMPT_TIMEOUT, connection.read(read, filters, history, is_tail));
         let pages = self.call_begun(server, self.answer_until(server, until, Verb::Read, begun).await).await?;
         self.servers.mark_answered(server);
         Ok((connection, pages))

@@ -19,7 +19,7 @@ use tonic::{Status, Streaming, body::Body, codec::Codec as _};
 
 use super::transport::Transport;
 use crate::{
-    api::{Page, Read, TimeRange, history::History},
+    api::{Erased, Page, Read, TimeRange, history::History},
     codes,
     connector::BoxError,
     error::ApiError,
@@ -132,11 +132,11 @@ impl Connection {
     pub(crate) async fn read(
         &mut self,
         read: &Read,
-        times: TimeRange,
+        (times, erased): (TimeRange, Erased),
         history: History,
         is_tail: bool,
     ) -> Result<PageStream, CallError> {
-        let request = Body::new(Full::new(requests::read(read, times, history, is_tail)));
+        let request = Body::new(Full::new(requests::read(read, (times, erased), history, is_tail)));
         let pages = self.call(if is_tail { "Tail" } else { "Read" }, request).await?;
         Ok(PageStream { pages, is_tail, by_time: times.is_bounded(), history })
     }

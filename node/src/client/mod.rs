@@ -42,10 +42,14 @@ use tokio::{
 };
 
 use crate::{
-    api::{Answers, Ask, ClusterReport, Consistency, Effect, JsonRequest, Read, Reply, Request, StatusReport, Verb},
+    api::{
+        Answers, Ask, ClusterReport, Consistency, Effect, Erased, JsonRequest, Page, PageSize, Read, Reply, Request,
+        StatusReport, Verb, mismatch,
+    },
     codes,
     connector::{BoxError, is_timeout, root_cause},
     error::ApiError,
+    event::PackedEvents,
     wire::{Call, decode, protobuf::requests, read_answer},
 };
 
@@ -193,6 +197,16 @@ impl Client {
     #[must_use]
     pub fn tail(&self, read: Read) -> Reading {
         Reading::new(self.clone(), read, true)
+    }
+
+    /// Answers a read or a tail with all existing events that it selects.
+    async fn page(&self, request: Request, erased: Erased) -> Result<Page, ApiError> {
+        let read = match request {
+            Request::Read(read) => read,
+            Request::Tail(read) => Read { consistency: Consistency::Local, ..read },
+            _ => return Err(mismatch()),
+        };
+        self.read(read).erased(erased).all().await
     }
 
     /// Returns the position of the next event.
@@ -354,10 +368,8 @@ impl Answers for Client {
     fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
         Box::pin(async move {
             match request {
-                Request::Read(read) => self.read(read).all().await.map(Reply::Page),
-                Request::Tail(read) => {
-                    self.read(Read { consistency: Consistency::Local, ..read }).all().await.map(Reply::Page)
-                }
+                Request::Read(_) => self.page(request, Erased::Fail).await.map(Reply::Page),
+                Request::Tail(_) => self.page(request, Erased::Skip).await.map(Reply::Page),
                 Request::Append(request) => self.append(&request).await.map(Reply::Appended),
                 other => self.ask(&other).await,
             }
@@ -373,6 +385,14 @@ impl Answers for Client {
 
     fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
         Box::pin(self.append(request))
+    }
+
+    fn packed_page<'r>(
+        &'r self,
+        request: &'r Request,
+        _: PageSize,
+    ) -> BoxFuture<'r, Result<Page<PackedEvents>, ApiError>> {
+        Box::pin(async { self.page(request.clone(), Erased::Stubs).await.map(Page::pack) })
     }
 
     fn status_report(&self) -> BoxFuture<'_, Result<StatusReport, ApiError>> {

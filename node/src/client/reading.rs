@@ -12,7 +12,7 @@ use super::{
     retries::Retries,
 };
 use crate::{
-    api::{Page, Read, TimeRange, Verb, history::History},
+    api::{Erased, Page, Read, TimeRange, Verb, history::History},
     cloudevent, codes,
     error::ApiError,
     event::PackedEvents,
@@ -40,6 +40,7 @@ pub struct Reading {
     client: Client,
     read: Read,
     times: TimeRange,
+    erased: Erased,
     tail: bool,
     history: History,
     /// The server that is read from.
@@ -56,7 +57,20 @@ impl Reading {
     pub(super) fn new(client: Client, read: Read, tail: bool) -> Self {
         let server = client.servers.current();
         let (times, history, lines) = (TimeRange::default(), History::EMPTY, VecDeque::new());
-        Self { client, read, times, tail, history, server, stream: None, retries: None, is_finished: false, lines }
+        let erased = if tail { Erased::Skip } else { Erased::Fail };
+        Self {
+            client,
+            read,
+            times,
+            erased,
+            tail,
+            history,
+            server,
+            stream: None,
+            retries: None,
+            is_finished: false,
+            lines,
+        }
     }
 
     /// Makes it fail unless the cluster continues the history of an earlier read.
@@ -69,6 +83,12 @@ impl Reading {
     #[must_use]
     pub fn within(self, times: TimeRange) -> Self {
         Self { times, ..self }
+    }
+
+    /// Sets what happens at an erased event.
+    #[must_use]
+    pub fn erased(self, erased: Erased) -> Self {
+        Self { erased, ..self }
     }
 
     /// Returns the history that the positions so far belong to.
@@ -132,7 +152,7 @@ impl Reading {
 
     /// Returns the next page of the open stream; `None` if it has ended.
     async fn next_page(&mut self) -> Result<Option<Page<PackedEvents>>, ApiError> {
-        let Self { client, read, times, tail, history, server, stream, retries, .. } = self;
+        let Self { client, read, times, erased, tail, history, server, stream, retries, .. } = self;
         if *tail && (read.backwards || read.until.is_some() || read.snapshot.is_some()) {
             let why = "a tail has no `until` and no `snapshot`, and is not `backwards`: read the events instead";
             return Err(ApiError::new(&codes::BAD_QUERY, why));
@@ -146,7 +166,8 @@ impl Reading {
             Some(open) => open,
             None => {
                 *server = client.servers.current();
-                stream.insert(Box::pin(client.read_from(server, until, read, *times, *history, *tail)).await?)
+                stream
+                    .insert(Box::pin(client.read_from(server, until, read, (*times, *erased), *history, *tail)).await?)
             }
         };
         let page = timeout(ATTEMPT_TIMEOUT, pages.next());

@@ -10,7 +10,7 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use super::{ATTRIBUTES_MAX, Error, derived_id, one_line, quoted, split_tags, strings::EMPTY};
+use super::{ATTRIBUTES_MAX, ERASED, Error, derived_id, one_line, quoted, split_tags, strings::EMPTY};
 
 /// The attributes that are not extensions.
 pub const NAMES: [&str; 16] = [
@@ -133,7 +133,9 @@ pub(super) fn read(json: &str, identity: Identity) -> Result<(Event, Place<'_>),
         }
     }
     event.extensions.sort();
-    Ok((event, place))
+    let has = |name: &str, json: &str| attributes.iter().any(|(known, raw)| known == name && raw.get() == json);
+    let is_stub = event.data_kind == DataKind::None && has(ERASED, "true") && has("data_base64", "null");
+    Ok((if is_stub { event.into_stub() } else { event }, place))
 }
 
 /// Returns the name of an attribute that occurs more than once.

@@ -26,6 +26,10 @@ const JSON_TYPES: [&str; 3] = ["application/json", "text/json", super::MEDIA_TYP
 #[must_use]
 pub fn to_strict_json(stored: &Stored) -> String {
     let mut event = stored.event.clone();
+    if event.is_erased() {
+        // Some SDKs reject the null in the usual form of a stub.
+        event.extensions.push((super::ERASED.into(), "true".into()));
+    }
     let is_name = |name: &str| {
         !name.is_empty()
             && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())

@@ -15,7 +15,10 @@ use super::{
     node_status, operations, peers, read, snapshots,
 };
 use crate::{
-    api::{Answers, BorrowedEvent, ClusterReport, JsonRequest, Page, PageSize, Reply, Request, StatusReport, mismatch},
+    api::{
+        Answers, BorrowedEvent, ClusterReport, Erased, JsonRequest, Page, PageSize, Reply, Request, StatusReport,
+        mismatch,
+    },
     error::{ApiError, Class},
     event::PackedEvents,
 };
@@ -37,8 +40,12 @@ impl Engine {
         match request {
             Request::Append(request) => self.append(&request).await.map(Reply::Appended),
             Request::AppendMany(requests) => self.append_many(&requests).await,
-            Request::Read(request) => read::read(self, &request, PageSize::SMALL).await?.unpack().map(Reply::Page),
-            Request::Tail(request) => read::tail(self, &request, PageSize::SMALL).await?.unpack().map(Reply::Page),
+            Request::Read(request) => {
+                Erased::Fail.apply(read::read(self, &request, PageSize::SMALL).await?.unpack()?).map(Reply::Page)
+            }
+            Request::Tail(request) => {
+                Erased::Skip.apply(read::tail(self, &request, PageSize::SMALL).await?.unpack()?).map(Reply::Page)
+            }
             Request::SaveSnapshot(request) => snapshots::save(self, request).await.map(Reply::SavedSnapshot),
             Request::Tracked(context, source) => read::tracked(self, context, source).await.map(Reply::Tracked),
             Request::Processors => {

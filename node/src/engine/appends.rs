@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use evener_core::{
     append::{Appended, Request},
     event::EventContent,
-    id::ContextId,
+    id::{ContextId, FeatureLevel},
 };
 use futures::future::join_all;
 use tokio::time::Instant;
@@ -44,7 +44,12 @@ impl Engine {
 
     /// Returns whether an append needs none of the checks that [`Self::start_append`] leaves out.
     pub(crate) fn can_start_append(&self, request: &Request) -> bool {
-        request.context != ContextId::SYSTEM && !self.may_have_former_source(request)
+        request.context != ContextId::SYSTEM && !self.may_have_former_source(request) && !self.has_early_stubs(request)
+    }
+
+    /// Returns whether an append has stubs, which some members may still take for events.
+    fn has_early_stubs(&self, request: &Request<impl EventContent>) -> bool {
+        request.events.iter().any(EventContent::is_erased) && self.cluster().state().level < FeatureLevel::ERASURE
     }
 
     /// Answers appends that have arrived together, and whose events have their ids.
@@ -81,6 +86,9 @@ impl Engine {
             return Err(ApiError::new(&codes::SYSTEM_CONTEXT, "only Evener appends to the context `system`"));
         }
         cloudevent::check_has_events(request)?;
+        if self.has_early_stubs(request) {
+            Box::pin(self.check_can_erase()).await?;
+        }
         let begun = Instant::now();
         if self.may_have_former_source(request) {
             return Box::pin(async move {

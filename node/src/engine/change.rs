@@ -9,6 +9,7 @@ mod members;
 mod position_at;
 mod promote;
 mod reset;
+mod stubs;
 
 use evener_core::{
     command::{self, Command, LetterChange, Operate, Outcome, RefusalReason},
@@ -185,6 +186,7 @@ fn scale_between(min: Option<u32>, max: Option<u32>) -> Result<Option<Scale>, Ap
 pub(super) async fn perform(engine: &Engine, command: command::Change, change: &Change) -> Result<Done, ApiError> {
     if change.dry_run {
         command.may_be_proposed()?;
+        stubs::of_creation(engine, &command, change).await?;
         if let Some(first) = repeated(engine, &command, change) {
             let first = first?;
             return Ok(reached(engine, change.operation).await.map_or(first, Done::waiting));
@@ -217,11 +219,12 @@ fn trial(what: &What, touched: u64) -> String {
 
 /// Proposes a change.
 pub(super) async fn decide(engine: &Engine, command: command::Change, change: &Change) -> Result<Done, ApiError> {
-    let said = said(&command);
+    let (said, stubs) = (said(&command), stubs::of_creation(engine, &command, change).await?);
     let Change { operation, ref principal, ref reason, .. } = *change;
     let (principal, reason) = (principal.clone(), reason.clone());
     let operate = Operate { operation, principal, reason, change: command };
-    let mut outcome = propose(engine, Command::Operate(operate.clone())).await?;
+    let commands: Vec<_> = [Command::Operate(operate.clone())].into_iter().chain(stubs).collect();
+    let mut outcome = propose_together(engine, &commands).await?;
     // A change that lets the server choose the node may be repeated on another server, which has not applied the first
     // attempt and chooses a different node. The log rejects that; repeat the first choice.
     if let Some(first) = first_choice(&change.what, &outcome) {
@@ -234,12 +237,17 @@ pub(super) async fn decide(engine: &Engine, command: command::Change, change: &C
 /// Proposes an operation, and waits until this node has applied it: the leader answers earlier, and only the applied
 /// state says whether the operation still waits for something.
 pub(super) async fn propose(engine: &Engine, command: Command) -> Result<Outcome, ApiError> {
-    let proposed = engine.cluster().propose_all(&[command]).await;
-    let (index, mut outcomes) = proposed.map_err(|error| engine.api_error(error))?;
+    propose_together(engine, &[command]).await
+}
+
+/// Proposes commands in one entry as [`propose`] does, and returns the outcome of the first.
+async fn propose_together(engine: &Engine, commands: &[Command]) -> Result<Outcome, ApiError> {
+    let proposed = engine.cluster().propose_all(commands).await;
+    let (index, outcomes) = proposed.map_err(|error| engine.api_error(error))?;
     let mut applied = engine.cluster().applied();
     let is_applied = timeout(ANSWER_WAIT, applied.wait_for(|applied| applied.index >= index)).await.is_ok();
     let why = "the change is in the log, but this node has not applied it yet";
-    outcomes.pop().filter(|_| is_applied).ok_or_else(|| ApiError::new(&codes::OUTCOME_UNKNOWN, why))
+    outcomes.into_iter().next().filter(|_| is_applied).ok_or_else(|| ApiError::new(&codes::OUTCOME_UNKNOWN, why))
 }
 
 /// Converts the outcome of a command; `said` describes a change that was made.
@@ -364,7 +372,7 @@ fn may_run(engine: &Engine, processor: &str, handler: &Handler) -> Result<(), Ap
 }
 
 async fn create(engine: &Engine, request: CreateRequest, change: &Change) -> Result<Done, ApiError> {
-    let CreateRequest { mut definition, start_time, promote } = request;
+    let CreateRequest { mut definition, start_time, promote, .. } = request;
     may_run(engine, &definition.name, &definition.handler)?;
     let known = engine.cluster().state().defined(&definition.name).is_some();
     if let (Err(unfit), false) = (definition.check_new(), known) {

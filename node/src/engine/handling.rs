@@ -10,7 +10,7 @@ use evener_core::{
 
 use super::local::Engine;
 use crate::{
-    api::{Answer, Ask, Consistency, Handling, Read, ShowHandling, ask},
+    api::{Answer, Consistency, Handling, PageSize, Read, ShowHandling},
     codes,
     error::ApiError,
 };
@@ -29,7 +29,7 @@ impl Answer<ShowHandling> for Engine {
         let is_applied = position < self.cluster().state().head(context);
         let consistency = if is_applied { Consistency::Local } else { Consistency::Linearizable };
         let read = Read { context, from: position, limit: Some(1), consistency, ..Read::default() };
-        let Some(stored) = ask::Read(read).send(self).await?.events.pop() else {
+        let Some(stored) = super::read::read(self, &read, PageSize::SMALL).await?.unpack()?.events.pop() else {
             return Err(ApiError::new(&codes::BAD_QUERY, format!("there is no event at position {position}"))
                 .hint("`evener context list` shows how many events each context has"));
         };

@@ -157,8 +157,10 @@ pub(super) async fn processor(
 /// Returns a definition as people write it: with the name of its context.
 fn definition_shown(engine: &Engine, definition: &Definition) -> Value {
     let fields = Fields::from(definition).masked();
-    let context = fields.context.is_some().then(|| engine.cluster().state().context_name(definition.context));
-    serde_json::to_value(Fields { context, ..fields }).expect("a definition is plain values")
+    let state = engine.cluster().state();
+    let context = fields.context.is_some().then(|| state.context_name(definition.context));
+    let stubs = state.defined(&definition.name).is_some_and(|known| state.storage.stub_readers.contains(&known.id));
+    serde_json::to_value(Fields { context, stubs, ..fields }).expect("a definition is plain values")
 }
 
 /// Returns the nodes whose programs request another number of segments than a processor has, by name.

@@ -13,7 +13,7 @@ use evener_core::{
 use crate::{
     api::{Read, SaveSnapshot, SavedSnapshot},
     cloudevent, codes,
-    error::ApiError,
+    error::{ApiError, Conflict},
     event::Stored,
     model::snapshot::{self, Snapshot},
 };
@@ -70,6 +70,11 @@ fn last_included(request: &SaveSnapshot, found: Option<Stored>, head: Position) 
     let position = request.position;
     let wrong = |why| Err(ApiError::new(&codes::BAD_SNAPSHOT, why));
     match found {
+        Some(Stored { event, .. }) if event.is_erased() => {
+            let why = format!("the event at position {position} is erased, and the snapshot may have its content");
+            let error = ApiError::new(&codes::ERASED, why).hint("discard what you have derived from the event");
+            Err(error.conflict(Conflict { position: Some(position.0), ..Conflict::default() }))
+        }
         Some(Stored { event, revision: Some(revision), .. }) if event.stream.as_ref() == Some(&request.stream) => {
             Ok((event, revision))
         }

@@ -38,7 +38,7 @@ impl<E: Event> Batch<E> {
     /// Decodes the events of these deliveries, which are never empty.
     pub(super) fn of(deliveries: &[Delivery]) -> Result<Self> {
         let mut events = Vec::with_capacity(deliveries.len());
-        for delivery in deliveries {
+        for delivery in deliveries.iter().filter(|delivery| !delivery.stored.is_erased()) {
             events.extend(decode(&delivery.stored)?.map(|event| Delivered {
                 event,
                 position: delivery.stored.position,

@@ -158,6 +158,9 @@ pub trait Decode {
 impl Decode for Stored {
     fn decode<E: Event>(&self) -> Result<E, error::Error> {
         let encoded = Encoded::from(self);
+        if self.event.is_erased() {
+            return Err(encoded.unreadable::<E>(&"it is erased"));
+        }
         let mut events = encoded.decode::<E>()?;
         match (events.next(), events.next()) {
             (Some(event), None) => Ok(event),
@@ -307,6 +310,12 @@ pub const fn all_names<const N: usize>(lists: &[&[&'static str]]) -> [&'static s
 pub struct Raw(pub(super) Arc<LogEvent>);
 
 impl Raw {
+    /// Returns whether it is the stub of an erased event: see [`with_stubs`](super::Processor::with_stubs).
+    #[must_use]
+    pub fn is_erased(&self) -> bool {
+        self.0.is_erased()
+    }
+
     /// Wraps a stored event.
     #[must_use]
     pub fn new(stored: Arc<LogEvent>) -> Self {

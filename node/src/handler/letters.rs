@@ -11,7 +11,7 @@ use evener_core::{
 };
 use tokio::time::Instant;
 
-use super::{Delivery, Emitted, Handlers, Host, Runner, SequenceGuard, SequenceLocks, run::unless_unwanted};
+use super::{Delivery, Emitted, Handlers, Host, Runner, SequenceGuard, SequenceLocks, run::unless_unwanted, stubs};
 use crate::event::LogEvent;
 
 /// How long letters of a sequence are tried one after the other before the results are reported.
@@ -106,7 +106,7 @@ impl<H: LetterHost, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> 
         self.host.lease_held().await;
         let begun = Instant::now();
         let delivery = (self.deliver)(event.clone(), attempt, replaying, guard);
-        let verdict = self.handlers.run(&self.runner, delivery).await;
+        let verdict = stubs::one(&self.host, delivery, |delivery| self.handlers.run(&self.runner, delivery)).await;
         let verdict = unless_unwanted(&self.host, &event, verdict);
         self.host.observe(begun.elapsed());
         self.host.accept(&event, replaying, verdict, emitted)

@@ -83,6 +83,8 @@ pub struct Processor<S = ()> {
     emits_in_replay: bool,
     /// Whether its version is promoted once it has caught up.
     promotes: bool,
+    /// Whether it gets the stubs of erased events.
+    stubs: bool,
     /// Names the sequences of its events, if its policy is a function.
     sequence: Option<SequenceFunction>,
     /// Decides about events that fail, if the program does.
@@ -137,6 +139,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             no_replay_of_all: false,
             emits_in_replay,
             promotes: false,
+            stubs: false,
             sequence: None,
             decide: None,
             concurrency: 1,
@@ -262,6 +265,9 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     {
         self.event_types.push(EventType::of::<E>());
         self.bind(Some(E::READS), store, move |delivery, state, number| {
+            if delivery.stored.is_erased() {
+                return Ok((std::future::ready(Ok(())).boxed(), false));
+            }
             let mut events = decode::<E>(&delivery.stored)?.skip(number);
             // An event that was split may have become none.
             let Some(event) = events.next() else { return Ok((std::future::ready(Ok(())).boxed(), false)) };
@@ -300,6 +306,13 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     /// their ids are derived from the handled event. Use this for handlers that emit more than they did before.
     pub fn emit_in_replay(mut self) -> Self {
         self.emits_in_replay = true;
+        self
+    }
+
+    /// Delivers the stubs of erased events to the handlers of [`on_any`](Self::on_any), which recognize them by
+    /// `event.is_erased()`. By default they are passed over. Typed handlers never get one, since it has no payload.
+    pub fn with_stubs(mut self) -> Self {
+        self.stubs = true;
         self
     }
 

@@ -19,7 +19,7 @@ use evener_core::{
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::{task::coop::consume_budget, time::Instant};
 
-use super::{Delivery, HandlerTimer, Row, Runner, SequenceGuard, SequenceLocks, Verdict};
+use super::{Delivery, HandlerTimer, Row, Runner, SequenceGuard, SequenceLocks, Verdict, stubs};
 use crate::event::LogEvent;
 
 /// How long a run lasts before its results are reported, unless a single event takes longer: if the process is killed,
@@ -45,6 +45,11 @@ pub(crate) trait Host: Send + Sync + 'static {
     /// Returns whether the processor gets events like this one now. It may have changed since the event was read.
     fn wants(&self, _event: &LogEvent) -> bool {
         true
+    }
+
+    /// Returns whether the processor gets the stubs of erased events.
+    fn wants_stubs(&self) -> bool {
+        false
     }
 
     /// Returns a random number, which varies the wait after a fault.
@@ -130,7 +135,7 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
                 checked = Some(now);
             }
             let delivery = (self.deliver)(work.event.clone(), attempt, work.replaying, guard);
-            let verdict = timer.handle(&self.runner, delivery).await;
+            let verdict = stubs::one(&self.host, delivery, |delivery| timer.handle(&self.runner, delivery)).await;
             let verdict = unless_unwanted(&self.host, &work.event, verdict);
             let ended = Instant::now();
             self.host.observe(ended - now);
@@ -205,7 +210,7 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         let guard = self.locks.lock(self.processor, work.hash).await;
         self.host.lease_held().await;
         let (begun, delivery) = (Instant::now(), (self.deliver)(work.event.clone(), attempt, work.replaying, guard));
-        let verdict = timer.handle(&self.runner, delivery).await;
+        let verdict = stubs::one(&self.host, delivery, |delivery| timer.handle(&self.runner, delivery)).await;
         self.host.observe(begun.elapsed());
         (nth, unless_unwanted(&self.host, &work.event, verdict))
     }
@@ -260,7 +265,7 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
     async fn handle_row(&self, timer: &HandlerTimer, row: &[Work<Arc<LogEvent>>], attempt: u32) -> Row {
         let deliveries = self.deliveries(row, attempt).await;
         let begun = Instant::now();
-        let row = timer.handle_row(&self.runner, deliveries).await;
+        let row = stubs::row(&self.host, deliveries, |row| timer.handle_row(&self.runner, row)).await;
         let one_by_one = if self.runner.row_min() > 1 { 1 } else { row.verdicts.len().max(1) };
         let each = begun.elapsed() / u32::try_from(one_by_one).unwrap_or(u32::MAX);
         row.verdicts.iter().for_each(|_| self.host.observe(each));
@@ -286,7 +291,8 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
             // An event that the program has no handler for is alone in its batch.
             let known = batch.iter().position(|work| !self.runner.knows(&work.event)).unwrap_or(batch.len());
             let batch = &batch[..known.max(1)];
-            let verdict = self.handle_batch(timer, batch, attempt).await;
+            let (count, verdict) = self.handle_batch(timer, batch, attempt).await;
+            let batch = &batch[..count];
             let verdict = unless_unwanted(&self.host, &batch[0].event, verdict);
             let mut accept =
                 |work: &Work<Arc<LogEvent>>, verdict| self.host.accept(&work.event, work.replaying, verdict, emitted);
@@ -315,12 +321,17 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         Ran::until(handled, None)
     }
 
-    async fn handle_batch(&self, timer: &HandlerTimer, batch: &[Work<Arc<LogEvent>>], attempt: u32) -> Verdict {
+    async fn handle_batch(
+        &self,
+        timer: &HandlerTimer,
+        batch: &[Work<Arc<LogEvent>>],
+        attempt: u32,
+    ) -> (usize, Verdict) {
         let deliveries = self.deliveries(batch, attempt).await;
         let begun = Instant::now();
-        let verdict = timer.handle_batch(&self.runner, deliveries).await;
+        let handled = stubs::batch(&self.host, deliveries, |batch| timer.handle_batch(&self.runner, batch)).await;
         self.host.observe(begun.elapsed());
-        verdict
+        handled
     }
 
     /// Waits until no event of these sequences is being handled, and returns the deliveries.

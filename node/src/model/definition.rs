@@ -67,6 +67,9 @@ pub struct Fields {
     /// Whether programs that connect to the nodes handle its events.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub remote: bool,
+    /// Whether it gets the stubs of erased events, instead of passing over them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stubs: bool,
     /// The number of segments.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub segments: Option<u32>,
@@ -175,7 +178,7 @@ impl Fields {
             backoff: self.retry.unwrap_or_default().backoff()?,
         };
         let request = self.start.unwrap_or_default().create(definition)?;
-        Ok(CreateRequest { promote: self.promote, ..request })
+        Ok(CreateRequest { promote: self.promote, stubs: self.stubs, ..request })
     }
 }
 
@@ -183,7 +186,7 @@ impl From<&CreateRequest> for Fields {
     fn from(request: &CreateRequest) -> Self {
         let fields = Self::from(&request.definition);
         let time = request.start_time.map(|time| Start::Time(time_text(time)));
-        Self { start: time.or(fields.start), promote: request.promote, ..fields }
+        Self { start: time.or(fields.start), promote: request.promote, stubs: request.stubs, ..fields }
     }
 }
 
@@ -284,6 +287,7 @@ impl From<&Definition> for Fields {
             name: name.to_owned(),
             version: (version != 1).then_some(version),
             promote: false,
+            stubs: false,
             context: (definition.context != ContextId::DEFAULT).then(|| definition.context.to_string()),
             exec,
             webhook,

@@ -100,8 +100,9 @@ pub(crate) fn last_included(snapshot: &Event) -> Option<(Position, Revision)> {
 /// have been deleted and created again.
 pub(crate) fn was_taken_at(snapshot: &Stored, last: &Stored) -> bool {
     let is_same_event = match extension(&snapshot.event, DIGEST) {
-        Some(stored) => stored == digest(&last.event),
-        None => last.recorded <= snapshot.recorded,
+        Some(stored) if !last.event.is_erased() => stored == digest(&last.event),
+        // A stub has no digest. A snapshot outlasts its event if only the event's retention period has ended.
+        _ => last.recorded <= snapshot.recorded,
     };
     is_same_event
         && last.event.stream == snapshot.event.stream

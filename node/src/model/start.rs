@@ -44,11 +44,13 @@ pub struct CreateRequest {
     pub start_time: Option<Timestamp>,
     /// Whether it replaces the current version once it has caught up.
     pub promote: bool,
+    /// Whether it gets the stubs of erased events.
+    pub stubs: bool,
 }
 
 impl From<Definition> for CreateRequest {
     fn from(definition: Definition) -> Self {
-        Self { definition, start_time: None, promote: false }
+        Self { definition, start_time: None, promote: false, stubs: false }
     }
 }
 
@@ -107,7 +109,7 @@ impl Start {
             Self::Position(position) => (processor::Start::At(Position(position)), None),
             Self::Time(text) => (processor::Start::default(), Some(reset::time(&text)?)),
         };
-        Ok(CreateRequest { definition: Definition { start, ..definition }, start_time, promote: false })
+        Ok(CreateRequest { definition: Definition { start, ..definition }, start_time, promote: false, stubs: false })
     }
 }
 

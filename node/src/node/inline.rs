@@ -24,7 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Node, wait};
 use crate::{
-    api::{Read, Reply, Request, ask},
+    api::{Page, Read, Reply, Request, ask},
     codes,
     error::ApiError,
     event::LogEvent,
@@ -40,6 +40,12 @@ const POLL_DELAY: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Events that are read at a time.
 const PAGE_EVENTS: u64 = 512;
+
+/// The time after which the rest of a page is read again. An erasure takes longer, so none has returned meanwhile.
+const PAGE_AGE_MAX: Duration = Duration::from_millis(400);
+
+/// The cause of a failure, and the delay that the handler asks for.
+type Failure = (String, Option<Duration>);
 
 /// The inline processors of a handle, by name; `None` while one handles the events that were present at its start.
 #[derive(Default)]
@@ -149,6 +155,7 @@ impl Node {
             name: Arc::clone(&name),
             runner,
             backoff: definition.backoff,
+            wants_stubs: request.stubs,
             read: Read { context, from, limit, criteria: criteria.clone(), ..Read::default() },
             appended: appended.clone(),
         };
@@ -300,6 +307,7 @@ struct Driver {
     name: Arc<str>,
     runner: Arc<dyn Runner>,
     backoff: Backoff,
+    wants_stubs: bool,
     read: Read,
     appended: Arc<Notify>,
 }
@@ -320,23 +328,21 @@ impl Driver {
 
     async fn handle_until(&mut self, to: Position) -> Result<(), ApiError> {
         while self.read.from < to {
-            let page = self.node.get(ask::Read(Read { to: Some(to), ..self.read.clone() })).await?;
-            for stored in page.events {
-                let position = stored.position;
-                if let Err((cause, _)) = self.handle(Arc::new(stored.into()), 1).await {
-                    let message = format!("{} failed to handle the event at position {position}: {cause}", self.name);
-                    return Err(ApiError::new(&codes::NOT_HANDLED, message));
-                }
+            let page = self.node.with_stubs(Request::Read(Read { to: Some(to), ..self.read.clone() })).await?;
+            if let Err((cause, _)) = self.handle_page(page, 1, drop).await {
+                let message =
+                    format!("{} failed to handle the event at position {}: {cause}", self.name, self.read.from);
+                return Err(ApiError::new(&codes::NOT_HANDLED, message));
             }
-            self.read.from = page.next;
         }
         Ok(())
     }
 
     /// Handles new events until the node has stopped.
     async fn follow(mut self, progress: watch::Sender<Progress>) {
+        let mut failures = 0_u32;
         loop {
-            let page = match self.node.get(ask::Tail(self.read.clone())).await {
+            let page = match self.node.with_stubs(Request::Tail(self.read.clone())).await {
                 Ok(page) => page,
                 Err(error) if error.is(&codes::STOPPING) => return,
                 Err(error) => {
@@ -348,37 +354,49 @@ impl Driver {
                     continue;
                 }
             };
-            let is_empty = page.events.is_empty();
-            for stored in page.events {
-                let next = stored.position.next();
-                self.handle_until_done(Arc::new(stored.into()), &progress).await;
-                progress.send_replace(Progress { next, failed: None });
-            }
-            self.read.from = page.next.max(self.read.from);
+            let (is_idle, from) = (page.events.is_empty() && page.end, self.read.from);
             self.read.continues = true;
-            progress.send_replace(Progress { next: self.read.from, failed: None });
-            if is_empty && page.end {
+            let passed = |next| drop(progress.send_replace(Progress { next, failed: None }));
+            let handled = self.handle_page(page, failures.saturating_add(1), passed).await;
+            let (processor, position) = (&self.name, self.read.from);
+            if position != from {
+                failures = 0;
+            }
+            if let Err((cause, after)) = handled {
+                if failures == 0 {
+                    tracing::warn!(%processor, %position, cause, "an inline handler failed; later events wait");
+                }
+                failures = failures.saturating_add(1);
+                progress.send_replace(Progress { next: position, failed: Some(cause) });
+                sleep(after.unwrap_or_else(|| self.backoff.wait(failures, rand::random()))).await;
+            } else if is_idle {
                 let _ = timeout(POLL_DELAY, self.appended.notified()).await;
             }
         }
     }
 
-    async fn handle_until_done(&self, event: Arc<LogEvent>, progress: &watch::Sender<Progress>) {
-        let mut attempt = 1;
-        while let Err((cause, after)) = self.handle(event.clone(), attempt).await {
-            let wait = after.unwrap_or_else(|| self.backoff.wait(attempt, rand::random()));
-            if attempt == 1 {
-                let (processor, position) = (&self.name, event.position);
-                tracing::warn!(%processor, %position, cause, "an inline handler failed; later events wait");
+    /// Handles the events of a page, the first at this attempt, until one fails or the page is stale. The read continues
+    /// there.
+    async fn handle_page(&mut self, page: Page, mut attempt: u32, passed: impl Fn(Position)) -> Result<(), Failure> {
+        let begun = Instant::now();
+        for stored in page.events {
+            self.read.from = stored.position;
+            if begun.elapsed() > PAGE_AGE_MAX {
+                return Ok(());
             }
-            progress.send_replace(Progress { next: event.position, failed: Some(cause) });
-            sleep(wait).await;
-            attempt = attempt.saturating_add(1);
+            if self.wants_stubs || !stored.event.is_erased() {
+                self.handle(Arc::new(stored.into()), attempt).await?;
+            }
+            attempt = 1;
+            passed(self.read.from.next());
         }
+        self.read.from = page.next.max(self.read.from);
+        passed(self.read.from);
+        Ok(())
     }
 
-    /// Calls the handlers. Returns the cause of a failure, and the delay that the handler asks for.
-    async fn handle(&self, stored: Arc<LogEvent>, attempt: u32) -> Result<(), (String, Option<Duration>)> {
+    /// Calls the handlers.
+    async fn handle(&self, stored: Arc<LogEvent>, attempt: u32) -> Result<(), Failure> {
         let position = stored.position;
         let delivery = Delivery {
             processor: self.name.clone(),
@@ -414,183 +432,4 @@ impl Driver {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::{
-        future::IntoFuture,
-        sync::atomic::{AtomicU64, Ordering::Relaxed},
-    };
-
-    use super::*;
-    use crate::{prelude::*, stores::FilteringStore};
-
-    #[derive(Event, Serialize, Deserialize)]
-    #[event(name = "order.paid.v1", key = order)]
-    struct Paid {
-        order: u64,
-    }
-
-    #[derive(Event, Serialize, Deserialize)]
-    #[event(name = "order.sent.v1", key = order)]
-    struct Sent {
-        order: u64,
-    }
-
-    async fn sum(paid: Paid, State(sum): State<Arc<AtomicU64>>) -> Result {
-        if paid.order > sum.load(Relaxed) + 100 {
-            Err(Error::retry("too much"))
-        } else {
-            sum.fetch_add(paid.order, Relaxed);
-            Ok(())
-        }
-    }
-
-    fn summing(sum_of: &Arc<AtomicU64>) -> Processor {
-        Processor::new("sum").on(sum).with_state(sum_of.clone())
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_append_returns_after_its_events_are_handled() {
-        let node = Node::ephemeral().start().await.unwrap();
-        node.append("order-1", [Paid { order: 1 }]).await.unwrap();
-        let (seen, others) = (Arc::default(), Arc::default());
-        node.run_inline(summing(&seen)).await.unwrap();
-        assert_eq!(seen.load(Relaxed), 1, "present events are handled before it returns");
-        let other = Node::over(node.0.answers.clone(), "other", Duration::ZERO);
-        other.run_inline(summing(&others)).await.unwrap();
-        for order in 2..50 {
-            node.append("order-2", [Paid { order }]).await.unwrap();
-            assert_eq!(seen.load(Relaxed), order * (order + 1) / 2);
-        }
-        // It waits for events that it handles, and for no others.
-        node.append("order-2", [Sent { order: 2 }]).await.unwrap();
-        node.context("other").create().await.unwrap();
-        node.context("other").append("order-2", [Paid { order: 2 }]).await.unwrap();
-        other.append("order-2", [Paid { order: 50 }]).await.unwrap();
-        assert_eq!(others.load(Relaxed), 50 * 51 / 2, "each program handles the events of all");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn it_starts_on_a_long_history_while_others_append() {
-        let node = Node::ephemeral().start().await.unwrap();
-        let pay = |count: u64| (0..count).map(|order| Paid { order });
-        node.append("orders", pay(1_200)).await.unwrap();
-        let slow = async |_: Paid, State(seen): State<Arc<AtomicU64>>| {
-            sleep(Duration::from_millis(100)).await;
-            seen.fetch_add(1, Relaxed);
-        };
-        let seen: Arc<AtomicU64> = Arc::default();
-        let others = Node::over(node.0.answers.clone(), "others", Duration::ZERO);
-        let appending = async {
-            loop {
-                others.append("orders", pay(1)).await.unwrap();
-                sleep(Duration::from_millis(200)).await;
-            }
-        };
-        tokio::select! {
-            started = node.run_inline(Processor::new("slow").on(slow).with_state(seen.clone())).into_future() => {
-                started.unwrap();
-            }
-            () = appending => {}
-        }
-        assert!(seen.load(Relaxed) > 2_000);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_append_fails_while_an_event_is_not_handled() {
-        let node = Node::ephemeral().start().await.unwrap();
-        let seen = Arc::new(AtomicU64::new(0));
-        node.run_inline(summing(&seen)).await.unwrap();
-        let error = node.append("order-1", [Paid { order: 200 }]).await.unwrap_err();
-        assert!(
-            error.is(&codes::NOT_HANDLED) && error.message.contains("position 0") && error.message.contains("too much"),
-            "{error}"
-        );
-        let later = node.append("order-2", [Paid { order: 1 }]).await.unwrap_err();
-        assert!(later.message.contains("from position 1 on") && later.message.contains("position 0"), "{later}");
-        seen.store(150, Relaxed);
-        sleep(Duration::from_secs(10)).await;
-        assert_eq!(seen.load(Relaxed), 351, "both are handled, once");
-        node.append("order-2", [Paid { order: 1 }]).await.unwrap();
-        let merged = summing(&seen).contexts(["a", "b"]);
-        assert!(node.run_inline(merged).await.unwrap_err().is(&codes::INVALID_CHANGE));
-        for name in ["a", "b"] {
-            node.context(name).create().await.unwrap();
-        }
-        node.context("both").merge(["a", "b"]).await.unwrap();
-        let merged = node.run_inline(summing(&seen).context("both")).await.unwrap_err();
-        assert!(merged.message.contains("which has the events of a and b"), "{merged}");
-        let refused = node.run_inline(Processor::new("later").on(sum).with_state(Arc::default())).await.unwrap_err();
-        assert!(refused.is(&codes::NOT_HANDLED), "a present event fails: {refused}");
-        assert!(node.run_inline(summing(&seen)).await.unwrap_err().is(&codes::EXISTS));
-        // What failed to start does not run, and can be started again.
-        node.append("order-2", [Paid { order: 1 }]).await.unwrap();
-        node.run_inline(Processor::new("later").on(sum).with_state(Arc::new(AtomicU64::new(150)))).await.unwrap();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_start_that_is_cancelled_or_fails_late_leaves_nothing_running() {
-        let node = Node::ephemeral().start().await.unwrap();
-        node.append("order-1", [Paid { order: 1 }]).await.unwrap();
-        let stuck = async |_: Paid| std::future::pending::<()>().await;
-        let starting = node.run_inline(Processor::new("p").on(stuck));
-        assert!(timeout(Duration::from_secs(1), starting).await.is_err());
-        assert!(node.0.inline.0.lock().is_empty());
-        // An event that is appended while it starts fails.
-        let refuse = async |_: Paid, State(node): State<Node>| {
-            if node.0.inline.0.lock().values().flatten().next().is_some() {
-                return Err(Error::retry("no"));
-            }
-            node.append("order-1", [Paid { order: 2 }]).await?;
-            Ok(())
-        };
-        let start = Processor::new("p").start(Start::Position(0)).on(refuse).with_state(node.clone());
-        assert!(node.run_inline(start).await.unwrap_err().is(&codes::NOT_HANDLED));
-        assert!(node.0.inline.0.lock().is_empty());
-        timeout(Duration::from_secs(1), node.append("order-1", [Paid { order: 3 }])).await.unwrap().unwrap();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn filtered_events_are_not_waited_for() {
-        let inner = Node::ephemeral().start().await.unwrap();
-        let store = FilteringStore::new(inner.clone(), |event| !event.data.ends_with(b"7}"));
-        let (node, seen) = (Node::on(store), Arc::default());
-        node.run_inline(summing(&seen)).await.unwrap();
-        let begun = tokio::time::Instant::now();
-        for (orders, sum) in [([7, 1], 1), ([1, 7], 2), ([7, 17], 2), ([3, 2], 7)] {
-            node.append("orders", orders.map(|order| Paid { order })).await.unwrap();
-            assert_eq!(seen.load(Relaxed), sum, "{orders:?}");
-        }
-        assert!(begun.elapsed() < WAIT_MAX);
-    }
-
-    fn block(paid: Paid, State(node): State<Node>) -> Result {
-        let events = [Paid { order: paid.order - 1 }];
-        if paid.order > 1 {
-            tokio::runtime::Handle::current().block_on(node.append("shop", events).into_future())?;
-        }
-        Ok(())
-    }
-
-    #[tokio::test]
-    async fn a_blocking_inline_handler_may_append() {
-        let node = Node::ephemeral().start().await.unwrap();
-        node.run_inline(Processor::new("block").on_blocking(block).with_state(node.clone())).await.unwrap();
-        let begun = std::time::Instant::now();
-        node.append("shop", [Paid { order: 3 }]).await.unwrap();
-        assert!(begun.elapsed() < WAIT_MAX / 2, "it does not wait for itself");
-    }
-
-    async fn ship(paid: Paid, State(node): State<Node>) -> Result {
-        node.append("shop", [Paid { order: paid.order - 1 }]).await?;
-        Ok(())
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_inline_handler_may_append() {
-        let node = Node::ephemeral().start().await.unwrap();
-        let shop = Node::over(node.0.answers.clone(), "shop", Duration::ZERO);
-        shop.run_inline(Processor::new("ship").on(ship).with_state(shop.clone())).await.unwrap();
-        let appended = tokio::time::timeout(Duration::from_secs(60), shop.append("shop", [Paid { order: 1 }])).await;
-        assert!(appended.is_ok_and(|appended| appended.is_ok()), "it does not wait for itself");
-    }
-}
+mod tests;

@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Node, operate::timestamp};
 use crate::{
-    api::{Consistency, Page, PageSize, Read, Request, TimeRange, ask, history::History},
+    api::{Consistency, Erased, Page, PageSize, Read, Request, TimeRange, history::History},
     client,
     error::ApiError,
     event::PackedEvents,
@@ -30,6 +30,7 @@ pub struct Reading {
     node: Node,
     read: Read,
     times: TimeRange,
+    erased: Erased,
     /// The history of the pages so far, if it is tracked.
     history: Option<History>,
     /// The answer of a remote server, once it has begun.
@@ -49,6 +50,7 @@ impl Reading {
             node,
             read: Read { criteria, ..Read::default() },
             times: TimeRange::default(),
+            erased: Erased::Fail,
             history: None,
             remote: None,
             marker: None,
@@ -111,6 +113,12 @@ impl Reading {
     /// there is none that can be read, all events are returned. See [`Node::snapshot`].
     pub fn snapshot(mut self, name: impl Into<String>) -> Self {
         self.read.snapshot = Some(name.into());
+        self
+    }
+
+    /// Sets what happens at an erased event; by default the read fails with [`ERASED`](crate::codes::ERASED).
+    pub fn erased(mut self, erased: Erased) -> Self {
+        self.erased = erased;
         self
     }
 
@@ -189,8 +197,13 @@ impl Reading {
             return Ok(None);
         }
         if let Some(client) = &self.node.0.client {
-            let read =
-                || client.read(self.read.clone()).within(self.times).in_history(self.history.unwrap_or_default());
+            let read = || {
+                client
+                    .read(self.read.clone())
+                    .within(self.times)
+                    .erased(self.erased)
+                    .in_history(self.history.unwrap_or_default())
+            };
             return self.remote.get_or_insert_with(read).page().await;
         }
         let ahead = self.ahead.take().filter(|((read, of), _)| (read, *of) == (&self.read, size));
@@ -198,7 +211,7 @@ impl Reading {
             Some(Ok(page)) => page?,
             Some(Err(_)) | None => self.fetch(size).await?,
         };
-        let mut page = self.times.select(page, &self.read)?;
+        let mut page = self.erased.select(page, &self.read, self.times)?;
         let is_last = page.end || self.read.limit == Some(page.events.len() as u64);
         if let Some(history) = self.history.or_else(|| initial_history(&self.node).filter(|_| !is_last)) {
             self.history = Some(continued(&self.node, history, self.read.context, page.to).await?);
@@ -228,7 +241,7 @@ impl Reading {
     }
 
     fn fetch(&self, size: PageSize) -> impl Future<Output = Result<Page<PackedEvents>, ApiError>> + use<> {
-        let (node, request) = (self.node.clone(), Request::Read(self.times.to_fetch(&self.read)));
+        let (node, request) = (self.node.clone(), Request::Read(self.erased.to_fetch(&self.read, self.times)));
         async move { node.retrying(|| node.0.answers.packed_page(&request, size)).await }
     }
 }
@@ -248,6 +261,13 @@ impl IntoFuture for Reading {
     }
 }
 
+impl Node {
+    /// Answers a read or a tail with the stubs of erased events.
+    pub(crate) async fn with_stubs(&self, request: Request) -> Result<Page, ApiError> {
+        self.retrying(|| self.0.answers.packed_page(&request, PageSize::SMALL)).await?.unpack()
+    }
+}
+
 /// Returns the history that a reader begins with if its store can be replaced between two pages. That of an embedded
 /// node cannot.
 pub(super) fn initial_history(node: &Node) -> Option<History> {
@@ -261,7 +281,7 @@ pub(super) fn continued(
     context: ContextId,
     end: Position,
 ) -> BoxFuture<'_, Result<History, ApiError>> {
-    Box::pin(history.continued(end, context, move |read| node.get(ask::Read(read))))
+    Box::pin(history.continued(end, context, move |read| node.with_stubs(Request::Read(read))))
 }
 
 /// Returns a page of a client, with at most `limit` events. A client reads everything that was requested into one page,
@@ -272,14 +292,14 @@ pub(crate) async fn limited_page(node: &Node, read: Read, limit: u64) -> Result<
         None => {
             let (context, consistency) = (read.context, read.consistency);
             let newest = Read { context, consistency, limit: Some(1), backwards: true, ..Read::default() };
-            node.get(ask::Read(newest)).await?.to
+            node.with_stubs(Request::Read(newest)).await?.to
         }
     };
     let (from, backwards) = (read.from, read.backwards);
     // Another server may answer than before, and have less of the log.
     let consistency = if read.continues { Consistency::Linearizable } else { read.consistency };
     let read = Read { to: Some(to), limit: Some(limit), consistency, ..read };
-    let page = node.get(ask::Read(read)).await?;
+    let page = node.with_stubs(Request::Read(read)).await?;
     let continues = if backwards { page.next > from } else { page.next < to };
     Ok(Page { to, end: !continues || page.events.is_empty(), ..page })
 }

@@ -18,7 +18,7 @@ use super::{
     read::{continued, initial_history},
 };
 use crate::{
-    api::{Page, Read, ask, history::History},
+    api::{Erased, Page, Read, Request, history::History},
     client,
     error::ApiError,
     event::Stored,
@@ -59,7 +59,7 @@ pub struct Tail {
 impl Tail {
     pub(super) fn new(node: Node, from: Position) -> Self {
         let read = Read { from, limit: Some(PAGE_EVENTS), ..Read::default() };
-        let cursor = Cursor { history: initial_history(&node), node, read, remote: None };
+        let cursor = Cursor { history: initial_history(&node), node, read, erased: Erased::Skip, remote: None };
         Self { cursor, ready: VecDeque::new(), fetch: Mutex::default(), has_ended: false }
     }
 
@@ -72,6 +72,12 @@ impl Tail {
     /// Restricts it to this stream.
     pub fn stream(mut self, stream: impl Into<String>) -> Self {
         self.cursor().read.stream = Some(stream.into());
+        self
+    }
+
+    /// Sets what happens at an erased event; by default it is skipped.
+    pub fn erased(mut self, erased: Erased) -> Self {
+        self.cursor().erased = erased;
         self
     }
 
@@ -141,6 +147,7 @@ impl Stream for Tail {
 struct Cursor {
     node: Node,
     read: Read,
+    erased: Erased,
     history: Option<History>,
     /// The answer of a remote server, which sends events as they arrive.
     remote: Option<client::Reading>,
@@ -149,7 +156,7 @@ struct Cursor {
 impl Cursor {
     fn fetch(&mut self) -> Fetch {
         let (node, read) = (self.node.clone(), self.read.clone());
-        let mut copy = Self { node, read, history: self.history, remote: self.remote.take() };
+        let mut copy = Self { node, read, erased: self.erased, history: self.history, remote: self.remote.take() };
         // In a task, since a stream that is not polled must not keep a transaction of a database open.
         let task = AbortOnDropHandle::new(tokio::spawn(async move {
             let events = copy.advance().await;
@@ -174,14 +181,15 @@ impl Cursor {
     async fn next_page(&mut self) -> Result<Page, ApiError> {
         if let Some(client) = &self.node.0.client {
             let history = self.history.unwrap_or_default();
-            let read = || client.tail(Read { limit: None, ..self.read.clone() }).in_history(history);
+            let read =
+                || client.tail(Read { limit: None, ..self.read.clone() }).erased(self.erased).in_history(history);
             let remote = self.remote.get_or_insert_with(read);
             let page = remote.page().await?;
             self.history = Some(remote.history());
             // The server has passed this page, so it has to be asked for again.
             return page.expect("a tail without a limit has no end").unpack().inspect_err(|_| self.remote = None);
         }
-        let page = self.node.get(ask::Tail(self.read.clone())).await?;
+        let page = self.erased.apply(self.node.with_stubs(Request::Tail(self.read.clone())).await?)?;
         if let Some(history) = self.history {
             self.history = Some(continued(&self.node, history, self.read.context, page.to).await?);
         }

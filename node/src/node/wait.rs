@@ -6,7 +6,7 @@ use evener_core::id::{ContextId, Position};
 
 use super::Node;
 use crate::{
-    api::{Read, ask},
+    api::{Read, Request, ask},
     error::ApiError,
 };
 
@@ -47,5 +47,5 @@ pub(super) async fn caught_up(node: &Node, processor: &str, to: Option<Position>
 pub(super) async fn head(node: &Node, context: ContextId) -> Result<Position, ApiError> {
     // At most one event: the answer contains the head in any case.
     let read = Read { context, limit: Some(1), backwards: true, ..Read::default() };
-    Ok(node.get(ask::Read(read)).await?.to)
+    Ok(node.with_stubs(Request::Read(read)).await?.to)
 }

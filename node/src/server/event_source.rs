@@ -33,7 +33,7 @@ pub(super) fn is_of_browser(headers: &HeaderMap) -> bool {
 pub(super) fn failed(headers: &HeaderMap, error: &ApiError) -> Response {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let mut id = text(LAST_EVENT_ID).to_owned();
-    let ends = error.is(&codes::HISTORY_CHANGED) && !id.ends_with(ENDED);
+    let ends = (error.is(&codes::HISTORY_CHANGED) || error.is(&codes::ERASED)) && !id.ends_with(ENDED);
     if !text("accept").starts_with(SERVER_SENT_EVENTS) || !(error.may_repeat() || ends) {
         return answer::failed(error);
     }

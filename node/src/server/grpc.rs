@@ -4,6 +4,7 @@
 //! what is sent counts against the budget of all answers ([`Pages`](super::pages::Pages)).
 
 mod dcb;
+mod erase;
 mod events;
 mod health;
 mod messages;

@@ -96,9 +96,9 @@ fn parameters(row: &VerbEntry, request: &Value) -> Vec<Value> {
     let listed = match row.verb {
         Verb::Read => {
             "context from to since until limit types tags stream snapshot backwards consistency history time_since \
-             time_until"
+             time_until erased"
         }
-        Verb::Tail => "context from to since limit types tags stream history",
+        Verb::Tail => "context from to since limit types tags stream history erased",
         Verb::Append | Verb::AppendMany | Verb::Tracked => "context",
         Verb::DeadLetters => "sequence",
         Verb::Operations => "processor node kind before limit",

@@ -6,7 +6,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Caller, body::Share};
 use crate::{
-    api::{Answers, Consistency, Page, PageSize, Read, Request, TimeRange, history::History},
+    api::{Answers, Consistency, Erased, Page, PageSize, Read, Request, TimeRange, history::History},
     codes,
     error::ApiError,
     event::PackedEvents,
@@ -20,6 +20,7 @@ pub(super) struct Pages {
     caller: Caller,
     read: Read,
     times: TimeRange,
+    erased: Erased,
     left: Option<u64>,
     /// The marker of a backwards read. Later pages are of a range that ends earlier.
     marker: Option<Position>,
@@ -57,6 +58,7 @@ impl Pages {
             marker: None,
             read,
             times,
+            erased: Erased::Fail,
             tail: false,
             history: None,
             is_checked: false,
@@ -71,7 +73,7 @@ impl Pages {
             return Err(ApiError::new(&codes::BAD_QUERY, why));
         }
         let read = Read { consistency: Consistency::Local, ..read };
-        Ok(Self { tail: true, ..Self::of_read(caller, read)? })
+        Ok(Self { tail: true, erased: Erased::Skip, ..Self::of_read(caller, read)? })
     }
 
     /// Makes the pages fail unless this node continues the history, and extends it with each page.
@@ -82,6 +84,11 @@ impl Pages {
     /// Selects the events by their producers' times.
     pub(super) fn within(self, times: TimeRange) -> Self {
         Self { times, ..self }
+    }
+
+    /// Sets what happens at an erased event, if the client has chosen that.
+    pub(super) fn erased(self, erased: Option<Erased>) -> Self {
+        Self { erased: erased.unwrap_or(self.erased), ..self }
     }
 
     /// Makes the pages fail if they begin beyond the head, for a protocol that resumes after an event and has no
@@ -137,16 +144,17 @@ impl Pages {
 
     async fn fetch(&self, wait: Wait) -> Result<Page<PackedEvents>, ApiError> {
         let wanted = Read { limit: self.left, ..self.read.clone() };
-        let read = self.times.to_fetch(&wanted);
+        let read = self.erased.to_fetch(&wanted, self.times);
         let request = if self.tail && wait == Wait::ForEvents { Request::Tail(read) } else { Request::Read(read) };
-        let mut page = match (self.caller.packed_page(&request, PageSize::SMALL).await, &request) {
+        let page = match (self.caller.packed_page(&request, PageSize::SMALL).await, &request) {
             // A node that is catching up may not know the context yet, and this error ends a tail for good.
             (Err(error), Request::Read(read)) if self.tail && error.is(&codes::UNKNOWN_CONTEXT) => {
                 let fresh = Request::Read(Read { consistency: Consistency::Linearizable, ..read.clone() });
                 self.caller.packed_page(&fresh, PageSize::SMALL).await?
             }
-            (page, _) => self.times.select(page?, &wanted)?,
+            (page, _) => page?,
         };
+        let mut page = self.erased.select(page, &wanted, self.times)?;
         // Otherwise the client would take a node that is cut off for an idle cluster. The first page is always sent, so
         // a client that repeats the tail outlasts the loss of a majority.
         let has_waited = matches!(request, Request::Tail(_)) && page.events.is_empty() && !page.end;
@@ -176,6 +184,7 @@ impl Pages {
     }
 }
 
-async fn decoded_page(caller: &Caller, read: Read) -> Result<Page, ApiError> {
+/// Returns a page with its stubs.
+pub(super) async fn decoded_page(caller: &Caller, read: Read) -> Result<Page, ApiError> {
     caller.packed_page(&Request::Read(read), PageSize::SMALL).await?.unpack()
 }

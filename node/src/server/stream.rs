@@ -28,7 +28,7 @@ use crate::{
     error::ApiError,
     wire::{
         Call, append, appended_line, binding, query,
-        read::{history_of_body, history_of_query, times_of_body, times_of_query},
+        read::{erased_of_body, erased_of_query, history_of_body, history_of_query, times_of_body, times_of_query},
     },
 };
 
@@ -72,7 +72,8 @@ pub(super) async fn read(caller: &Caller, verb: Verb, call: &Call) -> Result<Res
     let Request::Read(read) = call.parse(verb)? else { return Err(mismatch()) };
     let history = if verb == Verb::Read { history_of_query(&call.query)? } else { history_of_body(&call.body)? };
     let times = if verb == Verb::Read { times_of_query(&call.query)? } else { times_of_body(&call.body)? };
-    let (mut pages, form) = (Pages::of_read(caller, read)?.in_history(history).within(times), &LINES);
+    let erased = if verb == Verb::Read { erased_of_query(&call.query)? } else { erased_of_body(&call.body)? };
+    let (mut pages, form) = (Pages::of_read(caller, read)?.in_history(history).within(times).erased(erased), &LINES);
     // The first page is fetched before the answer begins, so that its error has its own status.
     let (page, last) = next(&mut pages, Wait::Not, form).await?;
     let rest = stream::unfold((!last).then_some(pages), move |pages| async move {
@@ -109,7 +110,9 @@ pub(super) async fn tail(caller: &Caller, call: &Call, headers: &HeaderMap) -> R
         let length = (next > read.from).then_some(History::of_length(next));
         (read.from, history) = (next, seen.or(history.filter(|given| given.has_hash())).or(length));
     }
-    let mut pages = Pages::of_tail(caller, read)?.in_history(Some(history.unwrap_or_default()));
+    let mut pages = Pages::of_tail(caller, read)?
+        .in_history(Some(history.unwrap_or_default()))
+        .erased(erased_of_query(&call.query)?);
     // Existing events are sent at once; the answer begins even if there are none.
     let (page, last) = next(&mut pages, Wait::Not, form).await?;
     let rest = stream::unfold((!last).then(|| step(pages, form)), move |step_under_way| async move {

@@ -57,8 +57,8 @@ pub async fn copy_in_history(
     let mut left = read.limit.unwrap_or(u64::MAX);
     while left > 0 {
         read.limit = Some(left.min(EVENTS_MAX));
-        let page = from.read(read.clone()).await.map_err(unread)?;
-        history = history.continued(page.to, read.context, |read| from.read(read)).await.map_err(unread)?;
+        let page = from.read_with_stubs(read.clone()).await.map_err(unread)?;
+        history = history.continued(page.to, read.context, |read| from.read_with_stubs(read)).await.map_err(unread)?;
         let read_events = page.events.len() as u64;
         copied.new += destination.store(page.events, None).await?;
         copied.events += read_events;
@@ -109,7 +109,7 @@ impl<'s> Destination<'s> {
     pub(super) async fn observe(&mut self) -> Result<(), ApiError> {
         let Self { store, context, history } = *self;
         let head = store.head(context).await.map_err(unstored)?;
-        self.history = history.continued(head, context, |read| store.read(read)).await.map_err(unstored)?;
+        self.history = history.continued(head, context, |read| store.read_with_stubs(read)).await.map_err(unstored)?;
         Ok(())
     }
 
@@ -121,7 +121,7 @@ impl<'s> Destination<'s> {
         }
         if record.is_some() {
             // A position that is recorded after a gap would hide the gap from a restarted copy.
-            history.check(context, |read| store.read(read)).await.map_err(unstored)?;
+            history.check(context, |read| store.read_with_stubs(read)).await.map_err(unstored)?;
         }
         let new = store_all(store, context, events, record).await?;
         match self.observe().await {

@@ -9,7 +9,7 @@ use evener_core::{
 use futures::future::BoxFuture;
 
 use crate::{
-    api::{Page, Read, SaveSnapshot, SavedSnapshot},
+    api::{Erased, Page, Read, SaveSnapshot, SavedSnapshot},
     codes,
     error::ApiError,
 };
@@ -27,12 +27,23 @@ pub trait EventStore: Send + Sync {
     fn append(&self, request: append::Request) -> BoxFuture<'_, Result<Appended, ApiError>>;
 
     /// Returns a page of events. [`Page::next`] is where the next page begins, unless [`Page::end`] is set; a read to
-    /// [`Page::to`] makes all pages one consistent view. A store without snapshots returns all events.
+    /// [`Page::to`] makes all pages one consistent view. A store without snapshots returns all events. It fails
+    /// at an erased event.
     fn read(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>>;
 
     /// Returns a page of events as soon as there are any. It may be empty, after a while or if [`Page::next`] has moved
-    /// over other events: continue from there.
+    /// over other events: continue from there. Erased events are left out.
     fn tail(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>>;
+
+    /// Does what [`read`](Self::read) does, but returns the stubs of erased events.
+    fn read_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        self.read(read)
+    }
+
+    /// Does what [`tail`](Self::tail) does, but returns the stubs of erased events.
+    fn tail_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        self.tail(read)
+    }
 
     /// Returns the position that the next event will get, which is the number of events.
     fn head(&self, context: ContextId) -> BoxFuture<'_, Result<Position, ApiError>>;
@@ -60,6 +71,14 @@ impl<S: EventStore + ?Sized> EventStore for Arc<S> {
         (**self).tail(read)
     }
 
+    fn read_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        (**self).read_with_stubs(read)
+    }
+
+    fn tail_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        (**self).tail_with_stubs(read)
+    }
+
     fn head(&self, context: ContextId) -> BoxFuture<'_, Result<Position, ApiError>> {
         (**self).head(context)
     }
@@ -71,4 +90,12 @@ impl<S: EventStore + ?Sized> EventStore for Arc<S> {
     fn save_snapshot(&self, snapshot: SaveSnapshot) -> BoxFuture<'_, Result<SavedSnapshot, ApiError>> {
         (**self).save_snapshot(snapshot)
     }
+}
+
+/// Returns a page for a reader that has not asked for stubs.
+pub(super) fn without_stubs(
+    page: BoxFuture<'_, Result<Page, ApiError>>,
+    erased: Erased,
+) -> BoxFuture<'_, Result<Page, ApiError>> {
+    Box::pin(async move { erased.apply(page.await?) })
 }

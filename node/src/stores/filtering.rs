@@ -70,6 +70,14 @@ impl EventStore for FilteringStore {
         self.inner.tail(read)
     }
 
+    fn read_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        self.inner.read_with_stubs(read)
+    }
+
+    fn tail_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        self.inner.tail_with_stubs(read)
+    }
+
     fn head(&self, context: ContextId) -> BoxFuture<'_, Result<Position, ApiError>> {
         self.inner.head(context)
     }

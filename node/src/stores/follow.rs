@@ -221,8 +221,8 @@ impl Source<'_> {
     }
 
     async fn next_page(&self, read: &Read, history: &mut History) -> Result<super::Page, ApiError> {
-        let page = self.store.tail(read.clone()).await?;
-        *history = history.continued(page.to, read.context, |read| self.store.read(read)).await?;
+        let page = self.store.tail_with_stubs(read.clone()).await?;
+        *history = history.continued(page.to, read.context, |read| self.store.read_with_stubs(read)).await?;
         Ok(page)
     }
 
@@ -243,7 +243,7 @@ impl Source<'_> {
         let mut read = Read { to: Some(end), backwards: true, snapshot: None, limit, ..self.read.clone() };
         let (mut seen, mut has_any) = (0, false);
         while seen < EVENTS_MAX || has_any {
-            let page = self.store.read(read.clone()).await?;
+            let page = self.store.read_with_stubs(read.clone()).await?;
             if seen == 0 && page.events.first().is_none_or(|last| last.position.next() != end) {
                 return Ok(false);
             }
@@ -255,7 +255,8 @@ impl Source<'_> {
                     Presence::Filtered => continue,
                 };
                 has_any = true;
-                let copy = to.read(Read { context, from, to: Some(from.next()), ..Read::default() }).await?.events;
+                let copy =
+                    to.read_with_stubs(Read { context, from, to: Some(from.next()), ..Read::default() }).await?.events;
                 let skew = if seen < EVENTS_MAX { 0 } else { CLOCK_SKEW_MS };
                 if copy.first().is_some_and(|copy| stored.recorded.0 <= copy.recorded.0 + skew) {
                     return Ok(true);
@@ -277,7 +278,8 @@ impl Source<'_> {
         let Some(recorded) = to.tracked(context, source.clone()).await? else { return Ok((from, History::EMPTY)) };
         let tracking = Tracking { source, position: recorded };
         let head = self.store.head(context).await?;
-        let history = History::EMPTY.extended(head, context, |read| self.store.read(read)).await.map_err(unread)?;
+        let history =
+            History::EMPTY.extended(head, context, |read| self.store.read_with_stubs(read)).await.map_err(unread)?;
         let problem = match head {
             head if head.0 < recorded => format!("but this store has only {head} events"),
             _ if self.was_copied_up_to(to, tracking).await? => return Ok((Position(recorded), history)),

@@ -6,9 +6,10 @@ use futures::future::{BoxFuture, join_all};
 
 use super::EventStore;
 use crate::{
-    api::{Answers, Reply, Request, Tracked},
+    api::{Answers, Page, PageSize, Reply, Request, Tracked, mismatch},
     codes,
     error::ApiError,
+    event::PackedEvents,
     node::{Node, RETRY_TIME},
 };
 
@@ -58,6 +59,20 @@ impl<S: EventStore + 'static> Answers for StoreAnswers<S> {
                     let hint = "use a node of a cluster; on a database, the store's `run` runs processors";
                     Err(ApiError::new(&codes::INVALID_CHANGE, why).hint(hint))
                 }
+            }
+        })
+    }
+
+    fn packed_page<'r>(
+        &'r self,
+        request: &'r Request,
+        _: PageSize,
+    ) -> BoxFuture<'r, Result<Page<PackedEvents>, ApiError>> {
+        Box::pin(async move {
+            match request.clone() {
+                Request::Read(read) => self.0.read_with_stubs(read).await.map(Page::pack),
+                Request::Tail(read) => self.0.tail_with_stubs(read).await.map(Page::pack),
+                _ => Err(mismatch()),
             }
         })
     }

@@ -40,6 +40,14 @@ impl<S: EventStore> EventStore for InContext<S> {
         self.store.tail(Read { context: self.context, ..read })
     }
 
+    fn read_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        self.store.read_with_stubs(Read { context: self.context, ..read })
+    }
+
+    fn tail_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        self.store.tail_with_stubs(Read { context: self.context, ..read })
+    }
+
     fn head(&self, _: ContextId) -> BoxFuture<'_, Result<Position, ApiError>> {
         self.store.head(self.context)
     }

@@ -28,7 +28,7 @@ async fn last(store: &dyn EventStore, read: Read) -> Result<Option<Stored>, ApiE
 pub(super) async fn first(store: &dyn EventStore, read: Read) -> Result<Option<Stored>, ApiError> {
     let mut read = Read { limit: Some(1), ..read };
     loop {
-        let page = store.read(read.clone()).await?;
+        let page = store.read_with_stubs(read.clone()).await?;
         if page.end || !page.events.is_empty() {
             return Ok(page.events.into_iter().next());
         }

@@ -6,9 +6,9 @@ use evener_core::{
 };
 use futures::future::BoxFuture;
 
-use super::EventStore;
+use super::{EventStore, event_store::without_stubs};
 use crate::{
-    api::{Page, Read, SaveSnapshot, SavedSnapshot, ask},
+    api::{Erased, Page, Read, Request, SaveSnapshot, SavedSnapshot, ask},
     cloudevent,
     error::ApiError,
     node::{Node, limited_page},
@@ -23,16 +23,24 @@ impl EventStore for Node {
     }
 
     fn read(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        without_stubs(self.read_with_stubs(read), Erased::Fail)
+    }
+
+    fn tail(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        without_stubs(self.tail_with_stubs(read), Erased::Skip)
+    }
+
+    fn read_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
         Box::pin(async move {
             match read.limit.filter(|limit| *limit > 0 && self.is_client()) {
                 Some(limit) => limited_page(self, read, limit).await,
-                None => self.get(ask::Read(read)).await,
+                None => self.with_stubs(Request::Read(read)).await,
             }
         })
     }
 
-    fn tail(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
-        Box::pin(self.get(ask::Tail(read)))
+    fn tail_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        Box::pin(self.with_stubs(Request::Tail(read)))
     }
 
     fn head(&self, context: ContextId) -> BoxFuture<'_, Result<Position, ApiError>> {

@@ -208,6 +208,14 @@ impl EventStore for PostgresStore {
         self.store.tail(read)
     }
 
+    fn read_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        self.store.read_with_stubs(read)
+    }
+
+    fn tail_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        self.store.tail_with_stubs(read)
+    }
+
     fn head(&self, context: ContextId) -> BoxFuture<'_, Result<Position, ApiError>> {
         self.store.head(context)
     }

@@ -23,10 +23,11 @@ use parking_lot::Mutex;
 use self::numbers::{after, expected_in_new, joined, renumbered, shifted};
 use super::{
     EventStore,
+    event_store::without_stubs,
     lookup::{self, has_ended, refused},
 };
 use crate::{
-    api::{Page, Read},
+    api::{Erased, Page, Read},
     cloudevent, codes,
     error::{ApiError, Conflict, StoredId},
 };
@@ -228,14 +229,14 @@ impl Inner {
         if is_new {
             let begins = read.from >= end;
             read.to = Some(to);
-            let page = self.new.read(shifted(end, read)).await?;
+            let page = self.new.read_with_stubs(shifted(end, read)).await?;
             let page = self.renumbered_page(context, end, page).await?;
             // Backwards, the old store follows.
             return Ok(Page { end: page.end && begins, ..page });
         }
         let has_more = !read.backwards && to > end;
         read.to = Some(to.min(end));
-        let page = self.old.read(read).await?;
+        let page = self.old.read_with_stubs(read).await?;
         let next = if page.end && has_more { end } else { page.next };
         Ok(Page { next, to, end: page.end && !has_more, ..page })
     }
@@ -247,7 +248,7 @@ impl Inner {
             return Ok(Page { end: has_ended(&read, &page), ..page });
         }
         let context = read.context;
-        let page = self.new.tail(shifted(end, read)).await?;
+        let page = self.new.tail_with_stubs(shifted(end, read)).await?;
         self.renumbered_page(context, end, page).await
     }
 
@@ -270,10 +271,18 @@ impl EventStore for SequenceStore {
     }
 
     fn read(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
-        Box::pin(self.0.read(read))
+        without_stubs(self.read_with_stubs(read), Erased::Fail)
     }
 
     fn tail(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        without_stubs(self.tail_with_stubs(read), Erased::Skip)
+    }
+
+    fn read_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        Box::pin(self.0.read(read))
+    }
+
+    fn tail_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
         Box::pin(self.0.tail(read))
     }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::query::{Query, bad, push, push_list};
 use crate::{
-    api::{Consistency, Read, TimeRange, history::History},
+    api::{Consistency, Erased, Read, TimeRange, history::History},
     codes,
     error::ApiError,
     model::reset::time,
@@ -56,6 +56,9 @@ pub(super) struct Body {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(server, schemars(extend("format" = "date-time")))]
     time_until: Option<String>,
+    /// What to do at an erased event. By default a read fails, and a tail skips it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    erased: Option<Erased>,
 }
 
 /// Parses a time in the format of RFC 3339.
@@ -91,6 +94,7 @@ pub fn from_query(text: &str) -> Result<Read, ApiError> {
     };
     history_in(&mut query)?;
     times_in(&mut query)?;
+    erased_in(&mut query)?;
     query.finish()?;
     Ok(read)
 }
@@ -122,6 +126,20 @@ pub(crate) fn times_of_body(body: &[u8]) -> Result<TimeRange, ApiError> {
 
 fn times_in(query: &mut Query) -> Result<TimeRange, ApiError> {
     TimeRange::parse(query.text("time_since")?.as_deref(), query.text("time_until")?.as_deref())
+}
+
+/// Returns what the query of a read or a tail wants for erased events.
+pub(crate) fn erased_of_query(text: &str) -> Result<Option<Erased>, ApiError> {
+    erased_in(&mut Query::parse(text)?)
+}
+
+/// Returns what the body of a read wants for erased events.
+pub(crate) fn erased_of_body(body: &[u8]) -> Result<Option<Erased>, ApiError> {
+    Ok(super::json::<Body>(body)?.erased)
+}
+
+fn erased_in(query: &mut Query) -> Result<Option<Erased>, ApiError> {
+    query.text("erased")?.as_deref().map(str::parse).transpose()
 }
 
 /// Encodes a read as a query, which can express only one item of criteria.

@@ -13,7 +13,7 @@ use super::{
     block_on,
     left_out::note_left_out,
     output::{count, say_json},
-    read::TimeArgs,
+    read::{StubArgs, TimeArgs},
 };
 use evener::{client::Line, codes, error::ApiError};
 
@@ -28,6 +28,8 @@ pub(super) struct Args {
     #[command(flatten)]
     times: TimeArgs,
     #[command(flatten)]
+    stubs: StubArgs,
+    #[command(flatten)]
     server: Server,
 }
 
@@ -35,7 +37,7 @@ impl Args {
     /// Exports the events.
     pub(super) fn run(self) -> Result<(), ApiError> {
         let client = self.server.client()?;
-        let reading = client.read(self.read_args.read()?).within(self.times.range()?);
+        let reading = client.read(self.read_args.read()?).within(self.times.range()?).erased(self.stubs.erased);
         let mut reading = reading.in_history(self.read_args.history.unwrap_or_default());
         let mut continues = None;
         let mut out = self.file.as_deref().map(create).transpose()?;

@@ -14,7 +14,7 @@ use super::{
     output::{columns, maybe, say, say_json},
 };
 use crate::text::truncate;
-use evener::{History, client::Line, codes, engine::TimeRange, error::ApiError, printable::printable};
+use evener::{Erased, History, client::Line, codes, engine::TimeRange, error::ApiError, printable::printable};
 
 /// Read events
 ///
@@ -25,6 +25,8 @@ pub(super) struct Args {
     read_args: ReadArgs,
     #[command(flatten)]
     times: TimeArgs,
+    #[command(flatten)]
+    stubs: StubArgs,
     /// Begin with the stream's newest snapshot of this name, and read only the events after it
     #[arg(long, value_name = "NAME", value_parser = name(), requires = "stream", conflicts_with = "backwards")]
     snapshot: Option<String>,
@@ -38,6 +40,20 @@ pub(super) struct Args {
     trailer: bool,
     #[command(flatten)]
     server: Server,
+}
+
+/// The treatment of erased events.
+#[derive(Debug, clap::Args)]
+pub(super) struct StubArgs {
+    /// Action at an erased event: stubs (show what remains, marked "erased": true), skip or fail
+    #[arg(long, value_name = "WHAT", default_value = "stubs")]
+    #[arg(value_parser = |word: &str| word.parse::<Erased>().map_err(|error| error.message))]
+    pub erased: Erased,
+}
+
+/// Returns whether this is the JSON of a stub.
+fn is_stub(json: &str) -> bool {
+    evener::cloudevent::stored_from_json(json).is_ok_and(|stored| stored.event.is_erased())
 }
 
 /// The selection of events by their producers' times.
@@ -64,8 +80,11 @@ impl Args {
         let mut read = self.read_args.read()?;
         (read.backwards, read.snapshot) = (self.backwards, self.snapshot);
         let client = self.server.client()?;
-        let mut reading =
-            client.read(read).within(self.times.range()?).in_history(self.read_args.history.unwrap_or_default());
+        let mut reading = client
+            .read(read)
+            .erased(self.stubs.erased)
+            .within(self.times.range()?)
+            .in_history(self.read_args.history.unwrap_or_default());
         let (mut show, mut is_explained) = (Show::new(&self.server), false);
         block_on(async {
             while let Some(line) = reading.next().await.map_err(|error| error.doing("failed to read events"))? {
@@ -183,7 +202,10 @@ struct Row<'a> {
 fn row(json: &str, columns: Option<u16>) -> String {
     let Ok(row) = serde_json::from_str::<Row<'_>>(json) else { return format!("{json}\n") };
     let revision = row.revision.map(|revision| format!("@{revision}")).unwrap_or_default();
-    let (stream, data) = (maybe(row.stream) + &revision, row.data.map_or("", RawValue::get));
+    let (stream, data) = (
+        maybe(row.stream) + &revision,
+        row.data.map_or_else(|| if is_stub(json) { "(erased)" } else { "" }, RawValue::get),
+    );
     let (stream_width, kind_width, data_width) = match columns {
         Some(columns) => (20, 24, usize::from(columns).saturating_sub(8 + 20 + 24 + 6)),
         None => (usize::MAX, usize::MAX, 80),

@@ -10,7 +10,7 @@ use super::{
     args::{ReadArgs, ServerArgs, duration},
     block_on,
     left_out::note_left_out,
-    read::Show,
+    read::{Show, StubArgs},
 };
 use evener::{client::Line, codes, engine::Consistency, error::ApiError};
 
@@ -20,6 +20,8 @@ use evener::{client::Line, codes, engine::Consistency, error::ApiError};
 pub(super) struct Args {
     #[command(flatten)]
     read_args: ReadArgs,
+    #[command(flatten)]
+    stubs: StubArgs,
     #[command(flatten)]
     server_args: ServerArgs,
     /// Give up if there is no answer, or no further event, within this time [default: follow until interrupted]
@@ -48,7 +50,8 @@ impl Args {
             self.read_args.note_beyond_head(head);
             note_left_out(&client, &self.read_args).await;
             let end = read.to;
-            let mut tail = client.tail(read).in_history(self.read_args.history.unwrap_or_default());
+            let mut tail =
+                client.tail(read).erased(self.stubs.erased).in_history(self.read_args.history.unwrap_or_default());
             let next = async || tail.next().await.map_err(|error| error.doing("failed to follow events"));
             let followed = follow(next, self.timeout, |line| {
                 let next = match line {

@@ -85,7 +85,7 @@ impl Processor {
             definition.sequencing = Sequencing::Components(all);
         }
         let request = start.create(definition).map_err(|error| Incomplete::Start(name, error.message))?;
-        let emits_in_replay = self.emits_in_replay;
+        let (emits_in_replay, stubs) = (self.emits_in_replay, self.stubs);
         let (decide, concurrency) = (self.decide.clone(), self.concurrency);
         let runner = |part: Self| {
             let runner = part.runner(store.clone(), emits_in_replay).of_program(criteria.clone());
@@ -94,7 +94,7 @@ impl Processor {
         let runner_of = |part: Self| (part.definition.name.clone(), Arc::new(runner(part)));
         let runners = components.into_iter().map(runner_of).collect();
         let runner = runner(self).with_components(runners);
-        Ok((CreateRequest { promote, ..request }, Arc::new(runner)))
+        Ok((CreateRequest { promote, stubs, ..request }, Arc::new(runner)))
     }
 
     /// Warns if it is restricted to a tag that none of these types declares.

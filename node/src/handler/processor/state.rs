@@ -51,6 +51,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             no_replay_of_all: self.no_replay_of_all,
             emits_in_replay: self.emits_in_replay,
             promotes: self.promotes,
+            stubs: self.stubs,
             sequence: self.sequence,
             decide: self.decide,
             concurrency: self.concurrency,

@@ -42,7 +42,7 @@ use crate::{
     event::Stored,
     server::{
         Caller,
-        pages::{Pages, Wait},
+        pages::{Pages, Wait, decoded_page},
     },
     wire::protobuf::{
         error::code,
@@ -194,7 +194,7 @@ impl Session {
         let mut found = Vec::new();
         loop {
             read.limit = Some((limit - found.len()) as u64);
-            let page = self.0.get(ask::Read(read.clone())).await?;
+            let page = decoded_page(&self.0, read.clone()).await?;
             found.extend(page.events.into_iter().map(|Stored { position, event, .. }| {
                 (position.next().0, identity(&uuid(&event.source, event.given_id, event.id)))
             }));

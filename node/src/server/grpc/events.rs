@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{caller, messages::Received};
 use crate::{
-    api::{Answers, Page, Read, Reply, Role, TimeRange, ask, history::History, mismatch},
+    api::{Answers, Erased, Page, Read, Reply, Role, TimeRange, ask, history::History, mismatch},
     codes,
     error::ApiError,
     event::PackedEvents,
@@ -23,9 +23,9 @@ use crate::{
     wire::protobuf::{
         error::status,
         generated::evener::{
-            AppendRequest, AppendResponse, AppendStreamResponse, HeadRequest, HeadResponse, ReadRequest, ReadResponse,
-            SaveSnapshotRequest, SaveSnapshotResponse, TailRequest, TailResponse, TrackedRequest, TrackedResponse,
-            append_stream_response::Answer, events_server::Events,
+            AppendRequest, AppendResponse, AppendStreamResponse, EraseRequest, EraseResponse, HeadRequest,
+            HeadResponse, ReadRequest, ReadResponse, SaveSnapshotRequest, SaveSnapshotResponse, TailRequest,
+            TailResponse, TrackedRequest, TrackedResponse, append_stream_response::Answer, events_server::Events,
         },
         values,
     },
@@ -99,8 +99,9 @@ impl Events for Service {
         let (packed, seen) = (request.get_ref().packed, history(request.get_ref().history.as_deref())?);
         let ReadRequest { time_since, time_until, .. } = request.get_ref();
         let times = TimeRange::parse(time_since.as_deref(), time_until.as_deref()).map_err(|error| status(&error))?;
+        let erased = erased(request.get_ref().erased.as_deref())?;
         let pages = values::read(request.into_inner()).and_then(|read| Pages::of_read(&caller, read));
-        let pages = pages.map_err(|error| status(&error))?.in_history(seen).within(times);
+        let pages = pages.map_err(|error| status(&error))?.in_history(seen).within(times).erased(erased);
         Ok(Response::new(messages_with_history(pages, Wait::Not, move |page, last, history| {
             Ok(ReadResponse { history, by_time: times.is_bounded(), ..values::read_response(page, last, packed)? })
         })))
@@ -109,8 +110,9 @@ impl Events for Service {
     async fn tail(&self, request: Request<TailRequest>) -> Result<Response<Self::TailStream>, Status> {
         let caller = caller(&request);
         let (packed, seen) = (request.get_ref().packed, history(request.get_ref().history.as_deref())?);
+        let erased = erased(request.get_ref().erased.as_deref())?;
         let pages = values::tail(request.into_inner()).and_then(|read| Pages::of_tail(&caller, read));
-        let pages = pages.map_err(|error| status(&error))?.in_history(seen);
+        let pages = pages.map_err(|error| status(&error))?.in_history(seen).erased(erased);
         Ok(Response::new(messages_with_history(pages, Wait::ForEvents, move |page, _, history| {
             Ok(TailResponse { history, ..values::tail_response(page, packed)? })
         })))
@@ -126,6 +128,11 @@ impl Events for Service {
             Ok(SaveSnapshotResponse { revision: caller.get(ask::SaveSnapshot(request)).await?.revision })
         };
         saved.await.map(Response::new).map_err(|error: ApiError| status(&error))
+    }
+
+    async fn erase(&self, request: Request<EraseRequest>) -> Result<Response<EraseResponse>, Status> {
+        let caller = caller(&request);
+        super::erase::answer(&caller, request.into_inner()).await.map(Response::new).map_err(|error| status(&error))
     }
 
     async fn tracked(&self, request: Request<TrackedRequest>) -> Result<Response<TrackedResponse>, Status> {
@@ -147,6 +154,10 @@ impl Events for Service {
             .map(|head| Response::new(HeadResponse { head }))
             .map_err(|error: ApiError| status(&error))
     }
+}
+
+fn erased(word: Option<&str>) -> Result<Option<Erased>, Status> {
+    word.map(str::parse).transpose().map_err(|error| status(&error))
 }
 
 fn history(text: Option<&str>) -> Result<Option<History>, Status> {

@@ -62,7 +62,7 @@ export const parseExact = (text) => JSON.parse(text, keepDigits);
 export async function readEvents(params, lists = {}) {
   const rest = Object.entries(lists).filter(([, values]) => values.length)
     .map(([name, values]) => `&${name}=${values.map(encodeURIComponent).join(',')}`);
-  const text = await request(`/events${query({ ...params, consistency: 'local' })}${rest.join('')}`);
+  const text = await request(`/events${query({ ...params, consistency: 'local', erased: 'stubs' })}${rest.join('')}`);
   const lines = text.trim().split('\n').map(parseExact);
   const end = lines.pop();
   if (end.code) throw new ApiError(200, end);

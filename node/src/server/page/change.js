@@ -14,11 +14,12 @@ import { query } from './route.js';
  * @property {string} verb The label of its button.
  * @property {string} subject
  * @property {string} about
- * @property {string} path
+ * @property {string | ((values: Values) => string)} path
  * @property {'DELETE'} [method]
  * @property {boolean} [destroys]
  * @property {(values: Values) => Content} [fields]
  * @property {(values: Values) => object[]} [bodies] One for each request. It throws if the values are invalid.
+ * @property {(answer: unknown) => string} [outcome] Describes the answer of a verb that returns no operation.
  * @property {() => Promise<void>} [check] Throws if what the user saw is out of date.
  */
 
@@ -87,9 +88,11 @@ class ChangeDialog {
 
   /** @type {(body: {}) => Promise<Operation>} */
   async send(body) {
-    const { path, method } = this.change;
+    const { path: route, method, outcome } = this.change;
+    const path = typeof route === 'string' ? route : route(this.values);
     const post = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) };
-    return JSON.parse(await (method ? request(path + query(body), { method }) : request(path, post)));
+    const answer = JSON.parse(await (method ? request(path + query(body), { method }) : request(path, post)));
+    return outcome ? { ...answer, state: 'done', why: outcome(answer), events: 0 } : answer;
   }
 
   /** @param {Values} values */

@@ -4,9 +4,11 @@
 /** @import { Handling, Payload, StoredEvent, Tone } from './types.js' */
 import { get, readEvent } from './api.js';
 import { h } from './dom.js';
+import { eraseButton } from './erasures.js';
 import { number } from './format.js';
 import { badge, card, empty, heading, link, muted, processorLink, terms } from './parts.js';
 import { href } from './route.js';
+import { isAdmin } from './session.js';
 import { paged, table } from './table.js';
 
 /** @type {Record<string, [Tone, string]>} */
@@ -28,13 +30,18 @@ export const tagLinks = (context, event) => event.tags && h('span.tags', {},
   event.tags.split(',').map((tags) => link(href('events', { context, tags }), decodeURIComponent(tags))));
 
 /** @param {Payload} of */
-export function payload({ data, data_base64 }) {
+export const isStub = (of) => of.erased === true && of.data_base64 === null;
+
+/** @param {Payload} of */
+export function payload(of) {
+  if (isStub(of)) return empty('The payload and the extensions of this event are erased.');
+  const { data, data_base64 } = of;
   const text = data_base64 ? `Binary, in base64:\n${data_base64}` : JSON.stringify(data, null, 2);
   return text ? h('pre', { tabindex: 0 }, text) : empty('This event has no payload.');
 }
 
 /** @type {import('./session.js').View} */
-export async function eventView({ params: { context, position = '0' } }) {
+export async function eventView({ caller, params: { context, position = '0' } }) {
   /** @type {Handling[]} */
   const handling = await get(`/events/${Number(position)}/handling`, { context });
   const event = await readEvent(context, Number(position));
@@ -43,7 +50,8 @@ export async function eventView({ params: { context, position = '0' } }) {
   const attributes = Object.entries(event).filter(([name]) => !['data', 'data_base64', 'specversion'].includes(name));
   return () => [
     heading(event.type,
-      muted([`event ${number(event.position)} of `, link(href('events', { context }), context ?? 'default')])),
+      muted([`event ${number(event.position)} of `, link(href('events', { context }), context ?? 'default')]),
+      isAdmin(caller) && !isStub(event) && eraseButton(context, event.position)),
     h('div.columns', {},
       card('Attributes', null,
         terms('facts', attributes.map(([name, value]) =>

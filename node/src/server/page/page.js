@@ -5,6 +5,7 @@ import { actorsView } from './actors.js';
 import { ApiError, messageOf } from './api.js';
 import { clusterView } from './cluster.js';
 import { h, render } from './dom.js';
+import { erasuresView } from './erasures.js';
 import { eventView } from './event.js';
 import { eventsView } from './events.js';
 import { clock, joined } from './format.js';
@@ -19,6 +20,7 @@ import { loadSession } from './session.js';
 import { sidebar } from './sidebar.js';
 
 const VIEWS = new Map(Object.entries({
+  erasures: erasuresView,
   overview: overviewView, processors: processorsView, processor: processorView, letters: lettersView,
   letter: letterView, events: eventsView, event: eventView, actors: actorsView, cluster: clusterView,
 }));

@@ -24,6 +24,9 @@ export async function loadSession() {
 /** @param {Caller} caller */
 export const seesCluster = (caller) => caller.cluster.includes('observe');
 
+/** @param {Caller} caller */
+export const isAdmin = (caller) => caller.cluster.includes('admin');
+
 /** @type {(caller: Caller, role: string, processor: string) => boolean} */
 export const may = ({ processors }, role, name) =>
   Object.hasOwn(processors, name) && Boolean(processors[name]?.includes(role));

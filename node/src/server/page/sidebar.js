@@ -8,7 +8,7 @@ import { icon } from './icons.js';
 import { logOut } from './login.js';
 import { badge, button, muted } from './parts.js';
 import { href, route } from './route.js';
-import { readableContexts } from './session.js';
+import { isAdmin, readableContexts } from './session.js';
 
 /** @type {[view: import('./icons.js').Icon, label: string, needsRead?: boolean][]} */
 const SECTIONS = [
@@ -16,6 +16,7 @@ const SECTIONS = [
   ['processors', 'Processors'],
   ['letters', 'Dead letters', true],
   ['events', 'Events', true],
+  ['erasures', 'Erasures'],
   ['actors', 'Actors'],
   ['cluster', 'Cluster'],
 ];
@@ -43,6 +44,7 @@ export function sidebar(session, isStale) {
   const { caller, overview } = session ?? {};
   const verdict = overview?.health?.verdict;
   const mayRead = caller && readableContexts(caller).length > 0;
+  const sections = SECTIONS.filter(([view]) => view !== 'erasures' || (caller && isAdmin(caller)));
   const aside = overview?.processors.reduce((sum, it) => sum + it.set_aside.sequences, 0) ?? 0;
   const nextTheme = THEMES[(THEMES.indexOf(dataset.theme ?? '') + 1) % THEMES.length];
   return h('aside', {},
@@ -50,7 +52,7 @@ export function sidebar(session, isStale) {
     h('a.brand', { href: href('overview') }, h('img', { src: '/page/icon.svg', alt: '' }), 'evener'),
     h('div.state', { role: 'status' },
       isStale ? badge('critical', 'No current data') : verdict && badge(verdict, VERDICTS[verdict])),
-    h('nav', {}, SECTIONS.filter(([, , needsRead]) => mayRead || !needsRead).map(([view, label]) =>
+    h('nav', {}, sections.filter(([, , needsRead]) => mayRead || !needsRead).map(([view, label]) =>
       // The view of one item is named like its section, in the singular.
       h('a', { key: view, href: href(view), 'aria-current': view.startsWith(route().view) && 'page' },
         icon(view), label, view === 'letters' && aside > 0 && h('span.count', {}, compact(aside))))),

@@ -72,7 +72,7 @@ export interface Operation {
   recorded: string; principal: string | null; kind: string; subject: Record<string, string | number>; reason?: string;
 }
 
-export interface Payload { data?: unknown; data_base64?: string }
+export interface Payload { data?: unknown; data_base64?: string | null; erased?: unknown }
 export interface Letter { position: number; type: string; attempts: number; edited?: Payload }
 
 export interface DeadLetter extends Sequence {
@@ -86,6 +86,13 @@ export interface StoredEvent extends Payload {
   stream?: string; revision?: number; tags?: string;
 }
 
+export interface Erasure {
+  operation: string; context: string; target: string; value: string | null; events: number; reason: string;
+  principal: string | null; recorded: string; stage: string; waits_for: string[]; chunks_left: number;
+}
+export interface Retention {
+  context: string; period: string; erased_before: number; expired: number; waits_for: string[];
+}
 export interface Handling {
   processor: string; component: string | null; state: string; sequence: string | null; segment: number | null;
 }

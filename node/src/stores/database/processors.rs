@@ -74,6 +74,9 @@ impl Processors {
             ));
         }
         let (request, runner) = processor.into_parts().map_err(|error| refused(error.to_string()))?;
+        if request.stubs {
+            return Err(refused("a processor that gets stubs needs a node of a cluster".into()));
+        }
         let mut definition = request.definition;
         definition.check_new().map_err(|error| refused(error.to_string()))?;
         if let Some(time) = request.start_time {

@@ -3,7 +3,7 @@
 use evener_core::id::Position;
 
 use crate::{
-    api::{Page, Read, SaveSnapshot, SavedSnapshot},
+    api::{Erased, Page, Read, SaveSnapshot, SavedSnapshot},
     engine::snapshot_rules::{self as rules, event_at, saved_before},
     error::ApiError,
     stores::{EventStore, lookup::first},
@@ -24,12 +24,12 @@ pub async fn save(store: &dyn EventStore, request: SaveSnapshot) -> Result<Saved
 }
 
 /// Returns a page of events, which begins with a snapshot if the read asks for one.
-pub async fn read(store: &dyn EventStore, mut read: Read) -> Result<Page, ApiError> {
+pub async fn read(store: &dyn EventStore, mut read: Read, erased: Erased) -> Result<Page, ApiError> {
     rules::check_read(&read)?;
     let mut snapshot = None;
     if let Some(name) = read.snapshot.take().filter(|_| !read.continues) {
         rules::search(|read| first(store, read), &read, &name, &mut snapshot).await?;
     }
     read.from = read.from.max(snapshot.as_ref().map_or(Position(0), |snapshot| snapshot.position.next()));
-    Ok(Page { snapshot, ..store.read(read).await? })
+    erased.apply(Page { snapshot, ..store.read_with_stubs(read).await? })
 }

@@ -21,12 +21,13 @@ use super::{
     queue::Queue,
 };
 use crate::{
-    api::{Page, Read},
+    api::{Erased, Page, Read},
     codes,
     error::ApiError,
     handler::Ready,
     stores::{
         EventStore,
+        event_store::without_stubs,
         lookup::{has_ended, refused},
     },
 };
@@ -111,10 +112,18 @@ impl EventStore for DatabaseStore {
     }
 
     fn read(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
-        Box::pin(async move { self.read(&read).await })
+        without_stubs(self.read_with_stubs(read), Erased::Fail)
     }
 
     fn tail(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        without_stubs(self.tail_with_stubs(read), Erased::Skip)
+    }
+
+    fn read_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
+        Box::pin(async move { self.read(&read).await })
+    }
+
+    fn tail_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
         Box::pin(async move { self.tail(&read).await })
     }
 

@@ -18,7 +18,7 @@ use super::{
     generated::evener::{self, expectation},
 };
 use crate::{
-    api::{Consistency, Read, TimeRange, history::History},
+    api::{Consistency, Erased, Read, TimeRange, history::History},
     cloudevent::rfc3339,
 };
 
@@ -35,7 +35,7 @@ pub(crate) fn append(request: &Request) -> Bytes {
 }
 
 /// Encodes a read, or a tail.
-pub(crate) fn read(read: &Read, times: TimeRange, history: History, is_tail: bool) -> Bytes {
+pub(crate) fn read(read: &Read, (times, erased): (TimeRange, Erased), history: History, is_tail: bool) -> Bytes {
     let consistency = match read.consistency {
         Consistency::Linearizable => evener::Consistency::Linearizable,
         Consistency::Local => evener::Consistency::Local,
@@ -57,12 +57,14 @@ pub(crate) fn read(read: &Read, times: TimeRange, history: History, is_tail: boo
         history: Some(history.to_string()),
         time_since,
         time_until,
+        erased: Some(erased.word().into()),
     };
     if !is_tail {
         return message(0, |out| request.encode_raw(out));
     }
-    let evener::ReadRequest { from, to, limit, criteria, stream, context, since, packed, history, .. } = request;
-    let tail = evener::TailRequest { from, to, limit, criteria, stream, context, since, packed, history };
+    let evener::ReadRequest { from, to, limit, criteria, stream, context, since, packed, history, erased, .. } =
+        request;
+    let tail = evener::TailRequest { from, to, limit, criteria, stream, context, since, packed, history, erased };
     message(0, |out| tail.encode_raw(out))
 }
 
@@ -112,6 +114,11 @@ fn rest(request: &Request) -> evener::AppendRequest {
 
 /// Encodes an event as a field of an append, without copying its texts first.
 fn put_event(event: &Event, out: &mut Vec<u8>) {
+    if event.is_erased() {
+        // An older server ignores `erased`. Invalid JSON makes it refuse the stub instead of storing an empty event.
+        let stub = evener::Event { data: Some(evener::event::Data::Json(Vec::new())), ..event.clone().into() };
+        return prost::encoding::message::encode(1, &stub, out);
+    }
     if !event.extensions.is_empty() {
         return prost::encoding::message::encode(1, &evener::Event::from(event.clone()), out);
     }

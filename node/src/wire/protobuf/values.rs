@@ -128,6 +128,13 @@ fn required(name: &'static str, text: String) -> Result<String, cloudevent::Erro
 }
 
 fn identified(mut message: evener::Event, id: String, source: String) -> Result<Event, cloudevent::Error> {
+    if message.erased {
+        // See `requests::put_event`.
+        message.data.take_if(|data| *data == Data::Json(Vec::new()));
+        if message.data.is_some() || !message.extensions.is_empty() {
+            return Err(cloudevent::Error::wrong("erased", "is set, but a stub has no data and no extensions"));
+        }
+    }
     let tags = unique_tags(mem::take(&mut message.tags).into_iter().map(|tag| Ok(Cow::Owned(tag))))?;
     let mut extensions = Vec::with_capacity(message.extensions.len());
     for (name, json) in mem::take(&mut message.extensions) {
@@ -199,7 +206,7 @@ pub(crate) fn read(request: evener::ReadRequest) -> Result<Read, ApiError> {
 
 /// Returns the read that a tail is.
 pub(crate) fn tail(request: evener::TailRequest) -> Result<Read, ApiError> {
-    let evener::TailRequest { from, to, limit, criteria, stream, context, since, packed: _, history: _ } = request;
+    let evener::TailRequest { from, to, limit, criteria, stream, context, since, .. } = request;
     read(evener::ReadRequest { from, to, limit, criteria, stream, context, since, ..evener::ReadRequest::default() })
 }
 
@@ -278,6 +285,7 @@ impl From<Stored> for evener::StoredEvent {
 
 impl From<Event> for evener::Event {
     fn from(event: Event) -> Self {
+        let erased = event.is_erased();
         let data = match event.data_kind {
             DataKind::None => None,
             DataKind::Json => Some(Data::Json(event.data)),
@@ -295,6 +303,7 @@ impl From<Event> for evener::Event {
             data_schema: event.schema,
             extensions: event.extensions.into_iter().collect(),
             data,
+            erased,
         }
     }
 }
@@ -318,7 +327,7 @@ impl From<evener::Event> for Event {
             content_type: event.data_content_type,
             schema: event.data_schema,
             extensions: event.extensions.into_iter().collect(),
-            key_id: 0,
+            key_id: if event.erased { Self::ERASED_KEY } else { 0 },
             data_kind,
             data,
         }

@@ -60,7 +60,8 @@ async fn event(client: &Client, context: ContextId, letter: &Letter) -> Result<O
     let (from, to) = (Position(letter.position), Some(Position(letter.position + 1)));
     // A failed event has been applied, so a local read is sufficient.
     let consistency = Consistency::Local;
-    let mut reading = client.read(Read { context, from, to, consistency, ..Read::default() });
+    let mut reading =
+        client.read(Read { context, from, to, consistency, ..Read::default() }).erased(evener::Erased::Stubs);
     match reading.next().await? {
         Some(Line::Event(_, json)) => Ok(Some(json)),
         Some(Line::Snapshot(..) | Line::Progress { .. }) | None => Ok(None),
@@ -84,6 +85,8 @@ struct Shown<'a> {
     #[serde(borrow)]
     data: Option<&'a RawValue>,
     data_base64: Option<String>,
+    #[serde(default)]
+    erased: Value,
 }
 
 impl Shown<'_> {
@@ -95,6 +98,7 @@ impl Shown<'_> {
         match (self.data, &self.data_base64) {
             (Some(json), _) => json.get().to_owned(),
             (None, Some(base64)) => format!("base64 {base64}"),
+            (None, None) if self.erased == true => "erased".to_owned(),
             (None, None) => "none".to_owned(),
         }
     }

@@ -105,6 +105,9 @@ pub(in crate::commands) struct Create {
     /// `clients` do this, and node/proto/evener/v1/evener.proto describes the method.
     #[arg(long)]
     remote: bool,
+    /// Deliver the stubs of erased events, marked "erased": true, instead of passing over them
+    #[arg(long)]
+    stubs: bool,
     /// Number of segments [default: 16]
     #[arg(long, value_name = "N", value_parser = number_from_1::<u32>)]
     segments: Option<u32>,
@@ -165,6 +168,7 @@ impl Create {
             webhook_headers: headers(&self.webhook_header)?,
             concurrency: self.concurrency,
             remote: self.remote,
+            stubs: self.stubs,
             segments: self.segments,
             start: self.start.as_deref().map(Start::of_word).transpose()?,
             types: self.types,

@@ -86,6 +86,7 @@ GRPC /evener.v1.Events/AppendStream         | append
 GRPC /evener.v1.Events/Read                 | read
 GRPC /evener.v1.Events/Tail                 | read
 GRPC /evener.v1.Events/SaveSnapshot         |
+GRPC /evener.v1.Events/Erase                |
 GRPC /evener.v1.Events/Head                 | read
 GRPC /evener.v1.Events/Tracked              | read
 GRPC /evener.v1.Processing/Work             | process

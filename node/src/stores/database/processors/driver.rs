@@ -301,7 +301,7 @@ async fn read(
         }
     };
     let mut works = Vec::new();
-    for stored in events {
+    for stored in events.into_iter().filter(|stored| !stored.event.is_erased()) {
         let mut event = LogEvent::from(stored);
         if matches!(definition.sequencing, Sequencing::Function(_)) {
             event = event.in_sequence(&sequence_of(&*program.runner, &event));

@@ -35,6 +35,9 @@ pub struct Event {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// This is the stub of an erased event: it has no data and no extensions.
+    #[prost(bool, tag = "13")]
+    pub erased: bool,
     #[prost(oneof = "event::Data", tags = "11, 12")]
     pub data: ::core::option::Option<event::Data>,
 }
@@ -202,6 +205,9 @@ pub struct ReadRequest {
     /// Only events whose `time` is before this one.
     #[prost(string, optional, tag = "15")]
     pub time_until: ::core::option::Option<::prost::alloc::string::String>,
+    /// What to do at an erased event: `fail` with EV0111, which is the default, `skip` it, or return `stubs`.
+    #[prost(string, optional, tag = "16")]
+    pub erased: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadResponse {
@@ -313,6 +319,9 @@ pub struct TailRequest {
     /// As in `ReadRequest`.
     #[prost(string, optional, tag = "9")]
     pub history: ::core::option::Option<::prost::alloc::string::String>,
+    /// As in `ReadRequest`, but the default is `skip`.
+    #[prost(string, optional, tag = "10")]
+    pub erased: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Events, or none: every few seconds, and whenever events were passed that do not match, only the position is sent.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -357,6 +366,51 @@ pub struct TrackedResponse {
     /// Absent if no position is recorded.
     #[prost(uint64, optional, tag = "1")]
     pub position: ::core::option::Option<u64>,
+}
+/// Exactly one of the first six fields selects the events.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EraseRequest {
+    #[prost(string, optional, tag = "1")]
+    pub stream: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "2")]
+    pub tag: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "3")]
+    pub position: ::core::option::Option<u64>,
+    /// The events that were recorded before this time, in the format of RFC 3339.
+    #[prost(string, optional, tag = "4")]
+    pub before: ::core::option::Option<::prost::alloc::string::String>,
+    /// No events, but the snapshots for which a later one has the same stream and name.
+    #[prost(bool, tag = "5")]
+    pub superseded_snapshots: bool,
+    /// All events; the context is deleted.
+    #[prost(bool, tag = "6")]
+    pub delete_context: bool,
+    /// The context; `default` if it is empty.
+    #[prost(string, tag = "7")]
+    pub context: ::prost::alloc::string::String,
+    /// Required, except in a dry run.
+    #[prost(string, tag = "8")]
+    pub reason: ::prost::alloc::string::String,
+    /// A UUID. A repetition with the same one erases nothing more, and returns the current stage.
+    #[prost(string, optional, tag = "9")]
+    pub operation: ::core::option::Option<::prost::alloc::string::String>,
+    /// Only counts the events.
+    #[prost(bool, tag = "10")]
+    pub dry_run: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EraseResponse {
+    #[prost(string, tag = "1")]
+    pub operation: ::prost::alloc::string::String,
+    /// The number of selected events.
+    #[prost(uint64, tag = "2")]
+    pub events: u64,
+    /// `examining`, `rewriting`, `complete` once no member has the bytes, or `dry-run`.
+    #[prost(string, tag = "3")]
+    pub stage: ::prost::alloc::string::String,
+    /// The members that this stage waits for.
+    #[prost(string, repeated, tag = "4")]
+    pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Why a call failed. It is in the trailing metadata `evener-error-bin`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1128,6 +1182,26 @@ pub mod events_client {
             req.extensions_mut().insert(GrpcMethod::new("evener.v1.Events", "Tracked"));
             self.inner.unary(req, path, codec).await
         }
+        /// Erases the payloads and extensions of events permanently, and answers once no active node shows them. It needs the
+        /// role `admin`.
+        pub async fn erase(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EraseRequest>,
+        ) -> std::result::Result<tonic::Response<super::EraseResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::wire::protobuf::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static("/evener.v1.Events/Erase");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("evener.v1.Events", "Erase"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1204,6 +1278,12 @@ pub mod events_server {
             &self,
             request: tonic::Request<super::TrackedRequest>,
         ) -> std::result::Result<tonic::Response<super::TrackedResponse>, tonic::Status>;
+        /// Erases the payloads and extensions of events permanently, and answers once no active node shows them. It needs the
+        /// role `admin`.
+        async fn erase(
+            &self,
+            request: tonic::Request<super::EraseRequest>,
+        ) -> std::result::Result<tonic::Response<super::EraseResponse>, tonic::Status>;
     }
     /// The log of events.
     #[derive(Debug)]
@@ -1579,6 +1659,49 @@ pub mod events_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TrackedSvc(inner);
+                        let codec = crate::wire::protobuf::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/evener.v1.Events/Erase" => {
+                    #[allow(non_camel_case_types)]
+                    struct EraseSvc<T: Events>(pub Arc<T>);
+                    impl<T: Events> tonic::server::UnaryService<super::EraseRequest>
+                    for EraseSvc<T> {
+                        type Response = super::EraseResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EraseRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Events>::erase(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EraseSvc(inner);
                         let codec = crate::wire::protobuf::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1,0 +1,79 @@
+//! Events that are erased on their way to a handler, or while it runs. Every call is checked before and after: a
+//! handler gets no erased payload, and its cause of failure, which may quote one, is not reported.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{Delivery, Host, Row, Verdict};
+use crate::event::LogEvent;
+
+/// Calls a handler with one event, unless that is passed over.
+pub(super) async fn one<F: Future<Output = Verdict>>(
+    host: &impl Host,
+    mut delivery: Delivery,
+    call: impl FnOnce(Delivery) -> F,
+) -> Verdict {
+    if !refresh(host, &mut delivery) {
+        return Verdict::Handled;
+    }
+    let event = delivery.stored.clone();
+    match call(delivery).await {
+        verdict if !may_quote_erased(&verdict, &[event]) => verdict,
+        _ if host.wants_stubs() => again(),
+        _ => Verdict::Handled,
+    }
+}
+
+/// Calls a handler with the leading events of a batch, or passes over them. Returns their number and their verdict.
+pub(super) async fn batch<F: Future<Output = Verdict>>(
+    host: &impl Host,
+    mut deliveries: Vec<Delivery>,
+    call: impl FnOnce(Vec<Delivery>) -> F,
+) -> (usize, Verdict) {
+    let Some(events) = keep_leading(host, &mut deliveries) else { return (deliveries.len(), Verdict::Handled) };
+    let verdict = call(deliveries).await;
+    (events.len(), if may_quote_erased(&verdict, &events) { again() } else { verdict })
+}
+
+/// Calls a handler with the leading events of a row, or passes over them.
+pub(super) async fn row<F: Future<Output = Row>>(
+    host: &impl Host,
+    mut deliveries: Vec<Delivery>,
+    call: impl FnOnce(Vec<Delivery>) -> F,
+) -> Row {
+    let Some(events) = keep_leading(host, &mut deliveries) else {
+        return Row { verdicts: vec![Verdict::Handled; deliveries.len()], took: Duration::ZERO };
+    };
+    let mut row = call(deliveries).await;
+    for (verdict, event) in row.verdicts.iter_mut().zip(events) {
+        if may_quote_erased(verdict, &[event]) {
+            *verdict = again();
+        }
+    }
+    row
+}
+
+/// Replaces an erased event with its stub. Returns whether the handler gets the delivery.
+fn refresh(host: &impl Host, delivery: &mut Delivery) -> bool {
+    let Some(stub) = delivery.stored.stub() else { return true };
+    delivery.stored = Arc::new(stub);
+    host.wants_stubs()
+}
+
+/// Keeps the leading deliveries of which the handler gets all or none. Returns their events if it gets them.
+fn keep_leading(host: &impl Host, deliveries: &mut Vec<Delivery>) -> Option<Vec<Arc<LogEvent>>> {
+    let mut wanted = deliveries.iter_mut().map(|delivery| refresh(host, delivery));
+    let is_wanted = wanted.next()?;
+    let count = 1 + wanted.take_while(|next| *next == is_wanted).count();
+    deliveries.truncate(count);
+    is_wanted.then(|| deliveries.iter().map(|delivery| delivery.stored.clone()).collect())
+}
+
+fn may_quote_erased(verdict: &Verdict, delivered: &[Arc<LogEvent>]) -> bool {
+    !matches!(verdict, Verdict::Handled | Verdict::Emitted { .. } | Verdict::Left { .. })
+        && delivered.iter().any(|event| !event.is_erased() && event.stub().is_some())
+}
+
+/// Returns the verdict that repeats a delivery at once, and does not count as an attempt.
+fn again() -> Verdict {
+    Verdict::Unable { cause: "an event was erased while it was being handled".into(), after: Some(Duration::ZERO) }
+}
