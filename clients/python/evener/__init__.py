@@ -3,7 +3,7 @@
 from .aio import AsyncClient
 from .calls import Appended
 from .client import Client
-from .error import EvenerError
+from .error import ErasedError, EvenerError
 from .event import Event
 from .reading import AsyncReading, Reading, Snapshot
 from .work import Delivery, Reset, SetAside, Skip
@@ -14,6 +14,7 @@ __all__ = [
     "AsyncReading",
     "Client",
     "Delivery",
+    "ErasedError",
     "EvenerError",
     "Event",
     "Reading",

@@ -61,6 +61,18 @@ class Admin:
         """`evener context merge`: merge contexts into one, for processors that handle the events of several."""
         return cast('Operation', self._send("POST", "/contexts/{name}/merge", {"name": name, "dry_run": dry_run, "operation": operation, "reason": reason, "remove": remove, "sources": sources}, timeout))
 
+    def context_retain(self, name: str, *, dry_run: bool | None = None, period: str, reason: str | None = None, timeout: float | None = None) -> Retention:
+        """`evener context retain`: set the period after which the events of a context are erased."""
+        return cast('Retention', self._send("POST", "/contexts/{name}/retention", {"name": name, "dry_run": dry_run, "period": period, "reason": reason}, timeout))
+
+    def erasures(self, *, timeout: float | None = None) -> Erasures:
+        """`evener erasures`: list erasures and retention periods."""
+        return cast('Erasures', self._send("GET", "/erasures", {}, timeout))
+
+    def erase(self, *, before: str | None = None, context: str | None = None, delete_context: bool | None = None, dry_run: bool | None = None, event: str | UUID | None = None, operation: str | UUID | None = None, position: int | None = None, reason: str | None = None, stream: str | None = None, superseded_snapshots: bool | None = None, tag: str | None = None, timeout: float | None = None) -> Erasure:
+        """`evener erase`: erase the payloads and extensions of events."""
+        return cast('Erasure', self._send("POST", "/erasures", {"before": before, "context": context, "delete_context": delete_context, "dry_run": dry_run, "event": event, "operation": operation, "position": position, "reason": reason, "stream": stream, "superseded_snapshots": superseded_snapshots, "tag": tag}, timeout))
+
     def doctor(self, *, timeout: float | None = None) -> Health:
         """`evener doctor`: show the verdict on the cluster, with its findings."""
         return cast('Health', self._send("GET", "/health", {}, timeout))
@@ -81,9 +93,9 @@ class Admin:
         """`evener processor list`: list processors."""
         return cast('list[Processor]', self._send("GET", "/processors", {}, timeout))
 
-    def processor_create(self, name: str, *, components: dict[str, str | list[str]] | None = None, concurrency: int | None = None, context: str | None = None, criteria: list[CriteriaItem] | None = None, dry_run: bool | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, promote: bool | None = None, reason: str | None = None, remote: bool | None = None, retry: RetryPolicy | None = None, segments: int | None = None, sequencing: str | list[str] | None = None, start: Literal["beginning"] | Literal["head"] | StartPosition | StartTime | None = None, tags: list[str] | None = None, types: list[str] | None = None, version: int | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
+    def processor_create(self, name: str, *, components: dict[str, str | list[str]] | None = None, concurrency: int | None = None, context: str | None = None, criteria: list[CriteriaItem] | None = None, dry_run: bool | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, promote: bool | None = None, reason: str | None = None, remote: bool | None = None, retry: RetryPolicy | None = None, segments: int | None = None, sequencing: str | list[str] | None = None, start: Literal["beginning"] | Literal["head"] | StartPosition | StartTime | None = None, stubs: bool | None = None, tags: list[str] | None = None, types: list[str] | None = None, version: int | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
         """`evener processor create`: create a processor."""
-        return cast('Operation', self._send("POST", "/processors", {"name": name, "components": components, "concurrency": concurrency, "context": context, "criteria": criteria, "dry_run": dry_run, "exec": exec, "on_error": on_error, "operation": operation, "promote": promote, "reason": reason, "remote": remote, "retry": retry, "segments": segments, "sequencing": sequencing, "start": start, "tags": tags, "types": types, "version": version, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
+        return cast('Operation', self._send("POST", "/processors", {"name": name, "components": components, "concurrency": concurrency, "context": context, "criteria": criteria, "dry_run": dry_run, "exec": exec, "on_error": on_error, "operation": operation, "promote": promote, "reason": reason, "remote": remote, "retry": retry, "segments": segments, "sequencing": sequencing, "start": start, "stubs": stubs, "tags": tags, "types": types, "version": version, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
 
     def processor_delete(self, name: str, *, operation: str | UUID | None = None, reason: str | None = None, dry_run: bool | None = None, timeout: float | None = None) -> Operation:
         """`evener processor delete`: delete a processor and its progress."""
@@ -252,6 +264,18 @@ class AsyncAdmin:
         """`evener context merge`: merge contexts into one, for processors that handle the events of several."""
         return cast('Operation', await self._send("POST", "/contexts/{name}/merge", {"name": name, "dry_run": dry_run, "operation": operation, "reason": reason, "remove": remove, "sources": sources}, timeout))
 
+    async def context_retain(self, name: str, *, dry_run: bool | None = None, period: str, reason: str | None = None, timeout: float | None = None) -> Retention:
+        """`evener context retain`: set the period after which the events of a context are erased."""
+        return cast('Retention', await self._send("POST", "/contexts/{name}/retention", {"name": name, "dry_run": dry_run, "period": period, "reason": reason}, timeout))
+
+    async def erasures(self, *, timeout: float | None = None) -> Erasures:
+        """`evener erasures`: list erasures and retention periods."""
+        return cast('Erasures', await self._send("GET", "/erasures", {}, timeout))
+
+    async def erase(self, *, before: str | None = None, context: str | None = None, delete_context: bool | None = None, dry_run: bool | None = None, event: str | UUID | None = None, operation: str | UUID | None = None, position: int | None = None, reason: str | None = None, stream: str | None = None, superseded_snapshots: bool | None = None, tag: str | None = None, timeout: float | None = None) -> Erasure:
+        """`evener erase`: erase the payloads and extensions of events."""
+        return cast('Erasure', await self._send("POST", "/erasures", {"before": before, "context": context, "delete_context": delete_context, "dry_run": dry_run, "event": event, "operation": operation, "position": position, "reason": reason, "stream": stream, "superseded_snapshots": superseded_snapshots, "tag": tag}, timeout))
+
     async def doctor(self, *, timeout: float | None = None) -> Health:
         """`evener doctor`: show the verdict on the cluster, with its findings."""
         return cast('Health', await self._send("GET", "/health", {}, timeout))
@@ -272,9 +296,9 @@ class AsyncAdmin:
         """`evener processor list`: list processors."""
         return cast('list[Processor]', await self._send("GET", "/processors", {}, timeout))
 
-    async def processor_create(self, name: str, *, components: dict[str, str | list[str]] | None = None, concurrency: int | None = None, context: str | None = None, criteria: list[CriteriaItem] | None = None, dry_run: bool | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, promote: bool | None = None, reason: str | None = None, remote: bool | None = None, retry: RetryPolicy | None = None, segments: int | None = None, sequencing: str | list[str] | None = None, start: Literal["beginning"] | Literal["head"] | StartPosition | StartTime | None = None, tags: list[str] | None = None, types: list[str] | None = None, version: int | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
+    async def processor_create(self, name: str, *, components: dict[str, str | list[str]] | None = None, concurrency: int | None = None, context: str | None = None, criteria: list[CriteriaItem] | None = None, dry_run: bool | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, promote: bool | None = None, reason: str | None = None, remote: bool | None = None, retry: RetryPolicy | None = None, segments: int | None = None, sequencing: str | list[str] | None = None, start: Literal["beginning"] | Literal["head"] | StartPosition | StartTime | None = None, stubs: bool | None = None, tags: list[str] | None = None, types: list[str] | None = None, version: int | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
         """`evener processor create`: create a processor."""
-        return cast('Operation', await self._send("POST", "/processors", {"name": name, "components": components, "concurrency": concurrency, "context": context, "criteria": criteria, "dry_run": dry_run, "exec": exec, "on_error": on_error, "operation": operation, "promote": promote, "reason": reason, "remote": remote, "retry": retry, "segments": segments, "sequencing": sequencing, "start": start, "tags": tags, "types": types, "version": version, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
+        return cast('Operation', await self._send("POST", "/processors", {"name": name, "components": components, "concurrency": concurrency, "context": context, "criteria": criteria, "dry_run": dry_run, "exec": exec, "on_error": on_error, "operation": operation, "promote": promote, "reason": reason, "remote": remote, "retry": retry, "segments": segments, "sequencing": sequencing, "start": start, "stubs": stubs, "tags": tags, "types": types, "version": version, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
 
     async def processor_delete(self, name: str, *, operation: str | UUID | None = None, reason: str | None = None, dry_run: bool | None = None, timeout: float | None = None) -> Operation:
         """`evener processor delete`: delete a processor and its progress."""
@@ -568,6 +592,46 @@ class EditedPayload(TypedDict):
     data: NotRequired[Any]
     #: Bytes, in base64.
     data_base64: NotRequired[str | None]
+
+
+class Erasure(TypedDict):
+    """An erasure and its progress."""
+
+    #: The chunks of the log that are left to examine.
+    chunks_left: NotRequired[int]
+    #: When it was complete, in RFC 3339.
+    completed: NotRequired[str | None]
+    #: The context.
+    context: str
+    #: The internal id of the event at that position.
+    event: NotRequired[str | None]
+    #: The number of selected events, including those that were erased before.
+    events: int
+    #: Its id.
+    operation: str
+    #: The name of the requester's token.
+    principal: NotRequired[str | None]
+    #: The reason.
+    reason: str
+    #: When it was recorded, in RFC 3339.
+    recorded: NotRequired[str | None]
+    #: `hiding`; `examining` once nothing shows the events; `rewriting`; `complete` once no member has their bytes; or `dry-run`.
+    stage: str
+    #: What has selected the events: `stream`, `tag`, `position`, `before`, `superseded-snapshots`, `context` or `retention`.
+    target: str
+    #: The stream, the tag, the position or the time.
+    value: NotRequired[str | None]
+    #: The members that this stage waits for.
+    waits_for: NotRequired[list[str]]
+
+
+class Erasures(TypedDict):
+    """The erasures and the retention periods of a cluster."""
+
+    #: The unfinished erasures and the latest 1,024 complete ones, oldest first.
+    erasures: list[Erasure]
+    #: The contexts that have a retention period.
+    retention: list[Retention]
 
 
 class Explanation(TypedDict):
@@ -866,6 +930,8 @@ class ProcessorDefinition(TypedDict):
     sequencing: NotRequired[str | list[str] | None]
     #: The first event to handle.
     start: NotRequired[Literal["beginning"] | Literal["head"] | ProcessorDefinitionStartPosition | ProcessorDefinitionStartTime | None]
+    #: Whether it gets the stubs of erased events, instead of passing over them.
+    stubs: NotRequired[bool]
     #: The tags that an event must have: all of these.
     tags: NotRequired[list[str]]
     #: The event types to handle: any of these.
@@ -948,6 +1014,21 @@ class ResetAtTime(TypedDict):
     """The first event that was recorded at this time or later: RFC 3339."""
 
     time: str | datetime
+
+
+class Retention(TypedDict):
+    """The retention period of a context."""
+
+    #: The context.
+    context: str
+    #: All events before this position are erased.
+    erased_before: int
+    #: The number of later events whose period has ended.
+    expired: int
+    #: The period, such as `90d`, or `forever`.
+    period: str
+    #: The processors that still need some of those.
+    waits_for: list[str]
 
 
 class RetryPolicy(TypedDict):

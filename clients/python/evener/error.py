@@ -19,6 +19,19 @@ class EvenerError(Exception):
         self.retry_after = error.retry_after_ms / 1000 if error.HasField("retry_after_ms") else None
 
 
+class ErasedError(EvenerError):
+    """A read or a decision has reached the erased event at `position`."""
+
+    def __init__(self, error: pb.Error):
+        super().__init__(error)
+        self.position: int = error.conflict.position
+
+
+def error_of(error: pb.Error) -> EvenerError:
+    """Returns the exception for an error of a server."""
+    return ErasedError(error) if error.code == "EV0111" else EvenerError(error)
+
+
 def failure(code: str, kind: str, message: str, hint: str, retry_after_ms: int | None = None) -> EvenerError:
     """Returns an error of a class such as `invalid`."""
     number = dict(pb.Error.Class.items()).get(f"CLASS_{kind.upper()}")

@@ -33,12 +33,15 @@ class Event:
     recorded_ms: int | None = None
     data_content_type: str | None = None
     data_schema: str | None = None
+    #: Whether it is the stub of an erased event, which has no data and no extensions.
+    erased: bool = False
 
     def _message(self) -> pb.Event:
         return pb.Event(
             id=text(self.id),
             source=self.source,
             type=self.type,
+            erased=self.erased,
             tags=texts("tags", self.tags),
             # With these separators, an event that an earlier version has stored has the same content.
             extensions={name: to_json(value, (", ", ": ")) for name, value in self.extensions.items()},
@@ -53,6 +56,7 @@ class Event:
             type=event.type,
             data=data_of(event),
             id=event.id,
+            erased=event.erased,
             source=event.source,
             tags=list(event.tags),
             extensions={name: json.loads(value) for name, value in event.extensions.items()},

@@ -7,7 +7,7 @@ from asyncio import CancelledError
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, Literal, TypeVar
 from uuid import UUID
 
 import grpc
@@ -21,6 +21,9 @@ from .v1 import evener_pb2 as pb
 from .values import data_of, text
 
 R = TypeVar("R")
+
+#: What a reading does at an erased event.
+Erased = Literal["fail", "skip", "stubs"]
 
 #: The history of a reader that has seen nothing.
 EMPTY_HISTORY = "0"
@@ -48,6 +51,7 @@ class Reader(ABC, Generic[R]):
         limit: int | None = None,
         backwards: bool = False,
         local: bool = False,
+        erased: Erased = "fail",
         context: str = "default",
         history: str | None = None,
         timeout: float | None = None,
@@ -56,6 +60,7 @@ class Reader(ABC, Generic[R]):
 
         `since` and `until` refer to when events were recorded, `time_since` and `time_until` to their `time`.
         With the `history` of an earlier reading, it fails with EV0110 if events were lost since then, as by a restore.
+        At an erased event it raises `ErasedError`, unless `erased` is "skip" or "stubs".
         """
         request = pb.ReadRequest(
             criteria=items(criteria, types, tags),
@@ -68,6 +73,7 @@ class Reader(ABC, Generic[R]):
             time_until=text(time_until),
             limit=limit,
             backwards=backwards,
+            erased=erased,
             consistency=pb.CONSISTENCY_LOCAL if local else None,
             context=context,
         )
@@ -84,13 +90,14 @@ class Reader(ABC, Generic[R]):
         end: int | None = None,
         since: str | datetime | None = None,
         limit: int | None = None,
+        erased: Erased = "skip",
         context: str = "default",
         history: str | None = None,
         timeout: float | None = None,
     ) -> R:
         """Reads existing events and then new ones. `timeout` is how long no server may answer. See also `read`."""
         selection = {"criteria": items(criteria, types, tags), "stream": text(stream), "context": context}
-        request = pb.TailRequest(to=end, since=text(since), limit=limit, **selection)
+        request = pb.TailRequest(to=end, since=text(since), limit=limit, erased=erased, **selection)
         return self._reading(Cursor(self._servers, request, start, history, timeout))
 
     @abstractmethod

@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 
 from .credentials import are_given, handshake_failure, load_ca, load_token
-from .error import EvenerError, failure
+from .error import EvenerError, error_of, failure
 from .v1 import evener_pb2 as pb
 from .v1.evener_pb2_grpc import EventsStub
 
@@ -71,7 +71,7 @@ class Server:
         for name, value in metadata or ():
             if name == "evener-error-bin":
                 self.was_reached = True
-                return EvenerError(pb.Error.FromString(value))
+                return error_of(pb.Error.FromString(value))
         if failed.code().name not in BROKEN:
             return failed
         details = failed.details() or ""

@@ -61,6 +61,21 @@ export class Admin {
     return this.send({ method: "POST", path: "/contexts/{name}/merge", known: ["dry_run", "operation", "reason", "remove", "sources"] }, {name}, options);
   }
 
+  /** `evener context retain`: set the period after which the events of a context are erased. */
+  contextRetain(name: string, options: ContextRetainOptions): Promise<Retention> {
+    return this.send({ method: "POST", path: "/contexts/{name}/retention", known: ["dry_run", "period", "reason"] }, {name}, options);
+  }
+
+  /** `evener erasures`: list erasures and retention periods. */
+  erasures(options: ErasuresOptions = {}): Promise<Erasures> {
+    return this.send({ method: "GET", path: "/erasures", known: [] }, {}, options);
+  }
+
+  /** `evener erase`: erase the payloads and extensions of events. */
+  erase(options: EraseOptions = {}): Promise<Erasure> {
+    return this.send({ method: "POST", path: "/erasures", known: ["before", "context", "delete_context", "dry_run", "event", "operation", "position", "reason", "stream", "superseded_snapshots", "tag"] }, {}, options);
+  }
+
   /** `evener doctor`: show the verdict on the cluster, with its findings. */
   doctor(options: DoctorOptions = {}): Promise<Health> {
     return this.send({ method: "GET", path: "/health", known: [] }, {}, options);
@@ -88,7 +103,7 @@ export class Admin {
 
   /** `evener processor create`: create a processor. */
   processorCreate(name: string, options: ProcessorCreateOptions = {}): Promise<Operation> {
-    return this.send({ method: "POST", path: "/processors", known: ["components", "concurrency", "context", "criteria", "dry_run", "exec", "on_error", "operation", "promote", "reason", "remote", "retry", "segments", "sequencing", "start", "tags", "types", "version", "webhook", "webhook_batch", "webhook_headers"] }, {name}, options);
+    return this.send({ method: "POST", path: "/processors", known: ["components", "concurrency", "context", "criteria", "dry_run", "exec", "on_error", "operation", "promote", "reason", "remote", "retry", "segments", "sequencing", "start", "stubs", "tags", "types", "version", "webhook", "webhook_batch", "webhook_headers"] }, {name}, options);
   }
 
   /** `evener processor delete`: delete a processor and its progress. */
@@ -441,6 +456,17 @@ export interface ContextMergeOptions {
   timeout?: number;
 }
 
+export interface ContextRetainOptions {
+  /** Whether to count the expired events without setting the period. */
+  dry_run?: boolean;
+  /** The time after which its events are erased, such as `90d`, or `forever`. */
+  period: string;
+  /** The reason, for the audit event. */
+  reason?: string | null;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
 export interface CriteriaItem {
   tags?: Array<string>;
   types?: Array<string>;
@@ -562,6 +588,76 @@ export interface EditedPayload {
   data?: unknown;
   /** Bytes, in base64. */
   data_base64?: string | null;
+}
+
+export interface EraseOptions {
+  /** Selects the events that were recorded before this time, in RFC 3339. */
+  before?: string | null;
+  /** The context; `default` if absent. */
+  context?: string | null;
+  /** Selects all events, and deletes the context. */
+  delete_context?: boolean;
+  /** Whether to count the events without erasing them. */
+  dry_run?: boolean;
+  /** With `position`: the `event` of the erasure that this one repeats. No other event is erased. */
+  event?: string | null;
+  /** The id. A repetition with the same id erases nothing more, and returns the current stage. */
+  operation?: string | null;
+  /** Selects the event at this position. */
+  position?: number | null;
+  /** The reason, which is kept. Only a dry run needs none. */
+  reason?: string | null;
+  /** Selects the events of this stream. */
+  stream?: string | null;
+  /** Selects no events, but the snapshots for which a later one has the same stream and name. */
+  superseded_snapshots?: boolean;
+  /** Selects the events with this tag. */
+  tag?: string | null;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
+/** An erasure and its progress. */
+export interface Erasure {
+  /** The chunks of the log that are left to examine. */
+  chunks_left?: number;
+  /** When it was complete, in RFC 3339. */
+  completed?: string | null;
+  /** The context. */
+  context: string;
+  /** The internal id of the event at that position. */
+  event?: string | null;
+  /** The number of selected events, including those that were erased before. */
+  events: number;
+  /** Its id. */
+  operation: string;
+  /** The name of the requester's token. */
+  principal?: string | null;
+  /** The reason. */
+  reason: string;
+  /** When it was recorded, in RFC 3339. */
+  recorded?: string | null;
+  /** `hiding`; `examining` once nothing shows the events; `rewriting`; `complete` once no member has their bytes; or `dry-run`. */
+  stage: string;
+  /** What has selected the events: `stream`, `tag`, `position`, `before`, `superseded-snapshots`, `context` or `retention`. */
+  target: string;
+  /** The stream, the tag, the position or the time. */
+  value?: string | null;
+  /** The members that this stage waits for. */
+  waits_for?: Array<string>;
+}
+
+/** The erasures and the retention periods of a cluster. */
+export interface Erasures {
+  /** The unfinished erasures and the latest 1,024 complete ones, oldest first. */
+  erasures: Array<Erasure>;
+  /** The contexts that have a retention period. */
+  retention: Array<Retention>;
+}
+
+export interface ErasuresOptions {
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
 }
 
 /** What some segments wait for. */
@@ -881,6 +977,8 @@ export interface ProcessorCreateOptions {
   sequencing?: string | Array<string> | null;
   /** The first event to handle. */
   start?: "beginning" | "head" | StartPosition | StartTime | null;
+  /** Whether it gets the stubs of erased events, instead of passing over them. */
+  stubs?: boolean;
   /** The tags that an event must have: all of these. */
   tags?: Array<string>;
   /** The event types to handle: any of these. */
@@ -925,6 +1023,8 @@ export interface ProcessorDefinition {
   sequencing?: string | Array<string> | null;
   /** The first event to handle. */
   start?: "beginning" | "head" | ProcessorDefinitionStartPosition | ProcessorDefinitionStartTime | null;
+  /** Whether it gets the stubs of erased events, instead of passing over them. */
+  stubs?: boolean;
   /** The tags that an event must have: all of these. */
   tags?: Array<string>;
   /** The event types to handle: any of these. */
@@ -1183,6 +1283,20 @@ export interface ResetAtPosition {
 /** The first event that was recorded at this time or later: RFC 3339. */
 export interface ResetAtTime {
   time: string | Date;
+}
+
+/** The retention period of a context. */
+export interface Retention {
+  /** The context. */
+  context: string;
+  /** All events before this position are erased. */
+  erased_before: number;
+  /** The number of later events whose period has ended. */
+  expired: number;
+  /** The period, such as `90d`, or `forever`. */
+  period: string;
+  /** The processors that still need some of those. */
+  waits_for: Array<string>;
 }
 
 /** Retry policy for failed events; omitted fields have their defaults. */

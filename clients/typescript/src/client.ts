@@ -23,7 +23,7 @@ import { work, type EmittingHandler, type WorkOptions } from "./work.js";
 const BYTES_PER_MS_MIN = 32;
 
 const CALL_OPTIONS = ["context", "timeout"];
-const RANGE_OPTIONS = ["from", "to", "since", "limit", "history"];
+const RANGE_OPTIONS = ["from", "to", "since", "limit", "history", "erased"];
 const TAIL_OPTIONS = ["types", "tags", "criteria", "stream", ...RANGE_OPTIONS, ...CALL_OPTIONS, "signal"];
 const READ_ONLY = ["until", "timeSince", "timeUntil", "snapshot", "backwards", "local", "consistency"] as const;
 const WORK_OPTIONS = ["create", "credits", "concurrency", "signal", "beforeReplay", "afterReplay"];
@@ -57,6 +57,8 @@ export interface Options extends Selection, Waits {
   timeUntil?: string | Date;
   /** Begins with the newest snapshot of the stream that has this name. */
   snapshot?: string;
+  /** What to do at an erased event. By default a read fails with an `ErasedError`, and a tail skips it. */
+  erased?: "fail" | "skip" | "stubs";
   /** Reads what the node has, without asking a majority. */
   local?: boolean;
   /** The `history` of the reading that this one resumes. It fails with EV0110 if events were lost since then. */

@@ -34,12 +34,25 @@ export class EvenerError extends Error {
   }
 }
 
+/** A read or a decision has reached an erased event. */
+export class ErasedError extends EvenerError {
+  /** The position of the event. */
+  readonly position: number;
+
+  constructor(error: pb.Error) {
+    super(error);
+    this.name = "ErasedError";
+    this.position = error.conflict?.position ?? 0;
+  }
+}
+
 /** Returns the error of a failed call to this server: the server's own one, if it has answered. */
 export function converted(error: ServiceError, server: Server): Error {
   const [details] = error.metadata?.get("evener-error-bin") ?? [];
   if (Buffer.isBuffer(details)) {
     server.wasReached = true;
-    return new EvenerError(decodeError(details));
+    const own = decodeError(details);
+    return own.code === "EV0111" ? new ErasedError(own) : new EvenerError(own);
   }
   if (!BROKEN.includes(error.code) || error.details.startsWith("Request message serialization")) return error;
   return unanswered(server, error.details.replace(/\.? Resolution note:.*/, ""), !UNSENT.test(error.details));

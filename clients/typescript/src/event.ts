@@ -6,7 +6,7 @@ import type * as pb from "./messages.js";
 import type { Check } from "./options.js";
 
 const ATTRIBUTES = ["type", "subject", "id", "source", "key", "tags", "time", "extensions", "specversion"];
-const PAYLOAD = ["data", "dataContentType", "dataSchema", "json", "binary"];
+const PAYLOAD = ["data", "dataContentType", "dataSchema", "json", "binary", "erased"];
 /** An event that was read can be appended elsewhere, and gets new values for these. */
 const ASSIGNED = ["position", "revision", "recordedMs"];
 
@@ -43,6 +43,8 @@ export interface StoredEvent<Data = any> extends Event<Data> {
   revision?: number;
   /** When the log recorded it, in milliseconds since 1970. */
   recordedMs: number;
+  /** Set if it is the stub of an erased event, which has no data and no extensions. */
+  erased?: boolean;
 }
 
 /** Returns an event with its id. */

@@ -7,7 +7,7 @@ export type { Appended, AppendOptions, CallOptions, ClientOptions, Conditions, O
 export { type Credentials } from "./credentials.js";
 export { type Criteria } from "./criteria.js";
 export { type Basis, type Decide } from "./decide.js";
-export { EvenerError } from "./error.js";
+export { ErasedError, EvenerError } from "./error.js";
 export { type Event, type NewEvent, type StoredEvent } from "./event.js";
 export { Reading, type Snapshot } from "./reading.js";
 export { SetAside, Skip } from "./work.js";

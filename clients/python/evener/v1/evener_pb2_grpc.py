@@ -70,6 +70,11 @@ class EventsStub(object):
                 request_serializer=evener_dot_v1_dot_evener__pb2.TrackedRequest.SerializeToString,
                 response_deserializer=evener_dot_v1_dot_evener__pb2.TrackedResponse.FromString,
                 _registered_method=True)
+        self.Erase = channel.unary_unary(
+                '/evener.v1.Events/Erase',
+                request_serializer=evener_dot_v1_dot_evener__pb2.EraseRequest.SerializeToString,
+                response_deserializer=evener_dot_v1_dot_evener__pb2.EraseResponse.FromString,
+                _registered_method=True)
 
 
 class EventsServicer(object):
@@ -127,6 +132,14 @@ class EventsServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Erase(self, request, context):
+        """Erases the payloads and extensions of events permanently, and answers once no active node shows them. It needs the
+        role `admin`.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_EventsServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -164,6 +177,11 @@ def add_EventsServicer_to_server(servicer, server):
                     servicer.Tracked,
                     request_deserializer=evener_dot_v1_dot_evener__pb2.TrackedRequest.FromString,
                     response_serializer=evener_dot_v1_dot_evener__pb2.TrackedResponse.SerializeToString,
+            ),
+            'Erase': grpc.unary_unary_rpc_method_handler(
+                    servicer.Erase,
+                    request_deserializer=evener_dot_v1_dot_evener__pb2.EraseRequest.FromString,
+                    response_serializer=evener_dot_v1_dot_evener__pb2.EraseResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -356,6 +374,33 @@ class Events(object):
             '/evener.v1.Events/Tracked',
             evener_dot_v1_dot_evener__pb2.TrackedRequest.SerializeToString,
             evener_dot_v1_dot_evener__pb2.TrackedResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Erase(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/evener.v1.Events/Erase',
+            evener_dot_v1_dot_evener__pb2.EraseRequest.SerializeToString,
+            evener_dot_v1_dot_evener__pb2.EraseResponse.FromString,
             options,
             channel_credentials,
             insecure,

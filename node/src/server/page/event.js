@@ -30,12 +30,8 @@ export const tagLinks = (context, event) => event.tags && h('span.tags', {},
   event.tags.split(',').map((tags) => link(href('events', { context, tags }), decodeURIComponent(tags))));
 
 /** @param {Payload} of */
-export const isStub = (of) => of.erased === true && of.data_base64 === null;
-
-/** @param {Payload} of */
-export function payload(of) {
-  if (isStub(of)) return empty('The payload and the extensions of this event are erased.');
-  const { data, data_base64 } = of;
+export function payload({ data, data_base64, data_erased }) {
+  if (data_erased) return empty('The payload and the extensions of this event are erased.');
   const text = data_base64 ? `Binary, in base64:\n${data_base64}` : JSON.stringify(data, null, 2);
   return text ? h('pre', { tabindex: 0 }, text) : empty('This event has no payload.');
 }
@@ -47,11 +43,12 @@ export async function eventView({ caller, params: { context, position = '0' } })
   const event = await readEvent(context, Number(position));
   if (!event) throw new Error(`this node has no event at position ${position} yet`);
   const links = new Map([['stream', streamLink(context, event)], ['tags', tagLinks(context, event)]]);
-  const attributes = Object.entries(event).filter(([name]) => !['data', 'data_base64', 'specversion'].includes(name));
+  const attributes = Object.entries(event)
+    .filter(([name]) => !['data', 'data_base64', 'data_erased', 'specversion'].includes(name));
   return () => [
     heading(event.type,
       muted([`event ${number(event.position)} of `, link(href('events', { context }), context ?? 'default')]),
-      isAdmin(caller) && !isStub(event) && eraseButton(context, event.position)),
+      isAdmin(caller) && !event.data_erased && eraseButton(context, event.position)),
     h('div.columns', {},
       card('Attributes', null,
         terms('facts', attributes.map(([name, value]) =>

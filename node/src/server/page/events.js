@@ -4,7 +4,7 @@
 /** @import { StoredEvent } from './types.js' */
 import { messageOf, readEvents } from './api.js';
 import { h, reload, withValues } from './dom.js';
-import { isStub, streamLink, tagLinks } from './event.js';
+import { streamLink, tagLinks } from './event.js';
 import { dateTime, number, plural } from './format.js';
 import { badge, card, empty, field, heading, link, notice, select, tabs } from './parts.js';
 import { here, href } from './route.js';
@@ -96,7 +96,7 @@ function results(events, { context, stream, order, from, to }) {
       ['Type', (it) => it.type],
       stream ? ['Revision', (it) => it.revision, 'number'] : ['Stream', (it) => streamLink(context, it)],
       rows.some((it) => it.tags) && ['Tags', (it) => tagLinks(context, it)],
-      ['Data', (it) => (isStub(it) ? badge('idle', 'erased') : h('code.clamp', {}, preview(it))), 'text'],
+      ['Data', (it) => (it.data_erased ? badge('idle', 'erased') : h('code.clamp', {}, preview(it))), 'text'],
     ]),
     pager(plural(rows.length, 'event'), [
       ['First', Boolean(from ?? to) && here({ from: null, to: null })],

@@ -72,7 +72,7 @@ export interface Operation {
   recorded: string; principal: string | null; kind: string; subject: Record<string, string | number>; reason?: string;
 }
 
-export interface Payload { data?: unknown; data_base64?: string | null; erased?: unknown }
+export interface Payload { data?: unknown; data_base64?: string; data_erased?: boolean }
 export interface Letter { position: number; type: string; attempts: number; edited?: Payload }
 
 export interface DeadLetter extends Sequence {
