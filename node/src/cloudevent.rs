@@ -16,8 +16,8 @@
 //! it. An attribute that is `null` counts as absent. Line ends between JSON tokens become spaces, so that an event is
 //! always one line.
 //!
-//! The stub of an erased event ends in `"erased":true,"data_base64":null`. The null tells it from an event whose
-//! producer has an extension `erased`.
+//! The stub of an erased event ends in `"erased":true,"data_erased":true`. Producers may have an extension `erased`,
+//! but none of the second name. So that one identifies a stub, and earlier versions refuse to store it as an event.
 
 mod identified;
 mod mistakes;
@@ -76,6 +76,9 @@ pub const DATA_DEPTH_MAX: usize = 100;
 
 /// The attribute that marks a stub.
 const ERASED: &str = "erased";
+
+/// The attribute that a stub has in place of its payload.
+const DATA_ERASED: &str = "data_erased";
 
 /// Why a JSON text is not a valid event. Each variant names the invalid attribute.
 #[derive(Debug, thiserror::Error)]
@@ -318,7 +321,7 @@ fn write(out: &mut String, event: &Event, place: Option<&Stored>, number: fn(Str
     match event.data_kind {
         DataKind::None if event.is_erased() => {
             attribute(ERASED, "true");
-            attribute("data_base64", "null");
+            attribute(DATA_ERASED, "true");
         }
         DataKind::None => {}
         DataKind::Json => attribute("data", &one_line(&String::from_utf8_lossy(&event.data))),

@@ -69,7 +69,7 @@ impl Host for HandlingNode {
             Verdict::Left { .. } => {}
         }
         let fault = fault_of(verdict, self.random())?;
-        if let Some(failed) = &self.failed {
+        if let Some(failed) = self.failed.as_ref().filter(|_| !event.is_erased()) {
             failed.lock().push(event.clone());
         }
         Some(fault)

@@ -10,7 +10,7 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use super::{ATTRIBUTES_MAX, ERASED, Error, derived_id, one_line, quoted, split_tags, strings::EMPTY};
+use super::{ATTRIBUTES_MAX, DATA_ERASED, ERASED, Error, derived_id, one_line, quoted, split_tags, strings::EMPTY};
 
 /// The attributes that are not extensions.
 pub const NAMES: [&str; 16] = [
@@ -87,7 +87,7 @@ pub(super) enum Identity {
 
 pub(super) fn read(json: &str, identity: Identity) -> Result<(Event, Place<'_>), Error> {
     let Attributes(attributes) = serde_json::from_str(json)?;
-    let (mut event, mut place) = (Event::default(), Place::default());
+    let (mut event, mut place, mut is_stub) = (Event::default(), Place::default(), false);
     let (mut id, mut source, mut kind, mut stream) = (None, None, None, None);
     if let Some(name) = given_twice(&attributes) {
         return Err(Error::Twice(name.to_owned()));
@@ -111,6 +111,7 @@ pub(super) fn read(json: &str, identity: Identity) -> Result<(Event, Place<'_>),
                     payload(&mut event, DataKind::Binary, bytes)?;
                 }
             }
+            DATA_ERASED if raw.get() == "true" => is_stub = true,
             "position" => place.position = Some(raw),
             "revision" => place.revision = Some(raw),
             "recorded" => place.recorded = Some(raw),
@@ -133,8 +134,9 @@ pub(super) fn read(json: &str, identity: Identity) -> Result<(Event, Place<'_>),
         }
     }
     event.extensions.sort();
-    let has = |name: &str, json: &str| attributes.iter().any(|(known, raw)| known == name && raw.get() == json);
-    let is_stub = event.data_kind == DataKind::None && has(ERASED, "true") && has("data_base64", "null");
+    if is_stub && (event.data_kind != DataKind::None || event.extensions.iter().any(|(name, _)| name != ERASED)) {
+        return Err(Error::wrong(DATA_ERASED, "is set, but a stub has no data and no extensions"));
+    }
     Ok((if is_stub { event.into_stub() } else { event }, place))
 }
 

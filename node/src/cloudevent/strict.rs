@@ -27,7 +27,7 @@ const JSON_TYPES: [&str; 3] = ["application/json", "text/json", super::MEDIA_TYP
 pub fn to_strict_json(stored: &Stored) -> String {
     let mut event = stored.event.clone();
     if event.is_erased() {
-        // Some SDKs reject the null in the usual form of a stub.
+        // The usual form of a stub has a name that CloudEvents does not allow.
         event.extensions.push((super::ERASED.into(), "true".into()));
     }
     let is_name = |name: &str| {

@@ -34,7 +34,7 @@ schemas! {
         "source": {"type": "string"}, "type": {"type": "string"}, "specversion": {"enum": ["1.0", null]},
         "subject": text(), "time": text(), "key": text(), "tags": text(), "datacontenttype": text(),
         "dataschema": text(), "data": {}, "data_base64": text(), "recorded": text(), "stream": text(),
-        "erased": {"description": "True in the stub of an erased event, whose `data_base64` is null."},
+        "data_erased": {"type": "boolean", "description": "True in the stub of an erased event, as is `erased`."},
         "position": all.subschema_for::<Option<u64>>(), "revision": all.subschema_for::<Option<u64>>()}}
     SnapshotLine(all) {"type": "object", "required": ["snapshot"], "properties": {"snapshot": {
         "type": "object", "required": ["name", "position", "revision"], "properties": {

@@ -375,8 +375,8 @@ impl Driver {
         }
     }
 
-    /// Handles the events of a page, the first at this attempt, until one fails or the page is stale. The read continues
-    /// there.
+    /// Handles the events of a page, the first at this attempt, until one fails or the page is stale. The read
+    /// continues there.
     async fn handle_page(&mut self, page: Page, mut attempt: u32, passed: impl Fn(Position)) -> Result<(), Failure> {
         let begun = Instant::now();
         for stored in page.events {

@@ -6,7 +6,7 @@ use evener_core::id::{ContextId, Position};
 
 use super::Node;
 use crate::{
-    api::{Read, Request, ask},
+    api::{Read, Request},
     error::ApiError,
 };
 

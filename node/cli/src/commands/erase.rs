@@ -96,6 +96,9 @@ pub(super) fn erase(mut request: Erase, wait: bool, args: DestructiveArgs) -> Re
         let erasure = send(&client, &request).await.map_err(|error| with_repeat_hint(error, "--operation", &id))?;
         if wait { completed(&client, &request, server.timeout).await } else { Ok(erasure) }
     })?;
+    if erasure.events == 0 && (request.stream.is_some() || request.tag.is_some()) {
+        eprintln!("warning: no event matches; check the name and --context");
+    }
     server.format().show_done(&erasure, || outcome(&erasure))
 }
 
@@ -132,6 +135,9 @@ fn requests_in(file: &Path) -> Result<Vec<Erase>, ApiError> {
             .hint("give the output of `evener erasures -o json`, in UTF-8")
     };
     let (text, mut erasures) = (std::fs::read_to_string(file).map_err(|error| wrong(&error))?, Vec::new());
+    if without_bom(text.as_bytes()).trim_ascii().is_empty() {
+        return Err(wrong(&"it is empty"));
+    }
     for value in serde_json::Deserializer::from_slice(without_bom(text.as_bytes())).into_iter::<Value>() {
         let listed = value.and_then(|mut value| match value.get_mut("data") {
             Some(data) => serde_json::from_value(data.take()).map(|erasure| vec![erasure]),

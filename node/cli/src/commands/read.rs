@@ -51,11 +51,6 @@ pub(super) struct StubArgs {
     pub erased: Erased,
 }
 
-/// Returns whether this is the JSON of a stub.
-fn is_stub(json: &str) -> bool {
-    evener::cloudevent::stored_from_json(json).is_ok_and(|stored| stored.event.is_erased())
-}
-
 /// The selection of events by their producers' times.
 #[derive(Debug, clap::Args)]
 pub(super) struct TimeArgs {
@@ -196,16 +191,16 @@ struct Row<'a> {
     revision: Option<u64>,
     #[serde(borrow)]
     data: Option<&'a RawValue>,
+    #[serde(default)]
+    data_erased: bool,
 }
 
 /// Formats an event as one line, truncated to the terminal if there is one.
 fn row(json: &str, columns: Option<u16>) -> String {
     let Ok(row) = serde_json::from_str::<Row<'_>>(json) else { return format!("{json}\n") };
     let revision = row.revision.map(|revision| format!("@{revision}")).unwrap_or_default();
-    let (stream, data) = (
-        maybe(row.stream) + &revision,
-        row.data.map_or_else(|| if is_stub(json) { "(erased)" } else { "" }, RawValue::get),
-    );
+    let (stream, data) =
+        (maybe(row.stream) + &revision, row.data.map_or(if row.data_erased { "(erased)" } else { "" }, RawValue::get));
     let (stream_width, kind_width, data_width) = match columns {
         Some(columns) => (20, 24, usize::from(columns).saturating_sub(8 + 20 + 24 + 6)),
         None => (usize::MAX, usize::MAX, 80),

@@ -86,7 +86,7 @@ struct Shown<'a> {
     data: Option<&'a RawValue>,
     data_base64: Option<String>,
     #[serde(default)]
-    erased: Value,
+    data_erased: bool,
 }
 
 impl Shown<'_> {
@@ -98,7 +98,7 @@ impl Shown<'_> {
         match (self.data, &self.data_base64) {
             (Some(json), _) => json.get().to_owned(),
             (None, Some(base64)) => format!("base64 {base64}"),
-            (None, None) if self.erased == true => "erased".to_owned(),
+            (None, None) if self.data_erased => "erased".to_owned(),
             (None, None) => "none".to_owned(),
         }
     }
