@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic in a test is its report")]
 
 mod clients;
+mod erasure;
 mod rolling_upgrade;
 
 /// The binary under test.

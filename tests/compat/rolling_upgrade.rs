@@ -89,7 +89,7 @@ async fn append(node: &Node, stream: &str, number: u64) -> u64 {
 }
 
 /// Sets the binary of a node's next start; returns the script that starts it.
-fn install(cluster: &TestCluster, name: &str, binary: &str) -> PathBuf {
+pub(super) fn install(cluster: &TestCluster, name: &str, binary: &str) -> PathBuf {
     let script = cluster.folder().join(format!("{name}.sh"));
     fs::write(&script, format!("#!/bin/sh\nexec '{binary}' serve \"$@\"\n")).unwrap();
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();

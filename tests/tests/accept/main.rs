@@ -21,6 +21,7 @@ mod demo;
 mod directories;
 mod edits;
 mod emit;
+mod erasure;
 mod exact;
 mod findings;
 mod frozen;

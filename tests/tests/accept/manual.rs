@@ -139,6 +139,17 @@ async fn the_pages_on_concepts_backups_upgrades_and_imports_work_when_pasted() {
 }
 
 #[tokio::test]
+async fn the_page_on_erasure_works_when_pasted() {
+    let node = shell(
+        "evener serve --data n1 --listen 127.0.0.1:4750 --peer-listen 127.0.0.1:4751 --bootstrap \
+         --chunk-bytes 64KiB >n1.log 2>&1 &
+         export EVENER_SERVER=127.0.0.1:4750
+         evener wait ready",
+    );
+    paste(&[node, blocks("docs/erasure.md")].concat()).await;
+}
+
+#[tokio::test]
 #[ignore = "needs Python, curl and grpcurl"]
 async fn the_page_on_other_languages_works_when_pasted() {
     paste(&[tutorial_cluster(), blocks("docs/other-languages.md")].concat()).await;

@@ -18,6 +18,7 @@ EXAMPLES: dict[str, list[object]] = {
     "/events/read": [{"stream": "s", "snapshot": "v1"}],
     "/snapshots": [{"stream": "s", "name": "v1", "position": 0, "data": 1}],
     "/processors": [{"name": "example", "remote": True, "operation": "00000000-0000-4000-8000-00000000e7e7"}],
+    "/erasures": [{"stream": "s", "reason": "example"}],
     "/tokens": [{"name": "example", "roles": ["read"], "expires": "1d"}],
 }
 
@@ -43,6 +44,13 @@ def before_load_schema(_context: schemathesis.HookContext, document: dict[str, A
         for operation in operations.values():
             if lines := operation["responses"]["200"].get("content", {}).get(NDJSON):
                 lines["schema"] = {"type": "array", "items": lines["schema"]}
+
+
+@schemathesis.hook
+def before_call(_context: schemathesis.HookContext, case: schemathesis.Case, _options: dict[str, Any]) -> None:
+    # The other operations need the events.
+    if case.path == "/erasures" and isinstance(case.body, dict) and case.body.get("dry_run", False) is False:
+        case.body["dry_run"] = True
 
 
 @schemathesis.hook

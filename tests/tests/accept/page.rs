@@ -59,7 +59,7 @@ pub(super) async fn shows_finding(cluster: &TestCluster, node: &str, code: &str)
 }
 
 /// Runs a script against the console of `n1`.
-async fn check(cluster: &TestCluster, name: &str) {
+pub(super) async fn check(cluster: &TestCluster, name: &str) {
     let mut node = script(name);
     node.env("EVENER", EVENER).env("EVENER_SERVER", cluster.url("n1")).current_dir(cluster.folder());
     let output = node.output().await.expect("Node.js is installed");
