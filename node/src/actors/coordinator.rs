@@ -359,9 +359,9 @@ impl State {
         self.tasks.spawn(async move {
             let block = services.ready_block(definition.context, from, events_max, BLOCK_BYTES_MAX);
             let read = match block {
-                Ok(block) => {
-                    route(&definition, &*runner, &segments, from, &block).await.map(|works| (block.next(), works))
-                }
+                Ok(block) => route(&services, &definition, &*runner, &segments, from, &block)
+                    .await
+                    .map(|works| (block.next(), works)),
                 Err(error) if is_archived(&error) => {
                     let _ = me.cast(CoordinatorMessage::Input(Input::Fetching(from)));
                     // The health verdict reports why it fails.

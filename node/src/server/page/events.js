@@ -96,7 +96,7 @@ function results(events, { context, stream, order, from, to }) {
       ['Type', (it) => it.type],
       stream ? ['Revision', (it) => it.revision, 'number'] : ['Stream', (it) => streamLink(context, it)],
       rows.some((it) => it.tags) && ['Tags', (it) => tagLinks(context, it)],
-      ['Data', (it) => h('code.clamp', {}, preview(it)), 'text'],
+      ['Data', (it) => (it.data_erased ? badge('idle', 'erased') : h('code.clamp', {}, preview(it))), 'text'],
     ]),
     pager(plural(rows.length, 'event'), [
       ['First', Boolean(from ?? to) && here({ from: null, to: null })],
