@@ -332,6 +332,25 @@ impl EventReader {
         Ok(Block::new(shared, from, events_max, bytes_max))
     }
 
+    /// Does what [`block`](Self::block) does, for a thread that may wait for the archive: other readers of the same
+    /// position do not wait with it.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`block`](Self::block).
+    pub fn archived_block(
+        &self,
+        context: ContextId,
+        from: Position,
+        events_max: usize,
+        bytes_max: usize,
+    ) -> Result<Block, ReadError> {
+        let version = self.index.version(context);
+        let fetched = self.fetch_block(context, from, events_max.clamp(1, BLOCK_EVENTS_MAX));
+        let shared = self.blocks.get_or_fetch((context, version), from, |_| fetched)?;
+        Ok(Block::new(shared, from, events_max, bytes_max))
+    }
+
     /// Fetches at most `max` events from `from`, at most a block.
     fn fetch_block(&self, context: ContextId, from: Position, max: usize) -> Result<BlockEvents, ReadError> {
         let locations = self.index.run(context, from, max)?;

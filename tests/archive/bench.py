@@ -90,6 +90,9 @@ class Cluster:
         own = ["--name", name, "--data", name, "--listen", self.servers[-1], "--peer-listen", *peers]
         self.spawn(self.binary, "serve", *own, *self.flags)
         self.run("wait", "ready", node=-1)
+
+    def join(self) -> None:
+        self.add_node()
         self.run("read", "--backwards", "--limit", "1", node=-1)
 
     def connect(self) -> closing[http.client.HTTPConnection]:
@@ -151,7 +154,7 @@ def measure(cluster: Cluster, budget: int, archives: bool) -> None:
     print(f"  replay     {events / timed(cluster.replay):,.0f} events/s, one segment with a handler program")
     cluster.run("processor", "delete", "p", "--yes")
     print(f"  read       {events / timed(cluster.read_all):,.0f} events/s, over HTTP")
-    print(f"  join       {timed(cluster.add_node):.1f} s")
+    print(f"  join       {timed(cluster.join):.1f} s")
     cluster.run("cluster", "leave", "n4", "--yes")
     quiet, _ = cluster.p99_ms(lambda: time.sleep(8))
     erase = ["erase", "--stream", "erased", "--reason", "benchmark", "--yes", "--wait"]

@@ -357,15 +357,15 @@ impl State {
         let Some(definition) = self.definition.clone() else { return };
         let (services, runner) = (self.arguments.services.clone(), self.arguments.runner.clone());
         self.tasks.spawn(async move {
-            let block = services.ready_block(definition.context, from, events_max, BLOCK_BYTES_MAX);
+            let block = services.cluster().events().block(definition.context, from, events_max, BLOCK_BYTES_MAX);
             let read = match block {
                 Ok(block) => route(&services, &definition, &*runner, &segments, from, &block)
                     .await
                     .map(|works| (block.next(), works)),
                 Err(error) if is_archived(&error) => {
                     let _ = me.cast(CoordinatorMessage::Input(Input::Fetching(from)));
-                    // The health verdict reports why it fails.
-                    if services.block(definition.context, from, 1, 1).await.is_err() {
+                    // This caches the block. The health verdict reports why it fails.
+                    if services.block(definition.context, from, events_max, BLOCK_BYTES_MAX).await.is_err() {
                         sleep(READ_AGAIN).await;
                     }
                     return drop(me.cast(CoordinatorMessage::Input(Input::Fetched(from))));

@@ -237,7 +237,7 @@ impl NodeServices {
         self.cluster.emit(context, emits).await
     }
 
-    /// Reads events from this position on, and waits for the archive if the first one is there.
+    /// Reads events from this position on, and waits for the archive if it has them.
     pub async fn block(
         &self,
         context: ContextId,
@@ -245,25 +245,11 @@ impl NodeServices {
         events_max: usize,
         bytes_max: usize,
     ) -> Result<Block, ReadError> {
-        match self.ready_block(context, from, events_max, bytes_max) {
-            Err(error) if is_archived(&error) => self.fetch(move |events| events.block(context, from, 1, 1)).await,
-            read => read,
-        }
-    }
-
-    /// Reads events from this position on, and ends before those that have yet to be downloaded.
-    pub(super) fn ready_block(
-        &self,
-        context: ContextId,
-        from: Position,
-        mut events_max: usize,
-        bytes_max: usize,
-    ) -> Result<Block, ReadError> {
-        loop {
-            match self.cluster.events().block(context, from, events_max, bytes_max) {
-                Err(error) if is_archived(&error) && events_max > 1 => events_max = events_max.div_ceil(4),
-                read => return read,
+        match self.cluster.events().block(context, from, events_max, bytes_max) {
+            Err(error) if is_archived(&error) => {
+                self.fetch(move |events| events.archived_block(context, from, events_max, bytes_max)).await
             }
+            read => read,
         }
     }
 

@@ -175,8 +175,7 @@ async fn first_event(engine: &Engine) -> Option<Timestamp> {
     }
     let contexts: Vec<_> = own_contexts(&engine.cluster().state()).collect();
     let search = engine.cluster().search(SearchPhase::Start, move |events| {
-        let blocks = contexts.into_iter().filter_map(|context| events.block(context, Position(0), 1, 1).ok());
-        blocks.filter(|block| !block.is_empty()).filter_map(|block| Some(block.event(0).ok()?.recorded)).min()
+        contexts.into_iter().filter_map(|context| Some(events.get(context, Position(0)).ok()??.recorded)).min()
     });
     let time = timeout(ANSWER_WAIT / 4, search).await.ok()?.ok()??;
     Some(*known.get_or_init(|| time))

@@ -181,8 +181,8 @@ impl NodeBuilder {
     }
 
     /// Writes log lines to stderr in the format `log.format` (default: text), filtered by `log.filter` (default:
-    /// `info,openraft=error,ractor=warn`). Without it nothing is written, unless the program installs its own `tracing`
-    /// subscriber; one that is already installed is kept.
+    /// `info,openraft=error,ractor=warn,object_store=warn`). Without it nothing is written, unless the program
+    /// installs its own `tracing` subscriber; one that is already installed is kept.
     ///
     /// A stuck reader of stderr does not block the node: lines are queued up to 1 MiB, then dropped and counted. Panics
     /// are logged as well.

@@ -204,7 +204,7 @@ settings! {
     "log.format" log: LogFormat = "text", "log",
         "Format of the log lines on stderr",
         "readable at a terminal";
-    "log.filter" log_filter: String = "info,openraft=error,ractor=warn", "log-filter",
+    "log.filter" log_filter: String = "info,openraft=error,ractor=warn,object_store=warn", "log-filter",
         "Filter for log lines, such as `info,evener_cluster=debug`; the variable EVENER_LOG does the same",
         "only what an operator acts on: openraft logs each failed attempt to reach a peer, Evener only the first";
 

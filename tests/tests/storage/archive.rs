@@ -71,6 +71,11 @@ async fn check_fault(fault: Fault) {
     s3.fault.send_replace(Some(fault));
     fs::remove_file(records.join("fail-always")).unwrap();
     cluster.start("n1").await;
+    // Readers of the same position must not block the node's threads for each other.
+    for name in ["a", "b", "c", "d"] {
+        let exec = format!("exec {EVENER} bench-handler");
+        cluster.run_ok(&["processor", "create", name, "--segments", "1", "--start", "150", "--exec", &exec]).await;
+    }
     append(&cluster, 200..250).await;
     cluster.wait_for("p", "live in one segment", is_half_live).await;
     let (read, repeated) = tokio::join!(cluster.get("n1", "/events?from=100&limit=1"), post(cluster.url("n1")));

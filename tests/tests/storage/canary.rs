@@ -54,7 +54,7 @@ async fn an_erased_payload_leaves_all_nodes_the_bucket_and_the_next_backups() {
     cluster.kill("n3").await;
     cluster.run_ok(&ERASE).await;
     for name in ["n1", "n2"] {
-        assert!(!cluster.get(name, "/events").await.contains(CANARY));
+        assert!(!cluster.get(name, "/events?erased=stubs").await.contains(CANARY));
         cluster.kill(name).await;
         cluster.launch(name);
         cluster.run_ok(&["wait", "ready", "--server", &cluster.urls()]).await;
