@@ -3,6 +3,7 @@
 
 mod archive;
 mod clients;
+mod erasure;
 mod rolling_upgrade;
 
 /// The binary under test.

@@ -6,7 +6,6 @@ use evener_cluster::{Applied, Cluster, Leadership, SearchPhase, transport::Clock
 use evener_core::{
     checkpoint::Origin,
     command::{Command, Emit, Outcome},
-    event::Event,
     id::{ContextId, Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SessionId},
     letter::{Payload, SequenceKey},
     processor::Processor,
@@ -29,7 +28,7 @@ use uuid::{Builder, Uuid};
 
 use super::tick::Slots;
 use crate::{
-    event::{LogEvent, Stored},
+    event::LogEvent,
     handler::{Handlers, SegmentCheckpoint},
     metrics::Metrics,
     settings::OperatingSettings,
@@ -238,7 +237,7 @@ impl NodeServices {
         self.cluster.emit(context, emits).await
     }
 
-    /// Reads events from this position on, and waits for the archive if the first one is there.
+    /// Reads events from this position on, and waits for the archive if it has them.
     pub async fn block(
         &self,
         context: ContextId,
@@ -246,25 +245,11 @@ impl NodeServices {
         events_max: usize,
         bytes_max: usize,
     ) -> Result<Block, ReadError> {
-        match self.ready_block(context, from, events_max, bytes_max) {
-            Err(error) if is_archived(&error) => self.fetch(move |events| events.block(context, from, 1, 1)).await,
-            read => read,
-        }
-    }
-
-    /// Reads events from this position on, and ends before those that have yet to be downloaded.
-    pub(super) fn ready_block(
-        &self,
-        context: ContextId,
-        from: Position,
-        mut events_max: usize,
-        bytes_max: usize,
-    ) -> Result<Block, ReadError> {
-        loop {
-            match self.cluster.events().block(context, from, events_max, bytes_max) {
-                Err(error) if is_archived(&error) && events_max > 1 => events_max = events_max.div_ceil(4),
-                read => return read,
+        match self.cluster.events().block(context, from, events_max, bytes_max) {
+            Err(error) if is_archived(&error) => {
+                self.fetch(move |events| events.archived_block(context, from, events_max, bytes_max)).await
             }
+            read => read,
         }
     }
 
@@ -300,10 +285,7 @@ impl NodeServices {
             set_aside.letters.at(position)?.edited.map(|payload| Payload::clone(&payload))
         });
         Ok(match edited {
-            Some(Payload { kind, data }) => {
-                let event = Event { data_kind: kind, data, ..stored.event.clone() };
-                Arc::new(Stored { event, ..Stored::clone(&stored) }.into())
-            }
+            Some(Payload { kind, data }) => Arc::new(stored.with_payload(kind, data)),
             None => stored,
         })
     }
