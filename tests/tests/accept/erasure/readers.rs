@@ -124,6 +124,9 @@ async fn a_snapshot_outlasts_the_retention_period_of_its_event() {
     let cluster = empty_node().await;
     let node = Node::connect(&cluster.urls()).unwrap();
     note(&node, "old").await;
+    // The snapshot follows an event that a processor keeps from expiring.
+    note(&node, "needed").await;
+    run(&cluster, "processor create absent --remote --segments 1 --start 1").await;
     node.load::<Notes>("old").await.unwrap();
     node.get(Retain::new("default", Some(1.secs()))).await.unwrap();
     until("it has expired", async || stubs(&cluster, "").await == [0]).await;
