@@ -52,6 +52,7 @@ pub use self::{
     read::{NAMES, misspelt},
     rules::check,
     strict::to_strict_json,
+    strings::is_forbidden,
     tags::{join_tags, split_tags},
 };
 use crate::{codes, error::ApiError, event::Stored};
@@ -248,7 +249,7 @@ pub(crate) fn json_data(data: Vec<u8>) -> Result<Vec<u8>, Error> {
 }
 
 /// Returns whether a payload can be stored as JSON and is returned byte for byte.
-pub(crate) fn is_json_line(data: &[u8]) -> bool {
+pub fn is_json_line(data: &[u8]) -> bool {
     is_unchanged_json(data) && rules::depth(data) <= DATA_DEPTH_MAX
 }
 

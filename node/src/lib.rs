@@ -183,6 +183,8 @@ pub(crate) mod server;
 pub mod node;
 pub mod prelude;
 #[cfg(server)]
+pub mod protocol;
+#[cfg(server)]
 pub mod stores;
 
 #[cfg(any(test, feature = "testing"))]

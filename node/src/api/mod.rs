@@ -11,6 +11,7 @@ pub(crate) mod history;
 mod overview;
 pub(crate) mod reply;
 mod request;
+pub(crate) mod retry;
 mod time_range;
 pub(crate) mod unknown_outcome;
 pub(crate) mod verbs;

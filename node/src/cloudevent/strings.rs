@@ -70,7 +70,7 @@ pub(super) fn is_plain(text: &str) -> bool {
 }
 
 /// Returns whether `c` is a control character or a Unicode noncharacter.
-fn is_forbidden(c: char) -> bool {
+pub fn is_forbidden(c: char) -> bool {
     c.is_control() || matches!(u32::from(c), 0xfdd0..=0xfdef) || u32::from(c) & 0xfffe == 0xfffe
 }
 

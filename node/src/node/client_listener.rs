@@ -1,10 +1,11 @@
-//! The HTTP listener of a node, for clients.
+//! The listeners of a node for clients: HTTP, and the ports of other protocols.
 
 use std::{sync::Arc, time::Duration};
 
+use axum::Router;
 use evener_cluster::transport::tcp::explain;
 use parking_lot::Mutex;
-use tokio::{net::TcpListener, task::JoinHandle, time::timeout};
+use tokio::{net::TcpListener, runtime::Handle, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -14,8 +15,11 @@ use crate::{
     metrics::Metrics,
     process::{health::Health, threads::Threads},
     runners::remote::RemotePrograms,
-    server::{self, Gate, Hosts, Tls},
-    settings::{SecuritySettings, Settings},
+    server::{
+        self, Gate, Hosts, REQUESTS_MAX, Tls,
+        protocol::{self, Protocol},
+    },
+    settings::{Address, SecuritySettings, Settings},
 };
 
 /// How long open requests may take when the node stops. Then they are aborted, since those that follow events never
@@ -25,7 +29,12 @@ const CLOSE_WAIT: Duration = Duration::from_secs(1);
 /// The HTTP listener and server of a node.
 pub(super) struct ClientListener {
     url: String,
-    serving: Mutex<Option<JoinHandle<()>>>,
+    serving: Mutex<Vec<JoinHandle<()>>>,
+    /// The names of other protocols, with their advertised addresses.
+    pub(super) protocols: Mutex<Vec<(&'static str, String)>>,
+    gate: Arc<Gate>,
+    tls: Option<Tls>,
+    runtime: Handle,
     stop: CancellationToken,
 }
 
@@ -41,26 +50,36 @@ impl ClientListener {
         remote: RemotePrograms,
         tls: Option<Arc<rustls::ServerConfig>>,
     ) -> Result<Self, ApiError> {
-        let address = settings.listen.to_string();
-        let failed = |error| ApiError::new(&codes::PORT_IN_USE, explain(&address, &error).to_string());
-        let listener = threads.spawn(TcpListener::bind(address.clone())).await;
-        let listener = listener.map_err(std::io::Error::other).flatten().map_err(failed)?;
-        let bound = listener.local_addr().map_err(failed)?;
+        let runtime = threads.handle();
+        let (listener, advertised) = bind(&runtime, &settings.listen, settings.advertise.as_ref()).await?;
         let scheme = if tls.is_some() { "https" } else { "http" };
-        let url = match &settings.advertise {
-            Some(advertised) => format!("{scheme}://{advertised}"),
-            // Port 0 lets the system choose the port.
-            None if settings.listen.port() == 0 => format!("{scheme}://{bound}"),
-            None => format!("{scheme}://{}", settings.listen),
-        };
+        let url = format!("{scheme}://{advertised}");
         let mut gate = Gate::open(Arc::new(cell.clone()), remote, metrics.clone(), health, Hosts::of(settings));
         if tls.is_some() {
             threads.spawn(gate.secure(cell, security));
         }
         let tls = tls.map(|config| Tls::new(Arc::unwrap_or_clone(config), security));
-        let (stop, router, max) = (gate.stop.clone(), server::router(gate), server::connections_max());
-        let serving = threads.spawn(server::serve(listener, tls, router, max, metrics, stop.clone()));
-        Ok(Self { url, serving: Mutex::new(Some(serving)), stop })
+        let gate = Arc::new(gate);
+        let (stop, router, max) = (gate.stop.clone(), server::router(gate.clone()), server::connections_max());
+        let serving =
+            threads.spawn(server::serve(listener, tls.clone(), router, max, REQUESTS_MAX, metrics, stop.clone()));
+        Ok(Self { url, serving: Mutex::new(vec![serving]), protocols: Mutex::default(), gate, tls, runtime, stop })
+    }
+
+    /// Serves another protocol through the same gate. `routes` gets the advertised address.
+    pub(super) async fn add(&self, protocol: Protocol, routes: impl FnOnce(String) -> Router) -> Result<(), ApiError> {
+        let hint = |error: ApiError| error.hint(format!("choose another address with --{}-listen", protocol.name));
+        let (listener, advertised) =
+            bind(&self.runtime, &protocol.listen, protocol.advertise.as_ref()).await.map_err(hint)?;
+        tracing::info!(protocol = protocol.name, address = advertised, "listening");
+        self.protocols.lock().push((protocol.name, advertised.clone()));
+        let _entered = self.runtime.enter();
+        let (calls_max, tls, stop) = (protocol.calls_max, self.tls.clone(), self.stop.clone());
+        let router = protocol::router(self.gate.clone(), protocol, routes(advertised));
+        // The gauge of connections describes the client port, which may already use half of the open files.
+        let (max, metrics) = (server::connections_max() / 2, Metrics::default());
+        self.serving.lock().push(tokio::spawn(server::serve(listener, tls, router, max, calls_max, metrics, stop)));
+        Ok(())
     }
 
     /// Returns the URL that clients use.
@@ -71,18 +90,34 @@ impl ClientListener {
     /// Stops accepting requests and lets open ones finish.
     pub(super) async fn close(&self) {
         self.stop.cancel();
-        let Some(mut serving) = self.serving.lock().take() else { return };
-        if timeout(CLOSE_WAIT, &mut serving).await.is_err() {
-            serving.abort();
-        }
+        let mut serving = std::mem::take(&mut *self.serving.lock());
+        let _ = timeout(CLOSE_WAIT, futures::future::join_all(&mut serving)).await;
+        serving.iter().for_each(JoinHandle::abort);
     }
 }
 
 impl Drop for ClientListener {
     fn drop(&mut self) {
         self.stop.cancel();
-        if let Some(serving) = self.serving.lock().take() {
-            serving.abort();
-        }
+        self.serving.lock().iter().for_each(JoinHandle::abort);
     }
+}
+
+/// Binds an address, and returns the one that clients use.
+async fn bind(
+    runtime: &Handle,
+    listen: &Address,
+    advertise: Option<&Address>,
+) -> Result<(TcpListener, String), ApiError> {
+    let address = listen.to_string();
+    let failed = |error| ApiError::new(&codes::PORT_IN_USE, explain(&address, &error).to_string());
+    let listener = runtime.spawn(TcpListener::bind(address.clone())).await;
+    let listener = listener.map_err(std::io::Error::other).flatten().map_err(failed)?;
+    let advertised = match advertise {
+        Some(advertised) => advertised.to_string(),
+        // Port 0 lets the system choose the port.
+        None if listen.port() == 0 => listener.local_addr().map_err(failed)?.to_string(),
+        None => address,
+    };
+    Ok((listener, advertised))
 }

@@ -110,6 +110,9 @@ impl Node {
             "peer": self.peer(),
             "version": env!("CARGO_PKG_VERSION"),
         });
+        for (protocol, address) in running.listener.iter().flat_map(|listener| listener.protocols.lock().clone()) {
+            line[protocol] = address.into();
+        }
         if let Some(why) = trouble.or_else(|| running.engine.note()) {
             line["why"] = why.into();
         }

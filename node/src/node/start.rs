@@ -2,6 +2,7 @@
 
 use std::{ffi::OsString, path::Path};
 
+use axum::Router;
 use futures::future::BoxFuture;
 
 use super::{
@@ -15,6 +16,7 @@ use crate::{
     error::ApiError,
     handler::{Processor, Ready},
     process::logs::{self, Log},
+    server::protocol::Protocol,
     settings::{Loaded, OperatingSettings, SecuritySettings, Settings, Sources},
 };
 
@@ -28,8 +30,11 @@ pub struct NodeBuilder {
     standalone: bool,
     environment: Option<Environment>,
     processors: Vec<Processor>,
+    protocols: Vec<(Protocol, Routes)>,
     log: Option<Log>,
 }
+
+type Routes = Box<dyn FnOnce(&Node, String) -> Router + Send + Sync>;
 
 impl Node {
     /// Creates a node from the program's arguments (the flags of `evener serve`), `EVENER_*` variables, `evener.toml`,
@@ -76,8 +81,17 @@ impl Node {
     /// Creates a node with exactly these settings: arguments, variables and files are ignored. Its data directory must
     /// belong to a node already, unless `bootstrap` or `join` is set.
     pub fn with(settings: Settings) -> NodeBuilder {
-        let (security, operating, processors) = Default::default();
-        NodeBuilder { settings, security, operating, standalone: false, environment: None, processors, log: None }
+        let (security, operating, processors, protocols) = Default::default();
+        NodeBuilder {
+            settings,
+            security,
+            operating,
+            standalone: false,
+            environment: None,
+            processors,
+            protocols,
+            log: None,
+        }
     }
 
     /// Creates a node for a test: a single node in memory that uses the current runtime and its clock, so that a test
@@ -142,6 +156,17 @@ impl NodeBuilder {
         self
     }
 
+    /// Serves another [protocol](crate::protocol) on a port of its own. `routes` is called once the node has started,
+    /// in the runtime of the port, with the advertised `host:port`. The routes must not keep the node.
+    pub fn protocol(
+        mut self,
+        protocol: Protocol,
+        routes: impl FnOnce(&Node, String) -> Router + Send + Sync + 'static,
+    ) -> Self {
+        self.protocols.push((protocol, Box::new(routes)));
+        self
+    }
+
     /// Changes the settings; [`Settings`] documents their defaults.
     pub fn set(mut self, change: impl FnOnce(&mut Settings)) -> Self {
         change(&mut self.settings);
@@ -198,9 +223,16 @@ impl NodeBuilder {
     }
 
     async fn check_and_start(self) -> Result<Node, ApiError> {
-        let Self { settings, security, operating, standalone, environment, processors, log } = self;
+        let Self { settings, security, operating, standalone, environment, processors, protocols, log } = self;
         settings.check_with(&security)?;
         operating.check()?;
+        for (Protocol { name, listen, advertise, .. }, _) in &protocols {
+            settings.check_client_address(&security, &format!("--{name}-"), listen, advertise.as_ref())?;
+        }
+        if operating.axon_listen.is_some() && protocols.iter().all(|(protocol, _)| protocol.name != "axon") {
+            return Err(ApiError::new(&codes::BAD_SETTING, "this program was built without support for --axon-listen")
+                .hint("install `evener` with `--features axon`; a program of your own calls `evener_axon::enable`"));
+        }
         let contexts = processors.iter().flat_map(Processor::named_contexts).cloned().collect();
         let embedded: Vec<_> = processors
             .into_iter()
@@ -213,7 +245,17 @@ impl NodeBuilder {
             let message = format!("two processors of this program are named {:?}", twice[0]);
             return Err(ApiError::new(&codes::EXISTS, message));
         }
-        running_node::start(settings, security, operating, standalone, environment, contexts, embedded, log).await
+        let node = running_node::start(settings, security, operating, standalone, environment, contexts, embedded, log)
+            .await?;
+        for (protocol, routes) in protocols {
+            if let Some(listener) = node.0.running.as_ref().and_then(|running| running.listener.as_ref())
+                && let Err(error) = listener.add(protocol, |advertised| routes(&node, advertised)).await
+            {
+                node.clone().stop().await;
+                return Err(error);
+            }
+        }
+        Ok(node)
     }
 }
 

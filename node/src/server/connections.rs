@@ -59,7 +59,7 @@ const HEAD_WAIT: Duration = Duration::from_secs(30);
 /// Maximum size of the head of a request and of the read-ahead of its body: the memory of a connection.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of requests that an HTTP/2 connection carries at a time; further ones wait in the client.
-pub(super) const REQUESTS_MAX: u32 = 256;
+pub(crate) const REQUESTS_MAX: u32 = 256;
 /// Bytes of one request that an HTTP/2 client may send before they are read. Bodies are read as they arrive, except for
 /// streams of appends while many of them are in progress.
 const UNREAD_BYTES_MAX: u32 = 256 << 10;
@@ -98,6 +98,7 @@ pub(crate) async fn serve(
     tls: Option<Tls>,
     router: Router,
     connections_max: usize,
+    requests_max: u32,
     metrics: Metrics,
     stop: CancellationToken,
 ) {
@@ -122,7 +123,8 @@ pub(crate) async fn serve(
                 // Answers are small and many: none must wait for the next one to fill a packet.
                 let _ = stream.set_nodelay(true);
                 let address = from.ip().to_canonical();
-                let serve = |router: &Router| accept(stream, address, tls.clone(), router.clone(), stop.clone());
+                let serve =
+                    |router: &Router| accept(stream, address, tls.clone(), router.clone(), requests_max, stop.clone());
                 if served.len() >= connections_max {
                     reserved.take(serve(&full));
                 } else if let Some(place) = addresses.enter(address, per_address) {
@@ -165,12 +167,19 @@ impl Reserved {
 }
 
 /// Serves a connection after its TLS handshake. A client that begins none is served too: the gate tells it why not.
-async fn accept(stream: TcpStream, address: IpAddr, tls: Option<Tls>, router: Router, stop: CancellationToken) {
+async fn accept(
+    stream: TcpStream,
+    address: IpAddr,
+    tls: Option<Tls>,
+    router: Router,
+    requests_max: u32,
+    stop: CancellationToken,
+) {
     let origin = |is_tls| Origin { address: Some(address), is_tls };
-    let Some(tls) = tls else { return connection(stream, origin(false), router, stop).await };
+    let Some(tls) = tls else { return connection(stream, origin(false), router, requests_max, stop).await };
     match stop.run_until_cancelled(Box::pin(tls.handshake(stream))).await {
-        Some(Ok(tls::Accepted::Tls(stream))) => connection(stream, origin(true), router, stop).await,
-        Some(Ok(tls::Accepted::Plain(stream))) => connection(stream, origin(false), router, stop).await,
+        Some(Ok(tls::Accepted::Tls(stream))) => connection(stream, origin(true), router, requests_max, stop).await,
+        Some(Ok(tls::Accepted::Plain(stream))) => connection(stream, origin(false), router, requests_max, stop).await,
         Some(Err(error)) => tracing::debug!(%address, %error, "a TLS handshake failed"),
         None => {}
     }
@@ -181,11 +190,12 @@ async fn connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     origin: Origin,
     router: Router,
+    requests_max: u32,
     stop: CancellationToken,
 ) {
     let requests = Requests::default();
     let stream = WriteDeadline::new(stream, WRITE_WAIT, requests.written.clone());
-    let server = server();
+    let server = server(requests_max);
     let serving = server.serve_connection(TokioIo::new(stream), requests.counted(router, origin));
     tokio::pin!(serving);
     let ended = tokio::select! {
@@ -208,7 +218,7 @@ async fn connection(
     }
 }
 
-fn server() -> auto::Builder<TokioExecutor> {
+fn server(requests_max: u32) -> auto::Builder<TokioExecutor> {
     let mut server = auto::Builder::new(TokioExecutor::new());
     server.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_WAIT).max_buf_size(HEAD_BYTES_MAX);
     server
@@ -216,7 +226,9 @@ fn server() -> auto::Builder<TokioExecutor> {
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_WAIT)
-        .max_concurrent_streams(REQUESTS_MAX)
+        .max_concurrent_streams(requests_max)
+        // A client that cancels more requests before they are accepted loses its connection.
+        .max_pending_accept_reset_streams(requests_max as usize / 12)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
         .max_send_buf_size(HEAD_BYTES_MAX)
         .max_frame_size(UNREAD_BYTES_MAX / 2)

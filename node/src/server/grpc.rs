@@ -6,7 +6,7 @@
 mod dcb;
 mod events;
 mod health;
-mod messages;
+pub(super) mod messages;
 mod reflection;
 mod work;
 

@@ -21,6 +21,7 @@ mod metrics;
 mod openapi;
 mod page;
 mod pages;
+pub(crate) mod protocol;
 mod stream;
 mod traces;
 
@@ -46,7 +47,7 @@ use crate::{
 
 #[cfg(test)]
 pub(crate) use connections::CONNECTIONS_MAX;
-pub(crate) use connections::{Tls, connections_max, serve};
+pub(crate) use connections::{REQUESTS_MAX, Tls, connections_max, serve};
 pub(crate) use gate::Gate;
 pub(crate) use hosts::Hosts;
 
@@ -75,13 +76,13 @@ fn is_public(path: &str) -> bool {
 }
 
 /// Returns the router with all routes.
-pub(crate) fn router(gate: Gate) -> Router {
+pub(crate) fn router(gate: impl Into<Arc<Gate>>) -> Router {
     let routes = TABLE.iter().map(|row| (row.path, route(row))).chain(other_routes());
     routes
         .fold(grpc::routes(), |router, (path, route)| router.route(path, route))
         .fallback(no_such_route)
         .method_not_allowed_fallback(no_such_method)
-        .layer(axum::middleware::from_fn_with_state(Arc::new(gate), around_routes))
+        .layer(axum::middleware::from_fn_with_state(gate.into(), around_routes))
 }
 
 fn route(row: &VerbEntry) -> MethodRouter {

@@ -35,7 +35,15 @@ pub(super) async fn serve_with_remote(small: Arc<dyn Answers>) -> (String, Remot
 async fn serve_router(router: Router) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    tokio::spawn(serve(listener, None, router, CONNECTIONS_MAX, Metrics::default(), CancellationToken::new()));
+    tokio::spawn(serve(
+        listener,
+        None,
+        router,
+        CONNECTIONS_MAX,
+        super::REQUESTS_MAX,
+        Metrics::default(),
+        CancellationToken::new(),
+    ));
     format!("http://{address}")
 }
 
@@ -186,7 +194,15 @@ async fn echo_of_names() -> String {
     }
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    tokio::spawn(serve(listener, None, router, CONNECTIONS_MAX, Metrics::default(), CancellationToken::new()));
+    tokio::spawn(serve(
+        listener,
+        None,
+        router,
+        CONNECTIONS_MAX,
+        super::REQUESTS_MAX,
+        Metrics::default(),
+        CancellationToken::new(),
+    ));
     format!("http://{address}")
 }
 

@@ -30,6 +30,8 @@ impl OperatingSettings {
         let is_bad = |zone: &String| zone.len() > ZONE_BYTES_MAX || evener_core::name::check(zone).is_err();
         let why = if self.zone.as_ref().is_some_and(is_bad) {
             "node.zone must be one word of at most 63 bytes, without slashes or commas"
+        } else if self.axon_advertise.is_some() && self.axon_listen.is_none() {
+            "--axon-advertise has no effect without --axon-listen"
         } else if self.progress_wait > PROGRESS_WAIT_MAX {
             "processing.progress_wait must be at most 2s"
         } else if self.health_window < HEALTH_WINDOW_MIN {
@@ -87,8 +89,7 @@ impl Settings {
     pub fn check_with(&self, security: &SecuritySettings) -> Result<(), ApiError> {
         security.check()?;
         let has_tls = security.applies_to(&self.data);
-        let needs_tokens = has_tls && !security.insecure_clients;
-        self.check_address("--listen", &self.listen, "--advertise", self.advertise.as_ref(), needs_tokens)?;
+        self.check_client_address(security, "--", &self.listen, self.advertise.as_ref())?;
         self.check_address(
             "--peer-listen",
             &self.peer_listen,
@@ -119,6 +120,18 @@ impl Settings {
     pub fn handler_threads(&self) -> usize {
         let cores = || std::thread::available_parallelism().map_or(2, std::num::NonZero::get).max(2);
         self.handler_threads.map_or_else(cores, |threads| threads.get() as usize)
+    }
+
+    /// Checks an address for clients, whose flags begin with `prefix`.
+    pub(crate) fn check_client_address(
+        &self,
+        security: &SecuritySettings,
+        prefix: &str,
+        listen: &Address,
+        advertise: Option<&Address>,
+    ) -> Result<(), ApiError> {
+        let needs_tokens = security.applies_to(&self.data) && !security.insecure_clients;
+        self.check_address(&format!("{prefix}listen"), listen, &format!("{prefix}advertise"), advertise, needs_tokens)
     }
 
     fn check_address(

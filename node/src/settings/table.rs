@@ -265,6 +265,12 @@ settings! {
         "Shortest interval between this node's progress reports, while they cover fewer than 32 events of a processor \
          and no client waits for them; at most 2s",
         "at low rates, a report for every event would triple the writes; a crash repeats the unreported events";
+    "axon.listen" axon_listen: Option<Address> = "", "axon-listen",
+        "Address for applications that use Axon Framework, usually with port 8124; needs the feature `axon`",
+        "the port is closed";
+    "axon.advertise" axon_advertise: Option<Address> = "", "axon-advertise",
+        "Address at which those applications reach this node, when another node redirects them",
+        "it is the address of `axon.listen`";
     "health.lag_max" lag_max: Duration = "60s", "lag-max",
         "Warn if an event has waited longer than this for its handler",
         "longer than a takeover or a deployment";

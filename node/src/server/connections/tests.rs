@@ -22,7 +22,13 @@ struct TestClient {
 impl TestClient {
     fn new() -> Self {
         let (stream, ours) = duplex(1 << 16);
-        tokio::spawn(connection(ours, Origin::default(), router(Arc::new(Small::default())), CancellationToken::new()));
+        tokio::spawn(connection(
+            ours,
+            Origin::default(),
+            router(Arc::new(Small::default())),
+            REQUESTS_MAX,
+            CancellationToken::new(),
+        ));
         Self { stream, begun: Instant::now() }
     }
 
@@ -166,8 +172,13 @@ async fn a_stream_stays_open_while_the_client_reads() {
 #[tokio::test(start_paused = true)]
 async fn http2_carries_many_requests_and_is_closed_when_it_is_idle() {
     let (stream, ours) = duplex(1 << 16);
-    let serving =
-        tokio::spawn(connection(ours, Origin::default(), router(Arc::new(Small::default())), CancellationToken::new()));
+    let serving = tokio::spawn(connection(
+        ours,
+        Origin::default(),
+        router(Arc::new(Small::default())),
+        REQUESTS_MAX,
+        CancellationToken::new(),
+    ));
     let (mut client, driving) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
     tokio::spawn(driving);
@@ -220,7 +231,7 @@ impl Narrow {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
         let (router, metrics) = (router(Arc::new(Small::default())), Metrics::default());
-        let serving = tokio::spawn(serve(listener, None, router, 2, metrics.clone(), stop.clone()));
+        let serving = tokio::spawn(serve(listener, None, router, 2, REQUESTS_MAX, metrics.clone(), stop.clone()));
         Self { address, stop, serving, metrics }
     }
 
@@ -281,7 +292,8 @@ async fn p10_the_connection_of_a_client_that_reads_nothing_is_closed() {
     let small = Arc::new(Small::default());
     let event = format!(r#"{{"events":[{{"id":"1","source":"s","type":"t","data":"{}"}}]}}"#, "x".repeat(900_000));
     let (stream, ours) = duplex(1 << 10);
-    let serving = tokio::spawn(connection(ours, Origin::default(), router(small), CancellationToken::new()));
+    let serving =
+        tokio::spawn(connection(ours, Origin::default(), router(small), REQUESTS_MAX, CancellationToken::new()));
     let (mut reading, mut writing) = tokio::io::split(stream);
     let head = format!("POST /events HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n", event.len());
     writing.write_all((head + &event + "GET /events HTTP/1.1\r\nhost: localhost\r\n\r\n").as_bytes()).await.unwrap();

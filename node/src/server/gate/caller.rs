@@ -23,8 +23,8 @@ use tokio_util::sync::CancellationToken;
 use super::{Gate, audit, guard::Pass, needs::Rights, visible};
 use crate::{
     api::{
-        Answers, Ask, BorrowedEvent, Change, ClusterReport, JsonRequest, Page, PageSize, Read, Reply, Request, Role,
-        StatusReport, Verb, ask, mismatch,
+        Answers, Ask, BorrowedEvent, Change, ClusterReport, Consistency, JsonRequest, Page, PageSize, Read, Reply,
+        Request, Role, StatusReport, Verb, ask, mismatch,
     },
     codes,
     error::ApiError,
@@ -132,6 +132,23 @@ impl Caller {
     /// Checks that it has a role in some context, before a route commits resources to it.
     pub(crate) fn require(&self, role: Role) -> Answer<()> {
         self.check(Role::Observe, |rights| rights.need(&[role], Scope::Anything)).map_err(|error| self.denied(error))
+    }
+
+    /// Checks that it has a role in a context.
+    pub(crate) fn require_in(&self, role: Role, context: ContextId) -> Answer<()> {
+        self.check(role, |rights| rights.need(&[role], Scope::Context(context))).map_err(|error| self.denied(error))
+    }
+
+    /// Checks that it has some role in a context, and that the context exists.
+    pub(crate) async fn find_context(&self, context: ContextId) -> Answer<()> {
+        let roles = [Role::Read, Role::Append, Role::Process, Role::Observe, Role::Operate];
+        self.permit(Role::Read, |rights| rights.need(&roles, Scope::Context(context))).await?;
+        let (from, limit) = (self.node().applied_head(context).unwrap_or_default(), Some(0));
+        let find = |consistency| ask::Read(Read { context, from, limit, consistency, ..Read::default() });
+        if find(Consistency::Local).send(self.node()).await.is_err() {
+            find(Consistency::Linearizable).send(self.node()).await?;
+        }
+        Ok(())
     }
 
     /// Returns whether it has a role in a scope.

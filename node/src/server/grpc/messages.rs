@@ -45,7 +45,17 @@ impl Received {
 /// may be waited for without a deadline.
 pub(super) fn checked(body: Body, bytes_max: usize, only: bool, budget: Budget, received: Received) -> Body {
     let (message, begun) = (Message::new(bytes_max), only.then(Instant::now));
-    let arriving = Arriving { body: body.into_data_stream(), message, begun, budget, received };
+    passed_on(Arriving { body: body.into_data_stream(), message, begun, budget, received, holds_complete: true })
+}
+
+/// Passes a stream of messages on as [`checked`] does, but counts each only until it is complete. A cancelled request
+/// ends with an error; tonic alone would take it for a complete one.
+pub(in crate::server) fn checked_in_transit(body: Body, bytes_max: usize, budget: Budget) -> Body {
+    let (body, message, received) = (body.into_data_stream(), Message::new(bytes_max), Received::default());
+    passed_on(Arriving { body, message, begun: None, budget, received, holds_complete: false })
+}
+
+fn passed_on(arriving: Arriving) -> Body {
     Body::from_stream(stream::unfold(Some(arriving), |arriving| async move {
         let mut arriving = arriving?;
         match arriving.next().await {
@@ -63,6 +73,8 @@ struct Arriving {
     begun: Option<Instant>,
     budget: Budget,
     received: Received,
+    /// Whether complete messages count until their share is taken.
+    holds_complete: bool,
 }
 
 impl Arriving {
@@ -78,7 +90,11 @@ impl Arriving {
             // The end of the request may arrive on its own.
             self.begun = self.begun.map(|_| Instant::now());
         }
-        self.received.add(self.budget.share_of(part.len())?);
+        let counted = if self.holds_complete { part.len() } else { part.len().min(self.message.received) };
+        if counted < part.len() {
+            drop(self.received.take());
+        }
+        self.received.add(self.budget.share_of(counted)?);
         Ok(Some(part))
     }
 }
