@@ -28,7 +28,11 @@ pub(crate) fn generate(protos: &Path) -> BTreeMap<String, String> {
     let builder = builder.bytes(".evener.v1.AppendRequest.events");
     let builder = SERVED.iter().fold(builder, |builder, path| builder.client_mod_attribute(path, "#[cfg(test)]"));
     builder.out_dir(out.path()).compile_fds(files).unwrap();
-    let written = fs::read_dir(out.path()).unwrap().map(|entry| entry.unwrap().path());
+    files_in(out.path())
+}
+
+fn files_in(folder: &Path) -> BTreeMap<String, String> {
+    let written = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let read = |path: std::path::PathBuf| {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         (name, fs::read_to_string(path).unwrap())
@@ -54,6 +58,18 @@ fn reflection_describes_the_protos() {
 fn the_code_of_the_grpc_interface_is_generated_from_its_protos() {
     for (name, text) in generate(&top().join("node/proto")) {
         check_current(&format!("{PLACE}/{name}"), text.as_bytes());
+    }
+}
+
+#[test]
+fn the_code_of_the_axon_interface_is_generated_from_its_protos() {
+    let out = tempfile::tempdir().unwrap();
+    let protos = ["admin", "command", "control", "dcb", "event", "query"].map(|name| format!("{name}.proto"));
+    let files = protox::compile(protos, [top().join("integrations/axon/proto")]).unwrap();
+    let builder = tonic_prost_build::configure().build_transport(false).btree_map(".").bytes(".");
+    builder.emit_rerun_if_changed(false).out_dir(out.path()).compile_fds(files).unwrap();
+    for (name, text) in files_in(out.path()) {
+        check_current(&format!("integrations/axon/src/generated/{name}"), text.as_bytes());
     }
 }
 

@@ -116,6 +116,7 @@ pub(crate) const LAYERS: &[Layer] = &[
         ]),
     },
     Layer { package: "evener-derive", folder: "node/derive", allowed: Allowed::Only(&["proc-macro2", "quote", "syn"]) },
+    Layer { package: "evener-axon", folder: "integrations/axon", allowed: INTEGRATION },
     Layer { package: "evener-brokers", folder: "integrations/brokers", allowed: INTEGRATION },
     Layer { package: "evener-mongodb", folder: "integrations/mongodb", allowed: INTEGRATION },
     Layer { package: "evener-otlp", folder: "integrations/otlp", allowed: INTEGRATION },

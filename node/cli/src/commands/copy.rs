@@ -1,5 +1,8 @@
 //! `evener copy SOURCE DESTINATION`
 
+#[cfg(feature = "axon")]
+mod axon;
+
 use std::{
     convert::Infallible,
     path::PathBuf,
@@ -38,6 +41,9 @@ evener copy http://node-1:4750 http://other-1:4750,http://other-2:4750 --type or
 /// With --follow and --into, the events of another cluster arrive continuously in a context of this one. `evener
 /// context merge` puts several such contexts into one order, for processors that handle all of them.
 ///
+/// With --features axon, the source can be Axon Server: axon://HOST:PORT/CONTEXT, or axons:// for TLS. All its events
+/// are copied into an empty context and keep their positions, so that tracking tokens stay valid.
+///
 /// Each https:// cluster has its own CA and token. The defaults for all of them are EVENER_CA, and EVENER_TOKEN or
 /// EVENER_TOKEN_FILE. The source needs the role read, and the destination append. The destination also needs read for
 /// --follow, and to detect that it was restored during the copy.
@@ -69,6 +75,9 @@ pub(super) struct Args {
     /// How long to wait for an earlier event from an idle store; events that arrive later are copied out of order
     #[arg(long, value_name = "TIME", default_value = "1s", requires = "others", value_parser = duration)]
     patience: Duration,
+    /// Read an axon:// source as a DCB context, with its tags
+    #[arg(long)]
+    dcb: bool,
     /// Trust the CA in this PEM file for the source
     #[arg(long, value_name = "FILE")]
     source_ca: Option<PathBuf>,
@@ -95,6 +104,14 @@ impl Args {
     /// Copies the events, and reports how many.
     pub(super) fn run(self) -> Result<(), ApiError> {
         self.check_names()?;
+        match feature_for(&self.source) {
+            #[cfg(feature = "axon")]
+            Some("axon") => return block_on(axon::copy(&self)),
+            feature if self.dcb && feature != Some("axon") => {
+                return Err(ApiError::new(&codes::USAGE, "--dcb needs a source that begins with axon:// or axons://"));
+            }
+            _ => {}
+        }
         let read = self.read_args.read()?;
         let mut history = self.read_args.history.unwrap_or_default();
         let copied = block_on(async {
@@ -145,21 +162,7 @@ impl Args {
                 }
             }
         });
-        // The hints of these codes are about flags that this command does not have.
-        let copied = copied.map_err(|error| match error.code.as_ref() {
-            code if code == codes::NO_SERVER.id => {
-                error.hint("check that a server of the store answers at the URL in the message")
-            }
-            code if code == codes::UNKNOWN_CONTEXT.id => error.hint(
-                "create it in the destination, `evener context create NAME --server DESTINATION`, or name one with \
-                 --into",
-            ),
-            _ if error.hint.contains("--ca") || error.hint.contains("--token-file") => error.hint(
-                "give each cluster its CA and token: --source-ca, --source-token-file, --destination-ca and \
-                 --destination-token-file",
-            ),
-            _ => error,
-        })?;
+        let copied = copied.map_err(with_own_flags)?;
         let (events, next) = (some(copied.events, "event"), copied.next);
         let (new, known) = (count(copied.new), count(copied.events - copied.new));
         eprintln!("{events} read: {new} new, {known} already present; --history {history} --from {next} continues");
@@ -198,6 +201,24 @@ impl Args {
                 _ => {}
             }
         }
+    }
+}
+
+/// Replaces hints about flags that this command does not have.
+fn with_own_flags(error: ApiError) -> ApiError {
+    match error.code.as_ref() {
+        code if code == codes::NO_SERVER.id => {
+            error.hint("check that a server of the store answers at the URL in the message")
+        }
+        code if code == codes::UNKNOWN_CONTEXT.id => error.hint(
+            "create it in the destination, `evener context create NAME --server DESTINATION`, or name one with \
+             --into",
+        ),
+        _ if error.hint.contains("--ca") || error.hint.contains("--token-file") => error.hint(
+            "give each cluster its CA and token: --source-ca, --source-token-file, --destination-ca and \
+             --destination-token-file",
+        ),
+        _ => error,
     }
 }
 
@@ -263,6 +284,8 @@ async fn open(url: &str, credentials: Credentials) -> Result<Arc<dyn EventStore>
         Some("postgres") => Node::on(evener::stores::PostgresStore::connect(url).await?),
         #[cfg(feature = "mongodb")]
         Some("mongodb") => Node::on(evener_mongodb::MongoStore::connect(url).await?),
+        #[cfg(feature = "axon")]
+        Some("axon") => return Err(ApiError::new(&codes::USAGE, "an axon:// store can only be the first source")),
         Some(feature) => {
             let error = ApiError::new(&codes::USAGE, format!("this program was built without the feature `{feature}`"));
             return Err(
@@ -273,11 +296,12 @@ async fn open(url: &str, credentials: Credentials) -> Result<Arc<dyn EventStore>
     }))
 }
 
-/// Returns the feature that opens a URL, if it is that of a database.
+/// Returns the feature that opens a URL, unless it is that of a cluster.
 fn feature_for(url: &str) -> Option<&'static str> {
     match url.split_once("://")?.0 {
         "postgres" | "postgresql" => Some("postgres"),
         "mongodb" | "mongodb+srv" => Some("mongodb"),
+        "axon" | "axons" => Some("axon"),
         _ => None,
     }
 }

@@ -98,7 +98,10 @@ impl Args {
         let (welcome_settings, login) = (settings.clone(), login_text(&settings, &security));
         block_on(async {
             let builder = processors.into_iter().fold(Node::with(settings), NodeBuilder::processor);
-            let node = builder.security(|own| *own = security).operating(|own| *own = operating).start().await?;
+            let builder = builder.security(|own| *own = security).operating(|own| *own = operating);
+            #[cfg(feature = "axon")]
+            let builder = evener_axon::enable(builder);
+            let node = builder.start().await?;
             if first_start {
                 telemetry.log.print(&welcome(
                     &welcome_settings,

@@ -1,0 +1,25 @@
+//! Axon's two event stores. Both serve the same events of a context, and their tokens are Evener's positions.
+
+mod log;
+
+mod aggregate;
+mod permits;
+mod time_index;
+mod transaction;
+
+mod dcb_service;
+mod event_service;
+
+use std::sync::Arc;
+
+use crate::{
+    proto::event::{dcb::dcb_event_store_server::DcbEventStoreServer, event_store_server::EventStoreServer},
+    service,
+};
+
+/// Returns the routes of both stores.
+pub(crate) fn routes() -> axum::Router {
+    let times = Arc::new(time_index::TimeIndex::default());
+    service::routes(EventStoreServer::new(event_service::Service { times: times.clone() }))
+        .merge(service::routes(DcbEventStoreServer::new(dcb_service::Service { times })))
+}
