@@ -13,6 +13,9 @@ use crate::{error, routing, session::TOKEN_HEADER, store};
 const CALLS_MAX: u32 = 1 << 17;
 /// The connector never repeats a request, and by default waits 10 s for its answer.
 const RETRY_TIME: Duration = Duration::from_secs(9);
+/// A frozen client holds commands, so it is disconnected after these two times.
+const PING_INTERVAL: Duration = Duration::from_secs(2);
+const PING_WAIT: Duration = Duration::from_secs(8);
 
 /// Makes a node serve Axon's protocol if the builder has the setting `axon.listen`.
 ///
@@ -28,6 +31,7 @@ pub fn enable(builder: NodeBuilder) -> NodeBuilder {
     let mut protocol = Protocol::new("axon", listen, TOKEN_HEADER);
     protocol.advertise = advertise;
     protocol.calls_max = CALLS_MAX;
+    (protocol.ping_interval, protocol.ping_wait) = (PING_INTERVAL, PING_WAIT);
     protocol.retry_time = RETRY_TIME;
     protocol.status = error::status;
     builder.protocol(protocol, |node, advertised| {

@@ -16,7 +16,7 @@ use crate::{
     process::{health::Health, threads::Threads},
     runners::remote::RemotePrograms,
     server::{
-        self, Gate, Hosts, REQUESTS_MAX, Tls,
+        self, Gate, Hosts, Http2, Tls,
         protocol::{self, Protocol},
     },
     settings::{Address, SecuritySettings, Settings},
@@ -62,7 +62,7 @@ impl ClientListener {
         let gate = Arc::new(gate);
         let (stop, router, max) = (gate.stop.clone(), server::router(gate.clone()), server::connections_max());
         let serving =
-            threads.spawn(server::serve(listener, tls.clone(), router, max, REQUESTS_MAX, metrics, stop.clone()));
+            threads.spawn(server::serve(listener, tls.clone(), router, max, Http2::DEFAULT, metrics, stop.clone()));
         Ok(Self { url, serving: Mutex::new(vec![serving]), protocols: Mutex::default(), gate, tls, runtime, stop })
     }
 
@@ -74,11 +74,11 @@ impl ClientListener {
         tracing::info!(protocol = protocol.name, address = advertised, "listening");
         self.protocols.lock().push((protocol.name, advertised.clone()));
         let _entered = self.runtime.enter();
-        let (calls_max, tls, stop) = (protocol.calls_max, self.tls.clone(), self.stop.clone());
+        let (http2, tls, stop) = (protocol.http2(), self.tls.clone(), self.stop.clone());
         let router = protocol::router(self.gate.clone(), protocol, routes(advertised));
         // The gauge of connections describes the client port, which may already use half of the open files.
         let (max, metrics) = (server::connections_max() / 2, Metrics::default());
-        self.serving.lock().push(tokio::spawn(server::serve(listener, tls, router, max, calls_max, metrics, stop)));
+        self.serving.lock().push(tokio::spawn(server::serve(listener, tls, router, max, http2, metrics, stop)));
         Ok(())
     }
 

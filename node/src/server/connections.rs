@@ -59,7 +59,7 @@ const HEAD_WAIT: Duration = Duration::from_secs(30);
 /// Maximum size of the head of a request and of the read-ahead of its body: the memory of a connection.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of requests that an HTTP/2 connection carries at a time; further ones wait in the client.
-pub(crate) const REQUESTS_MAX: u32 = 256;
+pub(super) const REQUESTS_MAX: u32 = 256;
 /// Bytes of one request that an HTTP/2 client may send before they are read. Bodies are read as they arrive, except for
 /// streams of appends while many of them are in progress.
 const UNREAD_BYTES_MAX: u32 = 256 << 10;
@@ -76,6 +76,19 @@ const ACCEPT_REST: Duration = Duration::from_secs(1);
 /// A timer that always runs, and is shorter than the deadline of an append: tokio makes a system call for each new
 /// timer that ends before all that existed when its thread last waited.
 const NEAREST_TIMER: Duration = Duration::from_secs(4);
+
+/// The settings of HTTP/2 that differ between ports.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Http2 {
+    pub requests_max: u32,
+    pub ping_interval: Duration,
+    pub ping_wait: Duration,
+}
+
+impl Http2 {
+    pub(crate) const DEFAULT: Self =
+        Self { requests_max: REQUESTS_MAX, ping_interval: PING_INTERVAL, ping_wait: PING_WAIT };
+}
 
 /// Where a request comes from.
 #[derive(Clone, Copy, Debug, Default)]
@@ -98,7 +111,7 @@ pub(crate) async fn serve(
     tls: Option<Tls>,
     router: Router,
     connections_max: usize,
-    requests_max: u32,
+    http2: Http2,
     metrics: Metrics,
     stop: CancellationToken,
 ) {
@@ -123,8 +136,7 @@ pub(crate) async fn serve(
                 // Answers are small and many: none must wait for the next one to fill a packet.
                 let _ = stream.set_nodelay(true);
                 let address = from.ip().to_canonical();
-                let serve =
-                    |router: &Router| accept(stream, address, tls.clone(), router.clone(), requests_max, stop.clone());
+                let serve = |router: &Router| accept(stream, address, tls.clone(), router.clone(), http2, stop.clone());
                 if served.len() >= connections_max {
                     reserved.take(serve(&full));
                 } else if let Some(place) = addresses.enter(address, per_address) {
@@ -172,14 +184,14 @@ async fn accept(
     address: IpAddr,
     tls: Option<Tls>,
     router: Router,
-    requests_max: u32,
+    http2: Http2,
     stop: CancellationToken,
 ) {
     let origin = |is_tls| Origin { address: Some(address), is_tls };
-    let Some(tls) = tls else { return connection(stream, origin(false), router, requests_max, stop).await };
+    let Some(tls) = tls else { return connection(stream, origin(false), router, http2, stop).await };
     match stop.run_until_cancelled(Box::pin(tls.handshake(stream))).await {
-        Some(Ok(tls::Accepted::Tls(stream))) => connection(stream, origin(true), router, requests_max, stop).await,
-        Some(Ok(tls::Accepted::Plain(stream))) => connection(stream, origin(false), router, requests_max, stop).await,
+        Some(Ok(tls::Accepted::Tls(stream))) => connection(stream, origin(true), router, http2, stop).await,
+        Some(Ok(tls::Accepted::Plain(stream))) => connection(stream, origin(false), router, http2, stop).await,
         Some(Err(error)) => tracing::debug!(%address, %error, "a TLS handshake failed"),
         None => {}
     }
@@ -190,12 +202,12 @@ async fn connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     origin: Origin,
     router: Router,
-    requests_max: u32,
+    http2: Http2,
     stop: CancellationToken,
 ) {
     let requests = Requests::default();
     let stream = WriteDeadline::new(stream, WRITE_WAIT, requests.written.clone());
-    let server = server(requests_max);
+    let server = server(http2);
     let serving = server.serve_connection(TokioIo::new(stream), requests.counted(router, origin));
     tokio::pin!(serving);
     let ended = tokio::select! {
@@ -218,17 +230,17 @@ async fn connection(
     }
 }
 
-fn server(requests_max: u32) -> auto::Builder<TokioExecutor> {
+fn server(http2: Http2) -> auto::Builder<TokioExecutor> {
     let mut server = auto::Builder::new(TokioExecutor::new());
     server.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_WAIT).max_buf_size(HEAD_BYTES_MAX);
     server
         .http2()
         .timer(TokioTimer::new())
-        .keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_WAIT)
-        .max_concurrent_streams(requests_max)
+        .keep_alive_interval(http2.ping_interval)
+        .keep_alive_timeout(http2.ping_wait)
+        .max_concurrent_streams(http2.requests_max)
         // A client that cancels more requests before they are accepted loses its connection.
-        .max_pending_accept_reset_streams(requests_max as usize / 12)
+        .max_pending_accept_reset_streams(http2.requests_max as usize / 12)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
         .max_send_buf_size(HEAD_BYTES_MAX)
         .max_frame_size(UNREAD_BYTES_MAX / 2)

@@ -47,7 +47,7 @@ use crate::{
 
 #[cfg(test)]
 pub(crate) use connections::CONNECTIONS_MAX;
-pub(crate) use connections::{REQUESTS_MAX, Tls, connections_max, serve};
+pub(crate) use connections::{Http2, Tls, connections_max, serve};
 pub(crate) use gate::Gate;
 pub(crate) use hosts::Hosts;
 

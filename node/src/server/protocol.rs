@@ -13,7 +13,7 @@ use axum::{
 };
 use tonic::Status;
 
-use super::{Gate, REQUESTS_MAX, answer::failed, connections::Origin, grpc::messages, metrics};
+use super::{Gate, Http2, answer::failed, connections::Origin, grpc::messages, metrics};
 use crate::{
     api::SecretText,
     codes,
@@ -40,6 +40,10 @@ pub struct Protocol {
     pub token_header: &'static str,
     /// The most concurrent calls on a connection; 256 by default.
     pub calls_max: u32,
+    /// The interval at which a silent client is sent a ping; 20 s by default.
+    pub ping_interval: Duration,
+    /// The time after which an unanswered ping closes the connection; 20 s by default.
+    pub ping_wait: Duration,
     /// How long a [`Caller`] repeats requests, for clients that do not; zero by default.
     pub retry_time: Duration,
     /// Converts the gate's refusals.
@@ -50,8 +54,13 @@ impl Protocol {
     /// Returns the default settings.
     #[must_use]
     pub fn new(name: &'static str, listen: Address, token_header: &'static str) -> Self {
-        let (calls_max, retry_time) = (REQUESTS_MAX, Duration::ZERO);
-        Self { name, listen, advertise: None, token_header, calls_max, retry_time, status: error::status }
+        let Http2 { requests_max: calls_max, ping_interval, ping_wait } = Http2::DEFAULT;
+        let (advertise, retry_time, status) = (None, Duration::ZERO, error::status);
+        Self { name, listen, advertise, token_header, calls_max, ping_interval, ping_wait, retry_time, status }
+    }
+
+    pub(crate) fn http2(&self) -> Http2 {
+        Http2 { requests_max: self.calls_max, ping_interval: self.ping_interval, ping_wait: self.ping_wait }
     }
 }
 

@@ -40,7 +40,7 @@ async fn serve_router(router: Router) -> String {
         None,
         router,
         CONNECTIONS_MAX,
-        super::REQUESTS_MAX,
+        super::Http2::DEFAULT,
         Metrics::default(),
         CancellationToken::new(),
     ));
@@ -199,7 +199,7 @@ async fn echo_of_names() -> String {
         None,
         router,
         CONNECTIONS_MAX,
-        super::REQUESTS_MAX,
+        super::Http2::DEFAULT,
         Metrics::default(),
         CancellationToken::new(),
     ));

@@ -26,7 +26,7 @@ impl TestClient {
             ours,
             Origin::default(),
             router(Arc::new(Small::default())),
-            REQUESTS_MAX,
+            Http2::DEFAULT,
             CancellationToken::new(),
         ));
         Self { stream, begun: Instant::now() }
@@ -176,7 +176,7 @@ async fn http2_carries_many_requests_and_is_closed_when_it_is_idle() {
         ours,
         Origin::default(),
         router(Arc::new(Small::default())),
-        REQUESTS_MAX,
+        Http2::DEFAULT,
         CancellationToken::new(),
     ));
     let (mut client, driving) =
@@ -231,7 +231,7 @@ impl Narrow {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
         let (router, metrics) = (router(Arc::new(Small::default())), Metrics::default());
-        let serving = tokio::spawn(serve(listener, None, router, 2, REQUESTS_MAX, metrics.clone(), stop.clone()));
+        let serving = tokio::spawn(serve(listener, None, router, 2, Http2::DEFAULT, metrics.clone(), stop.clone()));
         Self { address, stop, serving, metrics }
     }
 
@@ -293,7 +293,7 @@ async fn p10_the_connection_of_a_client_that_reads_nothing_is_closed() {
     let event = format!(r#"{{"events":[{{"id":"1","source":"s","type":"t","data":"{}"}}]}}"#, "x".repeat(900_000));
     let (stream, ours) = duplex(1 << 10);
     let serving =
-        tokio::spawn(connection(ours, Origin::default(), router(small), REQUESTS_MAX, CancellationToken::new()));
+        tokio::spawn(connection(ours, Origin::default(), router(small), Http2::DEFAULT, CancellationToken::new()));
     let (mut reading, mut writing) = tokio::io::split(stream);
     let head = format!("POST /events HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n", event.len());
     writing.write_all((head + &event + "GET /events HTTP/1.1\r\nhost: localhost\r\n\r\n").as_bytes()).await.unwrap();

@@ -134,9 +134,11 @@ impl Caller {
         self.check(Role::Observe, |rights| rights.need(&[role], Scope::Anything)).map_err(|error| self.denied(error))
     }
 
-    /// Checks that it has a role in a context.
+    /// Checks that it has a role in a whole context, and not only for one processor there.
     pub(crate) fn require_in(&self, role: Role, context: ContextId) -> Answer<()> {
-        self.check(role, |rights| rights.need(&[role], Scope::Context(context))).map_err(|error| self.denied(error))
+        let scopes = [Scope::Context(context), Scope::Processor("")];
+        let rule = |rights: &Rights<'_>| scopes.into_iter().try_for_each(|scope| rights.need(&[role], scope));
+        self.check(role, rule).map_err(|error| self.denied(error))
     }
 
     /// Checks that it has some role in a context, and that the context exists.
