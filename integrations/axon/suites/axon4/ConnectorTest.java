@@ -1,0 +1,109 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.axoniq.axonserver.connector.event.AppendEventsTransaction;
+import io.axoniq.axonserver.connector.event.EventChannel;
+import io.axoniq.axonserver.grpc.SerializedObject;
+import io.axoniq.axonserver.grpc.event.Event;
+import io.grpc.Status;
+import io.grpc.netty.shaded.io.grpc.netty.GrpcSslContexts;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Instant;
+import java.util.List;
+import org.junit.jupiter.api.Test;
+
+/** What depends on the connector's own use of HTTP/2 and TLS. */
+class ConnectorTest {
+    /** The client that is killed in the middle of an append. */
+    public static void main(String[] args) throws Exception {
+        begin(Node.connect(args[0]).eventChannel(), 3);
+        System.out.println("sent");
+        System.in.read();
+        System.exit(1);
+    }
+
+    @Test
+    void aKilledClientStoresNothing() throws Exception {
+        var context = Node.newContext();
+        var client = new ProcessBuilder(System.getProperty("java.home") + "/bin/java", "-XX:TieredStopAtLevel=1",
+            "-XX:+UseSerialGC", "-cp", System.getProperty("java.class.path"), "ConnectorTest", context).start();
+        assertEquals("sent", client.inputReader().readLine());
+        client.destroyForcibly().waitFor();
+        assertUnused(Node.connect(context).eventChannel());
+    }
+
+    @Test
+    void aRollbackStoresNothing() throws Exception {
+        var channel = Node.connect(Node.newContext()).eventChannel();
+        begin(channel, 3).rollback();
+        assertUnused(channel);
+    }
+
+    @Test
+    void aBurstOfRollbacksLeavesOtherCallsAlone() throws Exception {
+        var channel = Node.connect(Node.newContext()).eventChannel();
+        var open = begin(channel, 1);
+        for (int n = 0; n < 2_000; n++) {
+            channel.startAppendEventsTransaction().appendEvent(event(0)).rollback();
+        }
+        assertTrue(open.commit().get().getSuccess());
+    }
+
+    @Test
+    void aLongTransactionIsReadBackUnderFlowControl() throws Exception {
+        var channel = Node.connect(Node.newContext()).eventChannel();
+        begin(channel, 6_000).commit().get();
+        assertEquals(6_000, channel.openAggregateStream("a").asStream().count());
+        try (var stream = channel.openStream(-1, 100)) {
+            for (int n = 0; n < 6_000; n++) {
+                assertEquals(event(n), stream.next().getEvent());
+            }
+        }
+    }
+
+    @Test
+    void otherCallsAreUnimplementedWithAMessage() throws Exception {
+        var connection = Node.connect(Node.newContext());
+        var calls = List.of(connection.eventChannel().scheduleEvent(Instant.now(), event(0)),
+            connection.eventChannel().persistentStreams(), connection.dcbEventChannel().addTags(0, List.of()));
+        for (var call : calls) {
+            var status = Status.fromThrowable(assertThrows(Exception.class, call::get));
+            assertEquals(Status.Code.UNIMPLEMENTED, status.getCode());
+            assertTrue(status.getDescription().contains("Evener does not implement"), status.toString());
+        }
+    }
+
+    @Test
+    void aSecureNodeTakesTheAccessToken() throws Exception {
+        var data = Path.of(System.getenv("SECURE_DATA"));
+        var factory = Node.clientOf(System.getenv("SECURE_ADDRESS"))
+            .useTransportSecurity(GrpcSslContexts.forClient().trustManager(data.resolve("tls/ca.pem").toFile()).build())
+            .token(Files.readString(data.resolve("admin.token")).strip())
+            .build();
+        assertUnused(factory.connect("default").eventChannel());
+        factory.shutdown();
+    }
+
+    private static AppendEventsTransaction begin(EventChannel channel, int count) throws Exception {
+        var transaction = channel.startAppendEventsTransaction();
+        for (int n = 0; n < count; n++) {
+            transaction.appendEvent(event(n));
+        }
+        // This call follows the events on the same connection, so the node has them when it answers.
+        assertEquals(-1, channel.getLastToken().get());
+        return transaction;
+    }
+
+    private static void assertUnused(EventChannel channel) throws Exception {
+        begin(channel, 1).commit().get();
+        assertEquals(0, channel.getLastToken().get());
+    }
+
+    private static Event event(int sequence) {
+        return Event.newBuilder().setMessageIdentifier("id-" + sequence).setAggregateType("A")
+            .setAggregateIdentifier("a").setAggregateSequenceNumber(sequence)
+            .setPayload(SerializedObject.newBuilder().setType("Credited")).build();
+    }
+}

@@ -1,0 +1,10 @@
+//! Axon's protocol, on real nodes.
+
+#![allow(clippy::unwrap_used, reason = "a test's helpers may panic, too")]
+
+mod store;
+
+mod copy;
+mod suites;
+
+const EVENER: &str = env!("CARGO_BIN_EXE_evener-under-test");
