@@ -10,12 +10,12 @@ use futures::future::{BoxFuture, FutureExt, join_all};
 use tokio::{runtime::Handle, time::timeout};
 
 use super::{
-    backup, busiest, change, lag, letters,
+    applications, backup, busiest, change, lag, letters,
     local::{ANSWER_WAIT, Engine, OfProcessors},
     node_status, operations, peers, read, snapshots,
 };
 use crate::{
-    api::{Answers, BorrowedEvent, ClusterReport, JsonRequest, Page, PageSize, Reply, Request, StatusReport, mismatch},
+    api::{Answers, BorrowedEvent, ClusterReport, HISTORY_OPERATIONS_MAX, JsonRequest, Page, PageSize, Reply, Request, StatusReport, mismatch},
     error::{ApiError, Class},
     event::PackedEvents,
 };
@@ -43,9 +43,17 @@ impl Engine {
             Request::Tracked(context, source) => read::tracked(self, context, source).await.map(Reply::Tracked),
             Request::Processors => {
                 let reported = self.reported_by_owners(None).await;
-                Ok(Reply::Processors(lag::processors(self, &reported).await))
+                let mut all = lag::processors(self, &reported).await;
+                all.extend(applications::processors(self).await.into_iter().map(|(_, shown)| shown));
+                all.sort_by(|a, b| a.name.cmp(&b.name));
+                Ok(Reply::Processors(all))
             }
             Request::Processor(name) => {
+                if let Some((_, mut found)) = applications::processor(self, &name).await {
+                    found.history = applications::history(self, &name).await;
+                    found.history.truncate(HISTORY_OPERATIONS_MAX);
+                    return Ok(Reply::Processor(Box::new(found)));
+                }
                 // This is how clients wait for a processor.
                 self.cluster().await_progress();
                 let reported = self.reported_by_owners(Some(&name)).await;
@@ -63,10 +71,19 @@ impl Engine {
             Request::ClusterStatus => Ok(Reply::Cluster(Box::new(node_status::cluster(self).await.status))),
             Request::Operations(filter) => {
                 operations::check(&filter)?;
+                if let Some(all) = applications::operations(self, &filter).await {
+                    return Ok(Reply::Operations(all));
+                }
                 self.found(|| operations::list(self, &filter)).await.map(Reply::Operations)
             }
-            Request::Operation(id) => self.found(|| operations::one(self, id)).await.map(Reply::Operation),
+            Request::Operation(id) => match self.found(|| operations::one(self, id)).await {
+                Ok(found) => Ok(Reply::Operation(found)),
+                Err(unknown) => applications::operation(self, id).await.map(Reply::Operation).ok_or(unknown),
+            },
             Request::Backup(request) => backup::part(self, request).await.map(Reply::Backup),
+            Request::Change(request) if applications::is_for_application(self, &request.what) => {
+                Box::pin(applications::change(self, request)).await.map(Reply::Operation)
+            }
             Request::Change(request) => change::change(self, request).await.map(Reply::Operation),
         }
     }

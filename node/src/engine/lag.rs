@@ -63,7 +63,7 @@ pub(super) fn find(engine: &Engine, name: &str) -> Result<(), ApiError> {
     state.processor(name).map(|_| ()).ok_or_else(|| unknown(name))
 }
 
-fn unknown(name: &str) -> ApiError {
+pub(super) fn unknown(name: &str) -> ApiError {
     ApiError::new(&codes::UNKNOWN_PROCESSOR, format!("there is no processor {name}"))
 }
 
@@ -174,7 +174,7 @@ fn wanted_by(processor: &str, reported: &OfProcessors) -> Vec<WantedBy> {
 }
 
 /// Returns the most urgent state of its segments.
-fn overall(segments: &[Segment], paused: bool) -> &'static str {
+pub(super) fn overall(segments: &[Segment], paused: bool) -> &'static str {
     let any = |state: &str| segments.iter().any(|segment| segment.state == state);
     match () {
         () if any("leaderless") => "leaderless",

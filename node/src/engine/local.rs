@@ -12,6 +12,7 @@ use evener_core::{id::NodeId, state::State, time::Timestamp};
 use tokio::{sync::Semaphore, time::Instant};
 
 use super::{
+    gateway::GatewayState,
     lag_counter::LagCounter,
     monitor::Monitor,
     pace::Paces,
@@ -49,6 +50,7 @@ struct Inner {
     board: StatusBoard,
     metrics: Metrics,
     peers: Peers,
+    gateway: GatewayState,
     permissions: Permissions,
     paces: Paces,
     lag_counter: LagCounter,
@@ -95,6 +97,7 @@ impl Engine {
             board,
             metrics,
             peers,
+            gateway: GatewayState::default(),
             permissions,
             paces,
             lag_counter,
@@ -156,6 +159,10 @@ impl Engine {
         &self.0.audits
     }
 
+    pub(super) fn gateway(&self) -> &GatewayState {
+        &self.0.gateway
+    }
+
     pub(super) fn paces(&self) -> &Paces {
         &self.0.paces
     }
@@ -186,6 +193,11 @@ impl Engine {
             state.members.keys().filter(meant).copied().collect()
         };
         self.0.peers.ask(self.cluster(), others).await
+    }
+
+    /// Returns the status of another member, bypassing the cache.
+    pub(super) async fn fresh_status(&self, member: NodeId) -> Option<Arc<Report>> {
+        self.0.peers.refresh(self.cluster(), member).await
     }
 
     /// Converts an error of the cluster to one for clients, with the leader's HTTP address.

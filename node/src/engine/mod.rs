@@ -2,11 +2,14 @@
 //! types in the replies, such as [`Page`], [`Processor`], [`DeadLetter`] and [`Operation`].
 
 mod engine_cell;
+#[doc(hidden)]
+pub mod gateway;
 mod lag_counter;
 mod local;
 
 mod answers;
 mod appends;
+mod applications;
 mod audit;
 mod backup;
 mod busiest;
@@ -43,6 +46,8 @@ pub(crate) mod tests;
 
 pub use crate::api::*;
 pub(crate) use appends::given_ids;
+#[doc(hidden)]
+pub use applications::{Applications, Host};
 #[doc(hidden)]
 pub use change::watch_unowned;
 #[doc(hidden)]

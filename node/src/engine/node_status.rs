@@ -62,6 +62,7 @@ pub(super) fn report(engine: &Engine) -> Report {
         data: monitor.data.clone(),
         last_backup: monitor.last_backup.time(),
         workers,
+        gateway: engine.gateway().report(),
         actors: NodeActors { node: status.node.clone(), actors: Some(actors), omitted },
         settings: monitor.values.clone(),
     };

@@ -12,7 +12,7 @@ use evener_core::{
 use tokio::time::timeout;
 
 use super::{
-    facts, lag,
+    applications, facts, lag,
     local::{ANSWER_WAIT, Engine},
     node_status::{basic_vitals, cluster_of, reports},
     sampler::own_contexts,
@@ -55,7 +55,8 @@ impl Answer<ListSettings> for Engine {
 
 async fn overview(engine: &Engine) -> Overview {
     let (reports, monitor) = (reports(engine).await, engine.monitor());
-    let processors = lag::processors(engine, &engine.reported_by_owners(None).await).await;
+    let of_applications = applications::processors(engine).await;
+    let mut processors = lag::processors(engine, &engine.reported_by_owners(None).await).await;
     let (first_event, now, log) =
         (first_event(engine).await, engine.cluster().wall_time(), engine.cluster().log_time());
     let reported = reports.values().filter_map(|report| report.details.as_ref()?.last_backup).collect();
@@ -82,7 +83,11 @@ async fn overview(engine: &Engine) -> Overview {
         backup_age: last_backup.map(|time| now.since(Timestamp(time))),
         log_age: first_event.map(|time| now.since(time)),
     };
-    let assessment = health::assess(&facts, &monitor.thresholds());
+    let mut assessment = health::assess(&facts, &monitor.thresholds());
+    if facts.trouble.is_none() {
+        applications::add_findings(&mut assessment, &of_applications, &monitor.thresholds());
+    }
+    processors.extend(of_applications.into_iter().map(|(_, shown)| shown));
     Overview {
         cluster: status.cluster,
         node: engine.cluster().name().into(),

@@ -11,6 +11,7 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::Instant};
 
+use super::gateway::GatewayReport;
 use crate::api::{NodeActors, Status, Vitals, Worker};
 
 /// Time for which a status is cached: the page's refresh interval.
@@ -28,6 +29,12 @@ pub(crate) struct Report {
     pub details: Option<Details>,
 }
 
+impl Report {
+    pub(super) fn gateway(&self) -> Option<&GatewayReport> {
+        self.details.as_ref().map(|details| &details.gateway)
+    }
+}
+
 /// What a member reports beyond its status.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -38,6 +45,7 @@ pub(crate) struct Details {
     pub data: String,
     pub last_backup: Option<u64>,
     pub workers: Vec<Worker>,
+    pub gateway: GatewayReport,
     pub actors: NodeActors,
     pub settings: BTreeMap<String, String>,
 }
@@ -56,6 +64,15 @@ struct Answer {
 }
 
 impl Peers {
+    /// Requests the status of a member now, and caches it unless others are being requested.
+    pub(super) async fn refresh(&self, cluster: &Cluster, member: NodeId) -> Option<Arc<Report>> {
+        let report = Arc::new(status(cluster, member).await?);
+        if let Ok(mut answers) = self.answers.try_lock() {
+            answers.insert(member, Answer { at: Instant::now(), status: Some(report.clone()) });
+        }
+        Some(report)
+    }
+
     /// Returns the status of these members.
     pub(crate) async fn ask(&self, cluster: &Cluster, members: Vec<NodeId>) -> BTreeMap<NodeId, Arc<Report>> {
         // Requests that arrive meanwhile wait for the same answers.
@@ -94,10 +111,13 @@ pub(crate) fn write(mut report: Report) -> Bytes {
             return json.into();
         }
         let mut dropped = halve(&mut report.status.standstills);
-        if let Some(Details { workers, actors, .. }) = report.details.as_mut().filter(|_| dropped == 0) {
+        if let Some(Details { workers, actors, gateway, .. }) = report.details.as_mut().filter(|_| dropped == 0) {
             dropped = actors.actors.as_mut().map_or(0, halve);
             actors.omitted += dropped;
             dropped += halve(workers);
+            if dropped == 0 {
+                dropped = halve(&mut gateway.processors);
+            }
         }
         if dropped == 0 {
             return json.into();

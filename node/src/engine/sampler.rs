@@ -3,7 +3,7 @@
 use evener_core::{id::ContextId, processor::Processor, state::State};
 use tokio::time::{Instant, sleep};
 
-use super::{local::Engine, monitor::Reading};
+use super::{applications, local::Engine, monitor::Reading};
 use crate::api::Sample;
 
 /// Takes measurements until the node stops.
@@ -45,6 +45,13 @@ async fn lag(engine: &Engine) -> Sample {
         for lag in processor.segments.values().map(|share| lags.of(share)) {
             sample.lag_events += lag.events;
             sample.lag_seconds = sample.lag_seconds.max(now.since(lag.oldest.unwrap_or(now)).as_secs_f64());
+        }
+    }
+    // A cluster without gateways need not exchange its status for this.
+    if engine.gateway().own.get().is_some() {
+        for segment in applications::processors(engine).await.into_iter().flat_map(|(_, shown)| shown.segments) {
+            sample.lag_events += segment.lag_events;
+            sample.lag_seconds = sample.lag_seconds.max(segment.lag_seconds);
         }
     }
     sample

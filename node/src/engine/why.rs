@@ -1,29 +1,19 @@
 //! Explains who owns the segments of a processor, what they wait for, and what to do.
 
-use evener_core::health::Wait;
+use evener_core::health::{SegmentFacts, Wait};
 
-use super::{facts, local::Engine};
+use super::{applications, facts, local::Engine};
 use crate::{
-    api::{Answer, Ask, Explain, Explanation, ask},
+    api::{Answer, Ask, Explain, Explanation, Segment, ask},
     codes,
     error::ApiError,
 };
 
 impl Answer<Explain> for Engine {
     async fn answer(&self, Explain { name, segment: only }: &Explain) -> Result<Vec<Explanation>, ApiError> {
-        let processor = ask::Processor(name.clone()).send(self).await?;
-        let now = self.cluster().log_time();
-        let facts = facts::of_processor(&self.cluster().state(), &processor, now);
-        let (mut all, segments) = (Vec::<Explanation>::new(), processor.segments.into_iter().zip(&facts.segments));
-        for (segment, known) in segments.filter(|(it, _)| only.as_ref().is_none_or(|id| id.parse() == Ok(it.id))) {
-            let (mut waits_for, mut remedy) = facts.explain(known);
-            if remedy.is_none() && segment.set_aside.dead > 0 {
-                waits_for += ", and for an operator to retry the dead sequences";
-                remedy = Some(facts.retry());
-            } else if remedy.is_none() && segment.set_aside.sequences > 0 {
-                waits_for += ", and for the next attempt at the sequences that are set aside";
-            }
-            let (state, detail) = (segment.state, segment.reason.filter(|_| !matches!(known.wait, Wait::Owner(_))));
+        let (mut all, segments) = (Vec::<Explanation>::new(), waits(self, name).await?.into_iter());
+        for (segment, waits_for, remedy) in segments.filter(|(it, ..)| only.as_ref().is_none_or(|id| id.parse() == Ok(it.id))) {
+            let (state, detail) = (segment.state, segment.reason);
             let is_alike = |it: &Explanation| {
                 (&it.state, &it.waits_for, it.detail.is_some()) == (&state, &waits_for, detail.is_some())
             };
@@ -44,4 +34,27 @@ impl Answer<Explain> for Engine {
         all.sort_by_key(|explanation| (explanation.remedy.is_none(), explanation.detail.is_none()));
         Ok(all)
     }
+}
+
+/// Returns each segment with what it waits for, and the command that helps.
+async fn waits(engine: &Engine, name: &str) -> Result<Vec<(Segment, String, Option<String>)>, ApiError> {
+    if let Some((reported, shown)) = applications::processor(engine, name).await {
+        let explained = shown.segments.into_iter().map(|it| (applications::explain(&reported, &it), it));
+        return Ok(explained.map(|((waits_for, remedy, _), segment)| (segment, waits_for, remedy)).collect());
+    }
+    let processor = ask::Processor(name.to_owned()).send(engine).await?;
+    let now = engine.cluster().log_time();
+    let facts = facts::of_processor(&engine.cluster().state(), &processor, now);
+    let explain = |(mut segment, known): (Segment, &SegmentFacts)| {
+            let (mut waits_for, mut remedy) = facts.explain(known);
+            if remedy.is_none() && segment.set_aside.dead > 0 {
+                waits_for += ", and for an operator to retry the dead sequences";
+                remedy = Some(facts.retry());
+            } else if remedy.is_none() && segment.set_aside.sequences > 0 {
+                waits_for += ", and for the next attempt at the sequences that are set aside";
+            }
+        segment.reason.take_if(|_| matches!(known.wait, Wait::Owner(_)));
+        (segment, waits_for, remedy)
+    };
+    Ok(processor.segments.into_iter().zip(&facts.segments).map(explain).collect())
 }

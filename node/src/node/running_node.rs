@@ -17,7 +17,7 @@ use crate::{
     api::Security,
     codes,
     engine::{
-        Engine, EngineCell, Monitor, Permissions, measure_paces, report_system_events, segments_wanted, take_samples,
+        Applications, Engine, EngineCell, Monitor, Permissions, measure_paces, report_system_events, segments_wanted, take_samples,
         watch_unowned,
     },
     error::ApiError,
@@ -234,6 +234,13 @@ fn threads(settings: &Settings, owns_threads: bool) -> std::io::Result<([Threads
 }
 
 impl Node {
+    /// Returns the handle through which a gateway serves applications; `None` for a client.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn applications(&self) -> Option<Applications> {
+        Some(self.0.running.as_ref()?.engine.applications())
+    }
+
     fn of_running(running: RunningNode, source: String, log: Option<Log>) -> Self {
         let answers = Arc::new(running.engine.clone());
         Self(Arc::new(Inner { running: Some(running), _log: log, ..Inner::new(answers, source, RETRY_TIME) }))
@@ -273,6 +280,7 @@ impl RunningNode {
     /// Hands over its segments, waits for handlers, transfers leadership, and stores a checkpoint.
     pub(super) async fn stop(&self) {
         self.actors.drain(self.drain_wait).await;
+        self.engine.drain_applications().await;
         self.actors.stop().await;
         self.cluster.shutdown().await;
         futures::join!(self.actors.closed(), self.close());
@@ -289,6 +297,7 @@ impl RunningNode {
     /// Stops as [`Self::stop`] does, and leaves the cluster.
     pub(super) async fn leave(&self) -> Result<(), ApiError> {
         self.actors.drain(self.drain_wait).await;
+        self.engine.drain_applications().await;
         self.actors.stop().await;
         let left = self.cluster.leave().await;
         futures::join!(self.actors.closed(), self.close());

@@ -241,6 +241,13 @@ async fn balanced(client: &Client, names: &[String]) -> Result<Condition, ApiErr
         names => names.contains(&processor.name),
     };
     for processor in processors.iter().filter(wanted) {
+        // The owners are instances of an application, whose capacity only their host knows.
+        if let Some(is_balanced) = processor.definition.get("balanced") {
+            if is_balanced == false || processor.segments.iter().any(|it| it.owner.is_none() && it.state != "paused") {
+                return Ok(Condition::Unmet(format!("{} has segments to claim or to move", processor.name)));
+            }
+            continue;
+        }
         let embedded = ["exec", "webhook", "remote"].iter().all(|handler| processor.definition.get(handler).is_none());
         let able = cluster.members.iter().filter(|member| member.alive);
         // Nodes announce each version by its own name, whichever is in place.

@@ -10,6 +10,7 @@ use evener_core::{
 use crate::{
     api::{JsonRequest, Request, What},
     codes,
+    engine::gateway::{context_of, permits},
     error::ApiError,
 };
 
@@ -22,7 +23,7 @@ pub(super) struct Rights<'a> {
 impl Rights<'_> {
     /// Returns whether the token has one of these roles in the scope.
     pub(super) fn has(&self, roles: &[Role], scope: Scope<'_>) -> bool {
-        roles.iter().any(|role| self.state.permits(&self.token.grant, *role, scope))
+        roles.iter().any(|role| permits(self.state, &self.token.grant, *role, scope))
     }
 
     /// Checks that the token has one of these roles. The error says only what the caller knows already.
@@ -114,7 +115,8 @@ impl Rights<'_> {
 
     /// Returns whether a processor exists, and the token has one of these roles for it.
     pub(super) fn sees(&self, roles: &[Role], name: &str) -> bool {
-        self.state.all_versions(name).next().is_some() && self.has(roles, Scope::Processor(name))
+        let may_exist = self.state.all_versions(name).next().is_some() || context_of(self.state, name).is_some();
+        may_exist && self.has(roles, Scope::Processor(name))
     }
 
     fn change(&self, role: Role, what: &What) -> Result<(), ApiError> {

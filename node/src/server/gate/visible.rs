@@ -7,6 +7,7 @@ use super::needs::Rights;
 use crate::{
     api::{CallerRoles, JsonRequest, Operation, Processor, Reply, Status},
     codes,
+    engine::gateway::context_of,
     error::ApiError,
     model::reset::time,
     text::masking::MASK,
@@ -69,7 +70,8 @@ pub(super) fn filter_json(rights: &Rights<'_>, may_quote: bool, request: &JsonRe
             actors.filter(|actor| !reads(actor)).map(|actor| &mut actor["last_error"]).collect()
         }
         JsonRequest::WhoAmI(_) => {
-            *reply = serde_json::json!(CallerRoles::of(rights.state, Some(rights.token)));
+            let names = reply["processors"].as_object().into_iter().flatten().map(|(name, _)| name.clone());
+            *reply = serde_json::json!(CallerRoles::of(rights.state, Some(rights.token), names));
             return;
         }
         // Another version of a processor may belong to another context.
@@ -156,7 +158,8 @@ impl View<'_> {
         let context = note.subject.context.as_deref();
         // The name may have belonged to a processor of another context before.
         let mut versions = self.rights.state.all_versions(processor);
-        let is_of_present = time(&note.recorded).is_ok_and(|at| versions.any(|version| version.created <= at));
+        let is_of_present = time(&note.recorded).is_ok_and(|at| versions.any(|version| version.created <= at))
+            || context_of(self.rights.state, processor).is_some();
         self.is_unlimited
             || (is_of_present && self.sees(processor))
             || context.is_some_and(|name| self.rights.has(Role::ALL, Scope::ContextName(name)))

@@ -59,8 +59,11 @@ export const tabs = (choices) => h('div.tabs', { key: 'tabs' },
   choices.map(([label, url, isCurrent]) => h('a', { href: url, 'aria-current': isCurrent }, label)));
 
 /** @type {(overview: Overview, name: string | null) => string} */
-export function ownerClass({ nodes }, name) {
-  const at = nodes.findIndex((node) => node.name === name);
+export function ownerClass({ nodes, processors }, name) {
+  if (name === null) return 'unowned';
+  let at = nodes.findIndex((node) => node.name === name);
+  // Other owners are instances of applications.
+  if (at < 0) at = [...new Set(processors.flatMap((it) => Object.keys(it.owners)))].sort().indexOf(name);
   return at < 0 ? 'unowned' : `owner-${at % OWNER_COLOURS}`;
 }
 

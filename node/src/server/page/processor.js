@@ -52,7 +52,7 @@ function draw(page, processor, operations, why) {
     historyCard(operations, 'processor'),
     h('div.columns', {},
       card('Definition', null, terms('facts', fields.map(([field, value]) => [field, plain(value)]))),
-      may(caller, 'read', name) && busiestCard(name)),
+      !definition.instances && may(caller, 'read', name) && busiestCard(name)),
   ];
 }
 
@@ -61,9 +61,14 @@ function figures({ caller }, processor) {
   const { name, set_aside: { sequences }, lag_is_estimated, eta_seconds, skipped } = processor;
   const { lag_events, lag_seconds } = summary(processor);
   const aside = plural(sequences, 'sequence');
-  return terms('figures', [
+  const { instances } = processor.definition;
+  /** @type {[string, Content][]} */
+  const lag = [
     ['Lag', `${lag_is_estimated ? '≈ ' : ''}${plural(lag_events, 'event')}`],
     ['Oldest waiting', lag_events ? duration(lag_seconds) : '–'],
+  ];
+  return terms('figures', instances ? [...lag, ['Instances', number(instances.length)]] : [
+    ...lag,
     ['Catches up in', eta_seconds ? duration(eta_seconds) : '–'],
     ['Set aside', sequences && may(caller, 'read', name) ? link(href('letters', { name }), aside) : aside],
     ['Skipped', plural(skipped, 'event')],

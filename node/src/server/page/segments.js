@@ -67,7 +67,8 @@ const details = (it) => prose(joined(
   it.attempt && `attempt ${it.attempt}`, it.retry_at && due(it.retry_at)));
 
 /** @type {(page: Page, processor: Processor) => Content} */
-export function segmentsCard(page, { name, segments }) {
+export function segmentsCard(page, processor) {
+  const { name, segments, definition } = processor;
   const { overview, caller, params } = page;
   const shown = selection(segments, params);
   const troubled = segments.filter(needsAttention).length;
@@ -83,11 +84,12 @@ export function segmentsCard(page, { name, segments }) {
       ['Segment', (it) => link(showing(it.id), joined(`${it.id}`, it.component)), 'name'],
       ['State', stateBadge],
       ['Owner', (it) => [owner(overview, it.owner), muted(it.pinned && ` pinned to ${it.pinned}`)]],
-      ['Epoch', (it) => it.epoch, 'number'],
+      !definition.instances && ['Epoch', (it) => it.epoch, 'number'],
       ['Token', (it) => number(it.token), 'number'],
       ['Lag', lag, 'number'],
       ['Details', details, 'text'],
     ]), SEGMENT_ROWS),
     one && may(caller, 'operate', name)
-      && h('footer', {}, muted(`Change segment ${one.id}`), h('div.actions', {}, segmentVerbs(overview, name, one))));
+      && h('footer', {}, muted(`Change segment ${one.id}`),
+        h('div.actions', {}, segmentVerbs(overview, processor, one))));
 }

@@ -59,7 +59,9 @@ export interface Replay {
 }
 
 export interface Processor extends State {
-  name: string; version: number; segments: Segment[]; definition: { context?: string }; note?: string;
+  name: string; version: number; segments: Segment[]; note?: string;
+  /** It has `instances` if it runs in an Axon application. */
+  definition: { context?: string; instances?: string[] };
   skipped: number; replay?: Replay; lag_is_estimated: boolean; eta_seconds?: number;
 }
 

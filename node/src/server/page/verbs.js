@@ -60,15 +60,22 @@ const MERGE = 'Merges a segment with its sibling.';
 const MOVE = 'Moves a segment to a node, and pins it there.';
 
 /** @type {(overview: Overview, processor: Processor) => Content} */
-export function processorVerbs(overview, { name, segments, version }) {
+export function processorVerbs(overview, { name, segments, version, definition: { instances } }) {
   const verb = buttonsOf(name);
   const anySegment = { fields: () => numberField('Segment', 'segment', { placeholder: 'chosen automatically' }) };
   const plainName = name.replace(/@\d+$/, '');
-  return [
+  const common = [
     segments.some((it) => it.state === 'paused') ? verb('Resume', 'Continues where the processor was paused.')
       : verb('Pause', 'Stops handling events, and keeps the progress.'),
     verb('Split', SPLIT, anySegment),
     verb('Merge', MERGE, anySegment),
+  ];
+  if (instances) {
+    return instances.length ? common : verb('Delete', 'Removes the processor from the list. Its tokens are kept.',
+      { path: processorPath(name), method: 'DELETE' });
+  }
+  return [
+    ...common,
     verb('Move', MOVE, move(overview)),
     verb('Scale', 'Splits and merges segments automatically. Leave both fields empty to turn this off.',
       { fields: () => [numberField('Minimum segments', 'min'), numberField('Maximum segments', 'max')] }),
@@ -88,16 +95,16 @@ export function processorVerbs(overview, { name, segments, version }) {
   ];
 }
 
-/** @type {(overview: Overview, name: string, segment: Segment) => Content} */
-export function segmentVerbs(overview, name, segment) {
+/** @type {(overview: Overview, processor: Processor, segment: Segment) => Content} */
+export function segmentVerbs(overview, { name, definition }, segment) {
   const { id, owner, pinned, waits_with: position } = segment;
   const verb = buttonsOf(name, { subject: `segment ${id} of ${name}`, bodies: () => [{ segment: id }] });
   return [
     verb('Split', SPLIT),
     verb('Merge', MERGE),
-    verb('Move', MOVE, move(overview, segment)),
+    !definition.instances && verb('Move', MOVE, move(overview, segment)),
     pinned && verb('Unpin', 'Lets the balancer move the segment again.'),
-    owner && verb('Release', 'Takes the segment from its owner, so that another node claims it.'),
+    owner && verb('Release', 'Takes the segment from its owner, so that another one claims it.'),
     position != null && verb('Skip event', 'Skips the event that blocks the segment. It is never handled.',
       { subject: `${position} in ${name}`, destroys: true, bodies: () => [{ segment: id, position }] }),
   ];

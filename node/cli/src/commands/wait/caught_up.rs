@@ -109,6 +109,10 @@ fn condition_of(processor: &Processor, head: Position) -> Condition {
     if processor.head < head.0 {
         return Condition::Unmet(format!("the server has applied {} of {head} events", processor.head));
     }
+    // An application's token may be beyond the head, where it has no lag and handles nothing.
+    if processor.segments.iter().any(|segment| segment.token > processor.head && segment.state == "stalled") {
+        return Condition::Blocked(format!("{0} has a token beyond the head (see: evener why {0})", processor.name));
+    }
     // Events that were appended since are not waited for.
     let behind = || processor.segments.iter().filter(|segment| segment.lag_events > 0 && segment.token < head.0);
     let lag: u64 = behind().map(|segment| segment.lag_events).sum();

@@ -1,0 +1,106 @@
+//! Findings about applications' processors. They have the usual codes, but other remedies: the cluster cannot change a
+//! token in an application's database.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use evener_core::health::{Assessment, Code, Finding, Severity, Thresholds};
+
+use crate::{
+    api::{Processor, Segment},
+    engine::gateway::ReportedProcessor,
+};
+
+/// Returns what a segment waits for, the command that helps, and the finding that this is regardless of its lag.
+pub(in crate::engine) fn explain(of: &ReportedProcessor, segment: &Segment) -> (String, Option<String>, Option<Code>) {
+    let run = |words: &str| Some(format!("evener {words} {}", of.name));
+    if let Some((head, token)) = of.beyond_head {
+        let text = format!(
+            "a reset: the application had handled {token} events when the store had only {head}, as after a restore, \
+             so it skips the new events at positions {head} to {}. Pause it. In its token store, either delete its \
+             rows and clear its projection, or set each token's globalIndex to {}. Then resume it",
+            token.saturating_sub(1),
+            i128::from(head) - 1
+        );
+        let remedy = run(if segment.state == "paused" { "processor resume" } else { "processor pause" });
+        return (text, remedy, Some(Code::TokenBeyondHead));
+    }
+    let (text, remedy, code) = match segment.state.as_str() {
+        "caught-up" => ("new events", None, None),
+        "replaying" => ("the replay to finish", None, None),
+        "moving" => ("an instance to claim it", None, None),
+        "paused" => ("an operator to resume the processor", run("processor resume"), None),
+        "stalled" => (
+            "the application to recover from an error. Fix the cause, which its log shows",
+            run(if of.running == 0 && of.has_failed { "processor resume" } else { "processor show" }),
+            Some(Code::Stalled),
+        ),
+        "unowned" if of.instances.is_empty() => (
+            "an instance of the application, and none is connected. Start one; if the processor is no longer needed, \
+             remove it from the list",
+            run("processor delete"),
+            Some(Code::Unowned),
+        ),
+        "unowned" => (
+            "an instance to claim it. Check the application's log for a failing handler; if the instances have no \
+             free threads, start another one or merge segments",
+            run("processor show"),
+            Some(Code::Unowned),
+        ),
+        _ => ("the application to handle the waiting events", None, None),
+    };
+    (text.into(), remedy, code)
+}
+
+/// Adds the findings about these processors to a verdict.
+pub(in crate::engine) fn add_findings(
+    Assessment { verdict, summary, findings }: &mut Assessment,
+    processors: &[(ReportedProcessor, Processor)],
+    thresholds: &Thresholds,
+) {
+    let found = processors.iter().flat_map(|(reported, shown)| of_processor(reported, shown, thresholds));
+    let found: Vec<_> = found.filter(|it| !thresholds.ignored.contains(&it.code)).collect();
+    if found.is_empty() {
+        return;
+    }
+    for new in found {
+        match findings.iter_mut().find(|it| it.message == new.message) {
+            Some(equal) => equal.subjects.extend(new.subjects),
+            None => findings.push(new),
+        }
+    }
+    findings.sort_by_key(|it| (Reverse(it.code.severity()), it.code));
+    *verdict = findings[0].code.severity();
+    let counts = [(Severity::Critical, "critical finding"), (Severity::Warning, "warning")].map(|(severity, noun)| {
+        let count = findings.iter().filter(|it| it.code.severity() == severity).count();
+        (count > 0).then(|| some(count, noun))
+    });
+    let counts: Vec<_> = counts.into_iter().flatten().collect();
+    summary.replace_range(..summary.find('.').unwrap_or(0), &counts.join(" and "));
+}
+
+fn of_processor(reported: &ReportedProcessor, shown: &Processor, thresholds: &Thresholds) -> Vec<Finding> {
+    let mut counts = BTreeMap::<_, usize>::new();
+    for segment in &shown.segments {
+        let (text, remedy, code) = explain(reported, segment);
+        let is_late = segment.lag_seconds > thresholds.lag_max.as_secs_f64()
+            && matches!(segment.state.as_str(), "running" | "paused");
+        if let Some(code) = code.or(is_late.then_some(Code::Lagging)) {
+            *counts.entry((code, text, remedy)).or_default() += 1;
+        }
+    }
+    let finding = |((code, text, remedy), count): ((Code, String, Option<String>), usize)| {
+        let (all, verb) = (some(shown.segments.len(), "segment"), if count == 1 { "is" } else { "are" });
+        let late = if code == Code::Lagging { " behind by more than `health.lag_max`, and" } else { "" };
+        Finding {
+            code,
+            subjects: vec![format!("processor/{}", shown.name)],
+            message: format!("{count} of {all} {verb}{late} waiting for {text}."),
+            remedy: remedy.unwrap_or_else(|| format!("evener processor show {}", shown.name)),
+        }
+    };
+    counts.into_iter().map(finding).collect()
+}
+
+fn some(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

@@ -1,0 +1,123 @@
+//! The choice of the host: of the nodes that have a gateway and are not draining, the one with the oldest session.
+//! Sessions are in the log, so all nodes agree. Neither an election nor a node that returns moves the applications.
+
+use std::{sync::Arc, time::Duration};
+
+use evener_core::id::ContextId;
+use tokio::time::timeout;
+
+use super::orders;
+use crate::engine::{
+    gateway::Gateway,
+    local::{ANSWER_WAIT, Engine, WeakEngine},
+};
+
+/// How often a gateway checks which node is the host.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The node that applications must connect to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Host {
+    /// This node.
+    Here,
+    /// Another node.
+    Other {
+        /// Its name.
+        node: String,
+        /// The address of its gateway.
+        address: String,
+    },
+    /// There is none, or this node is cut off.
+    Unknown,
+}
+
+/// A gateway's handle on its node. It does not keep the node alive.
+#[derive(Clone)]
+pub struct Applications(WeakEngine);
+
+impl Engine {
+    pub(crate) fn applications(&self) -> Applications {
+        Applications(self.downgrade())
+    }
+
+    /// Waits until the applications have moved to another node, or have finished their work.
+    pub(crate) async fn drain_applications(&self) {
+        if let Some((_, gateway)) = self.gateway().own.get() {
+            gateway.drain().await;
+        }
+    }
+}
+
+impl Applications {
+    /// Tells the members that this node has a gateway at this address.
+    pub fn serve(&self, address: String, gateway: Arc<dyn Gateway>) {
+        if let Some(engine) = self.0.upgrade()
+            && engine.gateway().own.set((address, gateway)).is_ok()
+        {
+            tokio::spawn(orders::fetch(self.0.clone(), engine.cluster().awaited()));
+        }
+    }
+
+    /// Returns the host according to the applied state.
+    pub async fn host(&self) -> Host {
+        match self.0.upgrade() {
+            Some(engine) => choose(&engine).await.unwrap_or(Host::Unknown),
+            None => Host::Unknown,
+        }
+    }
+
+    /// Waits until this node has applied all that is committed; returns whether it has.
+    pub async fn catch_up(&self) -> bool {
+        let Some(engine) = self.0.upgrade() else { return false };
+        matches!(timeout(ANSWER_WAIT, engine.cluster().barrier()).await, Ok(Ok(_)))
+    }
+
+    /// Returns whether another member answers now.
+    pub async fn answers(&self, node: &str) -> bool {
+        let Some(engine) = self.0.upgrade() else { return false };
+        let Some(node) = engine.cluster().state().member(node).map(|member| member.node) else { return false };
+        engine.fresh_status(node).await.is_some()
+    }
+
+    /// Waits until the host may have changed. Returns `false` once the node has stopped.
+    pub async fn changed(&self) -> bool {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        self.0.upgrade().is_some_and(|engine| engine.cluster().stopped().borrow().is_none())
+    }
+
+    /// Returns the applied head of a context.
+    #[must_use]
+    pub fn head(&self, context: ContextId) -> Option<u64> {
+        Some(self.0.upgrade()?.cluster().events().head(context).0)
+    }
+}
+
+async fn choose(engine: &Engine) -> Option<Host> {
+    let (cluster, known) = (engine.cluster(), &engine.gateway().addresses);
+    let own = (*cluster.session().borrow())?;
+    if cluster.leadership().borrow().lasting_no_decision().is_some() {
+        return None;
+    }
+    let mut sessions: Vec<_> = cluster.with_state(|state, _| {
+        // A node that has just started may still see its previous session.
+        state.sessions.get(&cluster.me()).filter(|it| it.session == own)?;
+        Some(state.sessions.values().filter(|it| !it.draining).map(|it| (it.session, it.node)).collect())
+    })?;
+    sessions.sort_unstable();
+    known.lock().retain(|session, _| sessions.iter().any(|(current, _)| current == session));
+    for (session, node) in sessions {
+        if session == own {
+            return Some(Host::Here);
+        }
+        // A gateway opens after its node's session has begun.
+        let is_known = known.lock().get(&session).is_some_and(Option::is_some);
+        if !is_known && let Some(report) = engine.status_of(|_, member| member == node).await.remove(&node) {
+            known.lock().insert(session, report.gateway().and_then(|it| it.address.clone()));
+        }
+        let address = known.lock().get(&session)?.clone();
+        if let Some(address) = address {
+            return Some(Host::Other { node: cluster.state().name_of(node), address });
+        }
+    }
+    None
+}

@@ -1,0 +1,145 @@
+//! Applications' processors in the form of all other processors.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use evener_cluster::SearchPhase;
+use evener_core::{
+    context,
+    id::{ContextId, NodeId, Position},
+    time::Timestamp,
+};
+use serde_json::json;
+use tokio::time::timeout;
+
+use crate::{
+    api::{Processor, Segment},
+    engine::{
+        gateway::{GatewayReport, ReportedProcessor, ReportedSegment, context_of},
+        lag,
+        local::{ANSWER_WAIT, Engine},
+    },
+    error::ApiError,
+};
+
+const NOTE: &str = "it runs in an Axon application, which stores its tokens; the owners are instances of that \
+                    application, and the lag is estimated from their tokens";
+
+/// Returns what this node and the members that answer report, the oldest session first.
+pub(super) async fn reports(engine: &Engine) -> Vec<(NodeId, GatewayReport)> {
+    let others = engine.status_of(|state, node| state.sessions.contains_key(&node)).await;
+    let others = others.iter().filter_map(|(node, report)| Some((*node, report.gateway()?.clone())));
+    let mut all: Vec<_> = others.chain([(engine.cluster().me(), engine.gateway().report())]).collect();
+    all.sort_by_cached_key(|(node, _)| engine.cluster().state().sessions.get(node).map(|it| (it.draining, it.session)));
+    all
+}
+
+/// Returns the processors by name, each with its host.
+pub(in crate::engine) async fn reported(engine: &Engine) -> BTreeMap<String, (NodeId, ReportedProcessor)> {
+    let mut all = BTreeMap::new();
+    for (node, report) in reports(engine).await.into_iter().rev() {
+        all.extend(report.processors.into_iter().map(|it| (it.name.clone(), (node, it))));
+    }
+    all.retain(|name, _| context_of(&engine.cluster().state(), name).is_some());
+    all
+}
+
+/// Returns the host of a processor and its latest report.
+pub(super) async fn find(engine: &Engine, name: &str) -> Result<(NodeId, ReportedProcessor), ApiError> {
+    let (host, cached) = reported(engine).await.remove(name).ok_or_else(|| lag::unknown(name))?;
+    if host == engine.cluster().me() {
+        return Ok((host, cached));
+    }
+    let latest = engine.fresh_status(host).await;
+    let latest = latest.and_then(|report| report.gateway()?.processors.iter().find(|it| it.name == name).cloned());
+    Ok((host, latest.unwrap_or(cached)))
+}
+
+/// Returns all processors of applications, as reported and as shown.
+pub(in crate::engine) async fn processors(engine: &Engine) -> Vec<(ReportedProcessor, Processor)> {
+    let mut all = Vec::new();
+    for (host, reported) in reported(engine).await.into_values() {
+        let shown = shown(engine, host, &reported).await;
+        all.push((reported, shown));
+    }
+    all
+}
+
+/// Returns an application's processor, as reported and as shown, if one has this name.
+pub(in crate::engine) async fn processor(engine: &Engine, name: &str) -> Option<(ReportedProcessor, Processor)> {
+    context_of(&engine.cluster().state(), name)?;
+    let (host, reported) = find(engine, name).await.ok()?;
+    let shown = shown(engine, host, &reported).await;
+    Some((reported, shown))
+}
+
+async fn shown(engine: &Engine, host: NodeId, reported: &ReportedProcessor) -> Processor {
+    let ReportedProcessor { name, application, mode, instances, .. } = reported;
+    let context = context_of(&engine.cluster().state(), name).unwrap_or_default();
+    let (id, host) = (context::of(&context), engine.cluster().state().name_of(host));
+    let head = engine.cluster().events().head(id).0;
+    let waiting = reported.segments.iter().map(|it| it.token).filter(|token| *token < head).collect();
+    let (times, now) = (recorded(engine, id, waiting).await.unwrap_or_default(), engine.cluster().log_time());
+    let segment = |it: &ReportedSegment| {
+        let (state, reason) = state(reported, it, head);
+        Segment {
+            id: it.id,
+            mask: it.mask,
+            owner: it.owner.clone(),
+            token: it.token,
+            lag_events: head.saturating_sub(it.token).div_ceil(u64::from(it.mask) + 1),
+            lag_seconds: times.get(&it.token).map_or(0.0, |time| now.since(*time).as_secs_f64()),
+            state: state.into(),
+            display_state: state.into(),
+            reason,
+            ..Segment::default()
+        }
+    };
+    let segments: Vec<_> = reported.segments.iter().map(segment).collect();
+    let state = lag::overall(&segments, is_paused(reported));
+    Processor {
+        name: name.clone(),
+        version: 1,
+        state: state.into(),
+        display_state: state.into(),
+        head,
+        definition: json!({
+            "name": name, "context": context, "application": application, "mode": mode, "instances": instances,
+            "host": host, "balanced": !reported.is_unbalanced,
+        }),
+        note: Some(NOTE.into()),
+        lag_is_estimated: segments.iter().any(|it| it.lag_events > 0),
+        segments,
+        ..Processor::default()
+    }
+}
+
+pub(super) const fn is_paused(processor: &ReportedProcessor) -> bool {
+    processor.running == 0 && !processor.has_failed && !processor.instances.is_empty()
+}
+
+/// Returns the state of a segment, and the reason for it.
+fn state(of: &ReportedProcessor, segment: &ReportedSegment, head: u64) -> (&'static str, Option<String>) {
+    let (state, reason) = match (&segment.owner, &segment.error) {
+        _ if is_paused(of) => ("paused", None),
+        _ if of.beyond_head.is_some() => ("stalled", Some("a token was beyond the head: see `evener doctor`")),
+        (None, _) if segment.is_abandoned && of.instances.is_empty() => ("unowned", Some("no instance is connected")),
+        (_, Some(error)) => ("stalled", Some(error.as_str())),
+        (None, _) if of.has_failed => ("stalled", Some("the processor has failed: see the application's log")),
+        (None, _) if segment.is_abandoned => ("unowned", Some("no instance has claimed it")),
+        (None, _) => ("moving", Some("it waits for an instance to claim it")),
+        _ if segment.token >= head => ("caught-up", None),
+        _ if segment.is_replaying => ("replaying", None),
+        _ => ("running", None),
+    };
+    (state, reason.map(str::to_owned))
+}
+
+/// Returns when the events at these positions were stored.
+async fn recorded(engine: &Engine, context: ContextId, positions: BTreeSet<u64>) -> Option<BTreeMap<u64, Timestamp>> {
+    positions.first()?;
+    let search = engine.cluster().search(SearchPhase::Start, move |events| {
+        let block = |at| events.block(context, Position(at), 1, 1).ok().filter(|block| !block.is_empty());
+        positions.into_iter().filter_map(|at| Some((at, block(at)?.event(0).ok()?.recorded))).collect()
+    });
+    timeout(ANSWER_WAIT / 4, search).await.ok()?.ok()
+}
