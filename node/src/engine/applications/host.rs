@@ -3,7 +3,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener_core::id::ContextId;
+use evener_core::{id::ContextId, state::Goal, voters::may_lose};
+use futures::future::join_all;
 use tokio::time::timeout;
 
 use super::orders;
@@ -83,6 +84,30 @@ impl Applications {
     pub async fn changed(&self) -> bool {
         tokio::time::sleep(POLL_INTERVAL).await;
         self.0.upgrade().is_some_and(|engine| engine.cluster().stopped().borrow().is_none())
+    }
+
+    /// Transfers leadership away, unless an operator has chosen this node or the cluster needs all its voters. An
+    /// application never repeats an append, so its node must outlive the leader to tell it the outcome. Returns whether
+    /// a transfer has begun.
+    pub async fn avoid_leading(&self) -> bool {
+        let Some(engine) = self.0.upgrade().filter(|it| it.cluster().leads()) else { return false };
+        let (cluster, status) = (engine.cluster(), engine.cluster().status());
+        let is_due = cluster.with_state(|state, _| {
+            let is_chosen = state.operations.iter().any(|it| {
+                matches!(it.goal, Some(Goal::Leads(node, term)) if node == status.node && term.0 + 1 >= status.leadership.term.0)
+            });
+            let active = status.voters.iter().filter(|it| state.sessions.get(it).is_some_and(|it| !it.draining));
+            !is_chosen && may_lose(status.voters.len() as u64, active.count() as u64) > 0
+        });
+        let Some(successor) = cluster.successor(|_| is_due) else { return false };
+        // The previous leader may have failed, and still have its session.
+        let voters = status.voters.iter().filter(|it| **it != status.node).map(|it| engine.fresh_status(*it));
+        let answering = 1 + join_all(voters).await.into_iter().flatten().count() as u64;
+        if may_lose(status.voters.len() as u64, answering) == 0 {
+            return false;
+        }
+        tracing::info!(%successor, "transferring leadership, because this node hosts applications");
+        cluster.transfer(successor).await.is_ok()
     }
 
     /// Returns the applied head of a context.

@@ -1,0 +1,120 @@
+//! The handlers of one bus in all contexts, and the task that reads each one's stream.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use evener::{ContextId, engine::Role};
+use futures::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout_at},
+};
+use tonic::{Request, Status, Streaming};
+
+use super::handler::Handler;
+use crate::{hosting::Hosting, session::Session};
+
+/// How long a request waits for a handler: applications do not wait until their subscriptions are acknowledged.
+const HANDLER_WAIT: Duration = Duration::from_secs(1);
+/// How long a new host expects handlers to arrive. Clients try to connect every two seconds.
+const ARRIVAL_WAIT: Duration = Duration::from_secs(5);
+
+type Shared<M, R> = Arc<Handler<M, R>>;
+
+/// See the [module](self).
+pub(super) struct Handlers<M, R> {
+    pub hosting: Arc<Hosting>,
+    /// Notified after each subscription.
+    pub subscribed: Notify,
+    all: Mutex<BTreeMap<(ContextId, u64), Shared<M, R>>>,
+    opened: AtomicU64,
+}
+
+impl<M: Message + Default + 'static, R: Message + Default + 'static> Handlers<M, R> {
+    pub(super) fn new(hosting: Arc<Hosting>) -> Arc<Self> {
+        Arc::new(Self { hosting, subscribed: Notify::new(), all: Mutex::default(), opened: AtomicU64::new(0) })
+    }
+
+    /// Returns the handlers of a name.
+    pub(super) fn of(&self, context: ContextId, name: &str) -> Vec<Shared<M, R>> {
+        let all = self.all.lock();
+        let of_context = all.range((context, 0)..=(context, u64::MAX)).map(|(_, handler)| handler);
+        of_context.filter(|handler| handler.load_factor(name).is_some()).cloned().collect()
+    }
+
+    /// Returns the handlers of a name, after a short wait if there are none. Fails if they may be on another node.
+    pub(super) async fn wait_for(&self, context: ContextId, name: &str) -> Result<Vec<Shared<M, R>>, String> {
+        let earliest = Instant::now() + HANDLER_WAIT;
+        loop {
+            let (subscribed, found) = (self.subscribed.notified(), self.of(context, name));
+            if !found.is_empty() {
+                return Ok(found);
+            }
+            self.hosting.require().await.map_err(|moved| moved.message().to_owned())?;
+            let deadline = self.hosting.since().map_or(earliest, |since| earliest.max(since + ARRIVAL_WAIT));
+            if Instant::now() >= deadline {
+                return Ok(self.of(context, name));
+            }
+            let _ = timeout_at(deadline, subscribed).await;
+        }
+    }
+
+    /// Serves the stream of a handler. `receive` takes each of its messages.
+    pub(super) async fn serve<I: Send + 'static>(
+        self: Arc<Self>,
+        request: Request<Streaming<I>>,
+        receive: impl Fn(ContextId, &Handler<M, R>, I) + Send + Sync + 'static,
+    ) -> Result<BoxStream<'static, Result<M, Status>>, Status> {
+        let session = Session::of(&request).await?;
+        session.check(Role::Process)?;
+        self.hosting.require().await?;
+        let (handler, mut inbound) = (Arc::new(Handler::new(self.opened.fetch_add(1, Relaxed))), request.into_inner());
+        let key = (session.context(), handler.id);
+        self.all.lock().insert(key, handler.clone());
+        let (sending, receiver) = (handler.clone(), session.clone());
+        tokio::spawn(async move {
+            let read = async {
+                while let Some(message) = inbound.message().await? {
+                    session.check(Role::Process)?;
+                    receive(session.context(), &handler, message);
+                }
+                Ok(())
+            };
+            handler.close(tokio::select! {
+                end = read => end,
+                status = session.ended() => Err(status),
+                status = self.hosting.closed() => Err(status),
+            });
+            self.all.lock().remove(&key);
+        });
+        let closing = CloseOnDrop(sending);
+        let outbound = stream::poll_fn(move |context| closing.handler().poll_next(context));
+        Ok(outbound.map(move |message| receiver.check(Role::Process).and(message)).boxed())
+    }
+}
+
+/// Closes a handler to which nothing can be sent any more, even if it keeps its own half of the call open.
+struct CloseOnDrop<M: Message, R: Message>(Shared<M, R>);
+
+impl<M: Message, R: Message> CloseOnDrop<M, R> {
+    fn handler(&self) -> &Handler<M, R> {
+        &self.0
+    }
+}
+
+impl<M: Message, R: Message> Drop for CloseOnDrop<M, R> {
+    fn drop(&mut self) {
+        self.0.close(Ok(()));
+    }
+}

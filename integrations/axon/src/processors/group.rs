@@ -1,0 +1,212 @@
+//! One processor, assembled from the reports of its instances. Time is an argument, and nothing is sent from here.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use evener::engine::gateway::{ReportedProcessor, ReportedSegment, Segment};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::balance::{Share, plan};
+use crate::proto::control::{ClientIdentification, EventProcessorInfo, event_processor_info::SegmentStatus};
+
+/// Smaller segments than one in this many are not listed.
+const SEGMENTS_MAX: u32 = 4_096;
+/// The part of a reported text that is kept.
+pub(super) const TEXT_CHARS_MAX: usize = 256;
+/// How long a segment may lack an owner. By default, a claim expires after 10 s and instances poll every 5 s.
+const CLAIM_WAIT: Duration = Duration::from_secs(20);
+/// How long the claims must be unchanged before they are balanced.
+const SETTLE_WAIT: Duration = Duration::from_secs(2);
+/// The pause after balancing, in which instances avoid what they have released. It doubles while moves have no effect.
+const BALANCE_PAUSE: Duration = Duration::from_secs(15);
+const DOUBLINGS_MAX: u32 = 8;
+
+/// See the [module](self).
+pub(super) struct Group {
+    pub application: String,
+    pub mode: String,
+    pub members: BTreeMap<Uuid, Member>,
+    /// Whether its segments are balanced automatically.
+    pub balances: bool,
+    /// By id. They cover all hashes, so a segment that no instance reports is here too.
+    claims: BTreeMap<u32, Claim>,
+    /// The head, and the highest token that was beyond it.
+    beyond_head: Option<(u64, u64)>,
+    balance_after: Instant,
+    /// The attempts to balance since it was last balanced.
+    attempts: u32,
+}
+
+/// An instance that has the processor.
+pub(super) struct Member {
+    pub client: String,
+    pub is_running: bool,
+    pub spare: usize,
+    has_failed: bool,
+}
+
+#[derive(Clone)]
+struct Claim {
+    last: ReportedSegment,
+    owner: Option<Uuid>,
+    /// When it last had an owner, or needed none.
+    seen: Instant,
+}
+
+impl Group {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            application: String::new(),
+            mode: String::new(),
+            members: BTreeMap::new(),
+            balances: true,
+            claims: [(0, Claim { last: ReportedSegment::default(), owner: None, seen: now })].into(),
+            beyond_head: None,
+            balance_after: now,
+            attempts: 0,
+        }
+    }
+
+    /// Takes the report of an instance. `head` must have been read after the report was made.
+    pub(super) fn report(&mut self, now: Instant, from: Uuid, client: &ClientIdentification, info: &EventProcessorInfo, head: u64) {
+        let before = self.owners();
+        if self.members.values().all(|it| !it.is_running) {
+            self.claims.values_mut().for_each(|claim| claim.seen = now);
+        }
+        (self.application, self.mode) = (shortened(&client.component_name), shortened(&info.mode));
+        let (client, spare) = (shortened(&client.client_id), info.available_threads.try_into().unwrap_or(0));
+        if self.members.insert(from, Member { client, is_running: info.running, spare, has_failed: info.error }).is_none() {
+            (self.balance_after, self.attempts) = (self.balance_after.clamp(now + SETTLE_WAIT, now + BALANCE_PAUSE), 0);
+        }
+        self.release(now, from);
+        let reported: Vec<_> = info.segment_status.iter().filter_map(|status| segment(status, head)).collect();
+        self.check_tokens(&reported, head);
+        reported.into_iter().for_each(|last| self.insert(Claim { last, owner: Some(from), seen: now }));
+        if self.owners() != before {
+            self.postpone_balancing(now + SETTLE_WAIT);
+        }
+    }
+
+    pub(super) fn leave(&mut self, now: Instant, instance: Uuid) {
+        self.members.remove(&instance);
+        self.release(now, instance);
+    }
+
+    pub(super) fn owner(&self, segment: u32) -> Option<Uuid> {
+        self.claims.get(&segment)?.owner
+    }
+
+    pub(super) fn mask(&self, segment: u32) -> Option<u32> {
+        self.claims.get(&segment).map(|claim| claim.last.mask)
+    }
+
+    pub(super) fn postpone_balancing(&mut self, until: Instant) {
+        self.balance_after = self.balance_after.max(until);
+    }
+
+    /// Returns the moves to make now.
+    pub(super) fn balance(&mut self, now: Instant) -> Vec<(u32, Uuid)> {
+        if now < self.balance_after || self.claims.values().any(|it| it.owner.is_none() || it.last.error.is_some()) {
+            return Vec::new();
+        }
+        let moves = self.moves();
+        if moves.is_empty() {
+            self.attempts = 0;
+        } else {
+            self.balance_after = now + BALANCE_PAUSE * (1 << self.attempts);
+            self.attempts = DOUBLINGS_MAX.min(self.attempts + 1);
+        }
+        moves
+    }
+
+    pub(super) fn reported(&self, now: Instant, name: String) -> ReportedProcessor {
+        let segment = |claim: &Claim| ReportedSegment {
+            owner: claim.owner.and_then(|owner| self.members.get(&owner)).map(|it| it.client.clone()),
+            is_abandoned: claim.owner.is_none() && now >= claim.seen + CLAIM_WAIT,
+            ..claim.last.clone()
+        };
+        let mut instances: Vec<_> = self.members.values().map(|it| it.client.clone()).collect();
+        instances.sort_unstable();
+        ReportedProcessor {
+            name,
+            application: self.application.clone(),
+            mode: self.mode.clone(),
+            instances,
+            running: self.members.values().filter(|it| it.is_running).count(),
+            has_failed: self.members.values().any(|it| it.has_failed),
+            is_unbalanced: !self.moves().is_empty(),
+            beyond_head: self.beyond_head,
+            segments: self.claims.values().map(segment).collect(),
+        }
+    }
+
+    fn moves(&self) -> Vec<(u32, Uuid)> {
+        let able = self.members.iter().filter(|(_, it)| self.balances && it.is_running && !it.has_failed);
+        let owned = |by| self.claims.values().filter(|it| it.owner == Some(by)).map(|it| it.last.id).collect();
+        plan(able.map(|(&instance, it)| Share { instance, segments: owned(instance), spare: it.spare }).collect())
+    }
+
+    fn owners(&self) -> Vec<(u32, Option<Uuid>)> {
+        self.claims.iter().map(|(id, claim)| (*id, claim.owner)).collect()
+    }
+
+    fn release(&mut self, now: Instant, instance: Uuid) {
+        for claim in self.claims.values_mut().filter(|claim| claim.owner == Some(instance)) {
+            (claim.owner, claim.seen) = (None, now);
+        }
+    }
+
+    /// Remembers a token beyond the head until one moves back. If the head merely overtakes it, events were skipped.
+    fn check_tokens(&mut self, reported: &[ReportedSegment], head: u64) {
+        let highest = reported.iter().map(|it| it.token).max().unwrap_or(0);
+        // The token of a stored segment trails the reported one, so a new owner alone may move it back a little.
+        let is_reset = |it: &ReportedSegment, beyond: u64| {
+            let has_moved_back = self.claims.get(&it.id).is_some_and(|known| it.token < known.last.token);
+            has_moved_back && (it.token < beyond || it.is_replaying)
+        };
+        self.beyond_head = match self.beyond_head {
+            None if highest > head => Some((head, highest)),
+            Some((first, token)) if highest > head => Some((first, token.max(highest))),
+            known => known.filter(|(_, beyond)| !reported.iter().any(|it| is_reset(it, *beyond))),
+        };
+    }
+
+    /// Replaces the claims that overlap a new one. What is left of a larger one stays, without an owner.
+    fn insert(&mut self, claim: Claim) {
+        let new = claim.last.segment();
+        if self.mask(new.id) != Some(new.mask) {
+            let larger = self.claims.values().find(|it| it.last.segment().covers(new)).cloned();
+            self.claims.retain(|_, it| !it.last.segment().overlaps(new));
+            let mut part = new;
+            while let Some(larger) = larger.as_ref().filter(|it| it.last.mask < part.mask)
+                && let Some(sibling @ Segment { id, mask }) = part.sibling()
+            {
+                let last = ReportedSegment { id, mask, token: claim.last.token, ..larger.last.clone() };
+                self.claims.insert(id, Claim { last, owner: None, seen: claim.seen });
+                part = part.merge(sibling).expect("siblings can be merged");
+            }
+        }
+        self.claims.insert(new.id, claim);
+    }
+}
+
+/// Returns the position after a reported one. Position 0 also stands for a missing token.
+pub(super) fn token(status: &SegmentStatus, head: u64) -> u64 {
+    u64::try_from(status.token_position).map_or(0, |last| if last == 0 { head.min(1) } else { last + 1 })
+}
+
+fn segment(status: &SegmentStatus, head: u64) -> Option<ReportedSegment> {
+    let parts = u32::try_from(status.one_part_of).ok().filter(|it| it.is_power_of_two() && *it <= SEGMENTS_MAX)?;
+    Some(ReportedSegment {
+        id: u32::try_from(status.segment_id).ok().filter(|id| *id < parts)?,
+        mask: parts - 1,
+        token: token(status, head),
+        is_replaying: status.replaying,
+        error: Some(shortened(&status.error_state)).filter(|it| !it.is_empty()),
+        ..ReportedSegment::default()
+    })
+}
+
+pub(super) fn shortened(text: &str) -> String {
+    text.chars().take(TEXT_CHARS_MAX).collect()
+}
