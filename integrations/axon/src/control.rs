@@ -48,7 +48,10 @@ pub(crate) struct Control {
 impl PlatformService for Control {
     type OpenStreamStream = BoxStream<'static, Result<PlatformOutboundInstruction, Status>>;
 
-    async fn get_platform_server(&self, request: Request<ClientIdentification>) -> Result<Response<PlatformInfo>, Status> {
+    async fn get_platform_server(
+        &self,
+        request: Request<ClientIdentification>,
+    ) -> Result<Response<PlatformInfo>, Status> {
         Session::of(&request).await?;
         let locating = async {
             loop {

@@ -16,6 +16,13 @@ mod mapping;
 mod copy;
 mod store;
 
+mod ack;
+mod hosting;
+
+mod bus;
+mod processors;
+
+mod control;
 mod routing;
 mod server;
 

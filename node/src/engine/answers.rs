@@ -15,7 +15,10 @@ use super::{
     node_status, operations, peers, read, snapshots,
 };
 use crate::{
-    api::{Answers, BorrowedEvent, ClusterReport, HISTORY_OPERATIONS_MAX, JsonRequest, Page, PageSize, Reply, Request, StatusReport, mismatch},
+    api::{
+        Answers, BorrowedEvent, ClusterReport, HISTORY_OPERATIONS_MAX, JsonRequest, Page, PageSize, Reply, Request,
+        StatusReport, mismatch,
+    },
     error::{ApiError, Class},
     event::PackedEvents,
 };

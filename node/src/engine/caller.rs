@@ -5,7 +5,11 @@ use evener_core::{
     state::{Scope, State},
 };
 
-use super::{applications, gateway::{context_of, permits}, local::Engine};
+use super::{
+    applications,
+    gateway::{context_of, permits},
+    local::Engine,
+};
 use crate::{
     api::{Answer, CallerRoles, WhoAmI},
     error::ApiError,

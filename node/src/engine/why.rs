@@ -12,7 +12,9 @@ use crate::{
 impl Answer<Explain> for Engine {
     async fn answer(&self, Explain { name, segment: only }: &Explain) -> Result<Vec<Explanation>, ApiError> {
         let (mut all, segments) = (Vec::<Explanation>::new(), waits(self, name).await?.into_iter());
-        for (segment, waits_for, remedy) in segments.filter(|(it, ..)| only.as_ref().is_none_or(|id| id.parse() == Ok(it.id))) {
+        for (segment, waits_for, remedy) in
+            segments.filter(|(it, ..)| only.as_ref().is_none_or(|id| id.parse() == Ok(it.id)))
+        {
             let (state, detail) = (segment.state, segment.reason);
             let is_alike = |it: &Explanation| {
                 (&it.state, &it.waits_for, it.detail.is_some()) == (&state, &waits_for, detail.is_some())
@@ -46,13 +48,13 @@ async fn waits(engine: &Engine, name: &str) -> Result<Vec<(Segment, String, Opti
     let now = engine.cluster().log_time();
     let facts = facts::of_processor(&engine.cluster().state(), &processor, now);
     let explain = |(mut segment, known): (Segment, &SegmentFacts)| {
-            let (mut waits_for, mut remedy) = facts.explain(known);
-            if remedy.is_none() && segment.set_aside.dead > 0 {
-                waits_for += ", and for an operator to retry the dead sequences";
-                remedy = Some(facts.retry());
-            } else if remedy.is_none() && segment.set_aside.sequences > 0 {
-                waits_for += ", and for the next attempt at the sequences that are set aside";
-            }
+        let (mut waits_for, mut remedy) = facts.explain(known);
+        if remedy.is_none() && segment.set_aside.dead > 0 {
+            waits_for += ", and for an operator to retry the dead sequences";
+            remedy = Some(facts.retry());
+        } else if remedy.is_none() && segment.set_aside.sequences > 0 {
+            waits_for += ", and for the next attempt at the sequences that are set aside";
+        }
         segment.reason.take_if(|_| matches!(known.wait, Wait::Owner(_)));
         (segment, waits_for, remedy)
     };

@@ -17,8 +17,8 @@ use crate::{
     api::Security,
     codes,
     engine::{
-        Applications, Engine, EngineCell, Monitor, Permissions, measure_paces, report_system_events, segments_wanted, take_samples,
-        watch_unowned,
+        Applications, Engine, EngineCell, Monitor, Permissions, measure_paces, report_system_events, segments_wanted,
+        take_samples, watch_unowned,
     },
     error::ApiError,
     handler::{Handlers, Runner},

@@ -98,7 +98,8 @@ impl CommandBus {
     async fn route(&self, context: ContextId, command: &Command) -> Result<CommandResponse, ErrorMessage> {
         let Command { name, message_identifier: id, .. } = command;
         let not_sent = |why: String| error_message(DISPATCH_FAILED, format!("command {name} was not delivered: {why}"));
-        let unknown = |code, why: String| error_message(code, format!("the outcome of command {name} is unknown: {why}"));
+        let unknown =
+            |code, why: String| error_message(code, format!("the outcome of command {name} is unknown: {why}"));
         let _admitted = self.admission.admit(command.encoded_len()).await.map_err(not_sent)?;
         let (instructions, replies) = (Instructions(&command.processing_instructions), self.admission.mailbox());
         let (key, wait) = (instructions.routing_key().unwrap_or(id), instructions.timeout());
@@ -108,7 +109,8 @@ impl CommandBus {
             let scored = handlers.map(|it| (score(key, it.client(), it.load_factor(name).unwrap_or(0)), it));
             // Of two streams of one client, this takes the later one.
             let Some((_, handler)) = scored.max_by(|(a, _), (b, _)| a.total_cmp(b)) else {
-                let why = format!("no handler for command {name}: start an application that handles it in this context");
+                let why =
+                    format!("no handler for command {name}: start an application that handles it in this context");
                 return Err(error_message(NO_HANDLER, why));
             };
             let (message, client) = (to_handler(ToHandler::Command(command.clone())), handler.client());
@@ -118,7 +120,9 @@ impl CommandBus {
                 Ok(Ok((_, Reply::Response(response)))) => Ok(response),
                 Ok(Ok((_, Reply::Returned))) => continue,
                 Ok(_) => Err(unknown(HANDLER_LOST, format!("handler {client} disconnected before it answered"))),
-                Err(_) if ticket.withdraw() => Err(not_sent(format!("handler {client} did not read it within {wait:?}"))),
+                Err(_) if ticket.withdraw() => {
+                    Err(not_sent(format!("handler {client} did not read it within {wait:?}")))
+                }
                 Err(_) => Err(unknown(DISPATCH_FAILED, format!("handler {client} did not answer within {wait:?}"))),
             };
         }

@@ -263,7 +263,10 @@ fn flow_control(id: &str, permits: usize) -> QueryProviderInbound {
 }
 
 pub(super) fn no_handler(name: &str) -> ErrorMessage {
-    error_message(NO_HANDLER, format!("no handler for query {name}: start an application that handles it in this context"))
+    error_message(
+        NO_HANDLER,
+        format!("no handler for query {name}: start an application that handles it in this context"),
+    )
 }
 
 pub(super) fn not_dispatched(name: &str, why: impl std::fmt::Display) -> ErrorMessage {

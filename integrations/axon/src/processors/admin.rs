@@ -100,11 +100,17 @@ impl Admin {
     }
 
     /// Makes a change as the command line does, so that it is checked and audited in the same way.
-    async fn change(&self, request: Request<EventProcessorIdentifier>, what: fn(String) -> What) -> Answer<AdminActionResult> {
+    async fn change(
+        &self,
+        request: Request<EventProcessorIdentifier>,
+        what: fn(String) -> What,
+    ) -> Answer<AdminActionResult> {
         let session = self.admit(&request, Role::Operate).await?;
         let (_, processor) = self.find(&session, request.get_ref()).await?;
-        let operation = session.caller().get(Change::new(what(processor.name))).await.map_err(|error| status(&error))?;
-        let result = if operation.state == OperationState::Done { admin::Result::Success } else { admin::Result::Accepted };
+        let operation =
+            session.caller().get(Change::new(what(processor.name))).await.map_err(|error| status(&error))?;
+        let result =
+            if operation.state == OperationState::Done { admin::Result::Success } else { admin::Result::Accepted };
         Ok(Response::new(AdminActionResult { result: result.into() }))
     }
 
@@ -114,14 +120,18 @@ impl Admin {
         if !["", context].contains(&id.context_name.as_str()) {
             return Err(Status::invalid_argument("connect to the context of the processor to manage it"));
         }
-        let is_meant = |key: &Key| (&*key.context, &key.processor, &key.token_store) == (context, name, &id.token_store_identifier);
+        let is_meant = |key: &Key| {
+            (&*key.context, &key.processor, &key.token_store) == (context, name, &id.token_store_identifier)
+        };
         let found = reported(|| self.0.named().into_iter().find(|(key, _)| is_meant(key))).await;
         found.ok_or_else(|| Status::not_found("no application reports a processor with this name and token store"))
     }
 
     fn describe(&self, session: &Session, application: Option<&str>) -> Response<List<EventProcessor>> {
         let mut all = self.0.named();
-        all.retain(|(key, it)| key.context == session.context_name() && application.is_none_or(|name| name == it.application));
+        all.retain(|(key, it)| {
+            key.context == session.context_name() && application.is_none_or(|name| name == it.application)
+        });
         let head = self.0.hosting.node.head(session.context()).unwrap_or(0);
         // An error may quote events.
         let errors = all.iter_mut().flat_map(|(_, it)| &mut it.segments).flat_map(|it| &mut it.error);
@@ -143,7 +153,8 @@ fn described(group: &Group, key: Key, segments: &[ReportedSegment], head: u64) -
         error: it.error.clone().unwrap_or_default(),
     };
     let instance = |Member { client, is_running, spare, .. }: &Member| {
-        let claimed_segment: Vec<_> = segments.iter().filter(|it| it.owner.as_ref() == Some(client)).map(segment).collect();
+        let claimed_segment: Vec<_> =
+            segments.iter().filter(|it| it.owner.as_ref() == Some(client)).map(segment).collect();
         let max_capacity = (claimed_segment.len() + spare).try_into().unwrap_or(i32::MAX);
         EventProcessorInstance { client_id: client.clone(), is_running: *is_running, max_capacity, claimed_segment }
     };

@@ -68,14 +68,25 @@ impl Group {
     }
 
     /// Takes the report of an instance. `head` must have been read after the report was made.
-    pub(super) fn report(&mut self, now: Instant, from: Uuid, client: &ClientIdentification, info: &EventProcessorInfo, head: u64) {
+    pub(super) fn report(
+        &mut self,
+        now: Instant,
+        from: Uuid,
+        client: &ClientIdentification,
+        info: &EventProcessorInfo,
+        head: u64,
+    ) {
         let before = self.owners();
         if self.members.values().all(|it| !it.is_running) {
             self.claims.values_mut().for_each(|claim| claim.seen = now);
         }
         (self.application, self.mode) = (shortened(&client.component_name), shortened(&info.mode));
         let (client, spare) = (shortened(&client.client_id), info.available_threads.try_into().unwrap_or(0));
-        if self.members.insert(from, Member { client, is_running: info.running, spare, has_failed: info.error }).is_none() {
+        if self
+            .members
+            .insert(from, Member { client, is_running: info.running, spare, has_failed: info.error })
+            .is_none()
+        {
             (self.balance_after, self.attempts) = (self.balance_after.clamp(now + SETTLE_WAIT, now + BALANCE_PAUSE), 0);
         }
         self.release(now, from);

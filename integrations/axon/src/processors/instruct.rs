@@ -30,7 +30,8 @@ impl Processors {
             Instruction::Pause | Instruction::Resume => {
                 let runs = instruction == Instruction::Resume;
                 let request = if runs { Request::StartEventProcessor } else { Request::PauseEventProcessor };
-                self.send(key, |_| true, request(EventProcessorReference { processor_name: key.processor.clone() })).await?;
+                self.send(key, |_| true, request(EventProcessorReference { processor_name: key.processor.clone() }))
+                    .await?;
                 self.until(key, |group| group.members.values().all(|it| it.is_running == runs)).await;
             }
             Instruction::Release(id) => {
@@ -38,7 +39,9 @@ impl Processors {
                 self.send(key, |it| it == owner, Request::ReleaseSegment(segment(key, id))).await?;
                 self.until(key, |group| group.owner(id) != Some(owner)).await;
             }
-            Instruction::Split(id) => self.reshape(key, id, Request::SplitEventProcessorSegment(segment(key, id))).await?,
+            Instruction::Split(id) => {
+                self.reshape(key, id, Request::SplitEventProcessorSegment(segment(key, id))).await?
+            }
             Instruction::Merge(id, sibling) => {
                 let owner = self.owner(key, id)?;
                 if self.owner(key, sibling) != Ok(owner) {

@@ -64,7 +64,8 @@ impl Processors {
             return;
         }
         let Some(head) = self.head(context, info).await else { return };
-        let (application, token_store) = (shortened(&from.client.component_name), shortened(&info.token_store_identifier));
+        let (application, token_store) =
+            (shortened(&from.client.component_name), shortened(&info.token_store_identifier));
         let key = Key {
             context: from.context.clone(),
             processor: info.processor_name.clone(),

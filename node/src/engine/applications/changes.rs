@@ -59,7 +59,9 @@ async fn make(engine: &Engine, change: Change) -> Result<Operation, ApiError> {
     };
     let operation = Operation { operation, state, why: Some(why), changed, events: None, dry_run, note: Some(note) };
     match instruction.filter(|_| !dry_run) {
-        Some(instruction) => orders::send(engine, Order { host, processor: processor.name, instruction, operation }).await,
+        Some(instruction) => {
+            orders::send(engine, Order { host, processor: processor.name, instruction, operation }).await
+        }
         None => Ok(operation),
     }
 }
@@ -81,7 +83,8 @@ fn instruction(of: &ReportedProcessor, what: &What) -> Result<Option<Instruction
         if let Some(id) = only.filter(|id| of.segments.iter().all(|it| it.id != id.0)) {
             return Err(ApiError::new(&codes::UNKNOWN_SEGMENT, format!("processor {name} has no segment {id}")));
         }
-        let all: Vec<_> = of.segments.iter().filter(|it| it.owner.is_some() && only.is_none_or(|id| it.id == id.0)).collect();
+        let all: Vec<_> =
+            of.segments.iter().filter(|it| it.owner.is_some() && only.is_none_or(|id| it.id == id.0)).collect();
         if all.is_empty() { Err(refuse("only a segment that an instance has claimed can be changed")) } else { Ok(all) }
     };
     let sibling = |half: &ReportedSegment| of.segments.iter().find(|it| half.segment().sibling() == Some(it.segment()));
@@ -94,7 +97,9 @@ fn instruction(of: &ReportedProcessor, what: &What) -> Result<Option<Instruction
         What::Pause(_) => (of.running > 0).then_some(Instruction::Pause),
         What::Resume(_) => (of.running < of.instances.len()).then_some(Instruction::Resume),
         What::Release(_, id) => claimed(Some(*id))?.first().map(|it| Instruction::Release(it.id)),
-        What::Split(_, id) => claimed(*id)?.iter().min_by_key(|it| (it.mask, it.token)).map(|it| Instruction::Split(it.id)),
+        What::Split(_, id) => {
+            claimed(*id)?.iter().min_by_key(|it| (it.mask, it.token)).map(|it| Instruction::Split(it.id))
+        }
         What::Merge(_, id) => {
             let pairs = claimed(*id)?.into_iter().filter_map(|it| Some((it, sibling(it)?)));
             let pair = pairs.min_by_key(|(half, other)| (Reverse(half.mask), half.owner != other.owner));
@@ -103,7 +108,10 @@ fn instruction(of: &ReportedProcessor, what: &What) -> Result<Option<Instruction
         }
         _ => {
             let why = format!("`{}` does not apply to {name}, which runs in an application", what.verb().entry().words);
-            return Err(invalid(why, "use pause, resume, split, merge or release; make other changes in the application"));
+            return Err(invalid(
+                why,
+                "use pause, resume, split, merge or release; make other changes in the application",
+            ));
         }
     })
 }

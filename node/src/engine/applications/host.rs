@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_core::{id::ContextId, state::Goal, voters::may_lose};
-use futures::future::join_all;
+use futures::{FutureExt, future::join_all};
 use tokio::time::timeout;
 
 use super::orders;
@@ -62,7 +62,7 @@ impl Applications {
     /// Returns the host according to the applied state.
     pub async fn host(&self) -> Host {
         match self.0.upgrade() {
-            Some(engine) => choose(&engine).await.unwrap_or(Host::Unknown),
+            Some(engine) => choose(&engine).boxed().await.unwrap_or(Host::Unknown),
             None => Host::Unknown,
         }
     }
@@ -70,7 +70,7 @@ impl Applications {
     /// Waits until this node has applied all that is committed; returns whether it has.
     pub async fn catch_up(&self) -> bool {
         let Some(engine) = self.0.upgrade() else { return false };
-        matches!(timeout(ANSWER_WAIT, engine.cluster().barrier()).await, Ok(Ok(_)))
+        matches!(timeout(ANSWER_WAIT, engine.cluster().barrier().boxed()).await, Ok(Ok(_)))
     }
 
     /// Returns whether another member answers now.
