@@ -241,6 +241,8 @@ fn server(http2: Http2) -> auto::Builder<TokioExecutor> {
         .max_concurrent_streams(http2.requests_max)
         // A client that cancels more requests before they are accepted loses its connection.
         .max_pending_accept_reset_streams(http2.requests_max as usize / 12)
+        // So does one that sends data after a cancellation more often, as Java's gRPC does for a quick rollback.
+        .max_local_error_reset_streams(http2.requests_max as usize * 4)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
         .max_send_buf_size(HEAD_BYTES_MAX)
         .max_frame_size(UNREAD_BYTES_MAX / 2)
