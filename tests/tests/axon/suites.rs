@@ -47,11 +47,11 @@ async fn output(command: &mut Command) -> String {
 #[tokio::test]
 #[ignore = "needs Java 21 and the jars of Axon Framework 4"]
 async fn the_connector_and_the_storage_engine_suite_of_axon_4_pass() {
-    run_suites(4, 24).await;
+    run_suites(4, 25).await;
 }
 
 #[tokio::test]
 #[ignore = "needs Java 21 and the jars of Axon Framework 5"]
 async fn an_application_and_the_storage_engine_suites_of_axon_5_pass() {
-    run_suites(5, 47).await;
+    run_suites(5, 55).await;
 }

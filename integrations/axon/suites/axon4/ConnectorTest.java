@@ -2,6 +2,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.google.protobuf.ByteString;
 import io.axoniq.axonserver.connector.event.AppendEventsTransaction;
 import io.axoniq.axonserver.connector.event.EventChannel;
 import io.axoniq.axonserver.grpc.SerializedObject;
@@ -61,6 +62,17 @@ class ConnectorTest {
                 assertEquals(event(n), stream.next().getEvent());
             }
         }
+    }
+
+    @Test
+    void aRefusalBeforeTheCommitReachesTheClient() throws Exception {
+        var transaction = Node.connect(Node.newContext()).eventChannel().startAppendEventsTransaction();
+        var payload = SerializedObject.newBuilder().setData(ByteString.copyFrom(new byte[100_000]));
+        for (int n = 0; n < 40; n++) {
+            transaction.appendEvent(event(n).toBuilder().setPayload(payload).build());
+        }
+        var refusal = assertThrows(Exception.class, transaction.commit()::get);
+        assertTrue(refusal.getMessage().contains("append_bytes_max"), refusal.toString());
     }
 
     @Test

@@ -16,6 +16,11 @@
     </dependency>
     <dependency>
       <groupId>org.axonframework</groupId>
+      <artifactId>axon-configuration</artifactId>
+      <version>${axon}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.axonframework</groupId>
       <artifactId>axon-eventsourcing</artifactId>
       <version>${axon}</version>
     </dependency>

@@ -69,7 +69,10 @@ async fn snapshots_are_ordered_by_sequence_number() {
     let large = Event { payload: payload(vec![1; 1_000_001]), ..event("a", 4) };
     assert_refused(client.store().append_snapshot(large).await, Code::InvalidArgument, "event_bytes_max");
     let read = ["read", "--context", "snapshots", "--stream", "a", "--type", "axon.snapshot.v1", "-o", "json"];
-    assert_eq!((nodes.cluster.run_ok(&read).await.lines().count(), client.last_token().await.unwrap()), (4, 4));
+    assert_eq!(
+        (nodes.cluster.run_ok(&read).await.matches("ofrevision").count(), client.last_token().await.unwrap()),
+        (4, 4)
+    );
 }
 
 #[tokio::test]

@@ -1,11 +1,11 @@
-//! The stored form of Axon's events. `tests/data/axon-1.jsonl` pins version 1, and never changes.
+//! The stored form of Axon's events. `tests/data/axon-1.json` pins version 1, and never changes.
 
 use evener_axon::proto::{MetaDataValue, SerializedObject, event::Event, meta_data_value::Data};
 use serde_json::Value;
 
 use super::{Nodes, event, payload, tagged, with_note};
 
-const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/axon-1.jsonl");
+const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/axon-1.json");
 
 /// Returns an ordinary event, and others with every special case of the format.
 pub(crate) fn samples() -> Vec<Event> {
@@ -32,9 +32,9 @@ pub(crate) fn samples() -> Vec<Event> {
     events.into_iter().zip(0..).map(|(event, n)| Event { message_identifier: format!("id-{n}"), ..event }).collect()
 }
 
-fn parsed(lines: &str) -> Vec<Value> {
-    let mut events: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    events.iter_mut().for_each(|event| event.as_object_mut().unwrap().retain(|name, _| !name.contains("recorded")));
+fn parsed(json: &str) -> Vec<Value> {
+    let mut events: Vec<Value> = serde_json::from_str(json).unwrap();
+    events.iter_mut().for_each(|event| event.as_object_mut().unwrap().retain(|name, _| name != "recorded"));
     events
 }
 
@@ -45,14 +45,13 @@ async fn events_are_stored_as_in_the_fixture_and_come_back_as_sent() {
     assert_eq!(client.all().await, samples());
     client.append_tagged(tagged("id-6", &[("course", b"c=1"), ("a=b", b"\xff\0")]), None).await.unwrap();
     let stored = nodes.cluster.run_ok(&["read", "-o", "json"]).await;
-    std::fs::write(FIXTURE, &stored).unwrap(); // ONCE
     assert_eq!(parsed(&stored), parsed(&std::fs::read_to_string(FIXTURE).unwrap()));
 }
 
 #[tokio::test]
 async fn events_of_other_producers_are_readable() {
     let (nodes, client) = Nodes::one().await;
-    nodes.cluster.run_ok(&["append", "--type", "opened", "--stream", "a", "--data", "{}"]).await;
+    nodes.cluster.run_ok(&["append", "--type", "opened", "a", "--data", "{}"]).await;
     client.append([event("a", 1)]).await.unwrap();
     let read = client.all().await.remove(0);
     assert_eq!((&*read.aggregate_identifier, &*read.aggregate_type), ("a", "Stream"));
