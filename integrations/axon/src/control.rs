@@ -11,7 +11,7 @@ use tokio::{
     sync::mpsc,
     time::{sleep, timeout},
 };
-use tokio_util::task::TaskTracker;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
@@ -42,6 +42,8 @@ pub(crate) struct Control {
     pub hosting: Arc<Hosting>,
     pub processors: Arc<Processors>,
     pub streams: TaskTracker,
+    /// Cancelled once this node is about to stop, and can no longer find the host.
+    pub stopping: CancellationToken,
 }
 
 #[async_trait::async_trait]
@@ -65,8 +67,9 @@ impl PlatformService for Control {
                 }
             }
         };
-        let none = |_| Status::unavailable("no node can serve applications at the moment; see `evener doctor`");
-        timeout(HOST_WAIT, locating).await.map(Response::new).map_err(none)
+        let none = || Status::unavailable("no node can serve applications at the moment; see `evener doctor`");
+        let found = timeout(HOST_WAIT, self.stopping.run_until_cancelled(locating)).await;
+        found.ok().flatten().map(Response::new).ok_or_else(none)
     }
 
     async fn open_stream(

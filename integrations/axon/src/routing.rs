@@ -10,8 +10,7 @@ use evener::{
     },
 };
 use futures::{FutureExt, future::BoxFuture};
-use tokio::time::{Instant, timeout};
-use tokio_util::task::TaskTracker;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     bus::{Admission, CommandBus, QueryBus},
@@ -28,6 +27,8 @@ use crate::{
 
 /// The least time between two transfers of leadership. Each delays appends, especially if it fails.
 const TRANSFER_PAUSE: Duration = Duration::from_secs(30);
+/// How long a stopping host stays after its clients have left, because they may ask it for its successor.
+const REDIRECT_WAIT: Duration = Duration::from_secs(1);
 
 /// Returns the routes of the control stream and the buses. Other nodes direct clients to `advertised`.
 pub(crate) fn routes(node: &Node, advertised: String) -> axum::Router {
@@ -36,7 +37,8 @@ pub(crate) fn routes(node: &Node, advertised: String) -> axum::Router {
     let commands = CommandServiceServer::new(CommandBus::new(hosting.clone(), admission.clone()));
     let queries = QueryServiceServer::new(QueryBus::new(hosting.clone(), admission.clone()));
     let admin = EventProcessorAdminServiceServer::new(Admin(processors.clone()));
-    let control = Control { address: advertised.clone(), hosting, processors, streams: TaskTracker::new() };
+    let (streams, stopping) = Default::default();
+    let control = Control { address: advertised.clone(), hosting, processors, streams, stopping };
     control.hosting.node.serve(advertised, Arc::new(AxonGateway { control: control.clone(), admission }));
     tokio::spawn(maintain(control.clone()));
     service::routes(PlatformServiceServer::new(control))
@@ -72,14 +74,15 @@ impl Gateway for AxonGateway {
     }
 
     fn drain(&self) -> BoxFuture<'_, ()> {
-        let Control { hosting, streams, .. } = &self.control;
+        let Control { hosting, streams, stopping, .. } = &self.control;
         let draining = async {
             // Without a successor the applications stay, since their running handlers need the event store.
             if streams.close() && !streams.is_empty() && matches!(hosting.locate().await, Host::Other { .. }) {
                 streams.wait().await;
+                sleep(REDIRECT_WAIT).await;
             }
             self.admission.close().await;
         };
-        timeout(DRAIN_WAIT, draining).map(drop).boxed()
+        timeout(DRAIN_WAIT, draining).map(|_| stopping.cancel()).boxed()
     }
 }

@@ -86,7 +86,7 @@ async fn segments_are_balanced_and_any_node_changes_them() {
 
 #[tokio::test]
 async fn a_token_beyond_the_head_is_a_finding_until_it_is_reset() {
-    let (Nodes { cluster, .. }, channel) = &Nodes::one().await;
+    let (Nodes { cluster, .. }, channel) = &Nodes::with_channel().await;
     let mut control = Control::open(channel, "a").await;
     tell(&mut control, report([(0, 1, 0)])).await;
     assert_eq!(findings(cluster).await, "", "a new processor reports position 0");
@@ -107,6 +107,10 @@ async fn lag_errors_and_missing_owners_are_findings() {
     let nodes = Nodes::start(1, &["--lag-max=1s"]).await;
     let (cluster, mut control) = (&nodes.cluster, Control::open(&nodes.channel(1), "a").await);
     append(cluster, 6).await;
+    for (positions, lag) in [([4, 4], 1), ([4, 5], 1), ([5, 5], 0)] {
+        tell(&mut control, report([(0, 2, positions[0]), (1, 2, positions[1])])).await;
+        assert_eq!(cluster.processor(NAME).await.segments.iter().map(|it| it.lag_events).sum::<u64>(), lag);
+    }
     let mut info = report([(0, 2, 1), (1, 4, 5), (-1, 4, 0), (3, 0, 0), (9, 4, 0), (3, 8_192, 0)]);
     info.segment_status[1].error_state = "x".repeat(1_000);
     tell(&mut control, info).await;
@@ -132,7 +136,7 @@ async fn lag_errors_and_missing_owners_are_findings() {
 
 #[tokio::test]
 async fn names_are_single_words_unique_and_limited_in_number() {
-    let (Nodes { cluster, .. }, channel) = &Nodes::one().await;
+    let (Nodes { cluster, .. }, channel) = &Nodes::with_channel().await;
     let names = async || {
         cluster
             .client()

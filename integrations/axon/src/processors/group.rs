@@ -81,12 +81,10 @@ impl Group {
             self.claims.values_mut().for_each(|claim| claim.seen = now);
         }
         (self.application, self.mode) = (shortened(&client.component_name), shortened(&info.mode));
+        // A pooled processor never gives up, and keeps its error flag until it has claimed a segment again.
+        let has_failed = info.error && !info.running && !info.mode.starts_with("Pooled");
         let (client, spare) = (shortened(&client.client_id), info.available_threads.try_into().unwrap_or(0));
-        if self
-            .members
-            .insert(from, Member { client, is_running: info.running, spare, has_failed: info.error })
-            .is_none()
-        {
+        if self.members.insert(from, Member { client, is_running: info.running, spare, has_failed }).is_none() {
             (self.balance_after, self.attempts) = (self.balance_after.clamp(now + SETTLE_WAIT, now + BALANCE_PAUSE), 0);
         }
         self.release(now, from);
@@ -152,7 +150,7 @@ impl Group {
     }
 
     fn moves(&self) -> Vec<(u32, Uuid)> {
-        let able = self.members.iter().filter(|(_, it)| self.balances && it.is_running && !it.has_failed);
+        let able = self.members.iter().filter(|(_, it)| self.balances && it.is_running);
         let owned = |by| self.claims.values().filter(|it| it.owner == Some(by)).map(|it| it.last.id).collect();
         plan(able.map(|(&instance, it)| Share { instance, segments: owned(instance), spare: it.spare }).collect())
     }

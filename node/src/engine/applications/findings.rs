@@ -27,7 +27,7 @@ pub(in crate::engine) fn explain(of: &ReportedProcessor, segment: &Segment) -> (
     let (text, remedy, code) = match segment.state.as_str() {
         "caught-up" => ("new events", None, None),
         "replaying" => ("the replay to finish", None, None),
-        "moving" => ("an instance to claim it", None, None),
+        "moving" => ("the next owner to take over", None, None),
         "paused" => ("an operator to resume the processor", run("processor resume"), None),
         "stalled" => (
             "the application to recover from an error. Fix the cause, which its log shows",
@@ -41,7 +41,7 @@ pub(in crate::engine) fn explain(of: &ReportedProcessor, segment: &Segment) -> (
             Some(Code::Unowned),
         ),
         "unowned" => (
-            "an instance to claim it. Check the application's log for a failing handler; if the instances have no \
+            "an owner. Check the application's log for a failing handler; if the instances have no \
              free threads, start another one or merge segments",
             run("processor show"),
             Some(Code::Unowned),
@@ -83,7 +83,7 @@ fn of_processor(reported: &ReportedProcessor, shown: &Processor, thresholds: &Th
     for segment in &shown.segments {
         let (text, remedy, code) = explain(reported, segment);
         let is_late = segment.lag_seconds > thresholds.lag_max.as_secs_f64()
-            && matches!(segment.state.as_str(), "running" | "paused");
+            && matches!(segment.state.as_str(), "running" | "moving" | "paused");
         if let Some(code) = code.or(is_late.then_some(Code::Lagging)) {
             *counts.entry((code, text, remedy)).or_default() += 1;
         }

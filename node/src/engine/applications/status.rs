@@ -21,8 +21,7 @@ use crate::{
     error::ApiError,
 };
 
-const NOTE: &str = "it runs in an Axon application, which stores its tokens; the owners are instances of that \
-                    application, and the lag is estimated from their tokens";
+const NOTE: &str = "it runs in an Axon application, whose instances own the segments and store the tokens";
 
 /// Returns what this node and the members that answer report, the oldest session first.
 pub(super) async fn reports(engine: &Engine) -> Vec<(NodeId, GatewayReport)> {
@@ -86,7 +85,7 @@ async fn shown(engine: &Engine, host: NodeId, reported: &ReportedProcessor) -> P
             mask: it.mask,
             owner: it.owner.clone(),
             token: it.token,
-            lag_events: head.saturating_sub(it.token).div_ceil(u64::from(it.mask) + 1),
+            lag_events: share_before(it, head).saturating_sub(share_before(it, it.token)),
             lag_seconds: times.get(&it.token).map_or(0.0, |time| now.since(*time).as_secs_f64()),
             state: state.into(),
             display_state: state.into(),
@@ -94,7 +93,12 @@ async fn shown(engine: &Engine, host: NodeId, reported: &ReportedProcessor) -> P
             ..Segment::default()
         }
     };
-    let segments: Vec<_> = reported.segments.iter().map(segment).collect();
+    let mut segments: Vec<_> = reported.segments.iter().map(segment).collect();
+    // Clients wait until the lag is zero, which it must not be while any token is behind.
+    if let Some(last) = segments.iter_mut().filter(|it| it.token < head).min_by_key(|it| (it.token, it.lag_events == 0))
+    {
+        last.lag_events = last.lag_events.max(1);
+    }
     let state = lag::overall(&segments, is_paused(reported));
     Processor {
         name: name.clone(),
@@ -113,7 +117,12 @@ async fn shown(engine: &Engine, host: NodeId, reported: &ReportedProcessor) -> P
     }
 }
 
-pub(super) const fn is_paused(processor: &ReportedProcessor) -> bool {
+/// Estimates a segment's events before a position. Only the application knows their hashes, so they are dealt in turn.
+fn share_before(segment: &ReportedSegment, position: u64) -> u64 {
+    position.saturating_sub(segment.id.into()).div_ceil(u64::from(segment.mask) + 1)
+}
+
+const fn is_paused(processor: &ReportedProcessor) -> bool {
     processor.running == 0 && !processor.has_failed && !processor.instances.is_empty()
 }
 

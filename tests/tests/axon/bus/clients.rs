@@ -1,4 +1,4 @@
-//! Nodes with an Axon port, and the calls that clients make to them.
+//! The calls that clients make to the buses and the control service.
 
 use evener::Credentials;
 use evener_axon::{
@@ -12,8 +12,7 @@ use evener_axon::{
     },
     tonic::{Response, Status, Streaming},
 };
-use evener_cli::ReservedPort;
-use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
+use evener_tests::test_cluster::{TIMEOUT, pause};
 use futures::{StreamExt, stream::BoxStream};
 use tokio::{sync::mpsc, task::JoinHandle, time::timeout};
 use uuid::Uuid;
@@ -29,30 +28,18 @@ pub(crate) use evener_axon::proto::{
     },
 };
 
-pub(crate) struct Nodes {
-    pub cluster: TestCluster,
-    pub ports: Vec<ReservedPort>,
-}
+pub(crate) use crate::store::Nodes;
 
 impl Nodes {
-    pub(crate) async fn start(count: usize, args: &[&str]) -> Self {
-        let mut cluster = TestCluster::new(env!("CARGO_BIN_EXE_evener-under-test"));
-        let ports: Vec<_> = (0..count).map(|_| ReservedPort::new().unwrap()).collect();
-        for (number, port) in (1..).zip(&ports) {
-            cluster.add_node(&format!("n{number}"), &[args, &["--axon-listen", &port.address()]].concat()).await;
-        }
-        Self { cluster, ports }
-    }
-
     /// Starts one node, and connects to it.
-    pub(crate) async fn one() -> (Self, Channel) {
+    pub(crate) async fn with_channel() -> (Self, Channel) {
         let nodes = Self::start(1, &[]).await;
         let channel = nodes.channel(1);
         (nodes, channel)
     }
 
     pub(crate) fn channel(&self, node: usize) -> Channel {
-        Channel::new(&format!("axon://{}", self.ports[node - 1].address()), Credentials::new()).unwrap()
+        Channel::new(&format!("axon://{}", self.address(&format!("n{node}"))), Credentials::new()).unwrap()
     }
 
     /// Creates a token for one context of a secure node, and connects with it.
@@ -63,7 +50,7 @@ impl Nodes {
         let file = self.cluster.folder().join(name);
         std::fs::write(&file, token).unwrap();
         let credentials = Credentials::new().ca_file(self.cluster.folder().join("n1/tls/ca.pem")).token_file(&file);
-        let url = format!("axons://{}/{context}", self.ports[0].address());
+        let url = format!("axons://{}/{context}", self.address("n1"));
         (Channel::new(&url, credentials).unwrap(), file.display().to_string())
     }
 }

@@ -26,7 +26,7 @@ async fn enqueue(channel: &Channel, command: Command) -> JoinHandle<String> {
 
 #[tokio::test]
 async fn a_key_stays_with_its_handler_and_shares_follow_the_load_factors() {
-    let (_nodes, channel) = Nodes::one().await;
+    let (_nodes, channel) = Nodes::with_channel().await;
     let keyed = |key: u32| dispatch(&channel, command([(RoutingKey, TextValue(key.to_string()))]));
     Commands::open(&channel, "a", 100, i64::MAX).await.unwrap().answer_all("a");
     Commands::open(&channel, "b", 300, i64::MAX).await.unwrap().answer_all("b");
@@ -39,7 +39,7 @@ async fn a_key_stays_with_its_handler_and_shares_follow_the_load_factors() {
 
 #[tokio::test]
 async fn waiting_commands_arrive_unchanged_by_priority() {
-    let (_nodes, channel) = Nodes::one().await;
+    let (_nodes, channel) = Nodes::with_channel().await;
     let mut handler = Commands::open(&channel, "a", 100, 0).await.unwrap();
     let all = [0, 5, -1, 5].map(|priority| command([(Priority, NumberValue(priority))]));
     for command in &all {
@@ -53,7 +53,7 @@ async fn waiting_commands_arrive_unchanged_by_priority() {
 
 #[tokio::test]
 async fn only_commands_that_were_not_delivered_go_to_another_handler() {
-    let (_nodes, channel) = Nodes::one().await;
+    let (_nodes, channel) = Nodes::with_channel().await;
     let mut old = Commands::open(&channel, "a", 100, 2).await.unwrap();
     let (answered, first) = (dispatch(&channel, command([])), old.command().await);
     let (lost, _) = (dispatch(&channel, command([])), old.command().await);
@@ -69,7 +69,7 @@ async fn only_commands_that_were_not_delivered_go_to_another_handler() {
 
 #[tokio::test]
 async fn a_handler_that_stops_reading_has_a_bounded_queue_and_recovers() {
-    let (_nodes, channel) = Nodes::one().await;
+    let (_nodes, channel) = Nodes::with_channel().await;
     for (fitting, bytes) in [(10_000, 0), (16, 4_000_000)] {
         let (handler, payload) =
             (Commands::open(&channel, "stuck", 100, 0).await.unwrap(), payload(&"x".repeat(bytes)));
@@ -83,8 +83,20 @@ async fn a_handler_that_stops_reading_has_a_bounded_queue_and_recovers() {
 }
 
 #[tokio::test]
+async fn unanswered_commands_take_bounded_memory() {
+    let (_nodes, channel) = Nodes::with_channel().await;
+    let (mut handler, payload) =
+        (Commands::open(&channel, "a", 100, 999).await.unwrap(), payload(&"x".repeat(4_000_000)));
+    let send = || dispatch(&channel, Command { payload: payload.clone(), ..command([]) });
+    for _ in 0..133 {
+        drop((send(), handler.command().await));
+    }
+    assert_has(&send().await.unwrap(), &["not delivered", "bus_bytes_max"]);
+}
+
+#[tokio::test]
 async fn a_failure_says_whether_the_command_was_delivered() {
-    let (_nodes, channel) = Nodes::one().await;
+    let (_nodes, channel) = Nodes::with_channel().await;
     let mut handler = Commands::open(&channel, "a", 100, 1).await.unwrap();
     let hurried = || command([(Timeout, NumberValue(1_000))]);
     for (command, parts) in [

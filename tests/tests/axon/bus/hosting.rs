@@ -14,7 +14,7 @@ async fn wait_for_host(nodes: &Nodes, asked: &[usize], host: usize) {
         until(async || {
             let Ok(info) = client.get_platform_server(ClientIdentification::default()).await else { return false };
             let address = info.get_ref().primary.as_ref().map(|it| format!("{}:{}", it.host_name, it.grpc_port));
-            (address, info.get_ref().same_connection) == (Some(nodes.ports[host - 1].address()), node == host)
+            (address, info.get_ref().same_connection) == (Some(nodes.address(&format!("n{host}"))), node == host)
         })
         .await;
     }
@@ -64,11 +64,17 @@ async fn a_host_that_was_frozen_sends_its_applications_to_its_successor() {
     let mut control = Control::open(&nodes.channel(1), "a").await;
     control.sync().await;
     nodes.cluster.freeze("n1").await;
-    wait_for_host(&nodes, &[2, 3], 2).await;
+    // The others may lose their sessions during the election, so either can succeed it.
+    let mut successor = 3;
+    until(async || {
+        successor = if successor == 2 { 3 } else { 2 };
+        Commands::open(&nodes.channel(successor), "a", 100, 1).await.is_ok()
+    })
+    .await;
     nodes.cluster.thaw("n1").await;
     // After a long pause, either side may have given up the connection.
     if let Ok(message) = soon(control.inbound.message()).await {
         assert!(matches!(message.unwrap().request, Some(ToClient::RequestReconnect(_))));
     }
-    wait_for_host(&nodes, &[1], 2).await;
+    wait_for_host(&nodes, &[1, 2, 3], successor).await;
 }

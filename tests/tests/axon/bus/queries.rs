@@ -26,7 +26,7 @@ async fn succeed(handler: &mut Queries, text: &str) {
 
 #[tokio::test]
 async fn a_query_fails_only_if_no_application_succeeds() {
-    let (_nodes, channel) = Nodes::one().await;
+    let (_nodes, channel) = Nodes::with_channel().await;
     let (mut a, mut b) = (Queries::open(&channel, "a").await.unwrap(), Queries::open(&channel, "b").await.unwrap());
     let asked = ask(&channel, query([]));
     fail(&mut a, "AXONIQ-5001").await;
@@ -52,7 +52,7 @@ async fn a_query_fails_only_if_no_application_succeeds() {
 
 #[tokio::test]
 async fn scatter_gather_hears_one_instance_of_each_application_until_its_timeout() {
-    let (_nodes, channel) = Nodes::one().await;
+    let (_nodes, channel) = Nodes::with_channel().await;
     let _silent = Queries::open(&channel, "silent").await.unwrap();
     for application in ["a", "a", "b"] {
         let mut handler = Queries::open(&channel, application).await.unwrap();
@@ -68,7 +68,7 @@ async fn scatter_gather_hears_one_instance_of_each_application_until_its_timeout
 
 #[tokio::test]
 async fn a_stream_gets_permits_as_it_is_read_and_never_ends_silently() {
-    let (_nodes, channel) = Nodes::one().await;
+    let (_nodes, channel) = Nodes::with_channel().await;
     let mut handler = Queries::open(&channel, "a").await.unwrap();
     let asked = ask(&channel, query([(ClientSupportsStreaming, BooleanValue(true))]));
     let (received, mut sent) = (handler.query().await, Vec::new());
@@ -88,7 +88,7 @@ async fn a_stream_gets_permits_as_it_is_read_and_never_ends_silently() {
 
 #[tokio::test]
 async fn a_cancelled_query_does_not_end_its_repetition() {
-    let (_nodes, channel) = Nodes::one().await;
+    let (_nodes, channel) = Nodes::with_channel().await;
     let (mut handler, repeated) = (Queries::open(&channel, "a").await.unwrap(), query([]));
     let call = QueryServiceClient::new(channel.clone()).query(repeated.clone()).await.unwrap();
     assert_eq!(handler.query().await, repeated);

@@ -33,7 +33,7 @@ async fn heard(subscription: &mut Subscription) -> String {
 
 #[tokio::test]
 async fn updates_come_from_every_instance_and_end_after_the_initial_result() {
-    let (_nodes, channel) = Nodes::one().await;
+    let (_nodes, channel) = Nodes::with_channel().await;
     let mut first = Queries::open(&channel, "a").await.unwrap();
     let mut subscription = Subscription::open(&channel, "s", 1).await.unwrap();
     subscription.send(Subscribing::GetInitialResult(SubscriptionQuery::default()));
@@ -56,7 +56,7 @@ async fn updates_come_from_every_instance_and_end_after_the_initial_result() {
 
 #[tokio::test]
 async fn a_subscriber_that_stops_reading_fails_alone() {
-    let (_nodes, channel) = Nodes::one().await;
+    let (_nodes, channel) = Nodes::with_channel().await;
     let mut handler = Queries::open(&channel, "a").await.unwrap();
     let (mut slow, _) = (Subscription::open(&channel, "slow", 0).await.unwrap(), told(&mut handler).await);
     let (mut other, _) = (Subscription::open(&channel, "other", 1).await.unwrap(), told(&mut handler).await);
@@ -71,7 +71,7 @@ async fn a_subscriber_that_stops_reading_fails_alone() {
 
 #[tokio::test]
 async fn one_connection_carries_1000_commands_and_500_subscriptions_with_their_handlers() {
-    let (_nodes, channel) = Nodes::one().await;
+    let (_nodes, channel) = Nodes::with_channel().await;
     let mut queries = Queries::open(&channel, "a").await.unwrap();
     let mut commands = Commands::open(&channel, "a", 100, 5_000).await.unwrap();
     let (mut subscriptions, mut held) = (Vec::new(), Vec::new());
@@ -81,7 +81,7 @@ async fn one_connection_carries_1000_commands_and_500_subscriptions_with_their_h
     }
     for id in (0..500).map(|id| id.to_string()) {
         subscriptions.push((Subscription::open(&channel, &id, 1).await.unwrap(), id));
-        // Axon 5 asks for the initial result in a call of its own, which must not overtake the subscription.
+        // Axon 5 asks for the initial result in a call of its own.
         let (asked, _, initial) = (ask(&channel, query([])), told(&mut queries).await, queries.query().await);
         queries.complete(&initial);
         asked.await.unwrap();

@@ -78,14 +78,22 @@ impl Instance {
         rows.iter_mut().filter(|(id, row)| row.1.is_none() && wants(**id)).take(spare).for_each(|(_, row)| row.1 = me);
         let info = report(rows.iter().filter(|(_, row)| row.1 == me).map(|(id, row)| (*id, row.0, 0)));
         let available_threads = (self.threads - info.segment_status.len()) as i32;
-        FromClient::EventProcessorInfo(EventProcessorInfo { running: self.is_running, available_threads, ..info })
+        // After a reconnect, a pooled processor reports an error for as long as it has no segment.
+        let (mode, error) = ("Pooled Streaming".into(), info.segment_status.is_empty());
+        FromClient::EventProcessorInfo(EventProcessorInfo {
+            mode,
+            error,
+            running: self.is_running,
+            available_threads,
+            ..info
+        })
     }
 
     fn obey(&mut self, request: ToClient) -> bool {
         let mut rows = self.store.0.lock();
         match request {
             ToClient::PauseEventProcessor(_) => self.is_running = false,
-            ToClient::StartEventProcessor(_) => self.is_running = true,
+            ToClient::StartEventProcessor(_) => (self.is_running, self.avoided) = (true, Vec::new()),
             ToClient::ReleaseSegment(it) => self.avoided.push(it.segment_identifier),
             ToClient::SplitEventProcessorSegment(it) => {
                 let (id, (size, owner)) = (it.segment_identifier, rows[&it.segment_identifier]);
