@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test's helpers may panic, too")]
 
+mod bus;
+mod processors;
 mod store;
 
 mod copy;
