@@ -15,7 +15,7 @@ use std::{
     io, iter,
     ops::Range,
     sync::{Arc, OnceLock},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -160,7 +160,7 @@ impl Archive {
             return Err(format!("{DOWNLOADS_MAX} reads are waiting for it already"));
         }
         state.waiting += 1;
-        self.0.arrived.wait_while_until(&mut state, |_| download.get().is_none(), Instant::now() + READ_WAIT);
+        self.0.arrived.wait_while_for(&mut state, |_| download.get().is_none(), READ_WAIT);
         state.waiting -= 1;
         download.get().cloned().unwrap_or_else(|| {
             let why = format!("the bucket has not sent {} within {READ_WAIT:?}", layout.object);

@@ -7,7 +7,7 @@ mod dcb;
 mod erase;
 mod events;
 mod health;
-mod messages;
+pub(super) mod messages;
 mod reflection;
 mod work;
 

@@ -277,6 +277,12 @@ settings! {
     "store.rewrite_bytes_per_second" rewrite_bytes_per_second: Size = "64MiB", "rewrite-bytes-per-second",
         "Rewrite or upload at most this much of the log per second, for erasures and the archive; 0 sets no limit",
         "a small part of what a disk can do, so that appends continue";
+    "axon.listen" axon_listen: Option<Address> = "", "axon-listen",
+        "Address for applications that use Axon Framework, usually with port 8124; needs the feature `axon`",
+        "the port is closed";
+    "axon.advertise" axon_advertise: Option<Address> = "", "axon-advertise",
+        "Address at which those applications reach this node, when another node redirects them",
+        "it is the address of `axon.listen`";
     "health.lag_max" lag_max: Duration = "60s", "lag-max",
         "Warn if an event has waited longer than this for its handler",
         "longer than a takeover or a deployment";

@@ -100,7 +100,10 @@ impl Args {
             let builder = processors
                 .into_iter()
                 .fold(Node::with(settings).object_storage(super::bucket::open), NodeBuilder::processor);
-            let node = builder.security(|own| *own = security).operating(|own| *own = operating).start().await?;
+            let builder = builder.security(|own| *own = security).operating(|own| *own = operating);
+            #[cfg(feature = "axon")]
+            let builder = evener_axon::enable(builder);
+            let node = builder.start().await?;
             if first_start {
                 telemetry.log.print(&welcome(
                     &welcome_settings,
