@@ -92,10 +92,11 @@ impl Applications {
     pub async fn avoid_leading(&self) -> bool {
         let Some(engine) = self.0.upgrade().filter(|it| it.cluster().leads()) else { return false };
         let (cluster, status) = (engine.cluster(), engine.cluster().status());
+        let current = status.leadership.term.0;
         let is_due = cluster.with_state(|state, _| {
-            let is_chosen = state.operations.iter().any(|it| {
-                matches!(it.goal, Some(Goal::Leads(node, term)) if node == status.node && term.0 + 1 >= status.leadership.term.0)
-            });
+            let is_chosen = state.operations.iter().any(
+                |it| matches!(it.goal, Some(Goal::Leads(node, term)) if node == status.node && term.0 + 1 >= current),
+            );
             let active = status.voters.iter().filter(|it| state.sessions.get(it).is_some_and(|it| !it.draining));
             !is_chosen && may_lose(status.voters.len() as u64, active.count() as u64) > 0
         });
