@@ -58,6 +58,7 @@ mod secure_clients;
 mod secure_peers;
 mod secure_port;
 mod snapshots;
+mod terminal;
 mod typescript;
 mod unowned;
 mod versions;

@@ -1,7 +1,7 @@
 //! `evener demo`
 
 use std::{
-    io::IsTerminal,
+    io::{IsTerminal, Write},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -38,7 +38,8 @@ impl Args {
         let ended = runtime()?.block_on(run(Options { time, headless, fault, program }));
         let Outcome { report, kept } = ended.map_err(|error| ApiError::new(&codes::HARNESS, error))?;
         let Some(report) = report else {
-            eprintln!("ended before anything was checked");
+            // `eprintln!` would panic if the terminal was closed.
+            let _ = writeln!(std::io::stderr(), "ended before anything was checked");
             return Ok(());
         };
         if headless || !std::io::stdout().is_terminal() {

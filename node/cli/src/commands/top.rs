@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use crossterm::event::{self, Event, KeyCode, KeyModifiers};
+use crossterm::event::{Event, KeyCode, KeyModifiers};
 use evener::{
     codes,
     engine::{GetOverview, Overview},
@@ -17,7 +17,7 @@ use evener::{
 use ratatui::DefaultTerminal;
 
 use super::{Server, args::measured_time, block_on, doctor, output::table};
-use crate::harness::Interrupt;
+use crate::harness::{Interrupt, Keyboard};
 use view::View;
 
 /// How long the screen waits for a key before it looks for a new answer.
@@ -66,7 +66,14 @@ impl Args {
                 }
             })
         });
-        let shown = ratatui::try_init().and_then(|terminal| show(terminal, overview, &answers));
+        let shown = ratatui::try_init().and_then(|mut terminal| {
+            let shown = show(&mut terminal, overview, &answers);
+            if Keyboard::is_closed() {
+                // There is nothing to restore, and ratatui would panic while it reports that to stderr.
+                std::process::exit(0);
+            }
+            shown
+        });
         ratatui::restore();
         shown.map_err(|error| {
             ApiError::new(&codes::FILE, format!("failed to use the terminal: {error}")).hint("add `-o table`")
@@ -75,17 +82,19 @@ impl Args {
 }
 
 fn show(
-    mut terminal: DefaultTerminal,
+    terminal: &mut DefaultTerminal,
     overview: Overview,
     answers: &mpsc::Receiver<Result<Overview, ApiError>>,
 ) -> io::Result<()> {
     let (mut view, mut has_changed) = (View { overview, error: None, scroll: 0 }, true);
+    let keyboard = Keyboard::listen();
     loop {
         if has_changed {
             terminal.draw(|frame| view.draw(frame))?;
         }
-        has_changed = event::poll(KEY_WAIT)?;
-        if has_changed && let Event::Key(key) = event::read()? {
+        let event = keyboard.next(KEY_WAIT)?;
+        has_changed = event.is_some();
+        if let Some(Event::Key(key)) = event {
             view.scroll = match key.code {
                 KeyCode::Char('q') | KeyCode::Esc => return Ok(()),
                 KeyCode::Char('c') if key.modifiers == KeyModifiers::CONTROL => return Ok(()),

@@ -117,6 +117,9 @@ async fn run_with_nodes(
     let load = Load::start(&client, start);
     let until = start.elapsed() + options.time;
     inject_kills(nodes, &observer, &load, view, interrupt, start, until).await?;
+    if view.has_lost_terminal() {
+        return Ok(None);
+    }
     view.close();
     view.message("the load has ended; waiting until all events are handled, then reading them back");
     let (seconds, machine) = (load.started().elapsed().as_secs_f64(), machine.shares());
@@ -185,7 +188,7 @@ async fn inject_kills(
         view.show(&seen, nodes, load, start.elapsed(), until);
         nodes.check()?;
         let command = view.key_command();
-        if now >= until || command == view::KeyCommand::Quit {
+        if now >= until || command == view::KeyCommand::Quit || view.has_lost_terminal() {
             return Ok(());
         }
         if let view::KeyCommand::Toggle(nth) = command {

@@ -8,14 +8,17 @@ use std::{
 
 use crossterm::{
     cursor::{Hide, MoveTo, Show},
-    event::{Event, KeyCode, KeyModifiers, poll, read},
+    event::{Event, KeyCode, KeyModifiers},
     execute,
     style::{StyledContent, Stylize},
     terminal::{Clear, ClearType, EnterAlternateScreen, LeaveAlternateScreen, disable_raw_mode, enable_raw_mode},
 };
 
 use super::{load::Load, observer::Snapshot};
-use crate::{harness::Nodes, text::truncate as truncate_text};
+use crate::{
+    harness::{Keyboard, Nodes},
+    text::truncate as truncate_text,
+};
 
 /// The most messages that are shown.
 const MESSAGES_MAX: usize = 8;
@@ -29,7 +32,8 @@ const DRAW_INTERVAL: Duration = Duration::from_millis(200);
 /// The live view. While it is closed, messages go to stderr.
 pub(super) struct View {
     headless: bool,
-    open: bool,
+    /// The input, while the view is open.
+    keyboard: Option<Keyboard>,
     messages: VecDeque<String>,
     drawn: Option<Duration>,
     acked: VecDeque<(Duration, usize)>,
@@ -52,18 +56,25 @@ pub(super) enum KeyCommand {
 impl View {
     /// Returns a closed view. Messages are printed line by line, unless `headless`.
     pub(super) const fn new(headless: bool) -> Self {
-        Self { headless, open: false, messages: VecDeque::new(), drawn: None, acked: VecDeque::new() }
+        Self { headless, keyboard: None, messages: VecDeque::new(), drawn: None, acked: VecDeque::new() }
     }
 
     /// Opens the view if there is a terminal and the run is not headless.
     pub(super) fn open(&mut self) {
         let terminal = !self.headless && io::stdout().is_terminal() && io::stdin().is_terminal();
-        self.open = terminal && enable_raw_mode().is_ok() && execute!(io::stdout(), EnterAlternateScreen, Hide).is_ok();
+        let is_open =
+            terminal && enable_raw_mode().is_ok() && execute!(io::stdout(), EnterAlternateScreen, Hide).is_ok();
+        self.keyboard = is_open.then(Keyboard::listen);
+    }
+
+    /// Returns whether the terminal was closed under the open view.
+    pub(super) fn has_lost_terminal(&self) -> bool {
+        self.keyboard.is_some() && Keyboard::is_closed()
     }
 
     /// Shows a message.
     pub(super) fn message(&mut self, what: &str) {
-        if !self.open && !self.headless {
+        if self.keyboard.is_none() && !self.headless {
             eprintln!("{what}");
         }
         self.messages.push_back(what.into());
@@ -74,8 +85,10 @@ impl View {
 
     /// Returns the next command that was typed.
     pub(super) fn key_command(&self) -> KeyCommand {
-        while self.open && poll(Duration::ZERO).unwrap_or(false) {
-            let Ok(Event::Key(key)) = read() else { continue };
+        while let Some(keyboard) = &self.keyboard
+            && let Ok(Some(event)) = keyboard.next(Duration::ZERO)
+        {
+            let Event::Key(key) = event else { continue };
             match key.code {
                 KeyCode::Char(digit @ '1'..='3') => return KeyCommand::Toggle(digit as usize - '1' as usize),
                 KeyCode::Char('q') | KeyCode::Esc => return KeyCommand::Quit,
@@ -88,7 +101,7 @@ impl View {
 
     /// Draws the state of the cluster.
     pub(super) fn show(&mut self, seen: &Snapshot, nodes: &Nodes, load: &Load, now: Duration, until: Duration) {
-        if !self.open || self.drawn.is_some_and(|drawn| now < drawn + DRAW_INTERVAL) {
+        if self.keyboard.is_none() || self.drawn.is_some_and(|drawn| now < drawn + DRAW_INTERVAL) {
             return;
         }
         self.drawn = Some(now);
@@ -144,7 +157,7 @@ impl View {
 
     /// Restores the terminal.
     pub(super) fn close(&mut self) {
-        if std::mem::take(&mut self.open) {
+        if self.keyboard.take().is_some() {
             let _ = execute!(io::stdout(), LeaveAlternateScreen, Show);
             let _ = disable_raw_mode();
         }

@@ -1,12 +1,14 @@
 //! The harness of `demo` and `bench`: nodes as child processes, signals that end a run, and the load of the machine.
 
 mod interrupt;
+mod keyboard;
 mod machine;
 mod nodes;
 pub(crate) mod parent_watch;
 mod port;
 
 pub(crate) use interrupt::Interrupt;
+pub(crate) use keyboard::Keyboard;
 pub(crate) use machine::{MachineTime, TimeShares, cpu_seconds};
 pub(crate) use nodes::Nodes;
 pub use port::ReservedPort;
