@@ -44,6 +44,7 @@ mod older_release;
 mod openapi;
 mod page;
 mod poison;
+mod postgres_plans;
 mod program;
 mod program_checkpoint;
 mod python;

@@ -127,6 +127,9 @@ async fn look_up(
 type Columns = (i64, Option<i64>, String, Option<String>, Option<String>, Option<String>);
 
 /// All parts of it see the same events, and `locked` has the latest head.
+///
+/// If the statistics do not know a context yet, the planner takes it for nearly empty, and scans it. So each id is
+/// looked up separately, and a subquery hides the context from the planner.
 const READ: &str = "
     WITH locked AS MATERIALIZED (SELECT next FROM evener_contexts WHERE context = $1 AND $2 FOR UPDATE)
     SELECT
@@ -134,13 +137,16 @@ const READ: &str = "
         (SELECT next FROM locked),
         pg_postmaster_start_time()::text,
         (
-            SELECT json_agg(json_build_array(id, position, digest)) FROM evener_events
-            WHERE context = $1 AND id = ANY($3::uuid[])
+            SELECT json_agg(json_build_array(id, position, digest))
+            FROM unnest($3::uuid[]) AS wanted CROSS JOIN LATERAL (
+                SELECT id, position, digest FROM evener_events WHERE context = (SELECT $1) AND id = wanted LIMIT 1
+            ) AS known
         )::text,
         (
             SELECT json_agg(json_build_array(name, last.revision))
             FROM unnest($4::text[]) AS name CROSS JOIN LATERAL (
-                SELECT revision FROM evener_events WHERE context = $1 AND stream = name ORDER BY position DESC LIMIT 1
+                SELECT revision FROM evener_events
+                WHERE context = (SELECT $1) AND stream = name ORDER BY position DESC LIMIT 1
             ) AS last
         )::text,
         (

@@ -18,6 +18,9 @@ use crate::handler::search_path::literal;
 /// the database ends the transaction, so that others can take its locks.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '5s'";
 
+/// A cached plan that was made while a table was small would keep scanning that table as it grows.
+const FRESH_PLANS: &str = "SET LOCAL plan_cache_mode = force_custom_plan";
+
 /// The program's pool, or further connections that are set up in the same way.
 #[derive(Clone)]
 pub(super) struct Pool {
@@ -70,15 +73,18 @@ impl Pool {
         self.path.as_deref().map(set_local_path).unwrap_or_default()
     }
 
-    /// Selects the store's schema in a transaction of the program. Returns the statement that undoes this.
+    /// Applies the store's settings to a transaction of the program. Returns the statements that undo this.
     pub(super) async fn enter(&self, transaction: &mut PgConnection) -> Result<AssertSqlSafe<String>, Error> {
-        let before = transaction.fetch_one(AssertSqlSafe(format!("SHOW search_path; {}", self.set_path()))).await?;
-        Ok(AssertSqlSafe(set_local_path(before.try_get(0)?)))
+        let show = "SELECT current_setting('search_path'), current_setting('plan_cache_mode')";
+        let before =
+            transaction.fetch_one(AssertSqlSafe(format!("{show}; {FRESH_PLANS}; {}", self.set_path()))).await?;
+        let (set_path, mode) = (set_local_path(before.try_get(0)?), literal(before.try_get(1)?));
+        Ok(AssertSqlSafe(format!("{set_path}; SET LOCAL plan_cache_mode = {mode}")))
     }
 
     /// Begins a transaction.
     pub(super) async fn begin(&self) -> Result<Transaction<'static, Postgres>, Error> {
-        self.connections().begin_with(AssertSqlSafe(format!("{BEGIN}; {}", self.set_path()))).await
+        self.connections().begin_with(AssertSqlSafe(format!("{BEGIN}; {FRESH_PLANS}; {}", self.set_path()))).await
     }
 
     /// Runs one statement.
