@@ -46,6 +46,8 @@ pub struct Reading {
     server: String,
     stream: Option<(Connection, PageStream)>,
     retries: Option<Retries>,
+    /// The position after the newest event that a backwards read has returned.
+    newest_end: Position,
     /// Whether the last page of a read was returned.
     is_finished: bool,
     /// The lines of the last page that were not returned yet.
@@ -56,7 +58,19 @@ impl Reading {
     pub(super) fn new(client: Client, read: Read, tail: bool) -> Self {
         let server = client.servers.current();
         let (times, history, lines) = (TimeRange::default(), History::EMPTY, VecDeque::new());
-        Self { client, read, times, tail, history, server, stream: None, retries: None, is_finished: false, lines }
+        Self {
+            client,
+            read,
+            times,
+            tail,
+            history,
+            server,
+            stream: None,
+            retries: None,
+            newest_end: Position(0),
+            is_finished: false,
+            lines,
+        }
     }
 
     /// Makes it fail unless the cluster continues the history of an earlier read.
@@ -101,7 +115,7 @@ impl Reading {
                         page.events = page.events.since(since);
                     }
                     self.retries = None;
-                    self.advance_past(&page);
+                    self.advance_past(&mut page);
                     return Ok(Some(page));
                 }
                 Ok(None) if self.tail => self.disconnected("the stream of events ended"),
@@ -171,10 +185,15 @@ impl Reading {
     }
 
     /// Records a page that was seen: another server continues after it.
-    fn advance_past(&mut self, page: &Page<PackedEvents>) {
+    fn advance_past(&mut self, page: &mut Page<PackedEvents>) {
         let read = &mut self.read;
         if read.backwards {
             read.to = Some(page.next);
+            if let Some(Ok(newest)) = page.events.iter().next() {
+                self.newest_end = self.newest_end.max(newest.position.next());
+            }
+            // A resumed call has a lower `to`, so its marker does not cover what earlier calls returned.
+            page.marker = page.marker.max(self.newest_end);
         } else {
             read.from = read.from.max(page.next);
         }

@@ -53,6 +53,7 @@ mod real_input;
 mod recovery;
 mod replay;
 mod reshape;
+mod resumed_reads;
 mod scaling;
 mod scripts;
 mod secure_clients;
