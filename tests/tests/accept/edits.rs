@@ -46,6 +46,32 @@ async fn a_handler_program_receives_the_edited_payload() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn json_output_keeps_the_numbers_of_payloads() {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &[]).await;
+    let done = cluster.new_folder("seen").join("done");
+    cluster.run_ok(&["processor", "create", "books", "--exec", &books(&done)]).await;
+    let long = "123456789012345678901234567890e999";
+    cluster.run_ok(&["append", "o", "--type", "paid.v1", "--data", &format!(r#"{{"cents": -{long}}}"#)]).await;
+    cluster.wait_for("books", "one is dead", |processor| processor.set_aside.dead == 1).await;
+    cluster.run_ok(&["processor", "pause", "books"]).await;
+
+    for (number, depth) in [("0.12345678901234567890123", 1), ("7.250", 100)] {
+        let data = format!("{}{number}{}", "[\n".repeat(depth), "]".repeat(depth));
+        cluster.run_ok(&["dead-letter", "edit", "books", "--sequence", "o", "--data", &data]).await;
+        for format in ["json", "ndjson"] {
+            let listed = cluster.run_ok(&["dead-letter", "list", "books", "-o", format]).await;
+            assert!(listed.contains(number) && (format == "json" || listed.lines().count() == 1), "{listed}");
+            let shown = cluster.run_ok(&["dead-letter", "show", "books", "--sequence", "o", "-o", format]).await;
+            assert!(shown.contains(number) && shown.contains(long), "{shown}");
+        }
+    }
+    cluster.run_ok(&["dead-letter", "list", "books", "-o", "yaml"]).await;
+    let (_, stderr) = cluster.run_err(&["dead-letter", "show", "books", "--sequence", "o", "-o", "yaml"]).await;
+    assert!(stderr.contains("out of range") && stderr.contains("-o json"), "{stderr}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_edited_program_continues_where_the_previous_one_ended() {
     const EVENTS: u64 = 2_000;
     let mut cluster = TestCluster::new(EVENER);

@@ -33,6 +33,7 @@ mod actors;
 mod bundle;
 mod cluster;
 mod doctor;
+mod exact_json;
 mod status;
 mod top;
 mod wait;

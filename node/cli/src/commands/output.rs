@@ -5,8 +5,8 @@ use std::io::{IsTerminal, Write};
 use clap::ValueEnum;
 use comfy_table::{ColumnConstraint, ContentArrangement, Row, Table, Width, presets};
 use serde::Serialize;
-use serde_json::Value;
 
+use super::exact_json::ExactJson;
 use evener::{
     codes,
     error::ApiError,
@@ -29,19 +29,24 @@ pub(crate) enum Format {
 impl Format {
     /// Writes `answer`, as the text of `words` for a table.
     pub(crate) fn show(self, answer: &impl Serialize, words: impl FnOnce() -> String) -> Result<(), ApiError> {
-        if self == Self::Table {
-            return say(&printable(&words()));
-        }
-        let answer = serde_json::to_value(answer).expect("answers are plain values");
-        match (self, &answer) {
-            (Self::Ndjson, Value::Array(items)) => {
-                say(&printable_json(&items.iter().map(|item| format!("{item}\n")).collect::<String>()))
+        let line = |json: serde_json::Result<String>| json.expect("a JSON tree can be written") + "\n";
+        match self {
+            Self::Table => say(&printable(&words())),
+            Self::Json => say(&printable_json(&line(serde_json::to_string_pretty(&ExactJson::of(answer))))),
+            Self::Ndjson => {
+                let items = match ExactJson::of(answer) {
+                    ExactJson::Array(items) => items,
+                    other => vec![other],
+                };
+                say(&printable_json(&items.iter().map(serde_json::to_string).map(line).collect::<String>()))
             }
-            (Self::Ndjson, answer) => say(&printable_json(&format!("{answer}\n"))),
-            (Self::Yaml, answer) => {
-                say(&serde_yaml_ng::to_string(answer).expect("every JSON value can be written as YAML"))
+            Self::Yaml => {
+                let answer = serde_json::to_value(answer).map_err(|error| {
+                    ApiError::new(&codes::USAGE, format!("failed to convert a payload to YAML: {error}"))
+                        .hint("use `-o json`")
+                })?;
+                say(&serde_yaml_ng::to_string(&answer).expect("every JSON value can be written as YAML"))
             }
-            (_, answer) => say(&printable_json(&format!("{answer:#}\n"))),
         }
     }
 }

@@ -3,11 +3,12 @@
 use evener_core::id::{ContextId, Position};
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
-use serde_json::{Value, value::RawValue};
+use serde_json::value::RawValue;
 
 use super::{listed, take_up};
 use crate::commands::{
     Format, Server, block_on,
+    exact_json::ExactJson,
     output::{due, maybe, some, table, wrapped},
 };
 use evener::{
@@ -68,11 +69,16 @@ async fn event(client: &Client, context: ContextId, letter: &Letter) -> Result<O
 }
 
 /// Returns the sequence as JSON, each letter with its event.
-fn whole(aside: &DeadLetter, events: &[Option<String>]) -> Value {
-    let mut all = serde_json::to_value(aside).expect("a sequence set aside is plain values");
-    let letters = all["letters"].as_array_mut().into_iter().flatten();
-    for (letter, event) in letters.zip(events) {
-        letter["event"] = event.as_deref().and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
+fn whole(aside: &DeadLetter, events: &[Option<String>]) -> ExactJson {
+    let mut all = ExactJson::of(aside);
+    if let ExactJson::Object(fields) = &mut all
+        && let Some(ExactJson::Array(letters)) = fields.get_mut("letters")
+    {
+        for (letter, event) in letters.iter_mut().zip(events) {
+            let ExactJson::Object(letter) = letter else { continue };
+            let event = event.as_deref().and_then(|json| serde_json::from_str::<&RawValue>(json).ok());
+            letter.insert("event".into(), ExactJson::of(&event));
+        }
     }
     all
 }
@@ -222,7 +228,7 @@ mod tests {
         ] {
             assert!(shown.contains(part), "{part} is missing in:\n{shown}");
         }
-        let json = whole(&aside(3..6), &events);
+        let json = serde_json::json!(whole(&aside(3..6), &events));
         assert_eq!((&json["sequence"], &json["letters"][2]["event"]["data"]["a"]), (&"".into(), &5.into()));
     }
 
@@ -238,7 +244,7 @@ mod tests {
         let first = "data: {\"b\":1, \"a\":3}\nedited: {\"a\": 4.50}\nhandlers receive the edited data\n";
         assert!(shown.contains(first), "{shown}");
         assert!(shown.contains("{\"b\":1, \"a\":4}, edited: {\"a\": 4.50}\n"), "{shown}");
-        assert_eq!(whole(&aside, &events)["letters"][1]["edited"]["data"]["a"], 4.5);
+        assert_eq!(serde_json::json!(whole(&aside, &events))["letters"][1]["edited"]["data"]["a"], 4.5);
     }
 
     #[test]
