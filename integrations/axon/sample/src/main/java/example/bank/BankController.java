@@ -3,7 +3,6 @@ package example.bank;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
-import org.axonframework.common.AxonException;
 import org.axonframework.config.Configuration;
 import org.axonframework.eventhandling.StreamingEventProcessor;
 import org.axonframework.messaging.responsetypes.ResponseTypes;
@@ -96,8 +95,9 @@ class BankController {
         }
     }
 
-    @ExceptionHandler(AxonException.class)
-    ProblemDetail failed(AxonException error) {
+    /** Without this, Spring takes a reset connection to the server for one to the HTTP client, and answers 200. */
+    @ExceptionHandler
+    ProblemDetail failed(RuntimeException error) {
         return ProblemDetail.forStatusAndDetail(HttpStatus.INTERNAL_SERVER_ERROR, error.toString());
     }
 }
