@@ -113,11 +113,11 @@ class Bench(ExitStack):
         [row] = evener_bench(f"takeover --scenario undisturbed --rounds {max(1, round(self.seconds))}")
         return {P50: row["p50_ms"], P99: row["p99_ms"]}
 
-    def node(self) -> str:
+    def node(self, *more_flags: str) -> str:
         """Starts a cluster of one node, and returns its URL."""
         address = f"{HOST}:{self.port()}"
         flags = f"--bootstrap --data node --listen {address} --peer-listen {HOST}:{self.port()}"
-        node = self.start(EVENER, "serve", *flags.split())
+        node = self.start(EVENER, "serve", *flags.split(), *more_flags)
         self.until(lambda: run(EVENER, "tracking", "ready", "--server", f"http://{address}"), node)
         return f"http://{address}"
 

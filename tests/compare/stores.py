@@ -57,7 +57,8 @@ def redis(bench: Bench) -> None:
     compare(bench, 1, name, FSYNC[1], {writers: bench.sized(partial(rate, writers), 1000) for writers in (1, 64, 256)})
 
 
-def postgres(bench: Bench) -> None:
+def start_postgres(bench: Bench) -> tuple[Path, int]:
+    """Returns the folder of the server's programs, and its port."""
     programs, port = max(Path("/usr/lib/postgresql").glob("*/bin"), default=Path()), bench.port()
     # PostgreSQL refuses to run as root.
     user = "postgres" if os.geteuid() == 0 else None
@@ -69,10 +70,16 @@ def postgres(bench: Bench) -> None:
     # A kill would leave its shared memory behind.
     bench.callback(server.wait)
     bench.callback(server.terminate)
+    bench.until(lambda: run(programs / "pg_isready", "-h", HOST, "-p", port), server)
+    return programs, port
+
+
+def postgres(bench: Bench) -> None:
+    programs, port = start_postgres(bench)
     url = f"postgres://postgres@{HOST}:{port}/postgres"
     schema = """CREATE TABLE events (position bigserial PRIMARY KEY, id uuid UNIQUE, stream int, data text);
         CREATE INDEX ON events (stream, position)"""
-    bench.until(lambda: run(programs / "psql", "-X", "-c", schema, url), server)
+    run(programs / "psql", "-X", "-c", schema, url)
     insert = f"INSERT INTO events (id, stream, data) VALUES (gen_random_uuid(), :stream, '{PAYLOAD}')"
     script = bench.file("append.sql", r"\set stream random(1, 10000)", insert)
 
