@@ -7,6 +7,7 @@ mod processors;
 mod store;
 
 mod copy;
+mod sample;
 mod suites;
 
 const EVENER: &str = env!("CARGO_BIN_EXE_evener-under-test");
