@@ -38,7 +38,7 @@ def main() -> int:
     if options.rounds < 1 or options.seconds < 0.1:
         parser.error("--rounds must be at least 1, and --seconds at least 0.1")
     if not EVENER.is_file():
-        parser.error(f"{EVENER} is missing; run `cargo build --profile dist --features axon,brokers`, or set COMPARE_EVENER")
+        parser.error(f"{EVENER} is missing; build it as tests/compare/README.md says, or set COMPARE_EVENER")
     options.chart.parent.mkdir(parents=True, exist_ok=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
