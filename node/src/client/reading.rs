@@ -47,6 +47,8 @@ pub struct Reading {
     server: String,
     stream: Option<(Connection, PageStream)>,
     retries: Option<Retries>,
+    /// The position after the newest event that a backwards read has returned.
+    newest_end: Position,
     /// Whether the last page of a read was returned.
     is_finished: bool,
     /// The lines of the last page that were not returned yet.
@@ -68,6 +70,7 @@ impl Reading {
             server,
             stream: None,
             retries: None,
+            newest_end: Position(0),
             is_finished: false,
             lines,
         }
@@ -121,7 +124,7 @@ impl Reading {
                         page.events = page.events.since(since);
                     }
                     self.retries = None;
-                    self.advance_past(&page);
+                    self.advance_past(&mut page);
                     return Ok(Some(page));
                 }
                 Ok(None) if self.tail => self.disconnected("the stream of events ended"),
@@ -192,10 +195,15 @@ impl Reading {
     }
 
     /// Records a page that was seen: another server continues after it.
-    fn advance_past(&mut self, page: &Page<PackedEvents>) {
+    fn advance_past(&mut self, page: &mut Page<PackedEvents>) {
         let read = &mut self.read;
         if read.backwards {
             read.to = Some(page.next);
+            if let Some(Ok(newest)) = page.events.iter().next() {
+                self.newest_end = self.newest_end.max(newest.position.next());
+            }
+            // A resumed call has a lower `to`, so its marker does not cover what earlier calls returned.
+            page.marker = page.marker.max(self.newest_end);
         } else {
             read.from = read.from.max(page.next);
         }

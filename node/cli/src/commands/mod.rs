@@ -36,6 +36,7 @@ mod actors;
 mod bundle;
 mod cluster;
 mod doctor;
+mod exact_json;
 mod status;
 mod storage;
 mod top;
