@@ -321,8 +321,8 @@ pub fn evaluate_with_digests<E: EventContent>(tail: &Tail, append: &Append<E>) -
     preconditions_hold(tail, append).map(|()| None)
 }
 
-/// Returns whether two events with one id are the same, by their digests. A stub stands for any content, so appending an
-/// erased event again is a repetition.
+/// Returns whether two events with one id are the same, by their digests. A stub stands for any content, so appending
+/// an erased event again is a repetition.
 const fn same_content(one: u64, other: u64) -> bool {
     one == other || one == Event::ERASED_DIGEST || other == Event::ERASED_DIGEST
 }

@@ -36,7 +36,7 @@ mod run;
 pub(crate) mod search_path;
 mod sequence_lock;
 mod spans;
-mod stubs;
+pub(crate) mod stubs;
 mod watch;
 
 #[cfg(test)]

@@ -37,6 +37,8 @@ class Event:
     erased: bool = False
 
     def _message(self) -> pb.Event:
+        # An older server ignores `erased`. Invalid JSON makes it refuse the stub instead of storing an empty event.
+        no_data = {"json": b""} if self.erased else {}
         return pb.Event(
             id=text(self.id),
             source=self.source,
@@ -46,7 +48,7 @@ class Event:
             # With these separators, an event that an earlier version has stored has the same content.
             extensions={name: to_json(value, (", ", ": ")) for name, value in self.extensions.items()},
             **{name: text(getattr(self, name)) for name in _TEXTS},
-            **({} if self.data is None else payload(self.data)),
+            **(no_data if self.data is None else payload(self.data)),
         )
 
     @classmethod

@@ -1,5 +1,5 @@
-//! The first stage of erasures: nodes acknowledge them, and the leader finds their copies and begins a round. The leader
-//! also erases what has expired.
+//! The first stage of erasures: nodes acknowledge them, and the leader finds their copies and begins a round. The
+//! leader also erases what has expired.
 
 use std::{io, time::Duration};
 

@@ -1,5 +1,5 @@
-//! Content of events that other commands may quote: causes of failure and edited payloads. Blanking them must not change
-//! the outcome of any command, so the state remembers where an outcome has depended on content.
+//! Content of events that other commands may quote: causes of failure and edited payloads. Blanking them must not
+//! change the outcome of any command, so the state remembers where an outcome has depended on content.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},

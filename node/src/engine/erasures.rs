@@ -110,6 +110,11 @@ impl Engine {
         let found = self.cluster().search(SearchPhase::Start, move |events| read::snapshot::first(events, &audit));
         let found = found.await.map_err(|error| self.api_error(error))?.map_err(read::unread)?;
         let found = found.filter(|stored| stored.event.kind == AUDIT_TYPE);
+        if found.as_ref().is_some_and(|stored| stored.event.is_erased()) {
+            let error =
+                ApiError::new(&codes::ERASED, format!("the erasure {id} is complete, and its record was erased"));
+            return Err(error.hint("nothing more was erased; a new erasure needs a new id"));
+        }
         let known = found.and_then(|stored| serde_json::from_slice(&stored.event.data).ok());
         Ok(known.map(|known| Erasure { stage: "complete".into(), ..known }))
     }

@@ -59,7 +59,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-use crate::handler::{Delivery, Row, Runner, Verdict};
+use crate::handler::{Delivery, Row, Runner, Verdict, stubs};
 use limit::ProgramLimit;
 use program::{Fault, Program};
 use retry_programs::RetryPrograms;
@@ -262,6 +262,9 @@ type Asked = (Option<Program>, Vec<Verdict>);
 
 /// Passes deliveries to a program, and ends it if it does not answer one of them.
 async fn ask_one(mut program: Program, deliveries: &[Delivery]) -> Result<Asked, Fault> {
+    if deliveries.iter().any(stubs::is_outdated) {
+        return Ok((Some(program), vec![stubs::again()]));
+    }
     let (verdicts, fault) = program.ask(deliveries).await;
     let Some(fault) = fault else { return Ok((Some(program), verdicts)) };
     program.kill().await;

@@ -445,6 +445,9 @@ impl Remote {
                     continue;
                 }
             }
+            if tasks.iter().filter_map(Task::delivery).any(crate::handler::stubs::is_outdated) {
+                return Err(NoAnswer::Unable("an event was erased while it waited for a worker".into()));
+            }
             match program.give(tasks, credits, std::mem::take(&mut guards)) {
                 Ok(answers) => return Ok(answers),
                 Err(unused) => (tasks, guards) = unused,

@@ -35,7 +35,8 @@ pub trait EventStore: Send + Sync {
     /// over other events: continue from there. Erased events are left out.
     fn tail(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>>;
 
-    /// Does what [`read`](Self::read) does, but returns the stubs of erased events.
+    /// Does what [`read`](Self::read) does, but returns the stubs of erased events. A store that wraps another one
+    /// should forward this and [`tail_with_stubs`](Self::tail_with_stubs).
     fn read_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
         self.read(read)
     }

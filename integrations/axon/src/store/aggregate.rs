@@ -114,7 +114,7 @@ impl Aggregate {
         if distance == 0 {
             return Ok(Some(known.position));
         }
-        let between = self.log.events(Read { limit: Some(distance), ..self.back_from(known.position) }).await?;
+        let between = self.log.with_stubs(Read { limit: Some(distance), ..self.back_from(known.position) }).await?;
         between.try_fold(None, |_, stored| ok(Some(stored.position))).await
     }
 

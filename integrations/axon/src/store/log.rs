@@ -36,8 +36,15 @@ impl Log {
         self.pages(read).await.map(events_of)
     }
 
+    /// Reads events for their places, tags or times, which the stubs of erased ones have too.
+    pub(super) async fn with_stubs(&self, read: Read) -> Result<Items<Stored>, Status> {
+        let pages = self.0.caller().read(Read { context: self.0.context(), ..read }).await;
+        Ok(events_of(self.stream(pages.map_err(|error| self.0.status(error))?.with_stubs())))
+    }
+
+    /// Returns the first event or stub.
     pub(super) async fn first(&self, read: Read) -> Result<Option<Stored>, Status> {
-        self.events(Read { limit: Some(1), ..read }).await?.try_next().await
+        self.with_stubs(Read { limit: Some(1), ..read }).await?.try_next().await
     }
 
     pub(super) async fn at(&self, from: Position) -> Result<Option<Stored>, Status> {

@@ -34,7 +34,7 @@ impl TimeIndex {
     pub(super) async fn first_since(&self, log: &Log, instant: i64, head: Position) -> Result<Position, Status> {
         let mut last = self.mark_before(log, instant).await?;
         let (from, mut latest) = last.map_or((Position(0), i64::MIN), |mark| (mark.position.next(), mark.latest));
-        let mut events = log.events(local(Read { from, to: Some(head), ..Read::default() })).await?;
+        let mut events = log.with_stubs(local(Read { from, to: Some(head), ..Read::default() })).await?;
         while let Some(stored) = events.try_next().await? {
             latest = latest.max(timestamp(&stored));
             if latest >= instant {

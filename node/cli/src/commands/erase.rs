@@ -108,13 +108,17 @@ fn repeat(requests: &[Erase], wait: bool, args: &DestructiveArgs) -> Result<(), 
     if !args.yes && !dry_run {
         confirm("erase", &format!("this repeats {} permanently", some(requests.len() as u64, "erasure")))?;
     }
-    let (client, mut done) = (server.client_with(PATIENCE)?, Vec::new());
+    let (client, mut done, mut refused) = (server.client_with(PATIENCE)?, Vec::new(), None);
     block_on(async {
         for mut request in requests.iter().cloned() {
             request.dry_run = dry_run;
             match send(&client, &request).await {
                 Err(error) if error.is(&codes::UNKNOWN_CONTEXT) || error.is(&codes::HISTORY_CHANGED) => {
                     eprintln!("left out: {}", printable(&error.message));
+                }
+                Err(error) if !error.may_repeat() => {
+                    eprintln!("refused: {}", printable(&error.message));
+                    refused.get_or_insert(error);
                 }
                 erasure => done.push((erasure?, request)),
             }
@@ -125,7 +129,8 @@ fn repeat(requests: &[Erase], wait: bool, args: &DestructiveArgs) -> Result<(), 
         Ok(())
     })?;
     let erasures: Vec<_> = done.into_iter().map(|(erasure, _)| erasure).collect();
-    server.format().show_done(&erasures, || erasures.iter().map(outcome).collect())
+    server.format().show_done(&erasures, || erasures.iter().map(outcome).collect())?;
+    refused.map_or(Ok(()), Err)
 }
 
 /// Returns the requests of the erasures in a file, except those of retention periods.
@@ -139,6 +144,10 @@ fn requests_in(file: &Path) -> Result<Vec<Erase>, ApiError> {
         return Err(wrong(&"it is empty"));
     }
     for value in serde_json::Deserializer::from_slice(without_bom(text.as_bytes())).into_iter::<Value>() {
+        if value.as_ref().is_ok_and(|value| value["data_erased"] == true) {
+            eprintln!("left out: an erasure whose audit event is erased");
+            continue;
+        }
         let listed = value.and_then(|mut value| match value.get_mut("data") {
             Some(data) => serde_json::from_value(data.take()).map(|erasure| vec![erasure]),
             None => serde_json::from_value(value).map(|all: Erasures| all.erasures),

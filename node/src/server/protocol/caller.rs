@@ -113,6 +113,13 @@ pub struct Pages {
 }
 
 impl Pages {
+    /// Makes it return the stubs of erased events. Otherwise a read fails at one, and a tail leaves it out.
+    #[must_use]
+    pub fn with_stubs(mut self) -> Self {
+        self.rest = self.rest.map(|pages| pages.erased(Some(crate::api::Erased::Stubs)));
+        self
+    }
+
     /// Returns the next page, which may be empty; `None` after the last one.
     pub async fn next_page(&mut self) -> Result<Option<Page>, ApiError> {
         self._share = None;

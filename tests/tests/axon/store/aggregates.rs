@@ -117,3 +117,17 @@ async fn a_stream_waits_beyond_the_head_and_fails_when_its_node_stops() {
     assert_eq!(nodes.cluster.stop("n1").await, Some(0));
     assert_refused(events.message().await, Code::Unavailable, "stop");
 }
+
+#[tokio::test]
+async fn p11_an_erased_aggregate_cannot_be_loaded_and_processors_pass_over_it() {
+    let (nodes, client) = Nodes::one().await;
+    client.append([event("gone", 0), event("kept", 0), event("gone", 1)]).await.unwrap();
+    nodes.cluster.run_ok(&["erase", "--stream", "gone", "--reason", "asked", "--yes"]).await;
+    let request = GetAggregateEventsRequest { aggregate_id: "gone".into(), ..Default::default() };
+    let loaded = async { client.store().list_aggregate_events(request).await?.into_inner().message().await };
+    assert!(loaded.await.unwrap_err().message().contains("erased"));
+    assert_eq!(client.follow(0).await.message().await.unwrap().unwrap().token, 1);
+    let request = ReadHighestSequenceNrRequest { aggregate_id: "gone".into(), ..Default::default() };
+    assert_eq!(client.store().read_highest_sequence_nr(request).await.unwrap().get_ref().to_sequence_nr, 1);
+    assert_eq!(client.store().get_token_at(GetTokenAtRequest { instant: 0 }).await.unwrap().get_ref().token, 0);
+}
