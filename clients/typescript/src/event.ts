@@ -62,7 +62,9 @@ export function message(event: Event, checkKnown: Check): pb.Event {
   checkKnown("a field of an event", event, [...ATTRIBUTES, ...PAYLOAD, ...ASSIGNED]);
   const { data, extensions = {}, source = "typescript", ...rest } = event;
   const values = Object.entries(extensions).map(([name, value]) => [name, JSON.stringify(value)] as const);
-  return { ...rest, ...payload(data), source, extensions: Object.fromEntries(values) };
+  // An older server ignores `erased`. Invalid JSON makes it refuse the stub instead of storing an empty event.
+  const content = "erased" in event && event.erased ? { json: Buffer.alloc(0) } : payload(data);
+  return { ...rest, ...content, source, extensions: Object.fromEntries(values) };
 }
 
 /** Returns the field of a message that holds this data. */

@@ -253,9 +253,15 @@ mod tests {
             stream: Some("s".into()),
             ..Read::default()
         };
-        assert_eq!(values::tail(decoded(&read(&tail, TimeRange::default(), History::EMPTY, true))).unwrap(), tail);
+        assert_eq!(
+            values::tail(decoded(&read(&tail, (TimeRange::default(), Erased::Skip), History::EMPTY, true))).unwrap(),
+            tail
+        );
         let (until, snapshot) = (Some(Timestamp(1_767_225_600_999)), Some("count.v1".into()));
         let all = Read { until, snapshot, backwards: true, consistency: Consistency::Local, ..tail };
-        assert_eq!(values::read(decoded(&read(&all, TimeRange::default(), History::EMPTY, false))).unwrap(), all);
+        assert_eq!(
+            values::read(decoded(&read(&all, (TimeRange::default(), Erased::Fail), History::EMPTY, false))).unwrap(),
+            all
+        );
     }
 }
