@@ -78,7 +78,8 @@ class Cluster:
         left = max(self.deadline - time.monotonic(), 0)
         command = [self.binary, *args, "--server", f"http://{self.servers[node]}", "--timeout", f"{left + 1:.0f}s"]
         try:
-            return subprocess.check_output(command, env=self.env, text=True, timeout=left)
+            with (self.folder / "log").open("a") as log:
+                return subprocess.check_output(command, env=self.env, stderr=log, text=True, timeout=left)
         except subprocess.SubprocessError as error:
             sys.exit(f"{(self.folder / 'log').read_text()[-3_000:]}\n{error}")
 

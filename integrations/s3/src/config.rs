@@ -46,6 +46,8 @@ pub(crate) fn store(
     let options = ClientOptions::new().with_allow_http(true).with_timeout_disabled();
     let retry = RetryConfig { max_retries: RETRIES_MAX, ..RetryConfig::default() };
     let mut builder = AmazonS3Builder::new().with_client_options(options).with_retry(retry);
+    // Objects are deleted one at a time, and some servers lack the bulk request.
+    builder = builder.with_config(Key::DisableBulkDelete, "true");
     for (name, value) in variables {
         let (name, value) = (name.as_ref(), value.as_ref().trim_start_matches('\u{feff}').trim());
         let key = name.to_ascii_lowercase().parse().ok().filter(|_| name.starts_with("AWS_") && !value.is_empty());

@@ -74,8 +74,8 @@ impl History {
             return Ok(self);
         }
         match Self::up_to(end, context, read).await {
-            // Damage to the last event must not fail the reads of other events.
-            Err(error) if error.is(&codes::UNREADABLE) => Ok(self),
+            // A last event that is damaged or archived must not fail the reads of other events.
+            Err(error) if error.is(&codes::UNREADABLE) || error.is(&codes::BUCKET) => Ok(self),
             found => found,
         }
     }

@@ -29,6 +29,8 @@ use crate::{codes, error::ApiError};
 /// The object with the id of the latest backup that has begun.
 pub(super) const WRITER: &str = "writer";
 
+const OVERLAP: &str = "another backup has begun to write there; run one more after it, as both may be incomplete";
+
 /// The bytes of one download, and the downloads that run at a time.
 const RANGE_BYTES: usize = 4 << 20;
 const RANGES_MAX: usize = 4;
@@ -46,6 +48,8 @@ struct Shared {
     lengths: Mutex<BTreeMap<String, u64>>,
     /// The object that was read last.
     cached: Mutex<Option<(String, Bytes)>>,
+    /// An object that stays in memory.
+    pinned: OnceLock<(String, Vec<u8>)>,
     writer: OnceLock<Bytes>,
     /// The first failure of the bucket. No request follows it, and it is reported in place of what looks like damage.
     failure: OnceLock<String>,
@@ -54,8 +58,8 @@ struct Shared {
 impl BucketDisk {
     /// Lists the objects of a bucket.
     pub(super) fn open(bucket: Arc<dyn Bucket>) -> Result<Self, ApiError> {
-        let (lengths, cached, writer, failure) = Default::default();
-        let disk = Self { shared: Arc::new(Shared { bucket, lengths, cached, writer, failure }), kept: None };
+        let (lengths, cached, pinned, writer, failure) = Default::default();
+        let disk = Self { shared: Arc::new(Shared { bucket, lengths, cached, pinned, writer, failure }), kept: None };
         disk.refresh().map_err(|error| disk.error(&error.to_string()))?;
         Ok(disk)
     }
@@ -66,7 +70,9 @@ impl BucketDisk {
     }
 
     fn error(&self, why: &str) -> ApiError {
-        ApiError::new(&codes::BUCKET, format!("failed to use {}: {why}", self.name()))
+        let error = ApiError::new(&codes::BUCKET, format!("failed to use {}: {why}", self.name()));
+        let replaced = "a later backup has probably replaced it: stop the schedule meanwhile, or back up with --keep";
+        if why.starts_with("NoSuchKey") { error.hint(replaced) } else { error }
     }
 
     /// Returns the kept backup with this name, or the only one.
@@ -92,10 +98,18 @@ impl BucketDisk {
         self.refresh()
     }
 
-    fn check_writer(&self) -> io::Result<()> {
+    /// Downloads a file now, because the next backup may delete it before it is read. A failure is found by that read.
+    pub(super) fn pin(&self, file: &str, len: u64) {
+        if let Ok(bytes) = self.read(file, 0, len as usize) {
+            self.shared.pinned.get_or_init(|| (file.into(), bytes));
+        }
+    }
+
+    /// Fails if another backup has begun since this one.
+    pub(super) fn check_writer(&self) -> io::Result<()> {
         let own = self.shared.writer.get().ok_or_else(read_only)?;
         let found = self.request(|bucket, reply| bucket.get(WRITER, 0..own.len() as u64, reply))()?;
-        if found == own { Ok(()) } else { Err(self.fail("another backup has begun to write there".into())) }
+        if found == own { Ok(()) } else { Err(self.fail(OVERLAP.into())) }
     }
 
     fn object(&self, file: &str) -> String {
@@ -172,6 +186,9 @@ impl Disk for BucketDisk {
     }
 
     fn read(&self, file: &str, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        if let Some((_, bytes)) = self.shared.pinned.get().filter(|(pinned, _)| pinned == file) {
+            return read_range(bytes, offset, len);
+        }
         let (name, mut cached) = (self.object(file), self.shared.cached.lock());
         cached.take_if(|(known, _)| *known != name);
         if let Some((_, bytes)) = &*cached {

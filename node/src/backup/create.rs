@@ -95,6 +95,11 @@ pub async fn backup(answers: &dyn Answers, target: &Path, rate: u64) -> Result<B
         backup_to_tar(answers, TarFile::create(target)?, rate).await?
     } else {
         check_target(target)?;
+        // A backup begins with its manifest, so these chunks may be all that is left of another log.
+        if !target.join(MANIFEST).exists() && entries(&target.join(CHUNK_DIR)).is_ok_and(|names| !names.is_empty()) {
+            let message = format!("{} holds chunks, but no {MANIFEST}", target.display());
+            return Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("use a new directory"));
+        }
         backup_to(answers, &FileDisk::open(target).map_err(not_read)?, rate, Medium::Directory).await?
     };
     report_completed(answers, &done).await;

@@ -13,6 +13,7 @@
 use std::{collections::BTreeSet, io, num::NonZeroUsize, path::Path, sync::Arc};
 
 use evener_cluster::restore::RestorePoint;
+use evener_core::time::Timestamp;
 use evener_store::{
     Disk,
     archive::{Archive, Bucket},
@@ -26,7 +27,7 @@ use super::{
     files::log_of,
     kept::{is_name, name},
     manifest::{MANIFEST, Manifest},
-    restore::{check_backup, check_empty, now, open_target, restore_to},
+    restore::{check_backup, check_empty, open_target, restore_to},
     source::Source,
     verify::verify_backup,
 };
@@ -87,7 +88,8 @@ async fn write(source: Source<'_>, root: &BucketDisk, keep: Option<NonZeroUsize>
         let message = format!("{} was deleted from {} during the backup", lost.file, root.name());
         return Err(ApiError::new(&codes::BUCKET, message).hint("run the backup again"));
     }
-    manifest.write(&target).map_err(failed)?;
+    // A slow upload may have replaced the manifest of a later backup.
+    manifest.write(&target).and_then(|()| root.check_writer()).map_err(failed)?;
     own.retain(|backup| backup.name() != target.name());
     own.truncate(keep.map_or(0, |keep| (own.len() + 1).saturating_sub(keep.get())));
     own.iter().try_for_each(|old| old.perform(vec![Op::Remove { file: MANIFEST.into() }])).map_err(failed)?;
@@ -122,6 +124,9 @@ pub(super) fn read<T>(
         let hint = latest.unwrap_or_else(|| "use the URL that `evener backup` has printed".into());
         return Err(ApiError::new(&codes::NO_BACKUP, format!("{} has no {MANIFEST}", disk.name())).hint(hint));
     };
+    if let Some(open) = manifest.files.last().filter(|entry| !entry.sealed) {
+        disk.pin(&open.file, open.bytes);
+    }
     disk.checked(work((Arc::new(disk.clone()), manifest)))
 }
 
@@ -150,6 +155,7 @@ pub fn restore(
     read(bucket, name, |(source, manifest)| {
         check_backup(&source, &manifest)?;
         let log = log_of(source, &manifest, Archive::default());
-        restore_to(&log, &manifest, to, now(), paused, &open_target(data)?)
+        // It is not known how long after its last entry the backup was taken.
+        restore_to(&log, &manifest, to, Timestamp(0), paused, &open_target(data)?)
     })
 }

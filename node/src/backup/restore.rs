@@ -102,7 +102,7 @@ pub(super) fn open_target(data: &Path) -> Result<Arc<dyn Disk>, ApiError> {
     Ok(Arc::new(FileDisk::open(data).map_err(not_read)?))
 }
 
-pub(super) fn now() -> Timestamp {
+fn now() -> Timestamp {
     timestamp(SystemTime::now())
 }
 

@@ -45,7 +45,7 @@ pub(super) async fn caught_up(node: &Node, processor: &str, to: Option<Position>
 
 /// Returns the head of a context: the position after every acknowledged event.
 pub(super) async fn head(node: &Node, context: ContextId) -> Result<Position, ApiError> {
-    // At most one event: the answer contains the head in any case.
-    let read = Read { context, limit: Some(1), backwards: true, ..Read::default() };
-    Ok(node.with_stubs(Request::Read(read)).await?.to)
+    // A page beyond the head has it as its marker, and needs no event, which may be archived.
+    let read = Read { context, from: Position(u64::MAX >> 1), limit: Some(0), ..Read::default() };
+    Ok(node.with_stubs(Request::Read(read)).await?.marker)
 }

@@ -143,6 +143,8 @@ async fn p1_an_erasure_does_not_hide_another_history() {
     other.run_ok(&ERASE).await;
     let (_, error) = other.run_err(&["backup", &target]).await;
     assert!(error.contains("the cluster has other entries"), "{error}");
+    fs::remove_file(Path::new(&target).join("backup.json")).unwrap();
+    assert!(other.run_err(&["backup", &target]).await.1.contains("holds chunks, but no backup.json"));
 }
 
 #[tokio::test]

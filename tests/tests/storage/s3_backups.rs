@@ -54,6 +54,8 @@ async fn kept_backups_share_their_objects_and_leave_no_others() {
         let (_, error) = cluster.run_err(&args).await;
         assert!(error.contains(expected), "{args:?}: {error}");
     }
+    assert!(cluster.run_err(&["backup", "s3://missing", "--schedule", "1s"]).await.1.contains("NoSuchBucket"));
+    let (data, now) = (path(&cluster, "late"), jiff::Timestamp::now().to_string());
     let repaired_and_repeated = async {
         until(&cluster, &["verify", &urls[1]], |report| report["ok"] == true).await;
         append(&cluster, 90..95).await;
@@ -65,6 +67,9 @@ async fn kept_backups_share_their_objects_and_leave_no_others() {
         ended = cluster.run(&["backup", KEPT, "--keep", "2", "--schedule", "1s"]) => panic!("{ended:?}"),
         seen = timeout(TIMEOUT, repaired_and_repeated) => seen.unwrap(),
     }
+
+    let (_, error) = cluster.run_err(&["restore", &urls[2], "--data", &data, "--to-time", &now]).await;
+    assert!(error.contains("ends at position 90"), "{error}");
 
     for fault in [Fault::WrongBytes, Fault::Unreachable] {
         s3.fault.send_replace(Some(fault));

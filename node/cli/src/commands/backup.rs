@@ -74,8 +74,13 @@ impl Args {
             let wait = interval.saturating_sub(begun.elapsed());
             match result {
                 Ok(()) => {}
-                // Fail on the first run, while the user can still correct the directory, CA or token.
-                Err(error) if is_first && (error.is(&codes::OTHER_BACKUP) || error.class == Class::Unauthorized) => {
+                // Fail on the first run, while the user can still correct the directory, bucket, CA or token.
+                Err(error)
+                    if is_first
+                        && (error.is(&codes::OTHER_BACKUP)
+                            || error.is(&codes::BUCKET)
+                            || error.class == Class::Unauthorized) =>
+                {
                     return Err(error);
                 }
                 Err(error) => {
