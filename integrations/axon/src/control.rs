@@ -16,6 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     ack::ack,
+    bounds::check_streams,
     hosting::{DRAIN_WAIT, Hosting, moved},
     processors::{Instance, Processors},
     proto::control::{
@@ -77,6 +78,7 @@ impl PlatformService for Control {
         request: Request<Streaming<PlatformInboundInstruction>>,
     ) -> Result<Response<Self::OpenStreamStream>, Status> {
         let session = Session::of(&request).await?;
+        check_streams(self.streams.len())?;
         let (control, (outbound, mut messages)) = (self.clone(), mpsc::channel(OUTBOUND_MESSAGES_MAX));
         self.streams.spawn(async move {
             let mut instance = None;
@@ -102,15 +104,22 @@ impl Control {
         outbound: &Outbound,
         instance: &mut Option<Arc<Instance>>,
     ) -> Result<(), Status> {
+        let mut may_report = true;
         while let Some(PlatformInboundInstruction { request, instruction_id }) = inbound.message().await? {
             let is_supported = !matches!(request, None | Some(FromClient::SubscribeTopologyChanges(_)));
             match (request, &*instance) {
                 (Some(FromClient::Register(client)), None) => {
                     *instance = Some(self.processors.connect(Instance::new(session.context_name(), client, outbound)));
                 }
-                (Some(FromClient::EventProcessorInfo(info)), Some(from)) => {
-                    session.check(Role::Process)?;
-                    self.processors.report(from, session.context(), &info).await;
+                (Some(FromClient::EventProcessorInfo(info)), Some(from)) if may_report => {
+                    match session.check(Role::Process) {
+                        Ok(()) => self.processors.report(from, session, &info).await,
+                        Err(denied) if denied.code() == tonic::Code::PermissionDenied => {
+                            tracing::warn!(why = denied.message(), "the processors of an instance are not listed");
+                            may_report = false;
+                        }
+                        Err(status) => return Err(status),
+                    }
                 }
                 (Some(FromClient::Result(result)), Some(from)) => from.on_result(result),
                 _ => {}

@@ -7,6 +7,7 @@
 pub mod proto;
 
 mod error;
+mod overruns;
 mod service;
 mod session;
 
@@ -17,6 +18,7 @@ mod copy;
 mod store;
 
 mod ack;
+mod bounds;
 mod hosting;
 
 mod bus;

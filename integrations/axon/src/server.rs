@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use axum::{http::Uri, middleware::map_response, response::Response};
+use axum::{Extension, http::Uri, middleware::map_response, response::Response};
 use evener::{node::NodeBuilder, protocol::Protocol};
 use tonic::{Code, Status};
 
-use crate::{error, routing, session::TOKEN_HEADER, store};
+use crate::{error, overruns::Overruns, routing, session::TOKEN_HEADER, store};
 
 /// An application has one connection, on which each pending command and each subscription query is a call. If they
 /// used up all calls, their handlers could not load aggregates, so the buses refuse overload well below this.
@@ -36,7 +36,7 @@ pub fn enable(builder: NodeBuilder) -> NodeBuilder {
     protocol.status = error::status;
     builder.protocol(protocol, |node, advertised| {
         let routes = store::routes().merge(routing::routes(node, advertised));
-        routes.layer(map_response(explained)).fallback(unimplemented)
+        routes.layer(Extension(Overruns::default())).layer(map_response(explained)).fallback(unimplemented)
     })
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use evener::{ContextId, codes, engine::Role, error::ApiError, protocol::Caller};
 use tonic::{Request, Status};
 
-use crate::error::status;
+use crate::{error::status, overruns::Overruns};
 
 pub(crate) const CONTEXT_HEADER: &str = "axoniq-context";
 pub(crate) const TOKEN_HEADER: &str = "axoniq-access-token";
@@ -14,6 +14,7 @@ pub(crate) const DEFAULT_CONTEXT: &str = "default";
 /// An authenticated caller in one context.
 #[derive(Clone)]
 pub(crate) struct Session {
+    pub overruns: Overruns,
     caller: Caller,
     context: ContextId,
     context_name: Arc<str>,
@@ -34,7 +35,8 @@ impl Session {
         let caller = request.extensions().get().cloned().expect("the gate has admitted the request");
         let name = request.metadata().get(CONTEXT_HEADER).filter(|name| !name.is_empty());
         let name = name.map_or(DEFAULT_CONTEXT.into(), |name| String::from_utf8_lossy(name.as_bytes()));
-        Self { caller, context: evener_core::context::of(&name), context_name: name.into() }
+        let overruns = request.extensions().get::<Overruns>().cloned().unwrap_or_default();
+        Self { overruns, caller, context: evener_core::context::of(&name), context_name: name.into() }
     }
 
     pub(crate) fn caller(&self) -> &Caller {

@@ -84,7 +84,7 @@ impl Engine {
                 Err(unknown) => applications::operation(self, id).await.map(Reply::Operation).ok_or(unknown),
             },
             Request::Backup(request) => backup::part(self, request).await.map(Reply::Backup),
-            Request::Change(request) if applications::is_for_application(self, &request.what) => {
+            Request::Change(request) if applications::is_for_application(self, &request) => {
                 Box::pin(applications::change(self, request)).await.map(Reply::Operation)
             }
             Request::Change(request) => change::change(self, request).await.map(Reply::Operation),

@@ -129,6 +129,8 @@ pub(super) struct GatewayState {
     pub own: OnceLock<(String, Arc<dyn Gateway>)>,
     /// The addresses that members have reported during their current sessions.
     pub addresses: Mutex<BTreeMap<SessionId, Option<String>>>,
+    /// The sessions in which members have shown that they have no gateway.
+    pub without: Mutex<BTreeMap<NodeId, SessionId>>,
     pub operations: Mutex<VecDeque<Operation>>,
     /// Each lasts as long as the request that made it.
     pub orders: Mutex<Vec<std::sync::Weak<Order>>>,

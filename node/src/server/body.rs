@@ -35,6 +35,8 @@ pub(super) const ANSWER_BYTES_FREE: usize = 64 << 10;
 pub(super) const ROOM_WAIT: Duration = Duration::from_secs(10);
 /// Maximum number of open streams (reads, tails, pages).
 pub(super) const STREAMS_MAX: usize = 1_024;
+/// Maximum number of tails on the ports of other protocols, whose clients may open one for each segment.
+const PROTOCOL_TAILS_MAX: usize = 16_384;
 /// Maximum number of open streams of appends: one for each connection.
 const APPEND_STREAMS_MAX: usize = 2_048;
 /// The longest pause within a body: a few retransmissions of a bad network.
@@ -52,6 +54,7 @@ pub(crate) struct Budget {
     answers: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     append_streams: Arc<Semaphore>,
+    protocol_tails: Arc<Semaphore>,
 }
 
 /// A body and its share of the budget, which is released on drop.
@@ -67,7 +70,7 @@ impl Default for Budget {
         let bytes = Arc::new(Semaphore::new(HELD_BYTES_MAX / UNIT));
         let answers = Arc::new(Semaphore::new(ANSWERS_BYTES_MAX / UNIT));
         let [streams, append_streams] = [STREAMS_MAX, APPEND_STREAMS_MAX].map(|max| Arc::new(Semaphore::new(max)));
-        Self { bytes, answers, streams, append_streams }
+        Self { bytes, answers, streams, append_streams, protocol_tails: Arc::new(Semaphore::new(PROTOCOL_TAILS_MAX)) }
     }
 }
 
@@ -151,6 +154,12 @@ impl Budget {
     pub(super) fn append_stream(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         let place = Arc::clone(&self.append_streams).try_acquire_owned();
         place.map_err(|_| overloaded(format!("{APPEND_STREAMS_MAX} streams of appends are already open")))
+    }
+
+    /// Reserves a tail of another protocol.
+    pub(super) fn protocol_tail(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+        let place = Arc::clone(&self.protocol_tails).try_acquire_owned();
+        place.map_err(|_| overloaded(format!("{PROTOCOL_TAILS_MAX} event streams are already open")))
     }
 
     /// Reserves one of the streams.

@@ -74,6 +74,12 @@ impl Pages {
         Ok(Self { tail: true, ..Self::of_read(caller, read)? })
     }
 
+    /// Gives up its place among the streams for one among the tails of other protocols.
+    pub(super) fn into_protocol_tail(self) -> Result<Self, ApiError> {
+        let place = self.caller.budget().protocol_tail()?;
+        Ok(Self { _place: place, ..self })
+    }
+
     /// Makes the pages fail unless this node continues the history, and extends it with each page.
     pub(super) fn in_history(self, history: Option<History>) -> Self {
         Self { history, ..self }

@@ -86,11 +86,18 @@ async fn segments_are_balanced_and_any_node_changes_them() {
 
 #[tokio::test]
 async fn a_token_beyond_the_head_is_a_finding_until_it_is_reset() {
-    let (Nodes { cluster, .. }, channel) = &Nodes::with_channel().await;
+    let (nodes, channel) = &Nodes::with_channel().await;
+    let cluster = &nodes.cluster;
     let mut control = Control::open(channel, "a").await;
     tell(&mut control, report([(0, 1, 0)])).await;
     assert_eq!(findings(cluster).await, "", "a new processor reports position 0");
     append(cluster, 2).await;
+    tell(&mut control, report([(0, 1, 3)])).await;
+    assert_eq!(findings(cluster).await, "", "it may read another source");
+    let client = nodes.client("n1", "");
+    let _stream = client.follow(4).await;
+    cluster.wait_logged("n1", "beyond the head").await;
+    append(cluster, 1).await;
     tell(&mut control, report([(0, 1, 3)])).await;
     let expected =
         ["1 critical finding", "token-beyond-head", "positions 2 to 3", "globalIndex to 1", "pause axon:orders"];
@@ -100,6 +107,8 @@ async fn a_token_beyond_the_head_is_a_finding_until_it_is_reset() {
     assert_has(&findings(cluster).await, &expected);
     tell(&mut control, report([(0, 1, 1)])).await;
     assert_eq!(findings(cluster).await, "");
+    tell(&mut control, report([(0, 2, 5), (1, 2, 9)])).await;
+    assert_has(&findings(cluster).await, &["positions 6 to 9"]);
 }
 
 #[tokio::test]

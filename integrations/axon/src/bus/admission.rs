@@ -20,6 +20,8 @@ const BUS_BYTES_MAX: usize = 512 << 20;
 const CALL_BYTES: usize = 8 << 10;
 /// How long a call waits for earlier subscription queries to name their query.
 const OPENING_WAIT: Duration = Duration::from_millis(250);
+/// How long a stopping node admits calls while others are in progress, since their handlers may make them.
+const NESTED_WAIT: Duration = Duration::from_secs(3);
 
 /// See the [module](self).
 pub(crate) struct Admission {
@@ -81,10 +83,11 @@ impl Admission {
         Arc::new(Mailbox::new(self.responses.clone()))
     }
 
-    /// Refuses further calls, and waits for the commands and queries in progress.
+    /// Waits for the commands and queries in progress, and refuses further ones.
     pub(crate) async fn close(&self) {
-        self.requests.close();
         self.calls.close();
+        let _ = timeout(NESTED_WAIT, self.calls.wait()).await;
+        self.requests.close();
         self.calls.wait().await;
     }
 }

@@ -63,14 +63,20 @@ impl CommandService for CommandBus {
         if command.message_identifier.is_empty() {
             command.message_identifier = Uuid::new_v4().to_string();
         }
-        let response = self.route(session.context(), &command).await.unwrap_or_else(|error| CommandResponse {
+        let routed = self.route(session.context(), &command).await.and_then(|response| {
+            // A plain refusal would suggest that the command was not handled.
+            let why =
+                |denied: Status| format!("the outcome of command {} is unknown: {}", command.name, denied.message());
+            session.check(Role::Append).map(|()| response).map_err(|denied| error_message(DISPATCH_FAILED, why(denied)))
+        });
+        let response = routed.unwrap_or_else(|error| CommandResponse {
             message_identifier: Uuid::new_v4().to_string(),
             request_identifier: command.message_identifier,
             error_code: error.error_code.clone(),
             error_message: Some(error),
             ..CommandResponse::default()
         });
-        session.check(Role::Append).map(|()| Response::new(response))
+        Ok(Response::new(response))
     }
 }
 

@@ -73,6 +73,8 @@ pub(super) struct Gather {
     /// By the id of their handler.
     tickets: BTreeMap<u64, Ticket<QueryProviderInbound, QueryResponse>>,
     has_answer: bool,
+    /// Whether a handler has completed a stream without responses, which is a success too.
+    has_empty_stream: bool,
     /// The error that ends the query unless another handler succeeds.
     error: Option<QueryResponse>,
 }
@@ -100,8 +102,19 @@ impl Gather {
             request.processing_instructions.push(ProcessingInstruction { key, value });
         }
         let (replies, tickets) = (router.admission.mailbox(), BTreeMap::new());
-        let mut gather =
-            Self { router, context, id, request, kind, deadline, replies, tickets, has_answer: false, error: None };
+        let mut gather = Self {
+            router,
+            context,
+            id,
+            request,
+            kind,
+            deadline,
+            replies,
+            tickets,
+            has_answer: false,
+            has_empty_stream: false,
+            error: None,
+        };
         match timeout_at(deadline, gather.router.handlers.wait_for(context, &gather.request.query)).await {
             Ok(Ok(handlers)) => gather.scatter(handlers),
             Ok(Err(why)) => gather.fail(&why),
@@ -114,7 +127,7 @@ impl Gather {
     pub(super) async fn next(&mut self) -> Option<QueryResponse> {
         let response = loop {
             if self.tickets.is_empty() {
-                break self.error.take()?;
+                break self.error.take().filter(|_| self.has_answer || !self.has_empty_stream)?;
             }
             let reply = match self.kind {
                 Kind::Streaming { .. } if self.has_answer => Ok(self.replies.next().await),
@@ -185,7 +198,7 @@ impl Gather {
                 self.accept(&handler, response.encoded_len());
                 return Some(response);
             }
-            Reply::Complete => {}
+            Reply::Complete => self.has_empty_stream |= !self.has_answer && matches!(self.kind, Kind::Streaming { .. }),
             Reply::Returned => {
                 let mut others = self.router.handlers.of(self.context, &self.request.query);
                 others.retain(|it| it.component() == handler.component());

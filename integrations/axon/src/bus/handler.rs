@@ -14,6 +14,7 @@ use prost::Message;
 use tonic::Status;
 
 use super::mailbox::{MESSAGE_BYTES, Mailbox};
+use crate::bounds::shortened;
 
 /// The most requests that wait for one handler.
 const QUEUE_REQUESTS_MAX: usize = 10_000;
@@ -43,6 +44,8 @@ struct State<M, R> {
     names: HashMap<String, u32>,
     names_bytes: usize,
     permits: u64,
+    /// The most requests that are delivered and not complete.
+    open_max: Option<usize>,
     /// Messages that need no permit, and go first.
     notices: VecDeque<M>,
     notices_bytes: usize,
@@ -105,7 +108,7 @@ impl<M: Message, R: Message> Handler<M, R> {
     }
 
     pub(super) fn subscribe(&self, name: String, load_factor: u32, client: String, component: String) {
-        let _ = self.identity.set((client, component));
+        let _ = self.identity.set((shortened(&client), shortened(&component)));
         let (mut state, bytes) = (self.state.lock(), name.len());
         if state.end.is_none() && state.names.insert(name, load_factor).is_none() {
             state.names_bytes += bytes;
@@ -133,6 +136,13 @@ impl<M: Message, R: Message> Handler<M, R> {
         let mut state = self.state.lock();
         state.permits = state.permits.saturating_add(permits.try_into().unwrap_or(0));
         self.waker.wake();
+    }
+
+    /// Keeps half of the largest grant free. The Java connector reads only that many messages ahead, whatever their
+    /// kind, so open queries would otherwise block the flow control that they wait for.
+    pub(super) fn leave_room(&self, permits: i64) {
+        let mut state = self.state.lock();
+        state.open_max = state.open_max.max(Some(usize::try_from(permits / 2).unwrap_or(0).max(1)));
     }
 
     /// Queues a request, or returns why it is refused.
@@ -188,6 +198,7 @@ impl<M: Message, R: Message> Handler<M, R> {
             && let Some((_, replies)) = state.pending.remove(id)
         {
             replies.push((self.id, Reply::Complete), 0);
+            self.waker.wake();
         }
     }
 
@@ -219,7 +230,8 @@ impl<M: Message, R: Message> Handler<M, R> {
         if let Some(end) = &mut state.end {
             return Poll::Ready(std::mem::replace(end, Ok(())).err().map(Err));
         }
-        let first = state.queue.keys().next().copied().filter(|_| state.permits > 0);
+        let has_room = state.open_max.is_none_or(|max| state.pending.len() - state.queue.len() < max);
+        let first = state.queue.keys().next().copied().filter(|_| state.permits > 0 && has_room);
         let Some(delivery) = first.and_then(|place| state.dequeue(place)) else { return Poll::Pending };
         state.permits -= 1;
         delivery.follow_up.into_iter().for_each(|message| state.notify(message));

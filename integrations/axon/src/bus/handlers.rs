@@ -23,7 +23,7 @@ use tokio::{
 use tonic::{Request, Status, Streaming};
 
 use super::handler::Handler;
-use crate::{hosting::Hosting, session::Session};
+use crate::{bounds::check_streams, hosting::Hosting, session::Session};
 
 /// How long a request waits for a handler: applications do not wait until their subscriptions are acknowledged.
 const HANDLER_WAIT: Duration = Duration::from_secs(1);
@@ -79,6 +79,7 @@ impl<M: Message + Default + 'static, R: Message + Default + 'static> Handlers<M,
         let session = Session::of(&request).await?;
         session.check(Role::Process)?;
         self.hosting.require().await?;
+        check_streams(self.all.lock().len())?;
         let (handler, mut inbound) = (Arc::new(Handler::new(self.opened.fetch_add(1, Relaxed))), request.into_inner());
         let key = (session.context(), handler.id);
         self.all.lock().insert(key, handler.clone());

@@ -75,6 +75,7 @@ impl QueryService for QueryBus {
         let session = Session::of(&request).await?;
         session.check(Role::Read)?;
         hosting.require().await?;
+        let memory = self.0.router.admission.reserve(0).map_err(Status::resource_exhausted)?;
         let ((outbound, mut responses), caller) = (mpsc::channel(1), session.clone());
         let subscription = Subscription {
             all: self.0.clone(),
@@ -91,7 +92,7 @@ impl QueryService for QueryBus {
                 () = hosting.ended() => moved(),
                 status = caller.ended() => status,
                 () = outbound.closed() => return,
-                () = subscription.run(opening) => return,
+                () = subscription.run(opening, memory) => return,
             };
             let _ = outbound.send(Err(status)).await;
         });
@@ -110,7 +111,10 @@ impl QueryBus {
         match message.request {
             Some(FromHandler::Subscribe(it)) => self.0.add_handler(context, handler, it),
             Some(FromHandler::Unsubscribe(it)) => self.0.remove_handler(context, handler, &it.query),
-            Some(FromHandler::FlowControl(it)) => handler.grant(it.permits),
+            Some(FromHandler::FlowControl(it)) => {
+                handler.leave_room(it.permits);
+                handler.grant(it.permits);
+            }
             Some(FromHandler::QueryResponse(it)) => handler.respond(&it.request_identifier.clone(), it),
             Some(FromHandler::QueryComplete(it)) => handler.complete(&it.request_id),
             Some(FromHandler::SubscriptionQueryResponse(it)) => match it.response {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use evener::ContextId;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use prost::Message;
-use tokio::sync::mpsc::Sender;
+use tokio::sync::{OwnedSemaphorePermit, mpsc::Sender};
 use tonic::{Status, Streaming};
 
 use super::{
@@ -35,7 +35,7 @@ pub(super) struct Subscription {
 
 impl Subscription {
     /// Serves the call until the caller or a handler ends it.
-    pub(super) async fn run(mut self, opening: Opening) {
+    pub(super) async fn run(mut self, opening: Opening, mut memory: OwnedSemaphorePermit) {
         let query = loop {
             match read(&mut self.inbound, &mut self.permits).await {
                 Some(Request::Subscribe(query)) => break query,
@@ -43,7 +43,7 @@ impl Subscription {
                 Some(_) => {}
             }
         };
-        let last = self.relay(&query, opening).await.unwrap_or_else(|error| {
+        let last = self.relay(&query, opening, &mut memory).await.unwrap_or_else(|error| {
             let (error_code, error_message) = (error.error_code.clone(), Some(error));
             let end = QueryUpdateCompleteExceptionally { error_code, error_message, ..Default::default() };
             Some(response(&query, Response::CompleteExceptionally(end)))
@@ -60,9 +60,10 @@ impl Subscription {
         &mut self,
         query: &SubscriptionQuery,
         opening: Opening,
+        memory: &mut OwnedSemaphorePermit,
     ) -> Result<Option<SubscriptionQueryResponse>, ErrorMessage> {
         let (router, context, name) = (self.all.router.clone(), self.context, name_of(query));
-        let _memory = router.admission.reserve(query.encoded_len()).map_err(|why| not_dispatched(name, why))?;
+        *memory = router.admission.reserve(query.encoded_len()).map_err(|why| not_dispatched(name, why))?;
         let in_use = || not_dispatched(name, "a subscription with the same identifier is open");
         let registration = self.all.open(context, query).ok_or_else(in_use)?;
         drop(opening);

@@ -7,12 +7,11 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::balance::{Share, plan};
+use crate::bounds::shortened;
 use crate::proto::control::{ClientIdentification, EventProcessorInfo, event_processor_info::SegmentStatus};
 
 /// Smaller segments than one in this many are not listed.
 const SEGMENTS_MAX: u32 = 4_096;
-/// The part of a reported text that is kept.
-pub(super) const TEXT_CHARS_MAX: usize = 256;
 /// How long a segment may lack an owner. By default, a claim expires after 10 s and instances poll every 5 s.
 const CLAIM_WAIT: Duration = Duration::from_secs(20);
 /// How long the claims must be unchanged before they are balanced.
@@ -75,6 +74,7 @@ impl Group {
         client: &ClientIdentification,
         info: &EventProcessorInfo,
         head: u64,
+        overrun: Option<(u64, u64)>,
     ) {
         let before = self.owners();
         if self.members.values().all(|it| !it.is_running) {
@@ -89,7 +89,7 @@ impl Group {
         }
         self.release(now, from);
         let reported: Vec<_> = info.segment_status.iter().filter_map(|status| segment(status, head)).collect();
-        self.check_tokens(&reported, head);
+        self.check_tokens(&reported, head, overrun);
         reported.into_iter().for_each(|last| self.insert(Claim { last, owner: Some(from), seen: now }));
         if self.owners() != before {
             self.postpone_balancing(now + SETTLE_WAIT);
@@ -166,7 +166,7 @@ impl Group {
     }
 
     /// Remembers a token beyond the head until one moves back. If the head merely overtakes it, events were skipped.
-    fn check_tokens(&mut self, reported: &[ReportedSegment], head: u64) {
+    fn check_tokens(&mut self, reported: &[ReportedSegment], head: u64, overrun: Option<(u64, u64)>) {
         let highest = reported.iter().map(|it| it.token).max().unwrap_or(0);
         // The token of a stored segment trails the reported one, so a new owner alone may move it back a little.
         let is_reset = |it: &ReportedSegment, beyond: u64| {
@@ -174,7 +174,12 @@ impl Group {
             has_moved_back && (it.token < beyond || it.is_replaying)
         };
         self.beyond_head = match self.beyond_head {
-            None if highest > head => Some((head, highest)),
+            None if highest > head => {
+                // Segments may share a stream from their lowest token, which is beyond the head or catches up with it.
+                let opened = overrun.filter(|(_, from)| reported.iter().any(|it| it.token > head && it.token <= *from));
+                let follows_head = head > 1 && reported.iter().any(|it| it.token == head);
+                opened.map(|(first, _)| first).or(follows_head.then_some(head)).map(|first| (first, highest))
+            }
             Some((first, token)) if highest > head => Some((first, token.max(highest))),
             known => known.filter(|(_, beyond)| !reported.iter().any(|it| is_reset(it, *beyond))),
         };
@@ -214,8 +219,4 @@ fn segment(status: &SegmentStatus, head: u64) -> Option<ReportedSegment> {
         error: Some(shortened(&status.error_state)).filter(|it| !it.is_empty()),
         ..ReportedSegment::default()
     })
-}
-
-pub(super) fn shortened(text: &str) -> String {
-    text.chars().take(TEXT_CHARS_MAX).collect()
 }

@@ -10,6 +10,7 @@ use tokio::{
 use tonic::Status;
 use uuid::Uuid;
 
+use crate::bounds::shortened;
 use crate::proto::{
     InstructionResult,
     control::{ClientIdentification, PlatformOutboundInstruction, platform_outbound_instruction::Request},
@@ -33,6 +34,8 @@ pub(crate) struct Instance {
 
 impl Instance {
     pub(crate) fn new(context: &str, client: ClientIdentification, outbound: &Outbound) -> Self {
+        let (client_id, component_name) = (shortened(&client.client_id), shortened(&client.component_name));
+        let client = ClientIdentification { client_id, component_name, ..ClientIdentification::default() };
         let (id, outbound) = (Uuid::new_v4(), outbound.downgrade());
         Self { id, context: context.into(), client, outbound, pending: Mutex::default() }
     }

@@ -12,10 +12,15 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    group::{Group, TEXT_CHARS_MAX, shortened, token},
+    group::{Group, token},
     instance::Instance,
 };
-use crate::{hosting::Hosting, proto::control::EventProcessorInfo};
+use crate::{
+    bounds::{TEXT_CHARS_MAX, shortened},
+    hosting::Hosting,
+    proto::control::EventProcessorInfo,
+    session::Session,
+};
 
 /// The most processors that are listed for a context. Further ones run all the same.
 const PROCESSORS_MAX: usize = 512;
@@ -58,12 +63,12 @@ impl Processors {
     }
 
     /// Takes the report of an instance on one processor.
-    pub(crate) async fn report(&self, from: &Instance, context: ContextId, info: &EventProcessorInfo) {
+    pub(crate) async fn report(&self, from: &Instance, session: &Session, info: &EventProcessorInfo) {
         let has_tokens = info.is_streaming_processor || !info.token_store_identifier.is_empty();
         if !has_tokens || info.processor_name.chars().count() > TEXT_CHARS_MAX {
             return;
         }
-        let Some(head) = self.head(context, info).await else { return };
+        let Some(head) = self.head(session.context(), info).await else { return };
         let (application, token_store) =
             (shortened(&from.client.component_name), shortened(&info.token_store_identifier));
         let key = Key {
@@ -78,7 +83,14 @@ impl Processors {
             !(it.members.is_empty() && other.is_namesake_of(&key) && it.application == application)
         });
         if groups.contains_key(&key) || groups.keys().filter(|it| it.context == key.context).count() < PROCESSORS_MAX {
-            groups.entry(key).or_insert_with(|| Group::new(now)).report(now, from.id, &from.client, info, head);
+            groups.entry(key).or_insert_with(|| Group::new(now)).report(
+                now,
+                from.id,
+                &from.client,
+                info,
+                head,
+                session.overruns.of(session.context()),
+            );
         }
     }
 

@@ -58,6 +58,7 @@ impl Log {
     pub(super) async fn follow(&self, from: Position, criteria: Criteria) -> Result<Items<Stored>, Status> {
         let head = self.head().await?;
         if from > head {
+            self.0.overruns.record(self.0.context(), head.0, from.0);
             let context = self.0.context_name();
             tracing::warn!(context, %from, %head, "an application waits for events beyond the head; reset its token");
         }

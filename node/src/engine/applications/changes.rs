@@ -19,10 +19,12 @@ use crate::{
 /// The part of an operator's reason that is kept.
 const REASON_CHARS_MAX: usize = 1_024;
 
-/// Returns whether a change names an application's processor.
-pub(in crate::engine) fn is_for_application(engine: &Engine, what: &What) -> bool {
+/// Returns whether a change names an application's processor, and repeats none that is in the log.
+pub(in crate::engine) fn is_for_application(engine: &Engine, change: &Change) -> bool {
+    let (what, state) = (&change.what, engine.cluster().state());
     what.verb().entry().path.starts_with("/processors/")
-        && subject(what).processor.is_some_and(|name| context_of(&engine.cluster().state(), &name).is_some())
+        && subject(what).processor.is_some_and(|name| context_of(&state, &name).is_some())
+        && state.operations.iter().all(|known| known.operation != change.operation)
 }
 
 /// Makes a change, or in a dry run describes what it would do.
@@ -121,7 +123,9 @@ fn describe(instruction: Instruction) -> String {
         Instruction::Pause => "stop the processor on all instances".into(),
         Instruction::Resume => "start the processor on all instances".into(),
         Instruction::Split(id) => format!("split segment {id}"),
-        Instruction::Merge(id, other) => format!("merge segments {id} and {other}"),
+        Instruction::Merge(id, other) => {
+            format!("merge segments {id} and {other} (a pooled processor may handle some events again)")
+        }
         Instruction::Release(id) => format!("release segment {id}"),
         Instruction::Forget => "remove the processor from the list, and leave its tokens as they are".into(),
     }

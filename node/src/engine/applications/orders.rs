@@ -77,6 +77,8 @@ pub(in crate::engine) async fn operations(engine: &Engine, filter: &OperationFil
     let name = filter.processor.as_ref().filter(|_| filter.node.is_none())?;
     context_of(&engine.cluster().state(), name)?;
     let mut all = history(engine, name).await;
+    // The name may be that of a deleted processor in the log.
+    all.first()?;
     if let Some(before) = filter.before {
         all = all.split_off(all.iter().position(|it| it.operation == before)? + 1);
     }

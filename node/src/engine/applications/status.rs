@@ -25,7 +25,17 @@ const NOTE: &str = "it runs in an Axon application, whose instances own the segm
 
 /// Returns what this node and the members that answer report, the oldest session first.
 pub(super) async fn reports(engine: &Engine) -> Vec<(NodeId, GatewayReport)> {
-    let others = engine.status_of(|state, node| state.sessions.contains_key(&node)).await;
+    let mut sessions: BTreeMap<_, _> =
+        engine.cluster().state().sessions.values().map(|it| (it.node, it.session)).collect();
+    sessions.retain(|node, session| engine.gateway().without.lock().get(node) != Some(&*session));
+    let others = engine.status_of(|_, node| sessions.contains_key(&node)).await;
+    for (node, report) in &others {
+        // A gateway opens late, so only the settings tell that there will be none.
+        let listen = report.details.as_ref().and_then(|it| it.settings.get("axon.listen"));
+        if listen.is_none_or(|address| !address.contains(':')) {
+            engine.gateway().without.lock().insert(*node, sessions[node]);
+        }
+    }
     let others = others.iter().filter_map(|(node, report)| Some((*node, report.gateway()?.clone())));
     let mut all: Vec<_> = others.chain([(engine.cluster().me(), engine.gateway().report())]).collect();
     all.sort_by_cached_key(|(node, _)| engine.cluster().state().sessions.get(node).map(|it| (it.draining, it.session)));

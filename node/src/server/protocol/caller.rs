@@ -56,7 +56,7 @@ impl Caller {
 
     /// Begins a read that waits for new events. It fails if this node is cut off.
     pub fn tail(&self, read: Read) -> Result<Pages, ApiError> {
-        let pages = pages::Pages::of_tail(&self.gated, read)?;
+        let pages = pages::Pages::of_tail(&self.gated, read)?.into_protocol_tail()?;
         Ok(Pages { rest: Some(pages), wait: Wait::ForEvents, retry_time: Duration::ZERO, _share: None })
     }
 

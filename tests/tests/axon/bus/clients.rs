@@ -159,7 +159,7 @@ impl Queries {
                 ..Default::default()
             }));
         }
-        call.send(FromQueries::FlowControl(FlowControl { permits: i64::MAX, ..Default::default() }));
+        call.send(FromQueries::FlowControl(FlowControl { permits: 1_000, ..Default::default() }));
         Ok(call)
     }
 

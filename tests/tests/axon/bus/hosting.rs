@@ -59,6 +59,30 @@ async fn applications_move_only_when_their_host_stops_or_fails() {
 }
 
 #[tokio::test]
+async fn streams_are_bounded_and_leave_room_for_loads() {
+    let (nodes, channel) = Nodes::with_channel().await;
+    let (client, mut open) = (nodes.client("n1", ""), Vec::new());
+    for _ in 0..2_048 {
+        open.push((client.follow(0).await, Commands::open(&channel, "a", 100, 0).await.unwrap()));
+    }
+    assert!(client.all().await.is_empty());
+    assert_has(Commands::open(&channel, "a", 100, 0).await.err().unwrap().message(), &["client_streams_max"]);
+}
+
+#[tokio::test]
+async fn a_handler_may_send_a_command_while_its_only_node_stops() {
+    let (nodes, channel) = Nodes::with_channel().await;
+    let mut handler = Commands::open(&channel, "a", 100, 99).await.unwrap();
+    let _outer = (dispatch(&channel, command([])), handler.command().await);
+    handler.answer_all("nested");
+    nodes.cluster.signal("n1", "-TERM").await;
+    nodes.cluster.wait_logged("n1", "stopping").await;
+    for _ in 0..10 {
+        assert_eq!(dispatch(&channel, command([])).await.unwrap(), "nested");
+    }
+}
+
+#[tokio::test]
 async fn a_host_that_was_frozen_sends_its_applications_to_its_successor() {
     let mut nodes = Nodes::start(3, &[]).await;
     let mut control = Control::open(&nodes.channel(1), "a").await;

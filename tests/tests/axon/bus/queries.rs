@@ -43,7 +43,12 @@ async fn a_query_fails_only_if_no_application_succeeds() {
     assert_cancelled(&mut b).await;
     assert_eq!(asked.await.unwrap(), ["a"]);
 
+    let asked = ask(&channel, query([(ClientSupportsStreaming, BooleanValue(true))]));
+    let (empty, _permits, _) = (a.query().await, a.next().await, b.query().await);
+    a.complete(&empty);
     b.close().await;
+    assert!(asked.await.unwrap().is_empty(), "an empty stream is a success");
+
     a.send(FromQueries::Unsubscribe(QuerySubscription { query: "q".into(), ..Default::default() }));
     a.sync().await;
     assert_eq!(ask(&channel, query([])).await.unwrap(), ["AXONIQ-5000"]);
@@ -84,6 +89,20 @@ async fn a_stream_gets_permits_as_it_is_read_and_never_ends_silently() {
     handler.close().await;
     sent.push("AXONIQ-5002".into());
     assert_eq!(asked.await.unwrap(), sent);
+}
+
+#[tokio::test]
+async fn open_queries_take_only_half_of_the_permits() {
+    let (_nodes, channel) = Nodes::with_channel().await;
+    let (mut handler, mut open) = (Queries::open(&channel, "a").await.unwrap(), Vec::new());
+    let mut client = QueryServiceClient::new(channel);
+    for _ in 0..500 {
+        open.push((client.query(query([])).await.unwrap(), handler.query().await));
+    }
+    let _waiting = client.query(query([])).await.unwrap();
+    handler.sync().await;
+    handler.complete(&open[0].1);
+    handler.query().await;
 }
 
 #[tokio::test]
