@@ -13,6 +13,8 @@ use tonic::Status;
 pub(crate) const DRAIN_WAIT: Duration = Duration::from_secs(5);
 /// How long a host keeps its applications while it knows of no host, as during a short loss of its session.
 const UNKNOWN_WAIT: Duration = Duration::from_secs(5);
+/// How long a call waits until a host is known. A node is ready a moment before its session begins.
+const SESSION_WAIT: Duration = Duration::from_secs(2);
 
 /// See the [module](self).
 pub(crate) struct Hosting {
@@ -58,7 +60,11 @@ impl Hosting {
 
     /// Checks that this node is the host. Another node may have learned that first.
     pub(crate) async fn require(&self) -> Result<(), Status> {
-        if self.since().is_some() || self.locate().await == Host::Here { Ok(()) } else { Err(moved()) }
+        let deadline = Instant::now() + SESSION_WAIT;
+        while self.since().is_none() && self.locate().await == Host::Unknown && Instant::now() < deadline {
+            self.node.changed().await;
+        }
+        self.since().map(drop).ok_or_else(moved)
     }
 
     /// Waits until this node is not the host.
