@@ -56,7 +56,11 @@ impl History {
     where
         F: Future<Output = Result<Page, ApiError>>,
     {
-        let found = Self::up_to(self.end, context, read).await?;
+        let found = match Self::up_to(self.end, context, read).await {
+            // A store that returns no stubs can only tell that the event exists.
+            Err(error) if error.is(&codes::ERASED) => return Ok(()),
+            found => found?,
+        };
         if self.has_hash() && found != self { Err(changed(self.end, "was replaced by another one")) } else { Ok(()) }
     }
 
@@ -74,8 +78,10 @@ impl History {
             return Ok(self);
         }
         match Self::up_to(end, context, read).await {
-            // A last event that is damaged or archived must not fail the reads of other events.
-            Err(error) if error.is(&codes::UNREADABLE) || error.is(&codes::BUCKET) => Ok(self),
+            // A last event that is damaged, archived or erased must not fail the reads of other events.
+            Err(error) if error.is(&codes::UNREADABLE) || error.is(&codes::BUCKET) || error.is(&codes::ERASED) => {
+                Ok(self)
+            }
             found => found,
         }
     }
