@@ -4,7 +4,7 @@ FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 ARG EVENER_COMMIT
-RUN cargo build --profile dist --locked --bin evener --features brokers,mongodb,otlp,postgres,s3
+RUN cargo build --profile dist --locked --bin evener --features axon,brokers,mongodb,otlp,postgres,s3
 
 FROM debian:bookworm-slim
 # compose.yaml creates its CA with openssl.
