@@ -762,6 +762,25 @@ class NodeActors(TypedDict):
     omitted: int
 
 
+class NodeStorage(TypedDict):
+    """How much of the log is on a node's disk, and in the archive."""
+
+    #: The node's setting `store.archive`.
+    archive: NotRequired[str | None]
+    #: Why it cannot read or write the archive.
+    archive_failure: NotRequired[str | None]
+    #: The bytes of the objects in the archive.
+    archived_bytes: int
+    #: Why it cannot do its part of an erasure, or drop archived chunks.
+    erasure_failure: NotRequired[str | None]
+    #: The bytes of the index, which is never archived.
+    index_bytes: int
+    #: The bytes of its chunks on this node, after erasures and archiving.
+    local_bytes: int
+    #: The bytes of the whole log, as it was written.
+    log_bytes: int
+
+
 class NodeSummary(TypedDict):
     """A member in the overview."""
 
@@ -1273,6 +1292,8 @@ class Vitals(TypedDict):
     restarts: int
     #: The protection of its ports.
     security: NotRequired[Security | None]
+    #: Where its log is stored.
+    storage: NotRequired[NodeStorage | None]
     #: Seconds since its start.
     uptime_s: int
     #: The version of its program.

@@ -780,6 +780,24 @@ export interface NodeActors {
   omitted: number;
 }
 
+/** How much of the log is on a node's disk, and in the archive. */
+export interface NodeStorage {
+  /** The node's setting `store.archive`. */
+  archive?: string | null;
+  /** Why it cannot read or write the archive. */
+  archive_failure?: string | null;
+  /** The bytes of the objects in the archive. */
+  archived_bytes: number;
+  /** Why it cannot do its part of an erasure, or drop archived chunks. */
+  erasure_failure?: string | null;
+  /** The bytes of the index, which is never archived. */
+  index_bytes: number;
+  /** The bytes of its chunks on this node, after erasures and archiving. */
+  local_bytes: number;
+  /** The bytes of the whole log, as it was written. */
+  log_bytes: number;
+}
+
 /** A member in the overview. */
 export interface NodeSummary {
   /** Whether it answers and has a session. */
@@ -1575,6 +1593,8 @@ export interface Vitals {
   restarts: number;
   /** The protection of its ports. */
   security?: Security | null;
+  /** Where its log is stored. */
+  storage?: NodeStorage | null;
   /** Seconds since its start. */
   uptime_s: number;
   /** The version of its program. */
