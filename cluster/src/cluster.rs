@@ -38,7 +38,7 @@ pub use self::{
     backup::LogCut,
     erase::{Expiry, Selector},
     member_status::StatusProvider,
-    storage::StorageStatus,
+    storage::{OtherReaders, StorageStatus},
 };
 use crate::{
     applied::{log_clock::LogClock, recovery::AppliedState, view::Applied},

@@ -125,11 +125,14 @@ impl Cluster {
     ///
     /// The index cannot be read.
     pub async fn expiry(&self, context: ContextId, period: Duration) -> io::Result<Expiry> {
-        let (erased, needed, last) = self.with_state(|state, last| {
+        let (erased, mut needed, last) = self.with_state(|state, last| {
             let needed = state.needed_by_processors(context);
             let needed = needed.map(|(it, first)| (it.definition.name.clone(), it.definition.context, first));
             (state.storage.rules.all_before(context), needed.collect::<Vec<_>>(), last)
         });
+        if let Some(others) = self.storage.other_readers.get() {
+            needed.extend(others().await.into_iter().filter(|(_, own, _)| *own == context));
+        }
         // The index follows the state.
         self.applied_state.view.wait_applied(last).await;
         // A clock that was far ahead for a moment leaves the log's time there.

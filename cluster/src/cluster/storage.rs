@@ -13,13 +13,14 @@ use std::{
 use bytes::Bytes;
 use evener_core::{
     erasure::{ChunkRecord, Object, StorageChange},
-    id::{ClusterId, FeatureLevel, LogIndex},
+    id::{ClusterId, ContextId, FeatureLevel, LogIndex, Position},
 };
 use evener_store::{
     archive::{Archive, Bucket, Reply},
     eraser::Eraser,
     repair, verify,
 };
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::{
     sync::oneshot,
@@ -47,11 +48,15 @@ pub(crate) struct LocalStorage {
     pub copying: tokio::sync::Mutex<()>,
     /// Held for reading while the leader examines or uploads a chunk.
     pub examining: tokio::sync::RwLock<()>,
+    pub other_readers: std::sync::OnceLock<OtherReaders>,
     /// The bytes by which packing and archiving have shortened its files.
     pub saved: AtomicU64,
     /// Why the last step of a duty has failed.
     failures: Mutex<BTreeMap<Duty, String>>,
 }
+
+/// Returns the processors whose tokens are not in the log: the name, the context and the lowest token of each.
+pub type OtherReaders = Box<dyn Fn() -> BoxFuture<'static, Vec<(String, ContextId, Position)>> + Send + Sync>;
 
 /// A recurring piece of work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,8 +73,8 @@ pub(crate) enum Duty {
 
 impl LocalStorage {
     pub(crate) fn new(archive: Archive) -> Self {
-        let (copying, examining, saved, failures) = Default::default();
-        Self { archive, copying, examining, saved, failures }
+        let (copying, examining, other_readers, saved, failures) = Default::default();
+        Self { archive, copying, examining, other_readers, saved, failures }
     }
 
     pub(crate) fn saved_bytes(&self) -> u64 {
@@ -127,6 +132,11 @@ impl Cluster {
             archive_failure: of_archive.or_else(|| self.storage.archive.failure()),
             erasure_failure: failures.range(Duty::Acknowledge..).next().map(|(_, why)| why.clone()),
         }
+    }
+
+    /// Makes retention periods wait for further processors. The first call sets them.
+    pub fn provide_other_readers(&self, readers: OtherReaders) {
+        drop(self.storage.other_readers.set(readers));
     }
 
     /// Returns whether the log knows that this node's files have no erased bytes.

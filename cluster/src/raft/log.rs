@@ -21,7 +21,7 @@ use openraft::{
 };
 use tokio::{
     sync::oneshot,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
@@ -180,14 +180,14 @@ impl RaftLogReader<Types> for Log {
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         // A new leader finds the end of each follower's log by bisection, which must not wait for the archive. Although
         // openraft asks for at least one entry, it sends an empty request, and that answers the question too.
-        if self.sent_next.replace(start) != Some(start) && self.journal.is_archived(LogIndex(start)) {
+        if !self.journal.is_archived(LogIndex(start)) {
+            return self.read(start, end, READ_BYTES_MAX).await;
+        }
+        if self.sent_next.replace(start) != Some(start) {
             return Ok(Vec::new());
         }
-        let read = self.try_read(start, end, READ_BYTES_MAX).await;
-        if is_unavailable(&read) {
-            sleep(ARCHIVE_RETRY).await;
-            return Ok(Vec::new());
-        }
+        // A question is also repeated if the follower was down. The download continues after a timeout.
+        let read = timeout(ARCHIVE_RETRY, self.read(start, end, READ_BYTES_MAX)).await.unwrap_or(Ok(Vec::new()));
         read.inspect(|entries| self.sent_next = Some(start + entries.len() as u64))
     }
 

@@ -26,6 +26,9 @@ pub(crate) fn status(error: &ApiError) -> Status {
     let (code, axon_code, hint) = match error.class {
         _ if error.is(&codes::REVISION) => (Code::OutOfRange, "AXONIQ-2000", "load the aggregate again, and retry"),
         _ if error.is(&codes::CONDITION) => (Code::Cancelled, "AXONIQ-2000", "source the events again, and retry"),
+        _ if error.is(&codes::ERASED) => {
+            (Code::FailedPrecondition, "AXONIQ-0001", "what depends on it cannot be loaded")
+        }
         _ if error.is(&codes::LIMIT) => (Code::InvalidArgument, "AXONIQ-2001", hint),
         _ if error.is(&codes::UNKNOWN_CONTEXT) => {
             (Code::NotFound, "AXONIQ-1302", "run `evener context create NAME`, or correct axon.axonserver.context")

@@ -33,6 +33,14 @@ impl Engine {
             let written = threads.spawn(async move { Some(peers::write(node_status::report(&engine.upgrade()?))) });
             Box::pin(async move { written.await.ok().flatten() })
         }));
+        let engine = self.downgrade();
+        self.cluster().provide_other_readers(Box::new(move || {
+            let engine = engine.upgrade();
+            Box::pin(async move {
+                let Some(engine) = engine else { return Vec::new() };
+                super::applications::readers(&engine).await
+            })
+        }));
     }
 
     /// Answers one request.

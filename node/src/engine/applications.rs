@@ -11,4 +11,4 @@ pub(super) use changes::{change, is_for_application};
 pub(super) use findings::{add_findings, explain};
 pub use host::{Applications, Host};
 pub(super) use orders::{history, operation, operations};
-pub(super) use status::{processor, processors, reported};
+pub(super) use status::{processor, processors, readers, reported};

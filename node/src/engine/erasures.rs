@@ -8,6 +8,7 @@ use evener_core::{
     criteria::Criteria,
     erasure::{self, Stage, StorageChange, Target},
     id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
+    reason::{Invalid, RefusalReason},
     state::State,
 };
 use futures::future::join_all;
@@ -42,7 +43,10 @@ impl Answer<Erase> for Engine {
         self.check_can_erase().await?;
         if self.known_erasure(id).await?.is_none() {
             let name = request.context.as_deref().unwrap_or("default");
-            self.check_context(name)?;
+            let context = self.check_context(name)?;
+            if selected.1 == Selector::Context {
+                self.check_unused_by_applications(name, context).await?;
+            }
             self.check_position(request, selected.0).await?;
             let prepared = self.cluster().prepare_erasure(name, selected.1.clone()).await;
             let prepared = prepared.map_err(|error| self.api_error(error))?;
@@ -80,6 +84,13 @@ impl Engine {
             let why = "a member runs an older version, which knows no erasures or stubs: upgrade all members first";
             ApiError::new(&codes::REFUSED_BY_CLUSTER, why).hint("`evener cluster status` shows each member's version")
         })
+    }
+
+    async fn check_unused_by_applications(&self, name: &str, context: ContextId) -> Result<(), ApiError> {
+        let user = super::applications::readers(self).await.into_iter().find(|(_, own, _)| *own == context);
+        let Some((processor, ..)) = user else { return Ok(()) };
+        let error = ApiError::from(RefusalReason::Invalid(Invalid::ContextInUse { name: name.into(), processor }));
+        Err(error.hint("stop its application, then remove it with `evener processor delete`"))
     }
 
     /// Returns the id of a context, if it exists.

@@ -352,10 +352,10 @@ fn an_unknown_command_kind_is_reported() {
 fn unknown_event_flags_are_reported() {
     let mut bytes = Vec::new();
     put_event(&mut bytes, &Event::default());
-    bytes[17] = 8;
+    bytes[17] = 16;
     assert_eq!(
         take_event(&bytes).unwrap_err().to_string(),
-        "failed to decode an event: its flags 0x0800 are unknown to this build; start a newer build of evener"
+        "failed to decode an event: its flags 0x1000 are unknown to this build; start a newer build of evener"
     );
 }
 

@@ -245,8 +245,8 @@ async fn p8_a_damaged_linked_or_unfinished_backup_is_refused_and_nothing_is_writ
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_backup_leaves_no_file_under_its_name() {
     let mut cluster = TestCluster::new(EVENER);
-    cluster.add_node("n1", &[]).await;
-    // More than one part of the log, as the rate takes effect between them.
+    cluster.add_node("n1", &["--chunk-bytes", "64KiB"]).await;
+    // Several chunks, as each one is written when it is complete.
     import(&cluster, 0, 6 * EVENTS).await;
     let (path, part) = (cluster.folder().join("backup.tar"), cluster.folder().join("backup.tar.part"));
     let backup = path.to_str().unwrap();

@@ -210,3 +210,23 @@ async fn a_processor_belongs_to_its_context() {
     assert_eq!(listed.load_balancing_strategy_name, "disabled");
     assert_eq!(other.get_all_event_processors(()).await.unwrap().into_inner().message().await.unwrap(), None);
 }
+
+#[tokio::test]
+async fn retention_and_deletion_wait_for_a_processor_and_stubs_are_no_lag() {
+    let mut nodes = Nodes::start(1, &["--secure", "--chunk-bytes", "64KiB"]).await;
+    let (channel, _) = nodes.log_in("application", "shop", &["--role=process"]).await;
+    let run = async |args: &str| nodes.cluster.run_ok(&args.split(' ').collect::<Vec<_>>()).await;
+    for stream in ["a", "a", "b"] {
+        run(&format!("append {stream} --type t --data 123456789 --context shop")).await;
+    }
+    let mut control = Control::open(&channel, "a").await;
+    tell(&mut control, report([(0, 1, 1)])).await;
+    let delete = ["context", "delete", "shop", "--erase-events", "--reason", "r", "--yes"];
+    assert_has(&nodes.cluster.run_err(&delete).await.1, &["axon:shop:orders"]);
+    run("context retain shop 1s --yes").await;
+    until(async || run("erasures").await.contains("axon:shop:orders")).await;
+    until(async || run("read --context shop").await.matches("123456789").count() == 1).await;
+    run("erase --context shop --stream b --reason r --yes").await;
+    tell(&mut control, report([(0, 1, 1)])).await;
+    run("wait caught-up axon:shop:orders").await;
+}

@@ -128,8 +128,10 @@ fn repeat(requests: &[Erase], wait: bool, args: &DestructiveArgs) -> Result<(), 
         }
         Ok(())
     })?;
+    let line =
+        |it: &Erasure| if dry_run && it.stage != "dry-run" { format!("already {}", outcome(it)) } else { outcome(it) };
     let erasures: Vec<_> = done.into_iter().map(|(erasure, _)| erasure).collect();
-    server.format().show_done(&erasures, || erasures.iter().map(outcome).collect())?;
+    server.format().show_done(&erasures, || erasures.iter().map(line).collect())?;
     refused.map_or(Ok(()), Err)
 }
 
@@ -137,9 +139,10 @@ fn repeat(requests: &[Erase], wait: bool, args: &DestructiveArgs) -> Result<(), 
 fn requests_in(file: &Path) -> Result<Vec<Erase>, ApiError> {
     let wrong = |why: &dyn std::fmt::Display| {
         ApiError::new(&codes::FILE, format!("failed to read erasures from {}: {why}", file.display()))
-            .hint("give the output of `evener erasures -o json`, in UTF-8")
+            .hint("give the output of `evener erasures -o json`")
     };
-    let (text, mut erasures) = (std::fs::read_to_string(file).map_err(|error| wrong(&error))?, Vec::new());
+    let text = std::fs::File::open(file).map(encoding_rs_io::DecodeReaderBytes::new).and_then(std::io::read_to_string);
+    let (text, mut erasures) = (text.map_err(|error| wrong(&error))?, Vec::new());
     if without_bom(text.as_bytes()).trim_ascii().is_empty() {
         return Err(wrong(&"it is empty"));
     }
@@ -153,6 +156,10 @@ fn requests_in(file: &Path) -> Result<Vec<Erase>, ApiError> {
             None => serde_json::from_value(value).map(|all: Erasures| all.erasures),
         });
         erasures.extend(listed.map_err(|error| wrong(&error))?);
+    }
+    for expiry in erasures.iter().filter(|erasure| erasure.target == "retention") {
+        let context = printable(&expiry.context);
+        eprintln!("left out: the expiry of events in {context}; check its period with `evener erasures`");
     }
     let requested = erasures.iter().filter(|erasure| erasure.target != "retention");
     requested.map(|it| it.request().ok_or_else(|| wrong(&format!("the target {:?} is invalid", it.target)))).collect()

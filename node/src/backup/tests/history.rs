@@ -86,9 +86,10 @@ async fn p8_a_damaged_chunk_of_the_server_never_replaces_an_intact_copy() {
     back_up(&node, usize::MAX, &target).await.unwrap();
     assert_eq!(verified(&target.image()).unwrap().events, Some(10));
 
-    // Nor does its damage count as another history, or as the same one.
+    // Nor does its damage count as another history: the backup waits for its repair.
     let files = target.image().files();
-    assert!(back_up(&node, usize::MAX, &target).await.unwrap_err().is(&codes::UNREADABLE));
+    back_up(&node, usize::MAX, &target).await.unwrap();
+    assert_eq!(evener_store::verify::verify_chunk(&data, Default::default(), SHORT_CHUNKS.0), []);
     assert!(target.image().files() == files, "the backup has changed");
 }
 

@@ -21,6 +21,9 @@ use crate::{
     error::ApiError,
 };
 
+/// The erased events after a token that do not count as lag.
+const PASSED_STUBS_MAX: usize = 4_096;
+
 const NOTE: &str = "it runs in an Axon application, whose instances own the segments and store the tokens";
 
 /// Returns what this node and the members that answer report, the oldest session first.
@@ -85,6 +88,7 @@ async fn shown(engine: &Engine, host: NodeId, reported: &ReportedProcessor) -> P
     let ReportedProcessor { name, application, mode, instances, .. } = reported;
     let context = context_of(&engine.cluster().state(), name).unwrap_or_default();
     let (id, host) = (context::of(&context), engine.cluster().state().name_of(host));
+    let reported = &past_stubs(engine, id, reported).await.unwrap_or_else(|| reported.clone());
     let head = engine.cluster().events().head(id).0;
     let waiting = reported.segments.iter().map(|it| it.token).filter(|token| *token < head).collect();
     let (times, now) = (recorded(engine, id, waiting).await.unwrap_or_default(), engine.cluster().log_time());
@@ -157,8 +161,35 @@ fn state(of: &ReportedProcessor, segment: &ReportedSegment, head: u64) -> (&'sta
 async fn recorded(engine: &Engine, context: ContextId, positions: BTreeSet<u64>) -> Option<BTreeMap<u64, Timestamp>> {
     positions.first()?;
     let search = engine.cluster().search(SearchPhase::Start, move |events| {
-        let block = |at| events.block(context, Position(at), 1, 1).ok().filter(|block| !block.is_empty());
-        positions.into_iter().filter_map(|at| Some((at, block(at)?.event(0).ok()?.recorded))).collect()
+        positions.into_iter().filter_map(|at| Some((at, events.get(context, Position(at)).ok()??.recorded))).collect()
     });
     timeout(ANSWER_WAIT / 4, search).await.ok()?.ok()
+}
+
+/// Returns a processor with its tokens moved over the erased events that follow them. The application is not sent
+/// these, so its own tokens move only with the next event.
+async fn past_stubs(engine: &Engine, context: ContextId, reported: &ReportedProcessor) -> Option<ReportedProcessor> {
+    let mut moved = Some(reported).filter(|_| !engine.cluster().state().storage.erasures.is_empty())?.clone();
+    let search = engine.cluster().search(SearchPhase::Start, move |events| {
+        let is_stub =
+            |at: &u64| events.get(context, Position(*at)).ok().flatten().is_some_and(|it| it.event.is_erased());
+        let mut stubs = BTreeMap::new();
+        for ReportedSegment { token, .. } in &mut moved.segments {
+            *token += *stubs
+                .entry(*token)
+                .or_insert_with(|| (*token..).take(PASSED_STUBS_MAX).take_while(is_stub).count() as u64);
+        }
+        moved
+    });
+    timeout(ANSWER_WAIT / 4, search).await.ok()?.ok()
+}
+
+/// Returns the name, the context and the lowest token of each processor.
+pub(in crate::engine) async fn readers(engine: &Engine) -> Vec<(String, ContextId, Position)> {
+    let reader = |(reported, shown): (ReportedProcessor, Processor)| {
+        let context = context::of(&context_of(&engine.cluster().state(), &reported.name)?);
+        let token = shown.segments.iter().map(|segment| segment.token).min().unwrap_or(0);
+        Some((reported.name, context, Position(token)))
+    };
+    processors(engine).await.into_iter().filter_map(reader).collect()
 }
