@@ -36,7 +36,8 @@ async fn check(mut cluster: TestCluster, mut ask: impl AsyncFnMut(&str, Value) -
             ["freeze", node] => cluster.freeze(node).await,
             [command, args, expected] => {
                 let answer = timeout(TIMEOUT, ask(command, args.parse().unwrap())).await;
-                assert_eq!(answer, Ok(expected.parse::<Value>().unwrap()), "{line}");
+                let is_expected = expected.split(" or else ").any(|one| answer == Ok(one.parse::<Value>().unwrap()));
+                assert!(is_expected, "{line}: {answer:?}");
             }
             _ => panic!("{line} is not a command"),
         }
