@@ -162,11 +162,13 @@ pub struct Searches {
     pub waiting_max: usize,
     /// The maximum number of probes of the index for the conditions of one append: a few seconds.
     pub condition_probes_max: usize,
+    /// Whether searches run on the caller's thread, so that a simulated run does not depend on the speed of another.
+    pub is_inline: bool,
 }
 
 impl Default for Searches {
     fn default() -> Self {
-        Self { running_max: 2, waiting_max: 64, condition_probes_max: 1 << 30 }
+        Self { running_max: 2, waiting_max: 64, condition_probes_max: 1 << 30, is_inline: false }
     }
 }
 

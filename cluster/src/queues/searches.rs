@@ -20,12 +20,12 @@ pub enum SearchPhase {
 
 /// Runs searches on threads for blocking work, with limits.
 #[derive(Clone)]
-pub(crate) struct Searches(WorkQueue);
+pub(crate) struct Searches(WorkQueue, Settings);
 
 impl Searches {
     /// Returns a runner with these limits.
     pub(crate) fn new(settings: Settings) -> Self {
-        Self(WorkQueue::new(settings.running_max, "searches_waiting_max", settings.waiting_max))
+        Self(WorkQueue::new(settings.running_max, "searches_waiting_max", settings.waiting_max), settings)
     }
 
     /// Keeps every search waiting until the result is dropped.
@@ -48,6 +48,9 @@ impl Searches {
             SearchPhase::Start => self.0.enter().await?,
             SearchPhase::Continue => self.0.enter_again().await,
         };
+        if self.1.is_inline {
+            return Ok(evener_store::archive::waiting(permit, || search(Arc::default())));
+        }
         let unwanted = CancelOnDrop::default();
         let cancelled = unwanted.0.clone();
         let thread = tokio::task::spawn_blocking(move || {

@@ -66,6 +66,7 @@ impl SimCluster {
         // Small enough that a run has checkpoints and index files.
         config.checkpoint.entries = (plan.chunk_bytes >> 9).max(128);
         config.checkpoint.index_events = 50;
+        config.searches.is_inline = true;
         // Short enough that a fault outlasts it.
         config.replace_voter_after = Duration::from_secs(1);
         config.join = machines.iter().map(|machine| machine.peer()).collect();
