@@ -2,7 +2,7 @@
 //!
 //! An erasure has four [stages](Stage), and these invariants:
 //!
-//! - Its [`Rules`] are kept for ever, and every read applies them. So no old copy of a chunk can show an erased event.
+//! - Its [`Rules`] are kept forever, and every read applies them. So no old copy of a chunk can show an erased event.
 //! - Erasing *blanks* bytes: no entry changes its length, and a blanked entry has the same outcomes as the original.
 //!   So nodes may apply any mixture of the two.
 //! - The state forgets a cause or an edited payload before any node blanks it in the log.

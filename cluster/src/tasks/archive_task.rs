@@ -174,7 +174,7 @@ async fn upload_due(node: &Cluster, uploads: &mut u64) -> io::Result<()> {
     due.sort_by_key(|(is_new, _)| *is_new);
     let (round, mut result) = (node.state().storage.round, Ok(()));
     for (_, chunk) in due {
-        // Examining a chunk takes long, and would be in vain.
+        // Examining a chunk is slow, so stop if the result could not be uploaded or recorded.
         if !leads(node) || node.state().storage.round != round || reach(node).await.is_err() {
             break;
         }

@@ -111,7 +111,7 @@ impl State {
                 self.storage.deleted.insert(id, self.head(id));
                 self.remove_context(index, id);
             }
-            // It includes the previous one, of which there would be very many.
+            // Each expiry covers the earlier ones of its context, which would otherwise fill the list.
             Target::Expired(_) => self.storage.erasures.retain(|known| {
                 let is_expiry = matches!(known.request.target, Target::Expired(_));
                 !is_expiry || known.request.context != request.context || known.stage == Stage::Hiding

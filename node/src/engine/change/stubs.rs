@@ -29,7 +29,7 @@ pub(super) async fn of_creation(
     if has_stubs == request.stubs || matches!(state.try_change(command), Outcome::Refused(_)) {
         return Ok(None);
     }
-    // The program of a node defines its processors anew at each start.
+    // The program of a node redefines its processors at each start.
     if known.is_some() && request.definition.handler != Handler::Embedded {
         return Err(ApiError::new(&codes::EXISTS, format!("processor {name} exists with `stubs` set to {has_stubs}")));
     }
