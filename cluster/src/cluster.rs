@@ -6,6 +6,7 @@ mod awaited;
 mod backup;
 mod emit;
 mod erase;
+mod expiry;
 mod member_status;
 mod propose;
 mod session;
@@ -36,7 +37,8 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::{
     backup::LogCut,
-    erase::{Expiry, Selector},
+    erase::Selector,
+    expiry::Expiry,
     member_status::StatusProvider,
     storage::{OtherReaders, StorageStatus},
 };

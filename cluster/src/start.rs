@@ -58,8 +58,8 @@ use crate::{
     raft::{Consensus, Guard, check_membership, vote_of},
     tasks::{
         archive_task, clock_watch, disk_task, erasure_task, guard_task, heartbeat_task, leader_duties, leadership_task,
-        members_task, peer_events, peer_service::PeerService, repair_task, scrub_task, security_task, session_task,
-        sweep_task,
+        members_task, peer_events, peer_service::PeerService, repair_task, retention_task, scrub_task, security_task,
+        session_task, sweep_task,
     },
 };
 
@@ -241,6 +241,7 @@ impl Cluster {
         self.spawn(repair_task::run);
         self.spawn(scrub_task::run);
         self.spawn(erasure_task::run);
+        self.spawn(retention_task::run);
         self.spawn(archive_task::run);
         self.spawn(sweep_task::run);
         self.spawn(leader_duties::count_leases);

@@ -9,7 +9,11 @@
 //! - The log records the hash that each examined chunk should have. A node rewrites any chunk with another one,
 //!   wherever it came from, and so needs no record of its own progress.
 
+pub mod compaction;
 mod copies;
+pub mod custody;
+pub mod orders;
+pub mod retention;
 mod rules;
 
 use alloc::{
@@ -26,7 +30,7 @@ pub use self::{
     rules::{Key, RULES_MAX, Rules, snapshot_context, snapshot_tag},
 };
 use crate::{
-    id::{ContextId, LogIndex, NodeId, Position, ProcessorId},
+    id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, ProcessorId},
     time::Timestamp,
 };
 
@@ -163,6 +167,38 @@ pub enum StorageChange {
     Archive(String),
     /// Zeros that fill a chunk, so that it is sealed and can be rewritten.
     Pad(String),
+    /// See [`retention`].
+    Retention(retention::RetentionChange),
+    /// See [`orders`].
+    Orders(orders::OrdersChange),
+    /// See [`custody`].
+    Custody(custody::CustodyChange),
+    /// See [`compaction`].
+    Compaction(compaction::CompactionChange),
+}
+
+impl StorageChange {
+    /// Returns the level that all members must understand before it may be proposed.
+    #[must_use]
+    pub const fn level(&self) -> FeatureLevel {
+        match self {
+            Self::Retention(_) | Self::Orders(_) | Self::Custody(_) | Self::Compaction(_) => FeatureLevel::SAFEGUARDS,
+            _ => FeatureLevel::ERASURE,
+        }
+    }
+}
+
+/// The replicated state that [`FeatureLevel::SAFEGUARDS`] adds. Below that level it has its default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Safeguards {
+    /// When events may expire.
+    pub retention: retention::Retention,
+    /// The bounds and the audit of erasures.
+    pub orders: orders::Orders,
+    /// Who may write to the archive, and what may be deleted there.
+    pub custody: custody::Custody,
+    /// The entries that nodes need not keep.
+    pub compaction: compaction::Compaction,
 }
 
 /// The replicated state of erasures and of the archive.

@@ -134,8 +134,10 @@ impl FeatureLevel {
     pub const WORKERS: Self = Self(15);
     /// From this level on events can be erased, and chunks can be archived.
     pub const ERASURE: Self = Self(16);
+    /// From this level on the log records the evidence that deleting events and objects requires.
+    pub const SAFEGUARDS: Self = Self(17);
     /// The level of this build.
-    pub const CURRENT: Self = Self::ERASURE;
+    pub const CURRENT: Self = Self::SAFEGUARDS;
 }
 
 /// A cluster, chosen once when it is created.

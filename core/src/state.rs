@@ -16,7 +16,7 @@ use crate::{
     canonical::Canonical,
     checkpoint::Restored,
     command::{Bootstrap, Command, Entry, Outcome, RefusalReason},
-    erasure::Storage,
+    erasure::{Safeguards, Storage},
     event::EventContent,
     hash,
     id::{
@@ -120,6 +120,8 @@ pub struct State {
     pub issued: IssuedIds,
     /// The digest of all entries and outcomes so far: equal on nodes that applied the same.
     pub chain: u64,
+    /// What deleting data requires. It comes last, so that an image without it can be extended.
+    pub safeguards: Safeguards,
 }
 
 /// An event store of its own.

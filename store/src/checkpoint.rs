@@ -8,6 +8,7 @@ use std::io;
 
 use bytes::Bytes;
 use evener_core::{
+    erasure::Safeguards,
     id::{ContextId, LogIndex, Position, Term},
     time::Timestamp,
 };
@@ -32,7 +33,11 @@ pub const CHECKPOINT_BYTES_MAX: usize = 1 << 30;
 /// which processors are scaled, version 11 had the type of each letter as a text, version 13 listed all letters, in
 /// version 14 commands and webhooks handled one event of a segment at a time, in version 15 the latest events
 /// always had digests, version 16 had no pending resets, version 17 no access tokens, and version 18 no erasures.
-pub const VERSION: u16 = 19;
+pub const VERSION: u16 = 20;
+
+/// The one older version that is converted, because replaying its log may mean downloading the whole archive. Its image
+/// lacks only the [`Safeguards`] at the end.
+const CONVERTED: SmallFile = SmallFile { version: 19, ..FILE };
 
 const FILE: SmallFile =
     SmallFile { file: "checkpoint", magic: b"EVNRSTAT", version: VERSION, body_bytes_max: CHECKPOINT_BYTES_MAX };
@@ -65,15 +70,25 @@ impl SavedCheckpoint {
 
     /// Reads the checkpoint in one of [`SavedCheckpoint::FILES`]; returns `None` if the file does not exist.
     pub(crate) fn read_from(disk: &dyn Disk, file: &str) -> io::Result<Option<Self>> {
-        let Some(body) = FILE.read_as(disk, file)? else { return Ok(None) };
+        let (body, added) = match FILE.read_as(disk, file) {
+            Ok(body) => (body, None),
+            Err(error) => (CONVERTED.read_as(disk, file).map_err(|_| error)?, Some(Safeguards::default())),
+        };
+        let Some(body) = body else { return Ok(None) };
         let contradicts = || io::Error::other(format!("the content of {file} is inconsistent"));
-        Self::decode(&body).map(Some).ok_or_else(contradicts)
+        let mut saved = Self::decode(&body).ok_or_else(contradicts)?;
+        if let Some(added) = added {
+            let mut image = saved.checkpoint.image.to_vec();
+            crate::codec::put(&mut image, &added);
+            saved.checkpoint.image = image.into();
+        }
+        Ok(Some(saved))
     }
 
     /// Returns whether the file is valid, but has another version than this build reads.
     pub(crate) fn has_other_version(disk: &dyn Disk, file: &str) -> bool {
         let read = || disk.read(file, 0, disk.len(file).ok()??.min(CHECKPOINT_BYTES_MAX as u64 + 64) as usize).ok();
-        read().is_some_and(|bytes| FILE.has_other_version(&bytes))
+        read().is_some_and(|bytes| FILE.has_other_version(&bytes) && CONVERTED.has_other_version(&bytes))
     }
 
     /// Returns the readable checkpoints, the newest first, and the errors of the others.

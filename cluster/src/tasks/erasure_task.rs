@@ -1,20 +1,12 @@
-//! The first stage of erasures: nodes acknowledge them, and the leader finds their copies and begins a round. The
-//! leader also erases what has expired.
+//! The first stage of erasures: nodes acknowledge them, and the leader finds their copies and begins a round.
 
 use std::{io, time::Duration};
 
-use evener_core::{
-    erasure::{Erase, Stage, StorageChange, Target},
-    id::{ContextId, LogIndex},
-    state::State,
-};
+use evener_core::{erasure::StorageChange, id::LogIndex, state::State};
 use evener_store::eraser::Survey;
 use tokio::time::{sleep, timeout};
 
-use crate::{
-    cluster::{Cluster, storage::Duty},
-    unique_id::{IdPurpose, unique_id},
-};
+use crate::cluster::{Cluster, storage::Duty};
 
 /// The time for failures and snapshots that are on their way into the log, before a node acknowledges an erasure.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
@@ -24,10 +16,6 @@ const EXAMINATION_WAIT: Duration = Duration::from_secs(3);
 
 /// The keys or letters in one command.
 const ITEMS_MAX: usize = 8_192;
-
-/// Expired events are erased this many times per retention period, but at least this often.
-const EXPIRIES_PER_PERIOD: u32 = 10;
-const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 
 /// Runs until the node stops.
 pub(crate) async fn run(node: Cluster) {
@@ -42,12 +30,7 @@ pub(crate) async fn run(node: Cluster) {
             node.rest(Duty::Survey, begin_round(&node).await).await;
         }
     };
-    let expiring = async {
-        loop {
-            node.rest(Duty::Expire, expire(&node).await).await;
-        }
-    };
-    tokio::join!(acknowledging, surveying, expiring);
+    tokio::join!(acknowledging, surveying);
 }
 
 async fn acknowledge(node: &Cluster) {
@@ -105,46 +88,4 @@ async fn report_all(node: &Cluster, changes: Vec<StorageChange>) -> bool {
         }
     }
     true
-}
-
-async fn expire(node: &Cluster) -> io::Result<()> {
-    let periods = node.state().storage.retention.clone();
-    for (context, ms) in periods {
-        let period = Duration::from_millis(ms);
-        if !node.leads() || !node.is_current() || !is_expiry_due(node, context, period) {
-            continue;
-        }
-        let changed = node.state().generation;
-        let expiry = node.expiry(context, period).await?;
-        let (end, before) = expiry.erasable;
-        // A period or a processor may have changed on a newer leader.
-        if end <= expiry.erased || node.barrier().await.is_err() {
-            continue;
-        }
-        let request = node.with_state(|state, last| {
-            (state.generation == changed && state.storage.retention.get(&context) == Some(&ms)).then(|| Erase {
-                id: unique_id(node.config.random_id, IdPurpose::Expiry, last.0),
-                context: state.context_name(context),
-                target: Target::Expired(before),
-                events: end.0 - expiry.erased.0,
-                principal: None,
-                reason: "the retention period has ended".into(),
-            })
-        });
-        if let Some(request) = request {
-            node.report(StorageChange::Erase(request)).await;
-        }
-    }
-    Ok(())
-}
-
-/// Returns whether the previous expiry of a context is long enough ago, and its chunks are examined.
-fn is_expiry_due(node: &Cluster, context: ContextId, period: Duration) -> bool {
-    let (now, interval) = (node.log_time(), (period / EXPIRIES_PER_PERIOD).min(EXPIRY_INTERVAL_MAX));
-    let state = node.state();
-    let name = state.context_name(context);
-    let mut expiries = state.storage.erasures.iter().filter(|it| matches!(it.request.target, Target::Expired(_)));
-    expiries.rfind(|it| it.request.context == name).is_none_or(|previous| {
-        now.since(previous.recorded) >= interval && matches!(previous.stage, Stage::Rewriting(_) | Stage::Complete(_))
-    })
 }

@@ -12,6 +12,7 @@ pub(crate) mod members_task;
 pub(crate) mod peer_events;
 pub(crate) mod peer_service;
 pub(crate) mod repair_task;
+pub(crate) mod retention_task;
 pub(crate) mod scrub_task;
 pub(crate) mod security_task;
 pub(crate) mod session_task;

@@ -12,7 +12,7 @@ impl Command {
             Self::Advance(advance) if advance.items.iter().any(|item| lists(&item.letters)) => FeatureLevel::BOUNDS,
             Self::HandOver(hand_over) if lists(&hand_over.letters) => FeatureLevel::BOUNDS,
             Self::Access(_) => FeatureLevel::ACCESS,
-            Self::Storage(_) => FeatureLevel::ERASURE,
+            Self::Storage(change) => change.level(),
             Self::Announce(..) => FeatureLevel::WORKERS,
             Self::HookDone(_) => FeatureLevel::RESET,
             Self::Surveyed(_) | Self::Operate(Operate { change: Change::ResetAsNew(..), .. }) => FeatureLevel::DRAINS,

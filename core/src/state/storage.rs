@@ -1,5 +1,10 @@
 //! The stages of erasures, and the records of chunks.
 
+mod compaction;
+mod custody;
+mod orders;
+mod retention;
+
 use alloc::{collections::BTreeSet, vec::Vec};
 
 use super::{State, invalid, not_found, processor_not_found};
@@ -19,6 +24,10 @@ impl State {
     pub(super) fn change_storage(&mut self, index: LogIndex, change: &StorageChange) -> Outcome {
         let storage = &mut self.storage;
         match change {
+            StorageChange::Retention(change) => return self.change_retention(index, change),
+            StorageChange::Orders(change) => return self.change_orders(index, change),
+            StorageChange::Custody(change) => return self.change_custody(index, change),
+            StorageChange::Compaction(change) => return self.change_compaction(index, change),
             StorageChange::Pad(_) => return Outcome::Done,
             StorageChange::Erase(request) if storage.erasure(request.id).is_some() => return Outcome::Done,
             StorageChange::Erase(request) => match self.erase_refusal(request) {

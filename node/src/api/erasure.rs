@@ -1,12 +1,10 @@
-//! The requests and replies for erasures and retention periods.
-
-use std::time::Duration;
+//! The requests and replies for erasures.
 
 use evener_core::id::Position;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::settings::Value;
+use super::Retention;
 
 /// A request to erase the payloads and extensions of existing events, which exactly one field selects.
 ///
@@ -184,50 +182,4 @@ pub struct Erasures {
     pub erasures: Vec<Erasure>,
     /// The contexts that have a retention period.
     pub retention: Vec<Retention>,
-}
-
-/// A request to set or remove the retention period of a context.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct Retain {
-    /// The context.
-    pub name: String,
-    /// The time after which its events are erased, such as `90d`, or `forever`.
-    pub period: String,
-    /// The reason, for the audit event.
-    pub reason: Option<String>,
-    /// Whether to count the expired events without setting the period.
-    #[serde(default)]
-    pub dry_run: bool,
-}
-
-impl Retain {
-    /// The period of a context whose events never expire.
-    pub const FOREVER: &str = "forever";
-
-    /// Returns the request to erase the events of a context after this period, or never.
-    #[must_use]
-    pub fn new(context: impl Into<String>, period: Option<Duration>) -> Self {
-        let period = period.as_ref().map_or_else(|| Self::FOREVER.into(), Value::show);
-        Self { name: context.into(), period, ..Self::default() }
-    }
-}
-
-/// The retention period of a context.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct Retention {
-    /// The context.
-    pub context: String,
-    /// The period, such as `90d`, or `forever`.
-    pub period: String,
-    /// All events before this position are erased.
-    pub erased_before: u64,
-    /// The number of later events whose period has ended.
-    pub expired: u64,
-    /// The processors that still need some of those.
-    pub waits_for: Vec<String>,
 }

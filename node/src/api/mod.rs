@@ -13,6 +13,7 @@ pub(crate) mod history;
 mod overview;
 pub(crate) mod reply;
 mod request;
+mod retention;
 pub(crate) mod retry;
 mod time_range;
 pub(crate) mod unknown_outcome;
@@ -29,7 +30,7 @@ pub(crate) use ask::{Answer, mismatch};
 pub use borrowed_event::BorrowedEvent;
 pub use caller::{CallerRoles, WhoAmI};
 pub use erased::Erased;
-pub use erasure::{Erase, Erasure, Erasures, ListErasures, Retain, Retention};
+pub use erasure::{Erase, Erasure, Erasures, ListErasures};
 pub use evener_core::access::Role;
 pub use handling::{Handling, ShowHandling};
 pub use overview::{
@@ -50,6 +51,7 @@ pub use request::PageSize;
 pub use request::{
     BackupRequest, Change, Consistency, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, OperationFilter, Read, Request,
 };
+pub use retention::{Retain, Retention};
 #[doc(hidden)]
 pub use time_range::TimeRange;
 pub use verbs::What;

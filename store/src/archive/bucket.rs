@@ -19,6 +19,12 @@ pub trait Bucket: Send + Sync + 'static {
     /// Creates or replaces an object, atomically.
     fn put(&self, name: &str, bytes: Bytes, reply: Reply<()>);
 
+    /// Creates an object, atomically, or fails with [`io::ErrorKind::AlreadyExists`]. The default fails with
+    /// [`io::ErrorKind::Unsupported`]: two writers then notice each other only after both have written.
+    fn create(&self, _name: &str, _bytes: Bytes, reply: Reply<()>) {
+        reply(Err(io::ErrorKind::Unsupported.into()));
+    }
+
     /// Returns the full names and the lengths of all objects below a directory, which may be `""`.
     fn list(&self, directory: &str, reply: Reply<Vec<(String, u64)>>);
 

@@ -25,6 +25,8 @@ pub enum BucketFault {
 pub struct MemoryBucket {
     /// Its objects by name.
     pub objects: Mutex<BTreeMap<String, Bytes>>,
+    /// The bytes that were downloaded.
+    pub bytes_read: Mutex<u64>,
     /// Its present fault.
     pub fault: Mutex<Option<BucketFault>>,
 }
@@ -50,6 +52,7 @@ impl Bucket for MemoryBucket {
         reply(self.unless(BucketFault::Unreachable).and_then(|()| {
             let object = self.objects.lock().get(name).cloned().ok_or(io::ErrorKind::NotFound)?;
             let bytes = object.get(range.start as usize..range.end as usize).ok_or(io::ErrorKind::UnexpectedEof)?;
+            *self.bytes_read.lock() += bytes.len() as u64;
             Ok(self.flipped_by(BucketFault::WrongReads, bytes))
         }));
     }
@@ -57,6 +60,17 @@ impl Bucket for MemoryBucket {
     fn put(&self, name: &str, bytes: Bytes, reply: Reply<()>) {
         reply(self.unless(BucketFault::Unreachable).and_then(|()| {
             self.objects.lock().insert(name.to_owned(), self.flipped_by(BucketFault::WrongWrites, &bytes));
+            self.unless(BucketFault::LostReplies)
+        }));
+    }
+
+    fn create(&self, name: &str, bytes: Bytes, reply: Reply<()>) {
+        reply(self.unless(BucketFault::Unreachable).and_then(|()| {
+            let mut objects = self.objects.lock();
+            if objects.contains_key(name) {
+                return Err(io::ErrorKind::AlreadyExists.into());
+            }
+            objects.insert(name.to_owned(), self.flipped_by(BucketFault::WrongWrites, &bytes));
             self.unless(BucketFault::LostReplies)
         }));
     }

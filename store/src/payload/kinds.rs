@@ -24,7 +24,7 @@
 //!
 //! ```text
 //! version 0           [body]
-//! version 1 to 9      [len v][len bytes of fields][body]
+//! version 1 to 10     [len v][len bytes of fields][body]
 //! ```
 //!
 //! A command has the lowest version that can represent it, so commands without new fields are written as before, at no
@@ -38,12 +38,13 @@
 //!   `Move` in version 2; `EditLetter`, `CreateContext` and `DeleteContext` in version 3; `Edit`, `Promote`, the
 //!   handler `Remote`, the policy `FirstOf` and the selection `Caused` in version 4; `Scale`, `MergeContexts`, the
 //!   handler `WebhookBatch` and the policies `Function` and `Components` in version 5; the selections `FailedBefore`
-//!   and `OfType` in version 6; `List` of letters in version 7; `ResetAsNew` in version 9.) Otherwise the older build
-//!   would skip the command as unreadable, and its state would diverge.
+//!   and `OfType` in version 6; `List` of letters in version 7; `ResetAsNew` in version 9; the changes of storage of
+//!   level 17 in version 10.) Otherwise the older build would skip the command as unreadable, and its state would
+//!   diverge.
 //! - *The meaning of a field or the order changes*: a new kind.
 //! - *A feature level changes what existing commands do*: the commands that set it get the next version, and so do
-//!   checkpoints, so that an older build stops before it applies them in its own way. (Level 12 came in version 8, and
-//!   level 13 in version 9.)
+//!   checkpoints, so that an older build stops before it applies them in its own way. (Level 12 came in version 8,
+//!   level 13 in version 9, and level 17 in version 10.)
 
 use evener_core::{
     append::Append,
@@ -72,7 +73,7 @@ const EMIT_HEAD: &str = "the head of emitted events";
 /// The version from which on a body has fields.
 const VERSION_FIELDS: u16 = 1;
 /// The latest version of every kind.
-pub(super) const VERSION: u16 = 9;
+pub(super) const VERSION: u16 = 10;
 
 /// Writes the body of a command and returns its row: kind and version.
 pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) -> u16 {
@@ -139,6 +140,7 @@ fn version_needed(command: &Command) -> u16 {
         Command::HandOver(hand_over) => newest(&hand_over.letters),
         Command::Bootstrap(bootstrap) => version_of_level(bootstrap.first.level),
         Command::RaiseLevel(level) => version_of_level(*level),
+        Command::Storage(change) if change.level() >= FeatureLevel::SAFEGUARDS => 10,
         Command::Operate(operate) => version_of_change(&operate.change),
         _ => 0,
     }
@@ -146,6 +148,7 @@ fn version_needed(command: &Command) -> u16 {
 
 fn version_of_level(level: FeatureLevel) -> u16 {
     match level {
+        _ if level >= FeatureLevel::SAFEGUARDS => 10,
         _ if level >= FeatureLevel::DRAINS => 9,
         FeatureLevel::RECHECKS => 8,
         _ => 0,
