@@ -6,8 +6,11 @@ mod awaited;
 mod backup;
 mod emit;
 mod erase;
+pub(crate) mod examine;
 mod expiry;
+pub(crate) mod fence;
 mod member_status;
+pub(crate) mod objects;
 mod propose;
 mod session;
 mod shutdown;
@@ -39,6 +42,7 @@ pub use self::{
     backup::LogCut,
     erase::Selector,
     expiry::Expiry,
+    fence::Adoption,
     member_status::StatusProvider,
     storage::{OtherReaders, StorageStatus},
 };

@@ -81,14 +81,25 @@ pub struct Storage {
     pub local_bytes: u64,
     /// The memory for archived frames.
     pub cache_bytes: usize,
-    /// The most bytes of chunks that are examined, rewritten, uploaded or padded per second; 0 sets no limit.
+    /// The most bytes of chunks that are examined, rewritten, uploaded or verified per second; 0 sets no limit.
     pub bytes_per_second: u64,
+    /// The time between a fence and its deletions, in which a copy of the cluster can object.
+    pub grace: Duration,
+    /// An id of the data directory that a copy of its files does not have.
+    pub directory: Option<u64>,
 }
 
 impl Default for Storage {
     fn default() -> Self {
         let cache_bytes = evener_store::archive::CACHE_BYTES;
-        Self { bucket: None, local_bytes: 8 << 30, cache_bytes, bytes_per_second: 64 << 20 }
+        Self {
+            bucket: None,
+            local_bytes: 8 << 30,
+            cache_bytes,
+            bytes_per_second: 64 << 20,
+            grace: Duration::from_secs(15),
+            directory: None,
+        }
     }
 }
 

@@ -39,7 +39,7 @@ pub use self::net::sim_wire;
 pub use self::{
     applied::view::Applied,
     catch_up::join::incarnation,
-    cluster::{Cluster, Expiry, LogCut, OtherReaders, Selector, StatusProvider, StorageStatus},
+    cluster::{Adoption, Cluster, Expiry, LogCut, OtherReaders, Selector, StatusProvider, StorageStatus},
     config::Config,
     error::{Class, Error, ErrorReason, StartError},
     liveness::{disk_reserve::DiskStatus, leadership::Leadership},

@@ -57,9 +57,9 @@ use crate::{
     queues::searches::Searches,
     raft::{Consensus, Guard, check_membership, vote_of},
     tasks::{
-        archive_task, clock_watch, disk_task, erasure_task, guard_task, heartbeat_task, leader_duties, leadership_task,
-        members_task, peer_events, peer_service::PeerService, repair_task, retention_task, scrub_task, security_task,
-        session_task, sweep_task,
+        archive_task, clock_watch, disk_task, erasure_task, fence_task, guard_task, heartbeat_task, leader_duties,
+        leadership_task, members_task, object_repair_task, peer_events, peer_service::PeerService, repair_task,
+        retention_task, scrub_task, security_task, session_task, sweep_task,
     },
 };
 
@@ -243,6 +243,8 @@ impl Cluster {
         self.spawn(erasure_task::run);
         self.spawn(retention_task::run);
         self.spawn(archive_task::run);
+        self.spawn(fence_task::run);
+        self.spawn(object_repair_task::run);
         self.spawn(sweep_task::run);
         self.spawn(leader_duties::count_leases);
         self.spawn(leader_duties::reconcile);

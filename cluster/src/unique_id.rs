@@ -17,6 +17,8 @@ pub(crate) enum IdPurpose {
     Upload = 4,
     /// An erasure at the end of a retention period.
     Expiry = 5,
+    /// A fence in the archive.
+    Fence = 6,
 }
 
 /// Returns the `nth` id for a purpose, derived from `random_id`.

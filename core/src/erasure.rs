@@ -15,6 +15,7 @@ pub mod custody;
 pub mod orders;
 pub mod retention;
 mod rules;
+mod spans;
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -26,8 +27,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::{
-    copies::{Copies, blank_edit, failure_criteria, reported_failure},
-    rules::{Key, RULES_MAX, Rules, snapshot_context, snapshot_tag},
+    copies::{ChunkCopies, Copies, blank_edit, failure_criteria, reported_failure},
+    rules::{Key, RULES_MAX, Rules, snapshot_context, snapshot_of, snapshot_tag},
+    spans::Spans,
 };
 use crate::{
     id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, ProcessorId},
@@ -108,7 +110,7 @@ pub struct ChunkRecord {
     pub hash: u128,
     /// Whether it has blanked bytes or padding, so that packing it frees space.
     pub has_blanks: bool,
-    /// Whether it has content that the index cannot find, so that every erasure has to examine it.
+    /// Whether it has content that the index cannot find: see [`ChunkCopies`].
     pub has_copies: bool,
     /// The first and the last entry with an event of which it has a cause or an edited payload.
     pub quotes: Option<(LogIndex, LogIndex)>,
@@ -155,7 +157,7 @@ pub enum StorageChange {
         /// The chunks to examine.
         chunks: Vec<LogIndex>,
     },
-    /// A chunk was examined in a round. Without a new record, nothing in it has to change.
+    /// A chunk was examined in the current round. Without a new record, nothing in it has to change.
     Examined(LogIndex, LogIndex, Option<ChunkRecord>),
     /// Rewriting a chunk in a round has not given the hash of its earlier record.
     Reexamine(LogIndex, LogIndex),
@@ -165,7 +167,7 @@ pub enum StorageChange {
     Complete(LogIndex),
     /// The archive is at this location, unless it has objects elsewhere.
     Archive(String),
-    /// Zeros that fill a chunk, so that it is sealed and can be rewritten.
+    /// Zeros that fill a chunk, so that it is sealed and can be rewritten, below [`FeatureLevel::SAFEGUARDS`].
     Pad(String),
     /// See [`retention`].
     Retention(retention::RetentionChange),
@@ -264,14 +266,23 @@ impl Storage {
         self.chunks.get(&chunk).map(|(_, record)| record)
     }
 
-    /// Returns the entry from which on an upload of a chunk in a round is obsolete; `None` if it is or may become the
-    /// chunk's object. It may be deleted once all members have swept up to that entry.
+    /// Returns the object of a chunk, if it is archived.
     #[must_use]
-    pub fn obsolete_since(&self, chunk: LogIndex, round: LogIndex, upload: u64) -> Option<LogIndex> {
-        let Some((since, ChunkRecord { round: recorded, object: Some(object), .. })) = self.chunks.get(&chunk) else {
-            return (round < self.round).then_some(LogIndex(0));
-        };
-        let is_current = (round, upload) == (*recorded, object.upload);
-        (!is_current && (round < self.round || round == *recorded)).then_some(*since)
+    pub fn object(&self, chunk: LogIndex) -> Option<(custody::ObjectId, &Object)> {
+        self.record(chunk)?.object_of(chunk)
+    }
+
+    /// Returns the objects of all archived chunks.
+    pub fn objects(&self) -> impl Iterator<Item = (custody::ObjectId, &Object)> {
+        self.chunks.iter().filter_map(|(chunk, (_, record))| record.object_of(*chunk))
+    }
+}
+
+impl ChunkRecord {
+    /// Returns its object, if it is the record of this chunk.
+    #[must_use]
+    pub fn object_of(&self, chunk: LogIndex) -> Option<(custody::ObjectId, &Object)> {
+        let object = self.object.as_ref()?;
+        Some((custody::ObjectId { chunk, round: self.round, upload: object.upload }, object))
     }
 }

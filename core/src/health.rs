@@ -5,6 +5,7 @@
 mod members;
 mod nodes;
 mod processors;
+mod storage;
 #[cfg(test)]
 mod tests;
 
@@ -14,6 +15,7 @@ use core::{cmp::Reverse, time::Duration};
 pub use members::MemberFacts;
 pub use nodes::NodeFacts;
 pub use processors::{ProcessorFacts, SegmentFacts, Wait};
+pub use storage::StorageFacts;
 
 /// The most subjects that a folded finding names.
 const SUBJECTS_MAX: usize = 5;
@@ -27,6 +29,8 @@ pub struct Facts {
     pub members: Vec<MemberFacts>,
     /// The processors.
     pub processors: Vec<ProcessorFacts>,
+    /// The archive and the unfinished erasures.
+    pub storage: StorageFacts,
     /// The age of the last backup.
     pub backup_age: Option<Duration>,
     /// The age of the first event.
@@ -126,6 +130,9 @@ codes! {
     Backup "backup-overdue" Warning;
     Erasure "erasure-delayed" Warning;
     Retention "retention-delayed" Warning;
+    Disputed "archive-disputed" Critical;
+    Incomplete "archive-incomplete" Critical;
+    Uploads "archive-delayed" Warning;
 }
 
 /// Something that needs attention.
@@ -189,6 +196,7 @@ pub fn assess(facts: &Facts, thresholds: &Thresholds) -> Assessment {
     for processor in facts.processors.iter().filter(|_| facts.trouble.is_none()) {
         all.extend(processor.findings(thresholds));
     }
+    all.extend(facts.storage.findings());
     all.extend(backup(facts, thresholds));
     all.extend(erasures(facts));
     all.retain(|finding| !thresholds.ignored.contains(&finding.code));

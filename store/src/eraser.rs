@@ -1,12 +1,13 @@
 //! Applies the rules of erasures to the entries of a chunk.
 
+mod quotes;
 mod survey;
 
 use std::{collections::BTreeMap, io};
 
 use evener_core::{
     criteria::{Criteria, Criterion},
-    erasure::{Copies, Rules, Storage, reported_failure},
+    erasure::{ChunkCopies, Copies, Rules, Storage, reported_failure, snapshot_of},
     event::EventContent,
     id::{ContextId, LogIndex, Position, ProcessorId},
 };
@@ -33,10 +34,8 @@ pub struct Eraser {
     pub has_erased: bool,
     /// Whether it has found padding.
     pub has_padding: bool,
-    /// Whether it has left content that the index cannot find.
-    pub has_copies: bool,
-    /// The first and the last entry with an event of which it has left a cause or an edited payload.
-    pub quotes: Option<(LogIndex, LogIndex)>,
+    /// The content that it has left, and that the index cannot find.
+    pub left: ChunkCopies,
 }
 
 impl Eraser {
@@ -44,8 +43,8 @@ impl Eraser {
     #[must_use]
     pub fn new(reader: EventReader, storage: &Storage) -> Self {
         let (rules, copies) = (storage.rules.clone(), storage.copies.clone());
-        let (known, has_erased, has_padding, has_copies) = Default::default();
-        Self { reader, rules, copies, known, has_erased, has_padding, has_copies, quotes: None }
+        let (known, has_erased, has_padding, left) = Default::default();
+        Self { reader, rules, copies, known, has_erased, has_padding, left }
     }
 
     /// Returns a sealed chunk without what is erased, as the archive's `object` unless that is empty.
@@ -105,20 +104,21 @@ impl Eraser {
         if entry <= self.copies.as_of && self.erases_letter(processor, position)? {
             return Ok(true);
         }
-        if let Some(context) = self.copies.contexts.get(&processor)
-            && let Some(event) = self.reader.index.location(*context, position)?
-        {
-            let (first, last) = self.quotes.unwrap_or((event.index, event.index));
-            self.quotes = Some((first.min(event.index), last.max(event.index)));
-        }
-        Ok(false)
+        self.leave_quote(entry, processor, position).map(|()| false)
     }
 
-    /// Notes what happens to content that the index cannot find, and returns it.
-    const fn note_copy(&mut self, is_erased: bool) -> bool {
-        self.has_erased |= is_erased;
-        self.has_copies |= !is_erased;
-        is_erased
+    /// Notes that an entry keeps its quote of a letter.
+    fn leave_quote(&mut self, entry: LogIndex, processor: ProcessorId, position: Position) -> io::Result<()> {
+        let quoted = self.entry_of_letter(processor, position)?;
+        quoted.into_iter().for_each(|quoted| self.left.quotes.add(quoted, quoted));
+        // If the event cannot be read now, the next round decides.
+        self.left.is_due |= entry > self.copies.as_of && self.erases_letter(processor, position).unwrap_or(true);
+        Ok(())
+    }
+
+    fn entry_of_letter(&self, processor: ProcessorId, position: Position) -> io::Result<Option<LogIndex>> {
+        let Some(context) = self.copies.contexts.get(&processor) else { return Ok(None) };
+        Ok(self.reader.index.location(*context, position)?.map(|event| event.index))
     }
 }
 
@@ -146,15 +146,22 @@ impl Blanking for InEntry<'_> {
     fn event(&mut self, command: usize, event: &EncodedEvent<'_>) -> io::Result<bool> {
         let (&Verdict { index, context, ref accepted, .. }, rules) = (self.verdict, &self.eraser.rules);
         let is_refused = accepted.binary_search(&(command as u32)).is_err();
+        let owners = || [context].into_iter().chain(snapshot_of(context, event));
         let is_erased = rules.erases(context, index, event)
-            || if is_refused { rules.erases_refused(context, index) } else { self.is_superseded(event)? };
+            || if is_refused { owners().any(|it| rules.erases_refused(it, index)) } else { self.is_superseded(event)? };
         if is_erased && self.eraser.copies.contested.contains(&event.id()) {
             let id = event.id();
             tracing::warn!(%index, %id, "an erased event stays in the files: an old entry's outcome depends on it");
             return Ok(false);
         }
-        if is_refused || (context == ContextId::SYSTEM && reported_failure(event).is_some()) {
-            return Ok(self.eraser.note_copy(is_erased));
+        if is_refused && !is_erased {
+            self.eraser.left.refused.extend(owners());
+        }
+        if context == ContextId::SYSTEM
+            && !is_erased
+            && let Some((processor, position)) = reported_failure(event)
+        {
+            self.eraser.leave_quote(index, processor, position)?;
         }
         self.eraser.has_erased |= is_erased;
         Ok(is_erased)
@@ -163,16 +170,20 @@ impl Blanking for InEntry<'_> {
     fn cause(&mut self, processor: ProcessorId, position: Position, cause: &str) -> io::Result<Option<String>> {
         let eraser = &mut *self.eraser;
         let is_erased = eraser.erases_quote(self.verdict.index, processor, position)?;
-        Ok(eraser.note_copy(is_erased).then(|| eraser.copies.blank_cause(position, cause)))
+        eraser.has_erased |= is_erased;
+        Ok(is_erased.then(|| eraser.copies.blank_cause(position, cause)))
     }
 
     fn edit(&mut self, data: &[u8]) -> io::Result<bool> {
         let (eraser, index) = (&mut *self.eraser, self.verdict.index);
         let mut is_erased = index <= eraser.copies.as_of;
-        for (processor, position) in eraser.copies.edited(index, data).collect::<Vec<_>>() {
+        let letters: Vec<_> = eraser.copies.edited(index, data).collect();
+        eraser.left.is_due |= letters.is_empty() && !is_erased;
+        for (processor, position) in letters {
             is_erased &= eraser.erases_quote(index, processor, position)?;
         }
-        Ok(eraser.note_copy(is_erased))
+        eraser.has_erased |= is_erased;
+        Ok(is_erased)
     }
 
     fn padding(&mut self) {

@@ -45,6 +45,16 @@ pub struct Packed {
     pub head_bytes: usize,
 }
 
+impl Packed {
+    /// Returns whether it has a head with this hash, and the blocks which that describes.
+    #[must_use]
+    pub fn is_intact(&self, head_hash: u128) -> bool {
+        let Some((head, blocks)) = self.bytes.split_at_checked(self.head_bytes) else { return false };
+        let layout = Layout::parse(head, self.bytes.len() as u64).filter(|layout| layout.hash == head_hash);
+        layout.is_some_and(|layout| layout.blocks.is_empty() || layout.is_intact(&(0..layout.blocks.len()), blocks))
+    }
+}
+
 /// Packs the frames of a chunk.
 #[derive(Default)]
 pub(crate) struct Packer {

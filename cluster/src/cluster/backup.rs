@@ -8,6 +8,7 @@ use evener_core::{
 };
 use evener_store::{
     ChunkInfo, Damage,
+    archive::Unavailable,
     chunk::chunk_file,
     journal::ChunkPart,
     verify::{hash_file, verify_chunk},
@@ -107,8 +108,8 @@ impl Cluster {
         self.file_requests.backup_reads.run(read).await
     }
 
-    /// Returns a part without bytes, and what [`verify_chunk`](Self::verify_chunk) finds in its chunk. Works on another
-    /// thread, within the bounds for verifications.
+    /// Returns a part without bytes, and what [`verify_chunk`](Self::verify_chunk) finds in its chunk, or the damage of
+    /// the chunk's object. Works on another thread, within the bounds for verifications.
     ///
     /// # Errors
     ///
@@ -120,11 +121,19 @@ impl Cluster {
         last: LogIndex,
     ) -> Queued<Option<(ChunkPart, u128, Option<String>)>> {
         let node = self.clone();
-        let verify = blocking::run(move || {
-            let Some(part) = node.read_chunk(chunk, offset, last, 0)? else { return Ok(None) };
-            let (hash, damage) = node.verify_chunk(&part)?;
-            Ok(Some((part, hash, damage)))
-        });
+        let verify = async move {
+            let own = node.clone();
+            let read = move || Ok(own.read_chunk(chunk, offset, last, 0)?.map(|part| (own.verify_chunk(&part), part)));
+            let Some((found, part)) = blocking::run(read).await? else { return Ok(None) };
+            // Reads use the cache, and skip the head of an object. So at least the leader downloads it once more.
+            if node.leads() || !node.journal.is_archived(part.chunk) || !matches!(found, Ok((_, None))) {
+                let verified = node.verify_object(part.chunk).await;
+                if let Some(damage) = verified.map_err(|error| io::Error::other(Unavailable(error.to_string())))? {
+                    return Ok(Some((part, 0, Some(damage))));
+                }
+            }
+            found.map(|(hash, damage)| Some((part, hash, damage)))
+        };
         self.file_requests.verifications.run(verify).await
     }
 

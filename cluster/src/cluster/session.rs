@@ -1,6 +1,6 @@
 //! Sessions: renewing this node's session, serving other nodes' renewals as the leader, and ending sessions.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use evener_core::{
     balance::{self, BalanceView, Loads},
@@ -54,8 +54,9 @@ impl Cluster {
     pub(crate) async fn renew(&self, session: SessionId, within: Duration) -> Renewed {
         let renew = Renew { node: self.me(), session };
         let leadership = self.leadership.borrow().clone();
-        // A node that gets no entries must leave its segments to others.
-        match leadership.leader.filter(|_| leadership.disconnected_leader().is_none()) {
+        // A node that gets or stores no entries must leave its segments to others.
+        let follows = leadership.disconnected_leader().is_none() && !self.storage.is_stalled.load(Relaxed);
+        match leadership.leader.filter(|_| follows) {
             None => Renewed::NotLeader,
             Some(leader) if leader == self.me() => self.serve_renew(renew),
             Some(leader) => {

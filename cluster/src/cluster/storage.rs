@@ -1,19 +1,22 @@
 //! What the tasks for erasures and for the archive share, and their status.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
 use bytes::Bytes;
 use evener_core::{
-    erasure::{ChunkRecord, Object, StorageChange},
-    id::{ClusterId, ContextId, FeatureLevel, LogIndex, Position},
+    erasure::{
+        ChunkRecord, Object, StorageChange,
+        custody::{CustodyChange, Dispute, ObjectId},
+    },
+    id::{ClusterId, ContextId, FeatureLevel, LogIndex, Position, Term},
 };
 use evener_store::{
     archive::{Archive, Bucket, Reply},
@@ -24,7 +27,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::{
     sync::oneshot,
-    time::{sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use super::Cluster;
@@ -42,12 +45,25 @@ const PAUSE: Duration = Duration::from_millis(50);
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A node's own part in erasures and in the archive.
+#[derive(Default)]
 pub(crate) struct LocalStorage {
     pub archive: Archive,
     /// Held while the copy of a chunk is written and placed.
     pub copying: tokio::sync::Mutex<()>,
-    /// Held for reading while the leader examines or uploads a chunk.
-    pub examining: tokio::sync::RwLock<()>,
+    /// The chunks that are being examined or uploaded.
+    pub examining: Mutex<BTreeSet<LogIndex>>,
+    /// The uploads that have failed, with the hashes of their chunks. A retry needs no new announcement.
+    pub failed_uploads: Mutex<BTreeMap<LogIndex, (ObjectId, u128)>>,
+    /// The term in which this node has set a fence and may upload.
+    pub writes_in: Mutex<Option<Term>>,
+    /// Why this leader deletes nothing in the archive.
+    pub dispute: Mutex<Option<Dispute>>,
+    /// Since when this leader has seen each chunk wait for its first upload.
+    pub backlog: Mutex<BTreeMap<LogIndex, Instant>>,
+    /// The first bytes of a chunk that an operator sends from a backup.
+    pub received: Mutex<(LogIndex, Vec<u8>)>,
+    /// Whether this follower's disk has stopped writing the log.
+    pub is_stalled: AtomicBool,
     pub other_readers: std::sync::OnceLock<OtherReaders>,
     /// The bytes by which packing and archiving have shortened its files.
     pub saved: AtomicU64,
@@ -62,6 +78,9 @@ pub type OtherReaders = Box<dyn Fn() -> BoxFuture<'static, Vec<(String, ContextI
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Duty {
     Probe,
+    Fence,
+    Mend,
+    Replace,
     Upload,
     Acknowledge,
     Survey,
@@ -73,8 +92,7 @@ pub(crate) enum Duty {
 
 impl LocalStorage {
     pub(crate) fn new(archive: Archive) -> Self {
-        let (copying, examining, other_readers, saved, failures) = Default::default();
-        Self { archive, copying, examining, other_readers, saved, failures }
+        Self { archive, ..Self::default() }
     }
 
     pub(crate) fn saved_bytes(&self) -> u64 {
@@ -95,6 +113,12 @@ pub struct StorageStatus {
     pub archive_failure: Option<String>,
     /// Why this node cannot do its part of an erasure, or drop archived chunks.
     pub erasure_failure: Option<String>,
+    /// Why this leader deletes nothing in the archive.
+    pub archive_dispute: Option<String>,
+    /// The objects that are missing or have wrong bytes.
+    pub damaged_objects: u64,
+    /// The longest time for which this leader has seen a chunk wait for its first upload.
+    pub archive_backlog: Option<Duration>,
 }
 
 /// Sends a request to a bucket, and returns the reply.
@@ -110,11 +134,11 @@ pub(crate) fn object_name(cluster: ClusterId, chunk: LogIndex, round: LogIndex, 
 }
 
 /// Returns the arguments of [`object_name`] for a name.
-pub(crate) fn parse_object_name(cluster: ClusterId, name: &str) -> Option<(LogIndex, LogIndex, u64)> {
+pub(crate) fn parse_object_name(cluster: ClusterId, name: &str) -> Option<ObjectId> {
     let mut parts = name.rsplit('/').next()?.strip_suffix(".chunk")?.split('-');
     let (chunk, round) = (LogIndex(parts.next()?.parse().ok()?), LogIndex(parts.next()?.parse().ok()?));
     let upload = u64::from_str_radix(parts.next()?, 16).ok()?;
-    (object_name(cluster, chunk, round, upload) == name).then_some((chunk, round, upload))
+    (object_name(cluster, chunk, round, upload) == name).then_some(ObjectId { chunk, round, upload })
 }
 
 impl Cluster {
@@ -125,7 +149,12 @@ impl Cluster {
         let of_archive = failures.range(..=Duty::Upload).next().map(|(_, why)| why.clone());
         let archived = |(_, record): &(_, ChunkRecord)| record.object.as_ref().map_or(0, |object| object.bytes);
         let archived_bytes = self.state().storage.chunks.values().map(archived).sum();
+        let (damaged_objects, dispute) =
+            (self.state().safeguards.custody.damaged.len() as u64, *self.storage.dispute.lock());
         StorageStatus {
+            damaged_objects,
+            archive_dispute: dispute.map(|dispute| self.describe_dispute(dispute)),
+            archive_backlog: self.storage.backlog.lock().values().min().map(Instant::elapsed),
             log_bytes,
             local_bytes: log_bytes.saturating_sub(self.storage.saved_bytes()),
             archived_bytes,
@@ -203,6 +232,16 @@ impl Cluster {
     pub(crate) async fn report(&self, change: StorageChange) -> bool {
         let result = self.change_storage(change).await;
         result.inspect_err(|error| tracing::debug!(%error, "failed to record a change of storage")).is_ok()
+    }
+
+    /// Calls [`report`](Self::report) for a change of custody.
+    pub(crate) async fn report_custody(&self, change: CustodyChange) -> bool {
+        self.report(StorageChange::Custody(change)).await
+    }
+
+    /// Returns whether this node leads, and its state is that of its cluster.
+    pub(crate) fn leads_storage(&self) -> bool {
+        self.leads() && self.is_current()
     }
 
     /// Records the result of a step of a duty, and waits until the next one is due.

@@ -1,9 +1,9 @@
 //! Measures the free space on this node's disk, decides whether appends are accepted, and transfers leadership to a
 //! node with free space, or away from a disk that does not keep up.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
-use evener_core::id::NodeId;
+use evener_core::id::{LogIndex, NodeId};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
@@ -24,8 +24,10 @@ const SLOW_FOR: Duration = Duration::from_secs(2);
 /// Measures until the node stops, and logs when appends start to be refused and when they are accepted again.
 pub(crate) async fn run(node: Cluster) {
     let (mut transferred, mut slow_since) = (None::<Instant>, None);
+    let mut synced = (None, Instant::now());
     loop {
         measure(&node);
+        note_stall(&node, &mut synced);
         let is_slow = node.leads() && node.journal.unsynced_bytes() > UNSYNCED_BYTES_MAX / 2;
         slow_since = slow_since.filter(|_| is_slow).or_else(|| is_slow.then(Instant::now));
         let with_space = successor(&node).map(|to| (to, "the disk reserve is reached"));
@@ -45,6 +47,19 @@ pub(crate) async fn run(node: Cluster) {
             }
         }
         sleep_until(node.next_tick(MEASURE_EVERY)).await;
+    }
+}
+
+/// Makes a follower give up its session once its disk has written nothing for a lease, as when it is full. Otherwise
+/// its segments, and with them retention and erasures, would wait for it.
+fn note_stall(node: &Cluster, synced: &mut (Option<LogIndex>, Instant)) {
+    let durable = node.journal.durable();
+    if durable != synced.0 || node.journal.unsynced_bytes() == 0 {
+        *synced = (durable, Instant::now());
+    }
+    let is_stalled = synced.1.elapsed() >= node.config.lease && !node.leads();
+    if !node.storage.is_stalled.swap(is_stalled, Relaxed) && is_stalled {
+        tracing::warn!("the disk does not write the log; this node has no session until it does");
     }
 }
 

@@ -4,15 +4,15 @@ use std::{io, time::Duration};
 
 use evener_core::{erasure::StorageChange, id::LogIndex, state::State};
 use evener_store::eraser::Survey;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, storage::Duty};
 
 /// The time for failures and snapshots that are on their way into the log, before a node acknowledges an erasure.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 
-/// How long a new round waits for the chunk that is being examined, whose result it would make outdated.
-const EXAMINATION_WAIT: Duration = Duration::from_secs(3);
+/// How long a round waits for the other active nodes, once a majority has acknowledged its erasures.
+const MINORITY_WAIT: Duration = Duration::from_secs(3);
 
 /// The keys or letters in one command.
 const ITEMS_MAX: usize = 8_192;
@@ -26,8 +26,9 @@ pub(crate) async fn run(node: Cluster) {
         }
     };
     let surveying = async {
+        let mut by_most = None;
         loop {
-            node.rest(Duty::Survey, begin_round(&node).await).await;
+            node.rest(Duty::Survey, begin_round(&node, acknowledged(&node, &mut by_most)).await).await;
         }
     };
     tokio::join!(acknowledging, surveying);
@@ -43,8 +44,17 @@ async fn acknowledge(node: &Cluster) {
     }
 }
 
-async fn begin_round(node: &Cluster) -> io::Result<()> {
-    let through = node.state().hidden_by_all();
+/// Returns the entry up to which erasures can get their round. `by_most` is what a majority hides, and since when.
+fn acknowledged(node: &Cluster, by_most: &mut Option<(LogIndex, Instant)>) -> LogIndex {
+    let state = node.state();
+    let first = state.storage.hiding().next().map(|erasure| erasure.index);
+    let waits = |(entry, _): &(LogIndex, Instant)| first.is_some_and(|first| first <= *entry);
+    *by_most = by_most.filter(waits).or(Some((state.hidden_by_most(), Instant::now()))).filter(waits);
+    let overdue = by_most.filter(|(_, since)| since.elapsed() >= MINORITY_WAIT);
+    state.hidden_by_all().max(overdue.map_or(LogIndex(0), |(entry, _)| entry))
+}
+
+async fn begin_round(node: &Cluster, through: LogIndex) -> io::Result<()> {
     let Some(mut changes) = survey(node, through).await? else { return Ok(()) };
     let is_forget = |change: &StorageChange| matches!(change, StorageChange::Forget(_));
     if changes.iter().any(is_forget) {
@@ -56,23 +66,22 @@ async fn begin_round(node: &Cluster) -> io::Result<()> {
         sleep(SETTLE_TIME).await;
         changes = survey(node, through).await?.unwrap_or_default();
     }
-    let _between_chunks = timeout(EXAMINATION_WAIT, node.storage.examining.write()).await;
     report_all(node, changes).await;
     Ok(())
 }
 
 /// Returns the changes that begin the round of the erasures up to an entry; `None` if none is due.
 async fn survey(node: &Cluster, through: LogIndex) -> io::Result<Option<Vec<StorageChange>>> {
-    let leads = node.leads() && node.is_current();
+    let leads = node.leads_storage();
     let due = node.with_state(|state, as_of| {
         let is_due = leads && state.storage.hiding().any(|erasure| erasure.index <= through);
-        is_due.then(|| (state.storage.clone(), state.events_with_copies(), as_of))
+        is_due.then(|| (state.storage.clone(), state.chunk_copies(), state.events_with_copies(), as_of))
     });
-    let Some((storage, copied, as_of)) = due else { return Ok(None) };
+    let Some((storage, copies, copied, as_of)) = due else { return Ok(None) };
     // The index follows the state.
     node.applied_state.view.wait_applied(as_of).await;
     let (events, previous) = (node.events.clone(), storage.round);
-    let survey = crate::blocking::run(move || Survey::of(&events, &storage, copied, (through, as_of))).await?;
+    let survey = crate::blocking::run(move || Survey::of(&events, &storage, copies, copied, (through, as_of))).await?;
     // Letters first: a new key takes effect at once, and a sweep may then blank the causes of what it selects.
     let letters = survey.letters.chunks(ITEMS_MAX).map(|letters| StorageChange::Forget(letters.to_vec()));
     let keys = survey.keys.chunks(ITEMS_MAX).map(|keys| StorageChange::EraseCopies(keys.to_vec(), as_of.next()));

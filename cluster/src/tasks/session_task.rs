@@ -1,5 +1,7 @@
 //! Begins and renews this node's session, and reports its loss at once, so that handlers stop in time.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use evener_core::{
     command::{Begin, Command, Outcome, RefusalReason},
     id::{LogIndex, NodeId, SessionId, Term},
@@ -55,6 +57,9 @@ async fn begin(node: &Cluster, nth: u64) -> Lease {
     let mut suspended = node.suspended.subscribe();
     loop {
         let _ = suspended.wait_for(|suspended| !suspended).await;
+        while node.storage.is_stalled.load(Relaxed) {
+            sleep(node.config.lease / 20).await;
+        }
         let (sent, boot) = (Instant::now(), node.wall.boot());
         match node.propose(begin.clone()).await {
             Ok(Outcome::Begun(session)) => return Lease { session, sent, boot },

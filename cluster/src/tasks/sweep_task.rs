@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, io, sync::atomic::Ordering::Relaxed};
 
 use evener_core::{
-    erasure::{ChunkRecord, Object, StorageChange},
+    erasure::{ChunkRecord, Object, Stage, Storage, StorageChange},
     id::LogIndex,
 };
 use evener_store::{ChunkInfo, disk::Form, recovery::remove_unfinished, verify::verify_checkpoints};
@@ -26,6 +26,15 @@ pub(crate) async fn run(node: Cluster) {
     }
 }
 
+/// Returns the entry that both checkpoints must include. Rounds that are still being examined share later ones.
+fn to_checkpoint(storage: &Storage) -> LogIndex {
+    let examined = storage.erasures.iter().filter_map(|erasure| match erasure.stage {
+        Stage::Rewriting(due) => Some(due.min(storage.round)),
+        _ => None,
+    });
+    if storage.unexamined.is_empty() { storage.round } else { examined.max().unwrap_or_default() }
+}
+
 struct Sweeper<'n> {
     node: &'n Cluster,
     /// Both checkpoints include this entry.
@@ -39,7 +48,7 @@ struct Sweeper<'n> {
 impl Sweeper<'_> {
     async fn sweep(&mut self) -> io::Result<()> {
         let node = self.node;
-        let (due, round) = node.with_state(|state, _| (state.storage.sweep_due, state.storage.round));
+        let (due, forgotten) = node.with_state(|state, _| (state.storage.sweep_due, to_checkpoint(&state.storage)));
         if due == LogIndex(0) || !node.is_current() {
             return Ok(());
         }
@@ -55,7 +64,7 @@ impl Sweeper<'_> {
                 }
             }
             // On a full disk there may be room for a checkpoint only after the chunks have shrunk.
-            let renewed = if self.checkpointed < round { self.checkpoint(false).await } else { Ok(()) };
+            let renewed = if self.checkpointed < forgotten { self.checkpoint(false).await } else { Ok(()) };
             let swept = self.chunks(seen.1.clone()).await;
             let (_one, disk) = (node.storage.copying.lock().await, node.disk.clone());
             node.applied_state.background.run(move || remove_unfinished(&*disk)).await?;
@@ -89,12 +98,17 @@ impl Sweeper<'_> {
         for (chunk, form) in forms.into_iter().rev() {
             local += if form.is_archived() { 0 } else { form.stored_bytes().unwrap_or(chunk.bytes) };
             let Some(record) = node.state().storage.record(chunk.first).cloned() else { continue };
-            let is_unwanted = tries_left > 0 && local > node.config.storage.local_bytes;
+            let is_unwanted =
+                tries_left > 0 && !node.has_damaged_object(chunk.first) && local > node.config.storage.local_bytes;
             let is_damaged = tries_left > 0 && node.journal.damaged_chunks().contains(&chunk.first);
             let swept = match &record.object {
                 Some(object) if form == Form::Archived(object.head_bytes, object.head_hash) && !is_damaged => Ok(()),
-                Some(object) if form.is_archived() || is_damaged => self.keep_head(chunk.first, &record, object).await,
-                Some(object) if is_unwanted => match self.drop_frames(chunk, &record, object).await {
+                Some(object) if form.is_archived() => self.keep_head(chunk.first, &record, object).await,
+                Some(_) if is_damaged => match self.replace_with_head(chunk.first, &record).await {
+                    Ok(false) => Err(io::Error::other(format!("chunk {} and its object are damaged", chunk.first))),
+                    replaced => replaced.map(drop),
+                },
+                Some(_) if is_unwanted => match self.drop_frames(chunk, &record).await {
                     Ok(true) => Ok(()),
                     kept => {
                         tries_left -= u32::from(kept.is_err());
@@ -113,7 +127,7 @@ impl Sweeper<'_> {
     }
 
     /// Replaces a chunk with its head, unless a start would then need the archive. Returns whether it did.
-    async fn drop_frames(&mut self, chunk: ChunkInfo, record: &ChunkRecord, object: &Object) -> io::Result<bool> {
+    async fn drop_frames(&mut self, chunk: ChunkInfo, record: &ChunkRecord) -> io::Result<bool> {
         let index = &self.node.applied_state.index;
         let lacks_index = || index.written_next() <= chunk.last;
         if self.checkpointed < chunk.last || (lacks_index() && index.recent_names() > 0) {
@@ -126,12 +140,27 @@ impl Sweeper<'_> {
         if lacks_index() {
             return Ok(false);
         }
-        self.keep_head(chunk.first, record, object).await.map(|()| true)
+        self.replace_with_head(chunk.first, record).await
     }
 
+    /// Gives up this node's frames of a chunk if it has just verified every byte of the object. Returns whether it did.
+    async fn replace_with_head(&self, chunk: LogIndex, record: &ChunkRecord) -> io::Result<bool> {
+        let node = self.node;
+        let Some((id, object)) = record.object_of(chunk).filter(|_| !node.has_damaged_object(chunk)) else {
+            return Ok(false);
+        };
+        let Some(head) = node.verified_head(id, object).await? else { return Ok(false) };
+        let _one = node.storage.copying.lock().await;
+        node.place_chunk(chunk, head, record.hash).await.map(|()| true)
+    }
+
+    /// Replaces a head with that of the recorded object.
     async fn keep_head(&self, chunk: LogIndex, record: &ChunkRecord, object: &Object) -> io::Result<()> {
         let head = self.node.fetch_head(chunk, record.round, object).await?;
         let _one = self.node.storage.copying.lock().await;
+        if !self.node.journal.is_archived(chunk) {
+            return Err(io::Error::other(format!("chunk {chunk} was repaired meanwhile")));
+        }
         self.node.place_chunk(chunk, head, record.hash).await
     }
 

@@ -11,6 +11,7 @@ use alloc::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::{ChunkRecord, Spans};
 use crate::{
     criteria::Criteria,
     event::EventContent,
@@ -20,6 +21,29 @@ use crate::{
 
 /// The types of the events in the context `system` that quote a cause.
 const FAILURE_TYPES: [&str; 2] = ["evener.sequence-set-aside.v1", "evener.sequence-dead.v1"];
+
+/// The most ranges in [`ChunkCopies::quotes`]. Every checkpoint has those of all chunks.
+const QUOTED_SPANS_MAX: usize = 64;
+
+/// The content of a chunk that the index cannot find. It tells which erasures have to examine the chunk.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChunkCopies {
+    /// The contexts of its refused appends.
+    pub refused: BTreeSet<ContextId>,
+    /// The entries with the events of which it has a cause, an edited payload or a report of a failure.
+    pub quotes: Spans<QUOTED_SPANS_MAX>,
+    /// Whether any round has to examine it: it may have a copy that came too late for its erasure.
+    pub is_due: bool,
+}
+
+impl From<&ChunkRecord> for ChunkCopies {
+    /// Returns the little that a record says.
+    fn from(record: &ChunkRecord) -> Self {
+        let mut copies = Self { is_due: record.has_copies, ..Self::default() };
+        record.quotes.into_iter().for_each(|(first, last)| copies.quotes.add(first, last));
+        copies
+    }
+}
 
 /// What blanking has to know about earlier entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -32,6 +32,13 @@ pub fn snapshot_tag(of: ContextId) -> String {
     format!("{SNAPSHOT_TAG}{of}")
 }
 
+/// Returns the context that an event of `context` is a snapshot of.
+#[must_use]
+pub fn snapshot_of(context: ContextId, event: &impl EventContent) -> Option<ContextId> {
+    let of = event.tags().find_map(|tag| tag.strip_prefix(SNAPSHOT_TAG)?.parse().ok())?;
+    (context == snapshot_context()).then_some(ContextId(of))
+}
+
 /// The hash of what a rule selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Key(u128);
@@ -154,7 +161,6 @@ impl Rules {
 
     /// Returns the rules of the context that an event is a snapshot of.
     fn of_snapshot(&self, context: ContextId, event: &impl EventContent) -> Option<&ContextRules> {
-        let of = event.tags().find_map(|tag| tag.strip_prefix(SNAPSHOT_TAG)?.parse().ok())?;
-        self.0.get(&ContextId(of)).filter(|_| context == snapshot_context())
+        self.0.get(&snapshot_of(context, event)?)
     }
 }

@@ -68,12 +68,15 @@ impl State {
                     return OUTDATED;
                 }
                 storage.unexamined.remove(chunk);
+                if record.as_ref().is_some_and(|new| storage.record(*chunk).is_none_or(|old| old.hash != new.hash)) {
+                    self.safeguards.custody.copies.remove(chunk);
+                }
                 storage.chunks.extend(record.clone().map(|record| (*chunk, (index, record))));
                 self.end_examinations(index);
             }
             StorageChange::Reexamine(chunk, round) => {
                 if storage.record(*chunk).is_some_and(|record| record.round < *round) {
-                    storage.unexamined.entry(*chunk).or_insert(*round);
+                    self.await_examination(*chunk);
                 }
             }
             StorageChange::Complete(swept) if *swept > self.swept_by_all() => return OUTDATED,
@@ -81,6 +84,9 @@ impl State {
             StorageChange::Archive(location) => {
                 if !self.storage.has_objects() {
                     // Uploads to the previous location are outdated.
+                    if self.storage.archive.as_ref() != Some(location) {
+                        self.leave_archive();
+                    }
                     (self.storage.archive, self.storage.round) = (Some(location.clone()), index);
                 }
             }
@@ -138,8 +144,10 @@ impl State {
             erasure.stage = Stage::Examining(index);
         }
         (storage.round, storage.copies.as_of) = (index, as_of);
-        for chunk in chunks {
-            storage.unexamined.entry(*chunk).or_insert(index);
+        chunks.iter().for_each(|chunk| self.await_examination(*chunk));
+        // The survey has not seen these chunks, nor has their examination seen these erasures.
+        for (_, copies) in self.safeguards.custody.copies.range_mut(as_of.next()..) {
+            copies.is_due |= copies.quotes.ends().is_some();
         }
         self.contexts.values_mut().for_each(|context| context.tail.forget_digests());
         self.end_examinations(index);
@@ -174,6 +182,14 @@ impl State {
     pub fn hidden_by_all(&self) -> LogIndex {
         let hidden = |node| self.storage.hidden.get(node).copied().unwrap_or_default();
         self.sessions.keys().map(hidden).min().unwrap_or_default()
+    }
+
+    /// Returns the entry up to which a majority of the active nodes hides erased events.
+    #[must_use]
+    pub fn hidden_by_most(&self) -> LogIndex {
+        let mut hidden: Vec<_> = self.sessions.keys().map(|node| self.storage.hidden.get(node).copied()).collect();
+        hidden.sort_unstable();
+        hidden.get(hidden.len().saturating_sub(1) / 2).copied().flatten().unwrap_or_default()
     }
 
     /// Returns the entry up to which all members have swept.
@@ -212,6 +228,7 @@ impl State {
 
     /// A backup has all chunks, and the archive belongs to the former cluster.
     pub(super) fn restore_storage(&mut self) {
+        self.leave_archive();
         self.storage.archive = None;
         self.storage.chunks.values_mut().for_each(|(_, record)| record.object = None);
     }

@@ -2,6 +2,7 @@
 
 mod access;
 mod answers;
+mod archive;
 #[doc(hidden)]
 pub mod ask;
 mod borrowed_event;
@@ -22,6 +23,7 @@ pub(crate) mod verbs;
 pub use crate::model::snapshot::SaveSnapshot;
 pub use access::{CreateToken, Invitation, Invite, ListTokens, NewToken, RevokeToken, SecretText, Token};
 pub use answers::Answers;
+pub use archive::{AdoptArchive, AdoptedArchive, DamagedObject, RepairArchive};
 pub use ask::Ask;
 #[doc(hidden)]
 pub use ask::JsonRequest;

@@ -178,6 +178,13 @@ pub struct NodeStorage {
     pub archive_failure: Option<String>,
     /// Why it cannot do its part of an erasure, or drop archived chunks.
     pub erasure_failure: Option<String>,
+    /// On the leader: why nothing is deleted in the archive until an operator adopts it.
+    pub archive_dispute: Option<String>,
+    /// The objects of the archive that are missing or have wrong bytes.
+    #[serde(default)]
+    pub damaged_objects: u64,
+    /// On the leader: the longest time for which a sealed chunk has waited for its upload.
+    pub archive_backlog_seconds: Option<u64>,
 }
 
 /// A processor in the overview.

@@ -240,6 +240,10 @@ macro_rules! verbs {
                 };
             }
             erasures {
+                AdoptArchive: Destroys(Admin) POST "/archive/adopt", "storage adopt",
+                    "give a disputed archive to this cluster" json AdoptArchive -> api::AdoptedArchive;
+                RepairArchive: Changes(Admin) POST "/archive/repair", "storage repair",
+                    "repair objects of the archive from a backup" json RepairArchive -> Vec<api::DamagedObject>;
                 Erase: Destroys(Admin) POST "/erasures", "erase", "erase the payloads and extensions of events"
                     json Erase -> api::Erasure;
                 Erasures: Reads(Admin) GET "/erasures", "erasures", "list erasures and retention periods"

@@ -14,6 +14,7 @@ mod manifest;
 #[cfg(feature = "testing")]
 #[doc(hidden)]
 pub mod on_disks;
+mod repair_source;
 mod report;
 mod restore;
 mod source;
@@ -41,6 +42,7 @@ pub use create::{BACKUP_RATE, Backup, backup};
 pub use directory::is_unused;
 pub use evener_cluster::restore::{RestorePoint, RestoredProcessor};
 pub use kept::backup_and_keep;
+pub use repair_source::RepairSource;
 pub use report::{Damage, Positions, Report};
 pub use restore::{Restore, restore, restore_with};
 pub use tar_file::is_tar;

@@ -10,6 +10,7 @@ mod local;
 mod answers;
 mod appends;
 mod applications;
+mod archive;
 mod audit;
 mod backup;
 mod busiest;

@@ -45,6 +45,9 @@ pub(super) fn storage(engine: &Engine) -> NodeStorage {
         archive: monitor.settings.archive.clone(),
         archive_failure: status.archive_failure,
         erasure_failure: status.erasure_failure,
+        archive_dispute: status.archive_dispute,
+        damaged_objects: status.damaged_objects,
+        archive_backlog_seconds: status.archive_backlog.map(|time| time.as_secs()),
     }
 }
 

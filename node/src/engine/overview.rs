@@ -78,6 +78,7 @@ async fn overview(engine: &Engine) -> Overview {
     let up = members.iter().filter(|member| member.votes && member.is_up()).count() as u64;
     let (retaining, unswept) = (retaining(engine).await, unswept(engine, &members));
     let facts = Facts {
+        storage: engine.storage_facts(&nodes),
         trouble: status.trouble,
         unswept,
         retaining,

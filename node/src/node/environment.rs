@@ -106,10 +106,18 @@ pub(super) fn config(
     config.disk_reserve = settings.disk_reserve.map(|size| size.0);
     config.scrub_bytes_per_second = settings.scrub_rate.0;
     config.copy_bytes_per_second = settings.copy_rate.0;
+    config.storage.grace = operating.archive_grace;
     config.storage.local_bytes = operating.archive_local_bytes.0;
     config.storage.cache_bytes = operating.archive_cache_bytes.0.try_into().unwrap_or(usize::MAX);
     config.storage.bytes_per_second = operating.rewrite_bytes_per_second.0;
     config
+}
+
+/// Returns when the folder of the chunks was created. That survives a restart, a renaming and a new mount
+/// point, but not copying the files. Some file systems do not record it.
+pub(super) fn directory_id(data: &std::path::Path) -> Option<u64> {
+    let created = std::fs::metadata(data.join(evener_store::chunk::CHUNK_DIR)).ok()?.created().ok()?;
+    Some(created.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos() as u64)
 }
 
 /// Returns the actors' configuration for these settings and connected programs.

@@ -104,6 +104,7 @@ pub(super) async fn start(
     });
     let mut config = config(&settings, &operating, standalone, http, environment.seed, programs);
     config.storage.bucket = bucket;
+    config.storage.directory = environment::directory_id(&settings.data).filter(|_| owns_threads);
     let random_id = config.random_id;
 
     let (cluster, duties) = start_cluster(config, &environment, setup, cluster_threads).await?;

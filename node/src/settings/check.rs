@@ -24,6 +24,8 @@ const ZONE_BYTES_MAX: usize = 63;
 const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// A node takes 360 samples in this time.
 const HEALTH_WINDOW_MIN: Duration = Duration::from_secs(10);
+/// The time in which a running copy of the cluster notices a fence in the archive, and objects.
+const ARCHIVE_GRACE_MIN: Duration = Duration::from_secs(5);
 
 /// At a lower rate, an erasure would seem never to end.
 const REWRITE_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
@@ -39,6 +41,8 @@ impl OperatingSettings {
             "processing.progress_wait must be at most 2s"
         } else if (1..REWRITE_BYTES_PER_SECOND_MIN).contains(&self.rewrite_bytes_per_second.0) {
             "store.rewrite_bytes_per_second must be at least 64KiB, or 0 for no limit"
+        } else if self.archive_grace < ARCHIVE_GRACE_MIN {
+            "store.archive_grace must be at least 5s"
         } else if self.health_window < HEALTH_WINDOW_MIN {
             "health.window must be at least 10s"
         } else {

@@ -274,6 +274,9 @@ settings! {
     "store.archive_cache_bytes" archive_cache_bytes: Size = "64MiB", "archive-cache-bytes",
         "Memory for events that were read from the archive; at least 16MiB is used",
         "enough for four replays with read-ahead";
+    "store.archive_grace" archive_grace: Duration = "15s", "archive-grace",
+        "Wait this long before deleting an object of the archive, so that a copy of the cluster can object; at least 5s",
+        "a running copy notices within 4s, and every erasure of archived events takes this much longer";
     "store.rewrite_bytes_per_second" rewrite_bytes_per_second: Size = "64MiB", "rewrite-bytes-per-second",
         "Rewrite or upload at most this much of the log per second, for erasures and the archive; 0 sets no limit",
         "a small part of what a disk can do, so that appends continue";
@@ -286,6 +289,10 @@ settings! {
     "health.lag_max" lag_max: Duration = "60s", "lag-max",
         "Warn if an event has waited longer than this for its handler",
         "longer than a takeover or a deployment";
+    "health.storage_lag_max" storage_lag_max: Duration = "60s", "storage-lag-max",
+        "Warn if a chunk has waited longer than this for its upload, or an erasure for its completion, not counting \
+         `store.archive_grace`",
+        "enough to rewrite dozens of chunks";
     "health.fsync_max" fsync_max: Duration = "50ms", "fsync-max",
         "Warn if the median of a node's last 15 writes to the log takes longer than this",
         "several times what a spinning disk needs";

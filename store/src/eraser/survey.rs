@@ -1,11 +1,15 @@
 //! Prepares a round: finds the copies of erased events, and the chunks that may hold either.
 
-use std::{collections::BTreeSet, io, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    ops::Range,
+};
 
 use evener_core::{
     context,
     criteria::Criteria,
-    erasure::{Erasure, Key, Storage, Target, failure_criteria, reported_failure, snapshot_context, snapshot_tag},
+    erasure::{ChunkCopies, Erasure, Key, Spans, Storage, Target, snapshot_context, snapshot_tag},
     event::EventContent,
     id::{ContextId, LogIndex, Position},
 };
@@ -18,9 +22,12 @@ use crate::{
     index::{EventLocation, Index, Wanted},
 };
 
+/// The most ranges in [`Survey::erased`].
+const ERASED_SPANS_MAX: usize = 16_384;
+
 /// Events of one context.
 #[derive(Clone)]
-struct Selection {
+pub(super) struct Selection {
     context: ContextId,
     criteria: Criteria,
     stream: Option<String>,
@@ -28,7 +35,7 @@ struct Selection {
 }
 
 impl Selection {
-    const fn all(context: ContextId, criteria: Criteria) -> Self {
+    pub(super) const fn all(context: ContextId, criteria: Criteria) -> Self {
         Self { context, criteria, stream: None, range: Position(0)..Position(u64::MAX) }
     }
 
@@ -45,7 +52,7 @@ impl Selection {
         })
     }
 
-    fn in_entries(self, index: &Index, entries: Range<LogIndex>) -> io::Result<Self> {
+    pub(super) fn in_entries(self, index: &Index, entries: Range<LogIndex>) -> io::Result<Self> {
         let at = |entry| index.partition(self.context, |event| event.index < entry);
         Ok(Self { range: at(entries.start)?..at(entries.end)?, ..self })
     }
@@ -64,7 +71,7 @@ impl Selection {
     }
 
     /// Returns the distinct results of `map` for its events.
-    fn collect<T: Ord>(
+    pub(super) fn collect<T: Ord>(
         &self,
         reader: &EventReader,
         map: impl Fn(LogIndex, &EncodedEvent<'_>) -> Option<T>,
@@ -107,46 +114,40 @@ pub struct Survey {
     /// The chunks to examine.
     pub chunks: BTreeSet<LogIndex>,
     /// All chunks of the log.
-    log: Vec<LogIndex>,
+    pub(super) log: Vec<LogIndex>,
+    /// The copies in those that were examined before.
+    pub(super) copies: BTreeMap<LogIndex, ChunkCopies>,
+    /// For contexts whose refused appends may stay, the entry before which some of them are erased.
+    expired: BTreeMap<ContextId, LogIndex>,
+    /// The entries with the events that the round erases.
+    pub(super) erased: Spans<ERASED_SPANS_MAX>,
 }
 
 impl Survey {
-    /// Surveys the log for the erasures up to entry `through`. The state after entry `as_of` has `storage`, and copies
-    /// of the events `copied`.
+    /// Surveys the log for the erasures up to entry `through`. The state after entry `as_of` has `storage`, the
+    /// `copies` of chunks, and its own copies of the events `copied`.
     pub fn of(
         reader: &EventReader,
         storage: &Storage,
+        copies: BTreeMap<LogIndex, ChunkCopies>,
         copied: BTreeSet<(ContextId, Position)>,
         (through, as_of): (LogIndex, LogIndex),
     ) -> io::Result<Self> {
         let log = reader.journal.chunks().iter().map(|chunk| chunk.first).filter(|first| *first <= as_of).collect();
-        let (mut survey, mut eraser) = (Self { log, ..Self::default() }, Eraser::new(reader.clone(), storage));
-        let mut has_copies = false;
+        let (mut survey, mut eraser) = (Self { log, copies, ..Self::default() }, Eraser::new(reader.clone(), storage));
         for erasure in storage.hiding().filter(|erasure| erasure.index <= through) {
             survey.add(reader, storage, erasure)?;
             eraser.rules.add(erasure, as_of);
-            has_copies |= !matches!(erasure.request.target, Target::Expired(_) | Target::SupersededSnapshots);
         }
         survey.keys.iter().for_each(|(context, key)| eraser.rules.add_key(*context, *key, as_of.next()));
-        let reports = Selection::all(ContextId::SYSTEM, failure_criteria()).collect(reader, |entry, event| {
-            let is_erased = eraser.rules.erases(ContextId::SYSTEM, entry, event);
-            Some((reported_failure(event).filter(|_| !is_erased)?, Key::event(event.id())))
-        })?;
-        for ((processor, position), key) in reports {
-            if eraser.erases_letter(processor, position)? {
-                survey.keys.push((ContextId::SYSTEM, key));
-                eraser.rules.add_key(ContextId::SYSTEM, key, as_of.next());
-                has_copies = true;
-            }
-        }
-        eraser.known.clear();
-        for (context, position) in copied {
-            if eraser.erases(context, position)? {
-                survey.letters.push((context, position));
-            }
-        }
-        let is_due = |chunk: &&LogIndex| storage.record(**chunk).is_none_or(|record| has_copies && record.has_copies);
-        survey.chunks.extend(survey.log.iter().filter(is_due));
+        survey.add_reports(&mut eraser, storage, as_of)?;
+        survey.add_letters(&mut eraser, storage, copied, as_of)?;
+        let has_refused = |chunk: LogIndex| {
+            let mut contexts = survey.copies.get(&chunk).into_iter().flat_map(|copies| &copies.refused);
+            contexts.any(|it| eraser.rules.erases_refused(*it, as_of) || survey.expired.get(it) > Some(&chunk))
+        };
+        let due: Vec<_> = survey.log.iter().copied().filter(|it| survey.may_quote(*it) || has_refused(*it)).collect();
+        survey.chunks.extend(due);
         Ok(survey)
     }
 
@@ -160,14 +161,10 @@ impl Survey {
             _ => erasure.index.next(),
         };
         if let Target::Before(..) | Target::Expired(_) | Target::Context = target {
-            let from = storage.rules.all_before(context);
-            let quoting = storage
-                .chunks
-                .iter()
-                .filter(|(_, (_, record))| record.quotes.is_some_and(|(first, last)| first < end && from <= last));
-            self.chunks.extend(quoting.map(|(chunk, _)| chunk));
-            let start = self.chunk_of(from);
-            self.chunks.extend(self.log[start..].iter().take_while(|chunk| **chunk < end));
+            let entries = storage.rules.all_before(context)..end;
+            self.add_chunks(index, events.clone().in_entries(index, entries.clone())?)?;
+            self.add_chunks(index, snapshots.clone().in_entries(index, entries)?)?;
+            self.expire_refused(context, end);
         } else {
             self.add_chunks(index, events.clone())?;
         }
@@ -193,17 +190,25 @@ impl Survey {
     }
 
     /// Returns the number of the chunk of an entry.
-    fn chunk_of(&self, entry: LogIndex) -> usize {
+    pub(super) fn chunk_of(&self, entry: LogIndex) -> usize {
         self.log.partition_point(|first| *first <= entry).saturating_sub(1)
     }
 
-    fn add_chunks(&mut self, index: &Index, mut selection: Selection) -> io::Result<()> {
-        while let Some(event) = selection.first(index)? {
-            let number = self.chunk_of(event.index);
-            self.chunks.insert(self.log[number]);
-            let Some(next) = self.log.get(number + 1) else { break };
-            selection.range.start = index.partition(selection.context, |event| event.index < *next)?;
+    fn expire_refused(&mut self, context: ContextId, end: LogIndex) {
+        let known = self.expired.entry(context).or_default();
+        *known = end.max(*known);
+    }
+
+    fn add_chunks(&mut self, index: &Index, selection: Selection) -> io::Result<()> {
+        for found in selection.matches(index) {
+            found?.chunk_by(|one, next| one.index == next.index).for_each(|same| self.add_entry(same[0].index));
         }
         Ok(())
+    }
+
+    /// Adds an entry with an event that the round erases.
+    pub(super) fn add_entry(&mut self, entry: LogIndex) {
+        self.chunks.insert(self.log[self.chunk_of(entry)]);
+        self.erased.add(entry, entry);
     }
 }

@@ -123,6 +123,18 @@ impl Journal {
         placed
     }
 
+    /// Checks that the copy written by [`repair::write_copy`] is intact, and that its entries have the same lengths,
+    /// times and outcomes as those of its sealed chunk.
+    pub fn check_copy(&self, first: LogIndex) -> io::Result<()> {
+        let Inner { disk, chunk_bytes, .. } = &*self.inner;
+        let chunk = self.sealed_chunk_of(first).ok_or_else(|| io::Error::other("the chunk is not sealed"))?;
+        let (own, copy) = (chunk.read_footer(&**disk)?.0, self.footer_of_copy(&chunk)?);
+        if (own.ends, own.verdicts) != (copy.ends, copy.verdicts) {
+            return Err(io::Error::other("it has the entries of another history"));
+        }
+        repair::verify_copy(&**disk, first, *chunk_bytes)
+    }
+
     /// Returns the footer of the copy of a chunk, which must have the same offsets and terms.
     fn footer_of_copy(&self, chunk: &SealedChunk) -> io::Result<Footer> {
         let (disk, file) = (&*self.inner.disk, copy_file(chunk.first));

@@ -5,7 +5,10 @@
 
 mod simple;
 
+mod cloned_cluster;
 mod damage;
+mod damaged_object;
+mod full_disk;
 mod older_copy;
 mod older_majority;
 mod slow_election;
@@ -98,6 +101,9 @@ impl FaultInjector {
             FaultKind::UncommittedTail => return self.uncommitted_tail(&voters).await,
             FaultKind::SlowElection => return self.slow_election().await,
             FaultKind::OlderMajority => return self.older_majority(&voters).await,
+            FaultKind::ClonedCluster => return self.cloned_cluster(&voters, exclusive).await,
+            FaultKind::DamagedObject => return self.damaged_object(&voters, exclusive).await,
+            FaultKind::FullDisk => return self.full_disk(&voters, exclusive),
             FaultKind::OlderCopy => self.older_copy(&voters).await?,
             FaultKind::OlderFounder => self.older_founder(&voters).await?,
             FaultKind::TornWrite => self.torn_write(&voters).await?,

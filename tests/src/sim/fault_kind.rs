@@ -42,6 +42,12 @@ pub enum FaultKind {
     MisdirectedFile,
     /// Such a file gets its earlier content back.
     StaleFile,
+    /// Copies of all directories run in another network, with the same archive, and erase every event.
+    ClonedCluster,
+    /// An object of the archive is changed, truncated or deleted while the nodes still have its chunk.
+    DamagedObject,
+    /// A disk has no free space for longer than a lease.
+    FullDisk,
 }
 
 impl FaultKind {
@@ -59,7 +65,7 @@ impl FaultKind {
     ];
 
     /// The faults that take several steps and begin in a healthy cluster, so that one node at a time loses data.
-    pub const STAGED: [Self; 9] = [
+    pub const STAGED: [Self; 12] = [
         Self::UncommittedTail,
         Self::OlderCopy,
         Self::OlderFounder,
@@ -69,6 +75,9 @@ impl FaultKind {
         Self::BitRot,
         Self::MisdirectedFile,
         Self::StaleFile,
+        Self::ClonedCluster,
+        Self::DamagedObject,
+        Self::FullDisk,
     ];
 
     /// Returns its name on the command line.
@@ -83,12 +92,24 @@ impl FaultKind {
         self == Self::OlderMajority
     }
 
+    /// Returns the archived chunks that nodes must keep at least, if the fault needs an archive.
+    #[must_use]
+    pub const fn local_chunks(self) -> Option<u64> {
+        match self {
+            Self::ClonedCluster => Some(0),
+            Self::DamagedObject => Some(3),
+            _ => None,
+        }
+    }
+
     /// Returns whether the fault can be injected with chunks of this size.
     #[must_use]
     pub fn suits(self, chunk_bytes: u64) -> bool {
         match self {
             // One append has to fill a chunk.
             Self::UncommittedTail | Self::OlderMajority => chunk_bytes <= 128 << 10,
+            // Several chunks have to be archived.
+            Self::ClonedCluster | Self::DamagedObject => chunk_bytes <= 128 << 10,
             // The syncs of new chunks would delay those of the election.
             Self::SlowElection => chunk_bytes >= 1 << 20,
             _ => true,
@@ -117,4 +138,6 @@ pub enum Recovery {
     Erased,
     /// A node has dropped an archived chunk.
     Archived,
+    /// A damaged object is intact again, or replaced.
+    ObjectRepair,
 }

@@ -37,7 +37,9 @@ pub fn check(plan: &Plan, cluster: &SimCluster) {
         let archived = sealed_chunks(machine).keys().filter(is_archived).count() as u64;
         cluster.recoveries.lock().add(super::fault_kind::Recovery::Archived, archived);
         let status = process.cluster.storage_status();
-        violations.extend(status.archive_failure.or(status.erasure_failure).map(Violation::liveness));
+        violations.extend(
+            status.archive_failure.or(status.erasure_failure).or(status.archive_dispute).map(Violation::liveness),
+        );
     }
     violations.sort();
     violations.dedup();

@@ -106,7 +106,7 @@ impl Plan {
             recent_bytes_max: rng.pick(&RECENT_BYTES),
         };
         let staged = FaultKind::STAGED.into_iter().filter(|kind| !kind.is_fatal() && kind.suits(plan.chunk_bytes));
-        plan.kinds.extend(staged.filter(|_| rng.once_in(3)));
+        plan.kinds.extend(staged.filter(|kind| rng.once_in(3) && kind.local_chunks() <= plan.local_chunks));
         plan
     }
 
@@ -124,7 +124,7 @@ impl Plan {
             meddled: false,
             application: false,
             erases: false,
-            local_chunks: None,
+            local_chunks: kind.local_chunks(),
             liveness: LIVENESS,
             idle: Duration::ZERO,
             kinds: vec![kind],

@@ -155,12 +155,13 @@ impl Settling<'_> {
         let after = last();
         self.cluster.trace.record(format_args!("the log ends at {before:?}, and after {idle:?} at {after:?}"));
         // Clocks stay wrong after the faults. One near the limit may be found off late, and the new leader writes an
-        // entry.
+        // entry, and its fence if there is an archive.
         let has_handed_over = leader.map(|node| node.status()).is_some_and(|former| {
             let is_off = former.clock_ahead_ms.is_some_and(|ahead| clocks::is_off(ahead.abs() + CLOCK_NOISE_MS));
             is_off && former.leadership.leader != Some(former.node)
         });
-        let expected = if has_handed_over { before.map(LogIndex::next) } else { before };
+        let written = u64::from(has_handed_over) * (1 + u64::from(self.plan.local_chunks.is_some()));
+        let expected = before.map(|before| LogIndex(before.0 + written));
         (expected != after)
             .then(|| format!("an idle cluster's log went from {before:?} to {after:?}: {:?}", self.last_entry()))
     }
@@ -171,6 +172,8 @@ impl Settling<'_> {
         let chunks = machine.disk().list(CHUNK_DIR).map_or(0, |files| files.len());
         let archived = storage.chunks.values().filter(|(_, record)| record.object.is_some()).count();
         storage.erasures.iter().all(|erasure| matches!(erasure.stage, Stage::Complete(_)))
+            && state.obsolete_objects().next().is_none()
+            && state.safeguards.custody.damaged.is_empty()
             && storage.unexamined.is_empty()
             && state.swept_by_all() >= storage.sweep_due
             && (self.plan.local_chunks.is_none() || archived + 2 >= chunks)

@@ -77,6 +77,7 @@ impl SimCluster {
         config.storage.bytes_per_second = (4 << 20).min(plan.chunk_bytes * 128);
         if let Some(chunks) = plan.local_chunks {
             config.storage.bucket = Some(monitor.bucket.clone());
+            config.storage.grace = Duration::from_secs(5);
             config.storage.local_bytes = chunks * plan.chunk_bytes;
         }
         let handler_context = HandlerContext::new(&Arc::default(), trace, plan.seed);

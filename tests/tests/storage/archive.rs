@@ -131,4 +131,6 @@ async fn an_embedded_node_refuses_settings_that_it_cannot_follow() {
     assert!(error.is(&codes::BAD_SETTING) && error.hint.contains("evener_s3::open"), "{error}");
     let error = Node::ephemeral().operating(|it| it.rewrite_bytes_per_second.0 = 64).start().await.err().unwrap();
     assert!(error.message.contains("at least 64KiB"), "{error}");
+    let error = Node::ephemeral().operating(|it| it.archive_grace /= 4).start().await.err().unwrap();
+    assert!(error.message.contains("at least 5s"), "{error}");
 }

@@ -7,6 +7,8 @@ mod s3_server;
 mod archive;
 mod canary;
 mod erased_backups;
+mod erasure_cost;
+mod last_copy;
 mod s3_backups;
 
 /// The binary under test.

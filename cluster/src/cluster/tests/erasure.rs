@@ -1,5 +1,8 @@
 //! Erasures and the archive, where they meet elections, catching up and rollbacks.
 
+mod cost;
+mod last_copy;
+
 use evener_core::{
     erasure::{Erase, Key, RULES_MAX, Stage, StorageChange},
     id::FeatureLevel,
@@ -104,7 +107,7 @@ async fn p1_a_cluster_that_was_rolled_back_deletes_no_object() {
     for _ in 0..2 {
         cluster.revive(1).await;
         cluster.erase_stream(1).await;
-        pass(Duration::from_secs(10)).await;
+        pass(Duration::from_secs(40)).await;
         assert!(objects().is_superset(&before));
         cluster.kill(1).await;
     }

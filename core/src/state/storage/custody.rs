@@ -1,9 +1,185 @@
-//! Applies the changes of [`Custody`](crate::erasure::custody::Custody).
+//! Applies the changes of [`Custody`], and decides which objects may be deleted.
 
-use crate::{command::Outcome, erasure::custody::CustodyChange, id::LogIndex, state::State};
+use alloc::{collections::BTreeMap, vec::Vec};
+use core::mem;
+
+use super::OUTDATED;
+use crate::{
+    command::Outcome,
+    erasure::{
+        ChunkCopies,
+        custody::{Custody, CustodyChange, DELETED_KEPT, Examination, FENCES_KEPT, ObjectId, Unrecorded},
+    },
+    id::{FeatureLevel, LogIndex},
+    state::State,
+};
 
 impl State {
-    pub(super) fn change_custody(&mut self, _index: LogIndex, change: &CustodyChange) -> Outcome {
-        match *change {}
+    pub(super) fn change_custody(&mut self, index: LogIndex, change: &CustodyChange) -> Outcome {
+        let (storage, custody) = (&self.storage, &mut self.safeguards.custody);
+        let is_recorded = |id: &&ObjectId| storage.object(id.chunk).is_some_and(|(recorded, _)| recorded == **id);
+        match change {
+            CustodyChange::Fence(_, term) if *term < custody.term => return OUTDATED,
+            CustodyChange::Fence(fence, term) => {
+                if custody.fences.len() >= FENCES_KEPT {
+                    // However many attempts fail, the fence before them is still the last one in the bucket.
+                    let is_needless = |number: u64| number.saturating_add(1) != fence.number;
+                    custody.fences.remove(custody.fences.iter().position(|it| is_needless(it.number)).unwrap_or(0));
+                }
+                custody.fences.push(*fence);
+                custody.term = *term;
+            }
+            CustodyChange::Directory(node, id) => {
+                custody.directories.insert(*node, *id);
+                custody.directories.retain(|node, _| self.members.contains_key(node));
+            }
+            CustodyChange::Announce(id) => {
+                let is_late = is_recorded(&id) || storage.record(id.chunk).is_some_and(|known| known.round > id.round);
+                if is_late || *custody.unrecorded.entry(*id).or_insert(Unrecorded::Announced) != Unrecorded::Announced {
+                    return OUTDATED;
+                }
+            }
+            CustodyChange::Examined(found) => {
+                if !self.may_record(found) {
+                    return OUTDATED;
+                }
+                self.record(index, found);
+            }
+            CustodyChange::Inherit(ids) => {
+                for id in ids.iter().filter(|id| !is_recorded(id)) {
+                    let later = storage.chunks.get(&id.chunk).filter(|(_, known)| known.round > id.round);
+                    let status = later.map_or(Unrecorded::Inherited, |(since, _)| Unrecorded::Obsolete(*since));
+                    custody.unrecorded.entry(*id).or_insert(status);
+                }
+            }
+            CustodyChange::Foreign(ids) => {
+                for id in ids.iter().filter(|id| !is_recorded(id)) {
+                    custody.unrecorded.entry(*id).or_insert(Unrecorded::Foreign);
+                }
+            }
+            CustodyChange::Deleted(ids) => mark_deleted(&mut custody.unrecorded, index, ids),
+            CustodyChange::Damaged(ids) => custody.damaged.extend(ids.iter().filter(is_recorded).map(|id| id.chunk)),
+            CustodyChange::Intact(id) => {
+                if is_recorded(&id) && custody.damaged.remove(&id.chunk) {
+                    self.storage.sweep_due = index;
+                }
+            }
+            CustodyChange::Adopt(number) => {
+                custody.overruled = custody.overruled.max(*number);
+                custody.directories.clear();
+            }
+        }
+        self.changed = index;
+        Outcome::Done
+    }
+
+    /// Returns whether a result may replace the record of its chunk. An archived chunk stays archived, and only an
+    /// upload that is not obsolete can become its object.
+    fn may_record(&self, Examination { chunk, round, record, .. }: &Examination) -> bool {
+        let is_late = self.storage.record(*chunk).is_some_and(|known| known.round > *round);
+        let is_valid = record.as_ref().is_none_or(|record| match record.object_of(*chunk) {
+            _ if record.round != *round => false,
+            Some((id, _)) => self.safeguards.custody.unrecorded.get(&id) == Some(&Unrecorded::Announced),
+            None => self.storage.object(*chunk).is_none(),
+        });
+        is_valid && !is_late && *round <= self.storage.round
+    }
+
+    fn record(&mut self, index: LogIndex, found: &Examination) {
+        let (storage, custody) = (&mut self.storage, &mut self.safeguards.custody);
+        let Examination { chunk, round, record, copies } = found.clone();
+        if let Some(mut copies) = copies {
+            // A round that has begun meanwhile may not have known this chunk.
+            copies.is_due |= round < storage.round && storage.record(chunk).is_none() && copies.quotes.ends().is_some();
+            custody.copies.insert(chunk, copies);
+        }
+        if let Some(record) = record {
+            let new = record.object_of(chunk).map(|(id, _)| id);
+            custody.unrecorded.retain(|id, _| Some(*id) != new);
+            for (id, status) in custody.unrecorded.iter_mut().filter(|(id, _)| id.chunk == chunk) {
+                let is_obsolete = match status {
+                    Unrecorded::Announced => new.is_some() || id.round < round,
+                    Unrecorded::Inherited => id.round < round,
+                    _ => false,
+                };
+                *status = if is_obsolete { Unrecorded::Obsolete(index) } else { *status };
+            }
+            custody.unrecorded.extend(storage.object(chunk).map(|(old, _)| (old, Unrecorded::Obsolete(index))));
+            custody.damaged.remove(&chunk);
+            storage.chunks.insert(chunk, (index, record));
+        }
+        match storage.unexamined.get_mut(&chunk) {
+            Some(first) if *first > round || custody.awaited.get(&chunk) > Some(&round) => {
+                *first = round.next().max(*first);
+            }
+            _ => drop((storage.unexamined.remove(&chunk), custody.awaited.remove(&chunk))),
+        }
+        self.end_examinations(index);
+    }
+
+    /// Makes the current round wait for a chunk.
+    pub(super) fn await_examination(&mut self, chunk: LogIndex) {
+        self.storage.unexamined.entry(chunk).or_insert(self.storage.round);
+        if self.level >= FeatureLevel::SAFEGUARDS {
+            self.safeguards.custody.awaited.insert(chunk, self.storage.round);
+        }
+    }
+
+    /// Forgets all that concerns one prefix of a bucket.
+    pub(super) fn leave_archive(&mut self) {
+        let Custody { awaited, copies, .. } = mem::take(&mut self.safeguards.custody);
+        self.safeguards.custody = Custody { awaited, copies, ..Custody::default() };
+    }
+
+    /// Returns the copies in all examined chunks.
+    #[must_use]
+    pub fn chunk_copies(&self) -> BTreeMap<LogIndex, ChunkCopies> {
+        let (known, records) = (&self.safeguards.custody.copies, self.storage.chunks.iter());
+        records.map(|(chunk, (_, it))| (*chunk, known.get(chunk).cloned().unwrap_or_else(|| it.into()))).collect()
+    }
+
+    /// Returns whether the log knows an object.
+    #[must_use]
+    pub fn knows_object(&self, id: ObjectId) -> bool {
+        self.safeguards.custody.unrecorded.contains_key(&id)
+            || self.storage.object(id.chunk).is_some_and(|(recorded, _)| recorded == id)
+    }
+
+    /// Returns whether the log allows the deletion of an object: it is obsolete, no member refers to it, and its chunk
+    /// has another one, in which no damage is known.
+    #[must_use]
+    pub fn may_delete(&self, id: ObjectId) -> bool {
+        let custody = &self.safeguards.custody;
+        let is_unused = match custody.unrecorded.get(&id) {
+            Some(Unrecorded::Obsolete(since)) => *since <= self.swept_by_all(),
+            status => matches!(status, Some(Unrecorded::Deleted(_))),
+        };
+        let is_replaced = self.storage.object(id.chunk).is_some_and(|(recorded, _)| recorded != id);
+        is_unused && is_replaced && !custody.damaged.contains(&id.chunk)
+    }
+
+    /// Returns the objects that wait for their deletion, each with the entry that made it obsolete.
+    pub fn obsolete_objects(&self) -> impl Iterator<Item = (ObjectId, LogIndex)> {
+        self.safeguards.custody.unrecorded.iter().filter_map(|(id, status)| match status {
+            Unrecorded::Obsolete(since) => Some((*id, *since)),
+            _ => None,
+        })
+    }
+}
+
+fn mark_deleted(objects: &mut BTreeMap<ObjectId, Unrecorded>, index: LogIndex, ids: &[ObjectId]) {
+    for id in ids {
+        if let Some(status @ Unrecorded::Obsolete(_)) = objects.get_mut(id) {
+            *status = Unrecorded::Deleted(index);
+        }
+    }
+    let deleted = |(id, status): (&ObjectId, &Unrecorded)| match status {
+        Unrecorded::Deleted(at) => Some((*at, *id)),
+        _ => None,
+    };
+    let mut deleted: Vec<_> = objects.iter().filter_map(deleted).collect();
+    deleted.sort_unstable();
+    for (_, id) in deleted.iter().rev().skip(DELETED_KEPT) {
+        objects.remove(id);
     }
 }

@@ -1,5 +1,7 @@
 //! The stages of erasures, and that blanked commands have the outcomes of the originals.
 
+mod custody;
+
 use std::{string::String, vec, vec::Vec};
 
 use uuid::Uuid;
@@ -73,18 +75,13 @@ fn p10_only_the_latest_completed_erasures_are_listed() {
 }
 
 #[test]
-fn p1_an_object_is_obsolete_only_if_no_record_can_name_it_any_more() {
+fn p1_a_chunk_gets_one_unannounced_object_per_round_and_stays_archived() {
     let log = &mut Log::of(1);
-    let obsolete = |log: &Log, round, upload| log.state.storage.obsolete_since(CHUNK, round, upload);
     let first = erase(log, vec![]);
-    assert_eq!(obsolete(log, first, 1), None);
     assert_eq!([examined(log, first, Some(1)), examined(log, first, Some(2))], [Outcome::Done, OUTDATED]);
-    assert!(obsolete(log, first, 2).is_some());
     let second = erase(log, vec![CHUNK]);
-    assert_eq!([obsolete(log, first, 1), obsolete(log, second, 3), obsolete(log, second.next(), 4)], [None; 3]);
     assert_eq!([examined(log, first, Some(2)), examined(log, second, None)], [OUTDATED; 2]);
     assert_eq!(examined(log, second, Some(3)), Outcome::Done);
-    assert_eq!(obsolete(log, first, 1), Some(LogIndex(log.index)));
 }
 
 #[test]

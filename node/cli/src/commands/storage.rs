@@ -1,5 +1,7 @@
 //! `evener storage`
 
+mod archive;
+
 use evener::{
     engine::{GetOverview, NodeStorage, NodeSummary},
     error::ApiError,
@@ -9,14 +11,17 @@ use serde::Serialize;
 
 use super::{
     Server,
-    output::{maybe, table, wrapped},
+    output::{maybe, some, table, wrapped},
 };
 
 /// Show how much of the log is on each node's disk and in the archive
 ///
 /// LOG is the whole log as it was written. LOCAL is what its chunks take on the node, after erasures and archiving.
 #[derive(Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(super) struct Args {
+    #[command(subcommand)]
+    command: Option<archive::Command>,
     #[command(flatten)]
     server: Server,
 }
@@ -33,6 +38,9 @@ struct Row {
 impl Args {
     /// Shows the storage of all nodes.
     pub(super) fn run(self) -> Result<(), ApiError> {
+        if let Some(command) = self.command {
+            return command.run();
+        }
         let overview = self.server.get("failed to read the storage of the nodes", GetOverview::default())?;
         let row = |NodeSummary { name, vitals, .. }| Row {
             node: name,
@@ -63,9 +71,15 @@ fn text(rows: &[Row]) -> String {
             Some(storage) => {
                 let failures = storage.archive_failure.iter().chain(&storage.erasure_failure);
                 notes.extend(failures.map(|why| format!("{node}: {why}\n")));
+                notes.extend(
+                    storage.archive_dispute.iter().map(|why| format!("{node}: the archive is disputed: {why}\n")),
+                );
             }
             None => notes += &format!("{node} is down, or has an older version\n"),
         }
+    }
+    if let Some(damaged @ 1..) = rows.iter().filter_map(|row| Some(row.storage.as_ref()?.damaged_objects)).max() {
+        notes += &format!("the archive lacks an intact copy of {}; see `evener doctor`\n", some(damaged, "chunk"));
     }
     table(["NODE", "LOG", "LOCAL", "INDEX", "FREE", "ARCHIVED", "ARCHIVE"], cells) + &wrapped(&notes)
 }

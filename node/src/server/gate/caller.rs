@@ -330,7 +330,8 @@ impl Answers for Caller {
                 erase.operation.get_or_insert_with(uuid::Uuid::new_v4);
             }
             let (verb, fields) = owned.parts();
-            let is_of_erasures = matches!(verb, Verb::Erase | Verb::Erasures | Verb::Retain);
+            let is_of_erasures =
+                matches!(verb, Verb::AdoptArchive | Verb::RepairArchive | Verb::Erase | Verb::Erasures | Verb::Retain);
             let rule = |rights: &Rights<'_>| rights.json_request(verb.role(), request);
             let permitted = match self.0.identity {
                 // A token or an invitation would outlast the time in which the node is open to everyone.
@@ -340,7 +341,8 @@ impl Answers for Caller {
                 _ if verb.entry().is_change() => self.permit_now(verb.role(), rule).await,
                 _ => self.permit(verb.role(), rule).await,
             };
-            let fields = Some(fields).filter(|fields| verb.entry().is_change() && fields["dry_run"] != true);
+            let has_no_effect = ["dry_run", "has_more_parts"].iter().any(|it| fields.get(*it) == Some(&true.into()));
+            let fields = Some(fields).filter(|_| verb.entry().is_change() && !has_no_effect);
             let caller = self.clone();
             let answer = async move { caller.node().call_json(&owned).await };
             let mut reply = self.audited(verb, fields, permitted, answer).await?;

@@ -59,6 +59,8 @@ GET /overview                               | observe operate
 GET /processors/{name}/why                  | observe operate
 GET /actors                                 | observe operate
 GET /settings                               | operate
+POST /archive/adopt                         |
+POST /archive/repair                        |
 POST /cluster/join                          |                 | "peer":"n:1"
 POST /cluster/leave                         |                 | "node":"n"
 POST /cluster/transfer                      | operate

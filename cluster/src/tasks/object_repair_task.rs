@@ -1,0 +1,106 @@
+//! Every node checks that it can read the archive, and uploads the chunks again whose objects are damaged (P8).
+
+use std::{collections::BTreeMap, io, time::Duration};
+
+use evener_core::{
+    erasure::custody::{CustodyChange, ObjectId},
+    id::LogIndex,
+};
+use evener_store::{archive::Unavailable, verify};
+use tokio::time::Instant;
+
+use crate::cluster::{Cluster, storage::Duty};
+
+/// How often each node checks that it can read the archive.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The delay after a repair that has failed. It doubles up to the maximum, since each attempt downloads the object.
+const RETRY_FIRST: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(300);
+
+/// How long a leader without a chunk leaves its repair to the members that have it.
+const MEMBERS_WAIT: Duration = Duration::from_secs(8);
+
+/// The time and the delay of the next attempt, for each chunk and whether this node has its frames.
+type Retries = BTreeMap<(LogIndex, bool), (Instant, Duration)>;
+
+/// Runs until the node stops.
+pub(crate) async fn run(node: Cluster) {
+    let probing = async {
+        let mut probed = None;
+        loop {
+            node.rest(Duty::Probe, probe(&node, &mut probed).await).await;
+        }
+    };
+    let mending = async {
+        let mut retries = Retries::new();
+        loop {
+            node.rest(Duty::Mend, mend_all(&node, &mut retries).await).await;
+        }
+    };
+    tokio::join!(probing, mending);
+}
+
+async fn probe(node: &Cluster, probed: &mut Option<Instant>) -> io::Result<()> {
+    let is_used = node.config.storage.bucket.is_some() || node.state().storage.has_objects();
+    if !is_used || !node.is_current() || probed.is_some_and(|at| at.elapsed() < PROBE_INTERVAL) {
+        return Ok(());
+    }
+    node.reach_bucket().await?;
+    *probed = Some(Instant::now());
+    let mut unreadable = None;
+    node.storage.archive.retry(|hash| {
+        unreadable = node.state().storage.objects().find(|(_, it)| it.head_hash == hash).map(|(id, _)| id.chunk);
+        unreadable.is_some()
+    });
+    match unreadable.filter(|chunk| !node.has_damaged_object(*chunk)) {
+        Some(chunk) => node.verify_object(chunk).await.map(drop),
+        None => Ok(()),
+    }
+}
+
+async fn mend_all(node: &Cluster, retries: &mut Retries) -> io::Result<()> {
+    let damaged = node.state().safeguards.custody.damaged.clone();
+    retries.retain(|(chunk, _), _| damaged.contains(chunk));
+    if damaged.is_empty() {
+        *node.storage.received.lock() = Default::default();
+    }
+    for chunk in damaged {
+        let has_frames = !node.journal.is_archived(chunk);
+        // The leader goes first, so that members rarely upload the same chunk at once.
+        let first = Instant::now() + if node.leads() { Duration::ZERO } else { RETRY_FIRST };
+        let (due, delay) = retries.entry((chunk, has_frames)).or_insert((first, RETRY_FIRST));
+        if Instant::now() < *due || !node.is_current() || !(has_frames || node.leads()) {
+            continue;
+        }
+        // A copy of the cluster must not bring back what the original has erased.
+        let may_upload = node.dispute(&node.markers().await?, None).is_none_or(|it| it.allows_uploads(false));
+        // Without the frames, reads may find them in the cache, or in another version of the object.
+        let result = mend(node, chunk, may_upload && (has_frames || *delay >= MEMBERS_WAIT)).await;
+        (*due, *delay) = (Instant::now() + *delay, RETRY_MAX.min(*delay * 2));
+        result.or_else(|error| if Unavailable::of(&error).is_some() { Ok(()) } else { Err(error) })?;
+    }
+    Ok(())
+}
+
+async fn mend(node: &Cluster, chunk: LogIndex, uploads: bool) -> io::Result<()> {
+    let Some((id, object)) = node.object(chunk).filter(|_| node.has_damaged_object(chunk)) else { return Ok(()) };
+    if node.download_head(id, &object).await?.is_some() || (uploads && put_again(node, id, object.head_hash).await?) {
+        node.report_custody(CustodyChange::Intact(id)).await;
+    } else if uploads {
+        node.examine(chunk, true).await?;
+    }
+    Ok(())
+}
+
+/// Uploads an object under its old name, which all heads have. Returns `false` if an erasure has changed its bytes.
+async fn put_again(node: &Cluster, id: ObjectId, head_hash: u128) -> io::Result<bool> {
+    let (mut eraser, name) = (node.eraser().0, node.name_of_object(id));
+    let packed = node.applied_state.background.run(move || eraser.rewrite(id.chunk, &name)).await?.packed;
+    if verify::hash(&packed.bytes[..packed.head_bytes]) != head_hash {
+        return Ok(false);
+    }
+    node.pace(node.put_object(id, packed).await?.bytes).await;
+    tracing::warn!(object = node.name_of_object(id), "uploaded a damaged object of the archive again");
+    Ok(true)
+}

@@ -1,0 +1,159 @@
+//! `evener storage adopt` and `evener storage repair`
+
+use std::{path::PathBuf, time::Duration};
+
+use evener::{
+    client::Client,
+    codes,
+    engine::{AdoptArchive, AdoptedArchive, DamagedObject, RepairArchive},
+    error::ApiError,
+    storage::{RepairSource, in_bucket},
+};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::commands::{Server, args::confirm, block_on, bucket, output::some};
+
+/// How long a node gets to upload a chunk that it was sent, unless `--timeout` is given, and how often it is asked.
+const UPLOAD_WAIT: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_millis(500);
+
+/// The objects of each kind that the text names.
+const NAMES_MAX: usize = 10;
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum Command {
+    /// Give a disputed archive to this cluster
+    ///
+    /// Run this only on the original cluster, after stopping every copy of it. The cluster then deletes objects again,
+    /// including those that a copy needs.
+    Adopt {
+        /// Do not ask for confirmation: required without a terminal, as in scripts
+        #[arg(short, long)]
+        yes: bool,
+        #[command(flatten)]
+        args: Args,
+    },
+    /// Upload missing or damaged objects of the archive again, from a backup
+    ///
+    /// Run `evener cluster verify` first, to find objects with wrong bytes. Erased events stay erased.
+    Repair {
+        /// Directory, tar file or s3:// URL of a backup
+        backup: PathBuf,
+        #[command(flatten)]
+        args: Args,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Reason, recorded in the audit trail
+    #[arg(long)]
+    reason: Option<String>,
+    /// Show what would change, without changing it
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    server: Server,
+}
+
+impl Command {
+    /// Runs the command.
+    pub(super) fn run(self) -> Result<(), ApiError> {
+        match self {
+            Self::Adopt { yes, args } => args.adopt(yes),
+            Self::Repair { backup, args } => args.repair(&match bucket::url(&backup).map(in_bucket::split_url) {
+                Some((url, name)) => RepairSource::in_bucket(bucket::open(url)?, name)?,
+                None => RepairSource::open(&backup)?,
+            }),
+        }
+    }
+}
+
+impl Args {
+    fn adopt(&self, yes: bool) -> Result<(), ApiError> {
+        let send = |dry_run| {
+            let mut request = AdoptArchive::default();
+            (request.reason, request.dry_run) = (self.reason.clone(), dry_run);
+            self.server.get("failed to adopt the archive", request)
+        };
+        if !yes && !self.dry_run {
+            confirm("adopt", &consequences(&send(true)?, "would adopt"))?;
+        }
+        let (adopted, verb) = (send(self.dry_run)?, if self.dry_run { "would adopt" } else { "adopted" });
+        self.server.format().show_done(&adopted, || consequences(&adopted, verb) + "\n")
+    }
+
+    fn repair(&self, source: &RepairSource) -> Result<(), ApiError> {
+        let (client, mut repaired, mut left) = (self.server.client_with(UPLOAD_WAIT)?, Vec::new(), Vec::new());
+        block_on(async {
+            for DamagedObject { chunk, object, .. } in self.damaged(&client, self.dry_run).await? {
+                if !source.has(chunk) {
+                    left.push(format!("{object}: the backup does not have its chunk"));
+                    continue;
+                }
+                match if self.dry_run { Ok(()) } else { self.send(&client, source, chunk).await } {
+                    Ok(()) => repaired.push(object),
+                    Err(error) if error.is(&codes::INVALID_CHANGE) || error.is(&codes::FILE) => {
+                        left.push(format!("{object}: {}", error.message));
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(())
+        })?;
+        let verb = if self.dry_run { "would repair" } else { "repaired" };
+        let text = || format!("{verb} {}{}\n", some(repaired.len() as u64, "object"), list("not repaired", &left));
+        self.server.format().show_done(&json!({"repaired": repaired, "left": left}), text)?;
+        if left.is_empty() {
+            return Ok(());
+        }
+        let error =
+            ApiError::new(&codes::DAMAGED, format!("this backup cannot repair {}", some(left.len() as u64, "object")));
+        Err(error.hint("try another backup of this cluster; a member that still has a chunk uploads it by itself"))
+    }
+
+    async fn damaged(&self, client: &Client, dry_run: bool) -> Result<Vec<DamagedObject>, ApiError> {
+        let mut request = RepairArchive::default();
+        (request.reason, request.dry_run) = (self.reason.clone(), dry_run);
+        client.get(request).await.map_err(|error| error.doing("failed to list the damaged objects"))
+    }
+
+    /// Sends a chunk and waits for its upload, so that the node's disk need not hold all of them.
+    async fn send(&self, client: &Client, source: &RepairSource, chunk: u64) -> Result<(), ApiError> {
+        for request in source.requests(chunk)? {
+            client.get(request).await?;
+        }
+        let deadline = Instant::now() + self.server.timeout.unwrap_or(UPLOAD_WAIT);
+        while self.damaged(client, true).await?.iter().any(|damaged| damaged.chunk == chunk) {
+            if Instant::now() >= deadline {
+                let error =
+                    ApiError::new(&codes::BUCKET, format!("the node has chunk {chunk}, but has not uploaded it"));
+                return Err(error.hint("`evener storage` shows why; then repeat this command"));
+            }
+            sleep(POLL).await;
+        }
+        Ok(())
+    }
+}
+
+fn consequences(
+    AdoptedArchive { archive, dispute, foreign, missing, obsolete, .. }: &AdoptedArchive,
+    verb: &str,
+) -> String {
+    let dispute = dispute.as_ref().map(|why| format!(", although {why}")).unwrap_or_default();
+    [
+        format!("{verb} {archive}{dispute}"),
+        list("deleted next", obsolete),
+        list("missing", missing),
+        list("uploaded by another copy; erasures leave these, so delete them once no copy needs them", foreign),
+        "\nany other copy of this cluster loses the archived events that this one erases".into(),
+    ]
+    .concat()
+}
+
+fn list(title: &str, lines: &[String]) -> String {
+    let more = lines.len().checked_sub(NAMES_MAX).filter(|more| *more > 0);
+    let shown = lines.iter().take(NAMES_MAX).cloned().chain(more.map(|more| format!("and {more} more; see -o json")));
+    if lines.is_empty() { String::new() } else { shown.fold(format!("\n{title}:"), |all, line| all + "\n  " + &line) }
+}

@@ -1,0 +1,67 @@
+//! The requests and replies for an archive that needs an operator.
+
+use serde::{Deserialize, Serialize};
+
+/// A request to give the archive to this cluster, although another copy of it has used the archive too.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AdoptArchive {
+    /// The reason, for the audit event.
+    pub reason: Option<String>,
+    /// Whether to report the consequences without changing anything.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The consequences of [`AdoptArchive`]. Objects are named relative to `archive`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct AdoptedArchive {
+    /// The URL of the archive.
+    pub archive: String,
+    /// Why the cluster has stopped deleting there.
+    pub dispute: Option<String>,
+    /// The objects that the other copy has uploaded. This cluster never deletes them, not even for an erasure.
+    pub foreign: Vec<String>,
+    /// The objects of this cluster that are missing.
+    pub missing: Vec<String>,
+    /// The objects that this cluster deletes next. The other copy may need them.
+    pub obsolete: Vec<String>,
+}
+
+/// A request to list the damaged objects of the archive, or to take a part of a chunk from a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RepairArchive {
+    /// The first entry of the chunk that `data` belongs to. Without it, the damaged objects are listed.
+    pub chunk: Option<u64>,
+    /// The offset of `data` in the chunk's file. All parts go to one node, in order.
+    #[serde(default)]
+    pub offset: u64,
+    /// The bytes, in Base64.
+    pub data: Option<String>,
+    /// Whether further parts follow.
+    #[serde(default)]
+    pub has_more_parts: bool,
+    /// The reason, for the audit trail.
+    pub reason: Option<String>,
+    /// Whether to list the objects without starting any repair.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// An object of the archive that is missing or has wrong bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct DamagedObject {
+    /// The first entry of its chunk.
+    pub chunk: u64,
+    /// Its name below the archive's URL.
+    pub object: String,
+}

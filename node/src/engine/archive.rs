@@ -1,0 +1,82 @@
+//! Ends disputes over the archive, repairs its objects, and reports its health.
+
+use std::{io, time::Duration};
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use evener_cluster::Adoption;
+use evener_core::{
+    erasure::Stage,
+    health::StorageFacts,
+    id::{FeatureLevel, LogIndex},
+};
+use serde_json::json;
+
+use super::local::Engine;
+use crate::{
+    api::{AdoptArchive, AdoptedArchive, Answer, DamagedObject, NodeSummary, RepairArchive},
+    codes,
+    error::ApiError,
+};
+
+impl Answer<AdoptArchive> for Engine {
+    async fn answer(&self, request: &AdoptArchive) -> Result<AdoptedArchive, ApiError> {
+        let archive = self.archive().await?;
+        let adoption = self.cluster().adopt_archive(request.dry_run).await.map_err(unavailable)?;
+        let Adoption { dispute, foreign, missing, obsolete, .. } = adoption;
+        if !request.dry_run {
+            self.audit("archive-adopted", json!({"archive": archive, "dispute": dispute, "reason": request.reason}))
+                .await;
+        }
+        Ok(AdoptedArchive { archive, dispute, foreign, missing, obsolete })
+    }
+}
+
+impl Answer<RepairArchive> for Engine {
+    async fn answer(&self, request: &RepairArchive) -> Result<Vec<DamagedObject>, ApiError> {
+        self.archive().await?;
+        let Some(chunk) = request.chunk.filter(|_| !request.dry_run) else {
+            let damaged = self.cluster().damaged_objects(!request.dry_run).await.map_err(unavailable)?;
+            return Ok(damaged.into_iter().map(|(chunk, object)| DamagedObject { chunk: chunk.0, object }).collect());
+        };
+        let part = request.data.as_ref().and_then(|data| BASE64_STANDARD.decode(data).ok());
+        let part = part.ok_or_else(|| ApiError::new(&codes::BAD_BODY, "`chunk` needs `data` in Base64"))?;
+        let received = self.cluster().receive_chunk(LogIndex(chunk), request.offset, &part, !request.has_more_parts);
+        received.await.map(|()| Vec::new()).map_err(|error| {
+            ApiError::new(&codes::INVALID_CHANGE, format!("the copy of chunk {chunk} cannot be used: {error}"))
+                .hint("use an intact backup of this cluster, and one node as --server")
+        })
+    }
+}
+
+impl Engine {
+    /// Returns what the verdict needs to know of the archive and of erasures.
+    pub(super) fn storage_facts(&self, nodes: &[NodeSummary]) -> StorageFacts {
+        let reports = || nodes.iter().filter_map(|node| node.vitals.as_ref()?.storage.as_ref());
+        let (settings, now, state) = (&self.monitor().settings, self.cluster().log_time(), self.cluster().state());
+        let grace = state.storage.archive.as_ref().map_or(Duration::ZERO, |_| settings.archive_grace);
+        let unfinished = state.storage.erasures.iter().filter(|erasure| !matches!(erasure.stage, Stage::Complete(_)));
+        StorageFacts {
+            dispute: reports().find_map(|report| report.archive_dispute.clone()),
+            damaged_objects: state.safeguards.custody.damaged.len() as u64,
+            upload_lag: Duration::from_secs(reports().filter_map(|it| it.archive_backlog_seconds).max().unwrap_or(0)),
+            erasure_lags: unfinished.map(|erasure| now.since(erasure.recorded).saturating_sub(grace)).collect(),
+            lag_max: settings.storage_lag_max,
+        }
+    }
+
+    /// Returns the URL of the archive.
+    async fn archive(&self) -> Result<String, ApiError> {
+        self.cluster().barrier().await.map_err(|error| self.api_error(error))?;
+        let (level, archive) = self.cluster().with_state(|state, _| (state.level, state.storage.archive.clone()));
+        if level < FeatureLevel::SAFEGUARDS {
+            let error = ApiError::new(&codes::REFUSED_BY_CLUSTER, "a member runs an older version");
+            return Err(error.hint("upgrade all members first; `evener cluster status` shows their versions"));
+        }
+        let none = || ApiError::new(&codes::INVALID_CHANGE, "the cluster has no archive");
+        archive.ok_or_else(|| none().hint("`evener storage` shows each node's --archive, and any failure"))
+    }
+}
+
+fn unavailable(error: io::Error) -> ApiError {
+    ApiError::new(&codes::BUCKET, error.to_string())
+}
