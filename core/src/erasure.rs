@@ -17,6 +17,7 @@ pub mod retention;
 mod rules;
 
 use alloc::{
+    boxed::Box,
     collections::{BTreeMap, BTreeSet},
     string::String,
     vec::Vec,
@@ -54,6 +55,8 @@ pub enum Target {
     Context,
     /// None, but the snapshots for which a later one has the same stream and name.
     SupersededSnapshots,
+    /// Those that existed when the erasure was ordered. From level 17 on, operators request no others.
+    Ordered(Box<orders::Order>),
 }
 
 /// A request to erase events.
@@ -183,6 +186,7 @@ impl StorageChange {
     pub const fn level(&self) -> FeatureLevel {
         match self {
             Self::Retention(_) | Self::Orders(_) | Self::Custody(_) | Self::Compaction(_) => FeatureLevel::SAFEGUARDS,
+            Self::Erase(Erase { target: Target::Ordered(_), .. }) => FeatureLevel::SAFEGUARDS,
             _ => FeatureLevel::ERASURE,
         }
     }

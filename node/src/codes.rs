@@ -127,6 +127,11 @@ codes! {
          is derived from the others may be wrong. Loading an aggregate and deciding fail for the same reason. \
          `conflict.position` is the event's position. A client that has no option `erased` can read from a later \
          position.";
+    ONLY_STUBS = "EV0112" Refused 410 "events of an append were stored before, and have been erased",
+        "leave them out, as `evener import` does; a new event needs a new id",
+        "The ids belong to events that were erased or have expired. Their stubs have the same attributes, but the \
+         payloads cannot be compared, and are not stored again. Nothing of the append is stored. If it repeats an \
+         earlier append, that one has succeeded. `conflict.stored` lists the ids and the positions of the stubs.";
 
     CONDITION = "EV0200" Conflict 409 "a condition of an append does not hold",
         "read again from the marker, decide again, and append with the new marker",

@@ -11,7 +11,7 @@ use evener_core::{
     id::{ContextId, LogIndex, Position, ProcessorId},
 };
 
-pub use self::survey::{Survey, count};
+pub use self::survey::{Basis, Snapshots, Survey, count_from};
 use crate::{
     codec::{EncodedEvent, borrow_event},
     events::EventReader,
@@ -131,7 +131,7 @@ impl InEntry<'_> {
     fn is_superseded(&self, event: &EncodedEvent<'_>) -> io::Result<bool> {
         let Verdict { index, context, first, events, .. } = *self.verdict;
         let before = self.eraser.rules.superseded_before(context, event);
-        if index >= before || event.stream().is_none() {
+        if index >= before || event.stream().is_none() || self.eraser.rules.keeps(event.id()) {
             return Ok(false);
         }
         let same = Criterion { types: vec![event.kind().into()], tags: event.tags().map(String::from).collect() };

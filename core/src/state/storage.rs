@@ -11,7 +11,7 @@ use super::{State, invalid, not_found, processor_not_found};
 use crate::{
     command::{Outcome, RefusalReason},
     context,
-    erasure::{COMPLETED_KEPT, ChunkRecord, Erase, Erasure, Stage, StorageChange, Target},
+    erasure::{ChunkRecord, Erase, Erasure, Stage, StorageChange, Target},
     id::{ContextId, LogIndex, NodeId, Position},
     limits::{LimitExceeded, LimitName, Measured},
     processor::Processor,
@@ -103,7 +103,11 @@ impl State {
         if matches!(request.target, Target::Expired(_)) && !self.storage.retention.contains_key(&id) {
             return Some(OUTDATED);
         }
-        let deletion = (request.target == Target::Context).then(|| self.deletion_refusal(&request.context, true));
+        if request.target.order().is_some_and(|order| self.is_order_outdated(id, order)) {
+            return Some(OUTDATED);
+        }
+        let deletion =
+            (request.target.unbounded() == Target::Context).then(|| self.deletion_refusal(&request.context, true));
         self.refusal_unless_own(id).or(deletion.flatten())
     }
 
@@ -115,7 +119,7 @@ impl State {
 
     fn erase(&mut self, index: LogIndex, request: &Erase) {
         let id = context::named(&request.context);
-        match request.target {
+        match request.target.unbounded() {
             Target::Context => {
                 self.storage.deleted.insert(id, self.head(id));
                 self.remove_context(index, id);
@@ -162,11 +166,9 @@ impl State {
                 erasure.stage = Stage::Complete(self.recorded);
             }
         }
-        let completed = storage.erasures.iter().take_while(|erasure| matches!(erasure.stage, Stage::Complete(_)));
-        let surplus = completed.count().saturating_sub(COMPLETED_KEPT);
-        storage.erasures.drain(..surplus);
         storage.hidden.retain(|node, _| self.members.contains_key(node));
         storage.swept.retain(|node, _| self.members.contains_key(node));
+        self.unlist_erasures();
     }
 
     /// Returns the entry up to which all active nodes hide erased events.

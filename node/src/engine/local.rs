@@ -30,6 +30,8 @@ use crate::{
 pub(super) const ANSWER_WAIT: Duration = Duration::from_secs(2);
 /// The most audit events that wait for a leader or for disk space. Further ones are only logged.
 pub(super) const AUDITS_PENDING_MAX: usize = 1_024;
+/// The erasures that are prepared at a time. A burst would otherwise fill the queue of searches, which reads need too.
+const ERASURES_PREPARING_MAX: usize = 32;
 
 /// Answers requests. Clones share the same state.
 #[derive(Clone)]
@@ -56,6 +58,8 @@ struct Inner {
     lag_counter: LagCounter,
     /// The room for audit events that wait to be appended.
     audits: Arc<Semaphore>,
+    /// The turns of erasures to be prepared and proposed.
+    erasure_turns: Semaphore,
     begun: Instant,
     monitor: OnceLock<Monitor>,
     security: OnceLock<Box<dyn Fn() -> Security + Send + Sync>>,
@@ -102,6 +106,7 @@ impl Engine {
             paces,
             lag_counter,
             audits,
+            erasure_turns: Semaphore::new(ERASURES_PREPARING_MAX),
             begun,
             monitor: OnceLock::new(),
             security,
@@ -157,6 +162,10 @@ impl Engine {
 
     pub(super) fn audits(&self) -> &Arc<Semaphore> {
         &self.0.audits
+    }
+
+    pub(super) fn erasure_turns(&self) -> &Semaphore {
+        &self.0.erasure_turns
     }
 
     pub(super) fn gateway(&self) -> &GatewayState {

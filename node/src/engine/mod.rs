@@ -54,6 +54,8 @@ pub use applications::{Applications, Host};
 pub use change::watch_unowned;
 #[doc(hidden)]
 pub use engine_cell::EngineCell;
+#[doc(hidden)]
+pub use erasures::audit_erasures;
 pub(crate) use lag::measure_paces;
 #[doc(hidden)]
 pub use leader::clock_words;

@@ -1,5 +1,8 @@
 //! Prepares a round: finds the copies of erased events, and the chunks that may hold either.
 
+mod orders;
+mod snapshots;
+
 use std::{collections::BTreeSet, io, ops::Range};
 
 use evener_core::{
@@ -10,6 +13,10 @@ use evener_core::{
     id::{ContextId, LogIndex, Position},
 };
 
+pub use self::{
+    orders::{Basis, count_from},
+    snapshots::Snapshots,
+};
 use super::Eraser;
 use crate::{
     codec::{EncodedEvent, borrow_event},
@@ -41,6 +48,7 @@ impl Selection {
             Target::Event(position, _) => Self { range: *position..position.next(), ..all },
             Target::Before(_, before) | Target::Expired(before) => all.in_entries(index, LogIndex(0)..*before)?,
             Target::Context => all,
+            Target::Ordered(order) => Self::ordered(context, order, all.range.end),
             Target::SupersededSnapshots => Self { range: Position(0)..Position(0), ..all },
         })
     }
@@ -88,15 +96,6 @@ pub(super) fn io_error(error: ReadError) -> io::Error {
     }
 }
 
-/// Returns the number of events that a target selects now, including those that are erased already.
-pub fn count(reader: &EventReader, context: ContextId, target: &Target) -> io::Result<u64> {
-    let selection = Selection::of(&reader.index, context, target, LogIndex(u64::MAX))?;
-    if selection.stream.is_none() && selection.criteria.is_any() {
-        return Ok(selection.range.end.0 - selection.range.start.0);
-    }
-    selection.matches(&reader.index).map(|found| Ok(found?.len() as u64)).sum()
-}
-
 /// What a round has to erase beside the events.
 #[derive(Debug, Default)]
 pub struct Survey {
@@ -125,7 +124,8 @@ impl Survey {
         for erasure in storage.hiding().filter(|erasure| erasure.index <= through) {
             survey.add(reader, storage, erasure)?;
             eraser.rules.add(erasure, as_of);
-            has_copies |= !matches!(erasure.request.target, Target::Expired(_) | Target::SupersededSnapshots);
+            has_copies |=
+                !matches!(erasure.request.target.unbounded(), Target::Expired(_) | Target::SupersededSnapshots);
         }
         survey.keys.iter().for_each(|(context, key)| eraser.rules.add_key(*context, *key, as_of.next()));
         let reports = Selection::all(ContextId::SYSTEM, failure_criteria()).collect(reader, |entry, event| {
@@ -153,9 +153,11 @@ impl Survey {
     fn add(&mut self, reader: &EventReader, storage: &Storage, erasure: &Erasure) -> io::Result<()> {
         let (index, target, context) = (&reader.index, &erasure.request.target, context::of(&erasure.request.context));
         let events = Selection::of(index, context, target, erasure.index)?;
+        let (order, target) = (target.order(), &target.unbounded());
         let snapshots = Selection::all(snapshot_context(), Criteria::tags([snapshot_tag(context)]));
         let streams_of = |selection: &Selection| selection.collect(reader, |_, event| event.stream().map(String::from));
         let end = match target {
+            Target::Before(_, before) if order.is_some_and(|order| !order.ids.is_empty()) => before.next(),
             Target::Before(_, before) | Target::Expired(before) => *before,
             _ => erasure.index.next(),
         };
@@ -171,7 +173,12 @@ impl Survey {
         } else {
             self.add_chunks(index, events.clone())?;
         }
+        let saved = Snapshots { reader, rules: &storage.rules, of: context };
+        if let Some(snapshots) = order.map_or(Ok(None), |order| saved.add_keys(order, &mut self.keys))? {
+            return self.add_chunks(index, snapshots);
+        }
         let streams = match target {
+            Target::Ordered(_) => unreachable!("an unbounded target has no order"),
             // Later snapshots expire in their turn. Until then, their streams can still be loaded.
             Target::Expired(_) => return Ok(()),
             Target::SupersededSnapshots => return self.add_chunks(index, snapshots),
@@ -184,8 +191,10 @@ impl Survey {
         };
         for stream in streams {
             let snapshots = snapshots.of_stream(&stream);
-            if snapshots.first(index)?.is_some() && events.of_stream(&stream).first(index)?.is_some() {
-                self.keys.push((context, Key::snapshots(&stream)));
+            if snapshots.first(index)?.is_some()
+                && let Some(first) = events.of_stream(&stream).first(index)?
+            {
+                self.keys.extend(saved.keys_of_stream(&stream, first.position)?);
                 self.add_chunks(index, snapshots)?;
             }
         }

@@ -42,6 +42,8 @@ pub enum FaultKind {
     MisdirectedFile,
     /// Such a file gets its earlier content back.
     StaleFile,
+    /// More erasures than the state lists arrive at once, while their audit lags and processes are killed.
+    ErasureBurst,
 }
 
 impl FaultKind {

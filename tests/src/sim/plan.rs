@@ -123,7 +123,7 @@ impl Plan {
             turnover: Turnover::Nobody,
             meddled: false,
             application: false,
-            erases: false,
+            erases: kind == FaultKind::ErasureBurst,
             local_chunks: None,
             liveness: LIVENESS,
             idle: Duration::ZERO,

@@ -89,7 +89,7 @@ impl Run {
         let mut load = self.start_load();
         load.extend(application.clone().map(|application| tokio::spawn(application.run())));
         let erasures = self.plan.erases.then(|| Erasures::new(&self.context, &self.cluster, self.plan.seed));
-        load.extend(erasures.clone().map(|erasures| tokio::spawn(erasures.run())));
+        load.extend(erasures.clone().map(|erasures| tokio::spawn(erasures.run(self.plan.scenario))));
         let has_workers = self.plan.scenario.is_none() && SimRng::new(self.plan.seed).derive("has workers").once_in(3);
         let workers = has_workers.then(Workers::default);
         load.extend(workers.clone().map(|workers| tokio::spawn(workers.start(self.context.clone(), self.plan.seed))));

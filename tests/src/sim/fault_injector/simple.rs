@@ -18,7 +18,7 @@ impl FaultInjector {
         self.cluster.trace.record(format_args!("{kind:?} of {} for {duration:?}", target.name));
         match kind {
             FaultKind::PowerCut => self.take_down(&[target], duration, Machine::cut_power).await,
-            FaultKind::Kill => self.take_down(&[target], duration, Machine::kill).await,
+            FaultKind::Kill | FaultKind::ErasureBurst => self.take_down(&[target], duration, Machine::kill).await,
             FaultKind::Blackout => self.take_down(&self.cluster.machines, duration, Machine::cut_power).await,
             FaultKind::Isolate => self.isolate(&target, &[true, false], duration).await,
             FaultKind::OneWay => {
