@@ -227,7 +227,7 @@ impl EventReader {
             stream: query.stream,
             backwards: query.backwards,
         };
-        let (mut low, mut high) = (from, to);
+        let (mut low, mut high) = (from.max(self.index.start(query.context).min(to)), to);
         let (mut page, mut probes) = (Packer::default(), 0);
         while low < high && page.len() < limit && page.event_bytes() < bytes_max && probes < PAGE_PROBES_MAX {
             let max = (limit - page.len()).min(SELECT_EVENTS_MAX);
@@ -300,12 +300,15 @@ impl EventReader {
         Ok(Page { events: page.events.into(), next, marker, head, more: low < high })
     }
 
-    /// Returns the event at a position, or `None` at or beyond the head.
+    /// Returns the event at a position, or `None` if the context has none there.
     ///
     /// # Errors
     ///
     /// The disk fails, or the entry of an event is missing or cannot be decoded.
     pub fn get(&self, context: ContextId, position: Position) -> Result<Option<Stored>, ReadError> {
+        if position < self.index.start(context) {
+            return Ok(None);
+        }
         let locations = self.index.run(context, position, 1)?;
         let mut page = Packer::default();
         self.pack(&locations, &mut page, PAGE_BYTES_MAX)?;

@@ -110,7 +110,7 @@ impl History for HistorySearch<'_> {
     }
 
     fn last_match(&self, context: ContextId, item: &Criterion, from: Position) -> Option<(Position, String)> {
-        let mut to = self.head(context);
+        let (from, mut to) = (from.max(self.reader.index.start(context)), self.head(context));
         while from < to && !self.is_exhausted() {
             let step = self.read(self.view.search_backward(context, item, from, to))?;
             self.probes_left.set(self.probes_left.get().saturating_sub(step.probes));

@@ -71,6 +71,7 @@ mod search;
 mod select;
 mod slots;
 mod source;
+mod starts;
 mod table;
 mod view;
 mod write;
@@ -359,7 +360,10 @@ impl Index {
                 };
                 revisions.get(at.0 - file.first().0).map(|found| Some(Revision(found.0)))
             };
-            events.clone().map(|event| event.map_or(Ok(None), &mut revision)).collect()
+            let start = (context, self.start(context));
+            let mut own =
+                |(stream, at): (&S, Position)| self.revision_since(start, stream.as_ref(), revision((stream, at))?);
+            events.clone().map(|event| event.map_or(Ok(None), &mut own)).collect()
         })
     }
 

@@ -213,6 +213,7 @@ impl AppliedState {
     }
 
     fn update_erased(&self) {
+        self.index.set_starts(self.view.with_state(|state, _| state.safeguards.orders.starts()));
         self.index.set_erased(self.view.with_state(|state, _| state.storage.rules_for_reads()));
     }
 
@@ -328,7 +329,10 @@ impl AppliedState {
 }
 
 const fn erases<E>(command: &Command<E>) -> bool {
-    matches!(command, Command::Storage(StorageChange::Erase(_) | StorageChange::EraseCopies(..)))
+    matches!(
+        command,
+        Command::Storage(StorageChange::Erase(_) | StorageChange::EraseCopies(..)) | Command::RaiseLevel(_)
+    )
 }
 
 /// Returns whether a command may change the merged contexts.

@@ -8,7 +8,7 @@ use evener_core::{
 };
 use parking_lot::RwLock;
 
-use super::Index;
+use super::{Index, starts::Starts};
 use crate::codec::{borrow_event, is_stub, put_event, take_event};
 
 #[derive(Default)]
@@ -17,6 +17,7 @@ pub(super) struct Hidden {
     /// [`Rules::end`], so that reading later events takes no lock.
     end: AtomicU64,
     pub changes: AtomicU64,
+    pub starts: Starts,
 }
 
 impl Index {

@@ -49,7 +49,8 @@ impl<'i> IndexView<'i> {
     pub fn stream_head(&self, context: ContextId, stream: &str) -> io::Result<Option<Revision>> {
         let (name, head) = (Name::new(NameKind::Stream, stream), self.head(context));
         let events = self.index.repairing(|| self.index.stream_events(context, &name, head))?;
-        Ok(events.checked_sub(1).map(Revision))
+        let (start, last) = ((context, self.index.start(context)), events.checked_sub(1).map(Revision));
+        self.index.repairing(|| self.index.revision_since(start, stream.as_bytes(), last))
     }
 
     /// Searches for the last event in `[from, to)` that `item` matches, in one search step.
