@@ -2,7 +2,11 @@
 
 use std::{error::Error as _, time::Duration};
 
-use evener_core::{append::Refusal, command::RefusalReason, id::NodeId};
+use evener_core::{
+    append::{OnlyStubs, Refusal},
+    command::RefusalReason,
+    id::NodeId,
+};
 use evener_store::events::ReadError;
 
 use crate::liveness::leadership::NoDecision;
@@ -40,6 +44,8 @@ pub enum ErrorReason {
     ConditionBudget,
     /// The only copy of the log is damaged.
     Damaged,
+    /// The events that the refusal lists as stored are erased.
+    OnlyStubs,
 }
 
 /// Why a request to the cluster failed, or why its outcome is unknown.
@@ -148,6 +154,13 @@ impl From<Refusal> for Error {
         };
         let message = format!("the append was refused: {refusal:?}");
         Self { refusal: Some(Box::new(refusal)), ..Self::new(class, message) }
+    }
+}
+
+impl From<OnlyStubs> for Error {
+    fn from(found: OnlyStubs) -> Self {
+        let refusal = Some(Box::new(Refusal::Duplicate { stored: found.stubs, other: Vec::new() }));
+        Self { refusal, ..Self::new(Class::Refused, "events of the append were erased").reason(ErrorReason::OnlyStubs) }
     }
 }
 

@@ -233,17 +233,41 @@ pub enum Checked {
     Refused(Refusal),
 }
 
+/// Events of an append that match only stubs: their payloads are not stored, and cannot be stored again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OnlyStubs {
+    /// Their ids, and the positions of the stubs.
+    pub stubs: Vec<(Uuid, Position)>,
+}
+
 /// Evaluates a request against everything before the history's head. Runs off the append path and may take long.
+///
+/// An event that was erased counts as stored with other content; [`check_with_stubs`] tells the two apart.
 #[must_use]
 pub fn check(history: &impl History, limits: &Limits, request: &Request<impl EventContent>) -> Checked {
+    let refused = |OnlyStubs { stubs }| Checked::Refused(Refusal::Duplicate { stored: Vec::new(), other: stubs });
+    check_with_stubs(history, limits, request).unwrap_or_else(refused)
+}
+
+/// Evaluates a request as [`check`] does.
+///
+/// # Errors
+///
+/// Some of its events were stored and have been erased, and no id belongs to another event.
+pub fn check_with_stubs(
+    history: &impl History,
+    limits: &Limits,
+    request: &Request<impl EventContent>,
+) -> Result<Checked, OnlyStubs> {
     let context = request.context;
     let checked_to = history.head(context);
     // Without events, only the position of a source is worth an entry.
     if request.events.is_empty() && request.tracking.is_none() {
-        return Checked::Answered(Appended { first: checked_to, next: checked_to, repeated: false });
+        return Ok(Checked::Answered(Appended { first: checked_to, next: checked_to, repeated: false }));
     }
     if let Err(refusal) = within(limits, request) {
-        return Checked::Refused(refusal);
+        return Ok(Checked::Refused(refusal));
     }
     let mut found = history.event_ids(context, &request.events);
     found.sort_unstable();
@@ -252,10 +276,16 @@ pub fn check(history: &impl History, limits: &Limits, request: &Request<impl Eve
         stored(history, context, event, same_id)
     };
     match repetition(&request.events, request.events.iter().enumerate().map(stored)) {
-        Ok(Some(appended)) => return Checked::Answered(appended),
-        Ok(None) => {}
-        Err(refusal) => return Checked::Refused(refusal),
+        Ok(Some(appended)) => Ok(Checked::Answered(appended)),
+        Ok(None) => Ok(check_preconditions(history, request, checked_to)),
+        Err(Taken { erased, other, .. }) if other.is_empty() && !erased.is_empty() => Err(OnlyStubs { stubs: erased }),
+        Err(taken) => Ok(Checked::Refused(taken.refusal())),
     }
+}
+
+/// Evaluates the conditions and expected revisions of a request against the history.
+fn check_preconditions<E>(history: &impl History, request: &Request<E>, checked_to: Position) -> Checked {
+    let context = request.context;
     for (nth, condition) in (0..).zip(&request.conditions) {
         let marker = condition.marker;
         if marker > checked_to {
@@ -308,21 +338,21 @@ pub fn evaluate_with_digests<E: EventContent>(tail: &Tail, append: &Append<E>) -
     }
     let stored = |event: &E| {
         if let Some((position, digest)) = tail.id(event.id(), Position(0)) {
-            return Some((position, same_content(digest, event.digest())));
+            return Some((position, Match::same_if(same_content(digest, event.digest()))));
         }
         // The same event was appended through a member that ran an older build a moment ago.
         let bare = event.bare_id()?;
         let (position, digest) = tail.id(bare, Position(0))?;
-        same_content(digest, event.bare_digest(bare)).then_some((position, true))
+        same_content(digest, event.bare_digest(bare)).then_some((position, Match::Same))
     };
-    if let Some(appended) = repetition(&append.events, append.events.iter().map(stored))? {
+    if let Some(appended) = repetition(&append.events, append.events.iter().map(stored)).map_err(Taken::refusal)? {
         return Ok(Some(appended));
     }
     preconditions_hold(tail, append).map(|()| None)
 }
 
-/// Returns whether two events with one id are the same, by their digests. A stub stands for any content, so appending
-/// an erased event again is a repetition.
+/// Returns whether two events with one id are the same, by their digests. A stub stands for any content, because a
+/// blanked entry must have the outcomes of the original.
 const fn same_content(one: u64, other: u64) -> bool {
     one == other || one == Event::ERASED_DIGEST || other == Event::ERASED_DIGEST
 }
@@ -393,7 +423,45 @@ impl Expect {
     }
 }
 
-/// Returns the position at which an event with this identity is stored, and whether it is the same event. `found` is
+/// How an event compares with the stored one of the same identity.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Match {
+    /// All that it has is stored.
+    Same,
+    /// Only its stub is stored.
+    Erased,
+    /// They differ.
+    Other,
+}
+
+impl Match {
+    const fn same_if(is_same: bool) -> Self {
+        if is_same { Self::Same } else { Self::Other }
+    }
+
+    /// Compares two events of which at least one is a stub.
+    fn by_stubs(event: &impl EventContent, stored: &Event) -> Self {
+        match Self::same_if(event.stub_digest() == stored.stub_digest()) {
+            Self::Same if !event.is_erased() => Self::Erased,
+            compared => compared,
+        }
+    }
+}
+
+/// The ids of an append that exist and their positions, for each [`Match`].
+struct Taken {
+    same: Vec<(Uuid, Position)>,
+    erased: Vec<(Uuid, Position)>,
+    other: Vec<(Uuid, Position)>,
+}
+
+impl Taken {
+    fn refusal(self) -> Refusal {
+        Refusal::Duplicate { stored: self.same, other: self.other }
+    }
+}
+
+/// Returns the position at which an event with this identity is stored, and how the two compare. `found` is
 /// what the history has under its id.
 ///
 /// An event is identified by its source and the id that its producer gave it, and [`Event::id`] follows from the two.
@@ -405,41 +473,44 @@ fn stored(
     context: ContextId,
     event: &impl EventContent,
     found: Option<(Position, u64)>,
-) -> Option<(Position, bool)> {
+) -> Option<(Position, Match)> {
     if let Some((position, digest)) = found {
-        return Some((position, same_content(digest, event.digest())));
+        if digest != Event::ERASED_DIGEST && !event.is_erased() {
+            return Some((position, Match::same_if(digest == event.digest())));
+        }
+        let stored = history.event_at(context, position);
+        return Some((position, stored.map_or(Match::Other, |stored| Match::by_stubs(event, &stored))));
     }
     let id = event.bare_id()?;
     let (position, digest) = history.event_id(context, id)?;
     if digest == event.bare_digest(id) && !event.is_erased() {
-        return Some((position, true));
+        return Some((position, Match::Same));
     }
     match history.event_at(context, position) {
         Some(found) if found.given_id.is_some() || found.source != event.source() => None,
-        Some(found) if found.is_erased() || event.is_erased() => Some((position, true)),
+        Some(found) if found.is_erased() || event.is_erased() => Some((position, Match::by_stubs(event, &found))),
         // The same event with other content; or the event cannot be read, and then nothing else may be stored with its
         // id.
-        _ => Some((position, false)),
+        _ => Some((position, Match::Other)),
     }
 }
 
 /// Returns the positions at which these events are already stored, if all of them are, next to each other and with the
-/// same content. `found` has for each the position of an event with the same identity, and whether its content is the
-/// same.
+/// same content. `found` has for each the position of an event with the same identity, and how the two compare.
 fn repetition<E: EventContent>(
     events: &[E],
-    found: impl Iterator<Item = Option<(Position, bool)>> + Clone,
-) -> Result<Option<Appended>, Refusal> {
+    found: impl Iterator<Item = Option<(Position, Match)>> + Clone,
+) -> Result<Option<Appended>, Taken> {
     let Some(first) = found.clone().flatten().map(|(position, _)| position).min() else { return Ok(None) };
     let found: Vec<_> = found.collect();
-    if (first.0..).zip(&found).all(|(place, found)| *found == Some((Position(place), true))) {
+    if (first.0..).zip(&found).all(|(place, found)| *found == Some((Position(place), Match::Same))) {
         return Ok(Some(Appended { first, next: Position(first.0 + events.len() as u64), repeated: true }));
     }
-    let with = |wanted: bool| {
+    let with = |wanted: Match| {
         let found = events.iter().zip(&found).filter_map(|(event, found)| Some((event.id(), (*found)?)));
         found.filter(|(_, (_, same))| *same == wanted).map(|(id, (position, _))| (id, position)).collect()
     };
-    Err(Refusal::Duplicate { stored: with(true), other: with(false) })
+    Err(Taken { same: with(Match::Same), erased: with(Match::Erased), other: with(Match::Other) })
 }
 
 impl Refusal {

@@ -4,7 +4,7 @@ use std::{borrow::Cow, collections::BTreeMap, fmt, time::Duration};
 
 use evener_core::{
     access::AccessRefusal,
-    append::Refusal,
+    append::{OnlyStubs, Refusal},
     command::RefusalReason,
     event::Event,
     id::Position,
@@ -269,6 +269,21 @@ impl From<Refusal> for ApiError {
     }
 }
 
+impl From<OnlyStubs> for ApiError {
+    fn from(found: OnlyStubs) -> Self {
+        only_stubs(found.stubs)
+    }
+}
+
+/// Returns the error for events of an append that match only the stubs at these positions.
+pub(crate) fn only_stubs(stubs: Vec<(Uuid, Position)>) -> ApiError {
+    let first = stubs.first().map(|(id, at)| format!(": the first is {id} at position {at}")).unwrap_or_default();
+    let (count, were) = (stubs.len(), if stubs.len() == 1 { "was" } else { "were" });
+    let message = format!("{count} of the append's events {were} erased, and cannot be stored again{first}");
+    let conflict = ApiError::from(Refusal::Duplicate { stored: stubs, other: Vec::new() }).conflict;
+    ApiError { conflict, ..ApiError::new(&codes::ONLY_STUBS, message) }
+}
+
 impl From<LimitExceeded> for ApiError {
     fn from(passed: LimitExceeded) -> Self {
         Self::new(&codes::LIMIT, describe::limit_exceeded(&passed))
@@ -313,7 +328,11 @@ impl From<evener_cluster::Error> for ApiError {
     fn from(error: evener_cluster::Error) -> Self {
         use evener_cluster::{Class as Theirs, ErrorReason};
         let evener_cluster::Error { class, reason, message, retry_after, refusal, why, .. } = error;
-        let refused = refusal.map(|refusal| Self::from(*refusal)).or_else(|| why.map(|why| Self::from(*why)));
+        let refused = refusal.map(|refusal| match *refusal {
+            Refusal::Duplicate { stored, .. } if reason == Some(ErrorReason::OnlyStubs) => only_stubs(stored),
+            refusal => refusal.into(),
+        });
+        let refused = refused.or_else(|| why.map(|why| Self::from(*why)));
         let error = match (refused, class) {
             (Some(refused), _) => refused,
             (None, Theirs::Refused | Theirs::Overloaded) if is_of_archive(&message) => {
@@ -338,7 +357,9 @@ impl From<evener_cluster::Error> for ApiError {
                 let code = match reason {
                     Some(ErrorReason::DiskReserve) => &codes::DISK_RESERVE,
                     Some(ErrorReason::NoLeader) => &codes::NO_LEADER,
-                    Some(ErrorReason::ConditionBudget | ErrorReason::Damaged) | None => &codes::OVERLOADED,
+                    Some(ErrorReason::ConditionBudget | ErrorReason::Damaged | ErrorReason::OnlyStubs) | None => {
+                        &codes::OVERLOADED
+                    }
                 };
                 Self::new(code, message)
             }

@@ -20,7 +20,7 @@ class EvenerError(Exception):
 
 
 class ErasedError(EvenerError):
-    """A read or a decision has reached the erased event at `position`."""
+    """A read, a decision or a repeated append has reached the erased event at `position`."""
 
     def __init__(self, error: pb.Error):
         super().__init__(error)
@@ -29,7 +29,7 @@ class ErasedError(EvenerError):
 
 def error_of(error: pb.Error) -> EvenerError:
     """Returns the exception for an error of a server."""
-    return ErasedError(error) if error.code == "EV0111" else EvenerError(error)
+    return ErasedError(error) if error.code in ("EV0111", "EV0112") else EvenerError(error)
 
 
 def failure(code: str, kind: str, message: str, hint: str, retry_after_ms: int | None = None) -> EvenerError:

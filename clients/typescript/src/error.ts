@@ -34,7 +34,7 @@ export class EvenerError extends Error {
   }
 }
 
-/** A read or a decision has reached an erased event. */
+/** A read, a decision or a repeated append has reached an erased event. */
 export class ErasedError extends EvenerError {
   /** The position of the event. */
   readonly position: number;
@@ -52,7 +52,7 @@ export function converted(error: ServiceError, server: Server): Error {
   if (Buffer.isBuffer(details)) {
     server.wasReached = true;
     const own = decodeError(details);
-    return own.code === "EV0111" ? new ErasedError(own) : new EvenerError(own);
+    return own.code === "EV0111" || own.code === "EV0112" ? new ErasedError(own) : new EvenerError(own);
   }
   if (!BROKEN.includes(error.code) || error.details.startsWith("Request message serialization")) return error;
   return unanswered(server, error.details.replace(/\.? Resolution note:.*/, ""), !UNSENT.test(error.details));

@@ -11,7 +11,7 @@ use evener_core::{
     reason::{Invalid, NotFound},
 };
 use evener_store::{
-    events::{PAGE_PROBES_MAX, ReadError},
+    events::PAGE_PROBES_MAX,
     history::{HistorySearch, SHORT_CHECK_PROBES_MAX},
 };
 use tokio::time::{Instant, timeout_at};
@@ -214,8 +214,8 @@ fn check_in(
     past: &HistorySearch<'_>,
     limits: &Limits,
     request: &Request<impl EventContent>,
-) -> Result<Option<Checked>, ReadError> {
-    past.checked(match append::check(past, limits, request) {
+) -> Result<Option<Checked>, Error> {
+    Ok(match past.checked(append::check_with_stubs(past, limits, request))?? {
         Checked::Passed(_) if past.is_exhausted() => None,
         // A refusal stays a refusal, whatever the rest of the history holds.
         checked => Some(checked),

@@ -147,6 +147,17 @@ pub trait EventContent {
         digest.finish()
     }
 
+    /// Returns the digest of the attributes that its stub keeps. The two forms of a [bare id](Self::bare_id) are equal.
+    fn stub_digest(&self) -> u64 {
+        let mut digest = hash::Hasher::new();
+        digest.part(Some(self.bare_id().unwrap_or_else(|| self.id()).as_bytes()));
+        let names = [Some(self.source()), Some(self.kind()), self.stream(), self.key()];
+        for text in names.into_iter().chain(self.descriptions()).chain(self.tags().map(Some)) {
+            digest.part(text.map(str::as_bytes));
+        }
+        digest.finish()
+    }
+
     /// Returns the UUID that the event would have if it had been stored before ids followed from the source as well;
     /// `None` if it could not have been stored then.
     fn bare_id(&self) -> Option<Uuid> {

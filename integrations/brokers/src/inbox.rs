@@ -20,11 +20,12 @@ const APPEND_EVENTS_MAX: usize = 1_000;
 const PART_BYTES_MAX: usize = 256 << 10;
 const REASON_CHARS_MAX: usize = 500;
 /// The errors that one event, or the size of the append, can cause.
-const CAUSED_BY_EVENTS: [&Code; 6] = [
+const CAUSED_BY_EVENTS: [&Code; 7] = [
     &codes::BAD_EVENT,
     &codes::BODY_TOO_LARGE,
     &codes::INVALID_APPEND,
     &codes::LIMIT,
+    &codes::ONLY_STUBS,
     &codes::OTHER_CONTENT,
     &codes::PARTLY_STORED,
 ];
@@ -85,6 +86,7 @@ impl Inbox {
 
     /// Appends, and returns whether that changed anything.
     async fn append(&self, events: Vec<RawEvent>, tracking: Option<(&str, u64)>) -> Result<bool, ApiError> {
+        let is_single = events.len() == 1;
         let mut append = self.node.append_raw(events).context(self.context);
         if let Some((name, position)) = tracking {
             append = append.tracking(name, position);
@@ -93,6 +95,11 @@ impl Inbox {
             Ok(appended) => Ok(!appended.repeated),
             // Another instance of this bridge is ahead.
             Err(error) if error.is(&codes::TRACKED) => Ok(false),
+            // To keep it as a rejected message would bring the erased payload back.
+            Err(error) if error.is(&codes::ONLY_STUBS) && is_single => {
+                tracing::warn!(%error, "a message is dropped, because its event was erased");
+                Ok(false)
+            }
             Err(error) => Err(error),
         }
     }

@@ -23,7 +23,7 @@ const BYTES_MAX: usize = 256 << 10;
 /// What was copied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Copied {
-    /// The events that were read, all of which are stored now.
+    /// The events that were read and are stored now: all but those that the destination has erased.
     pub events: u64,
     /// Those of them that were not stored before.
     pub new: u64,
@@ -40,17 +40,18 @@ pub struct Copied {
 /// If a store cannot answer or loses events meanwhile, or the other store has an event with the same id and different
 /// content. What was copied until then stays.
 pub async fn copy(from: &dyn EventStore, read: Read, to: &dyn EventStore) -> Result<Copied, ApiError> {
-    copy_in_history(from, read, History::EMPTY, to, |_, _| {}).await
+    copy_in_history(from, read, History::EMPTY, to, |_, _| {}).await.map(|(copied, _)| copied)
 }
 
-/// Does what [`copy`] does if the source continues `history`, and calls `progress` after each page.
+/// Does what [`copy`] does if the source continues `history`, and calls `progress` after each page. Also returns the
+/// number of events that the destination has erased.
 pub async fn copy_in_history(
     from: &dyn EventStore,
     mut read: Read,
     mut history: History,
     to: &dyn EventStore,
     mut progress: impl FnMut(Copied, History) + Send,
-) -> Result<Copied, ApiError> {
+) -> Result<(Copied, u64), ApiError> {
     let mut destination = Destination::new(to, read.context);
     let mut copied = Copied { next: read.from, ..Copied::default() };
     (read.backwards, read.snapshot) = (false, None);
@@ -59,9 +60,9 @@ pub async fn copy_in_history(
         read.limit = Some(left.min(EVENTS_MAX));
         let page = from.read_with_stubs(read.clone()).await.map_err(unread)?;
         history = history.continued(page.to, read.context, |read| from.read_with_stubs(read)).await.map_err(unread)?;
-        let read_events = page.events.len() as u64;
+        let (read_events, erased) = (page.events.len() as u64, destination.erased);
         copied.new += destination.store(page.events, None).await?;
-        copied.events += read_events;
+        copied.events += read_events - (destination.erased - erased);
         copied.next = page.next;
         progress(copied, history);
         if page.end {
@@ -71,7 +72,7 @@ pub async fn copy_in_history(
         (read.from, read.to) = (page.next, Some(page.to));
         (read.consistency, read.continues) = (Consistency::Local, true);
     }
-    Ok(copied)
+    Ok((copied, destination.erased))
 }
 
 /// Describes an error of the source.
@@ -98,16 +99,18 @@ pub(super) struct Destination<'s> {
     store: &'s dyn EventStore,
     context: ContextId,
     history: History,
+    /// The number of events that were left out, because it has only their stubs.
+    erased: u64,
 }
 
 impl<'s> Destination<'s> {
     pub(super) const fn new(store: &'s dyn EventStore, context: ContextId) -> Self {
-        Self { store, context, history: History::EMPTY }
+        Self { store, context, history: History::EMPTY, erased: 0 }
     }
 
     /// Checks that it has kept its events, and notes those that it has now.
     pub(super) async fn observe(&mut self) -> Result<(), ApiError> {
-        let Self { store, context, history } = *self;
+        let Self { store, context, history, .. } = *self;
         let head = store.head(context).await.map_err(unstored)?;
         self.history = history.continued(head, context, |read| store.read_with_stubs(read)).await.map_err(unstored)?;
         Ok(())
@@ -115,7 +118,7 @@ impl<'s> Destination<'s> {
 
     /// Stores events; returns how many were new.
     pub(super) async fn store(&mut self, events: Vec<Stored>, record: Record<'_>) -> Result<u64, ApiError> {
-        let Self { store, context, history } = *self;
+        let Self { store, context, history, .. } = *self;
         if events.is_empty() {
             return Ok(0);
         }
@@ -123,7 +126,7 @@ impl<'s> Destination<'s> {
             // A position that is recorded after a gap would hide the gap from a restarted copy.
             history.check(context, |read| store.read_with_stubs(read)).await.map_err(unstored)?;
         }
-        let new = store_all(store, context, events, record).await?;
+        let new = store_all(store, context, events, record, &mut self.erased).await?;
         match self.observe().await {
             // A token that may only append cannot see the history.
             Err(error) if error.is(&codes::FORBIDDEN) && record.is_none() => Ok(new),
@@ -138,6 +141,7 @@ async fn store_all(
     context: ContextId,
     events: Vec<Stored>,
     record: Record<'_>,
+    erased: &mut u64,
 ) -> Result<u64, ApiError> {
     let (mut new, mut batch, mut bytes, mut last) = (0, Vec::new(), 0, Position(0));
     let request = |events: Vec<RawEvent>, last| {
@@ -146,13 +150,13 @@ async fn store_all(
     };
     for Stored { position, event, .. } in events {
         if !batch.is_empty() && bytes + event.size() > BYTES_MAX {
-            new += store(to, request(std::mem::take(&mut batch), last)).await?;
+            new += store(to, request(std::mem::take(&mut batch), last), erased).await?;
             bytes = 0;
         }
         (bytes, last) = (bytes + event.size(), position);
         batch.push(event);
     }
-    Ok(new + store(to, request(batch, last)).await?)
+    Ok(new + store(to, request(batch, last), erased).await?)
 }
 
 /// What became of an event in the destination.
@@ -175,12 +179,15 @@ pub(super) async fn presence(
         Ok(Appended { first, repeated: true, .. }) => Ok(Presence::At(first)),
         Ok(_) => Ok(Presence::Filtered),
         Err(error) if error.is(&codes::TRACKED) => Ok(Presence::Missing),
-        Err(error) => Err(error),
+        Err(error) => {
+            let stub = error.conflict.as_ref().and_then(|it| it.position).filter(|_| error.is(&codes::ONLY_STUBS));
+            stub.map(|position| Presence::At(Position(position))).ok_or(error)
+        }
     }
 }
 
-/// Stores the events that are not stored yet; returns how many these were.
-async fn store(to: &dyn EventStore, request: Request) -> Result<u64, ApiError> {
+/// Stores the events that are not stored yet; returns how many these were, and counts the `erased` ones.
+async fn store(to: &dyn EventStore, request: Request, erased: &mut u64) -> Result<u64, ApiError> {
     let mut request = cloudevent::prepared(request)?;
     while !request.events.is_empty() {
         let error = match to.append(request.clone()).await {
@@ -190,11 +197,16 @@ async fn store(to: &dyn EventStore, request: Request) -> Result<u64, ApiError> {
         };
         let known = error.conflict.as_deref().map(|conflict| &conflict.stored[..]).unwrap_or_default();
         let before = request.events.len();
-        if error.is(&codes::PARTLY_STORED) {
+        if error.is(&codes::PARTLY_STORED) || error.is(&codes::ONLY_STUBS) {
             request.events.retain(|event| !known.iter().any(|stored| stored.is(event)));
         }
         if request.events.len() == before {
             return Err(unstored(error));
+        }
+        if error.is(&codes::ONLY_STUBS) {
+            let events = before - request.events.len();
+            tracing::warn!(events, "events are not copied, because the destination has erased them");
+            *erased += events as u64;
         }
     }
     Ok(0)

@@ -15,8 +15,8 @@ use crate::{
 };
 
 /// Returns the error for an append of these events that was refused.
-pub(super) fn refused(refusal: Refusal, events: &[RawEvent]) -> ApiError {
-    ApiError::from(refusal).named(&given_ids(events))
+pub(super) fn refused(refusal: impl Into<ApiError>, events: &[RawEvent]) -> ApiError {
+    refusal.into().named(&given_ids(events))
 }
 
 /// Returns the last event that `read` selects.

@@ -203,6 +203,9 @@ impl Inner {
                     Some((event.id, after(end, Position(id.position))))
                 };
                 let list = |ids: &[StoredId]| ids.iter().filter_map(place).collect();
+                if error.is(&codes::ONLY_STUBS) {
+                    return refused(crate::error::only_stubs(list(stored)), &request.events);
+                }
                 Refusal::Duplicate { stored: list(stored), other: list(other) }
             }
         };

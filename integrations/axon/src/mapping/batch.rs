@@ -53,7 +53,7 @@ impl Batch {
     pub(crate) fn renew_taken_ids(&mut self, answer: &Result<Appended, ApiError>, head: Position) -> bool {
         let are_taken = match answer {
             Ok(appended) => appended.repeated && appended.first < head,
-            Err(error) => error.is(&codes::PARTLY_STORED) || error.is(&codes::OTHER_CONTENT),
+            Err(error) => [codes::PARTLY_STORED, codes::OTHER_CONTENT, codes::ONLY_STUBS].iter().any(|it| error.is(it)),
         };
         if are_taken {
             self.request.events.iter_mut().for_each(make_unique);

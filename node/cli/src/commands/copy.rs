@@ -162,10 +162,14 @@ impl Args {
                 }
             }
         });
-        let copied = copied.map_err(with_own_flags)?;
-        let (events, next) = (some(copied.events, "event"), copied.next);
+        let (copied, erased) = copied.map_err(with_own_flags)?;
+        let (events, next) = (some(copied.events + erased, "event"), copied.next);
         let (new, known) = (count(copied.new), count(copied.events - copied.new));
-        eprintln!("{events} read: {new} new, {known} already present; --history {history} --from {next} continues");
+        let erased = (erased > 0).then(|| format!(", {} not stored (erased in the destination)", count(erased)));
+        let erased = erased.unwrap_or_default();
+        eprintln!(
+            "{events} read: {new} new, {known} already present{erased}; --history {history} --from {next} continues"
+        );
         Ok(())
     }
 

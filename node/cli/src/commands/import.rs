@@ -110,10 +110,17 @@ pub(super) struct Summary {
     pub stored: u64,
     /// The number of these stored before.
     pub already: u64,
+    /// Further events that are not stored, because they were erased.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub erased: u64,
     /// The position of the first event that this run stored.
     pub first: Option<u64>,
     /// The position after the last event that this run stored.
     pub next: Option<u64>,
+}
+
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl Args {
@@ -129,6 +136,7 @@ impl Args {
             client,
             wait_reporter: WaitReporter { bar: bar.clone(), quiet: self.quiet, retry_time },
             read: 0,
+            stubs: 0,
             dry_run: self.dry_run,
             context,
             name: name_of(&self.file),
@@ -148,6 +156,13 @@ impl Args {
         });
         bar.finish_and_clear();
         let summary = import.summary;
+        if import.stubs > 0 && !self.quiet {
+            eprintln!(
+                "{} has only the stubs of {}, without payloads",
+                printable(&import.name),
+                some(import.stubs, "erased event")
+            );
+        }
         if self.dry_run {
             result?;
             if !self.quiet {
@@ -157,6 +172,9 @@ impl Args {
         }
         result.map_err(|error| with_summary(error, &summary))?;
         if self.quiet {
+            if summary.erased > 0 {
+                eprintln!("warning: {}", words(&summary));
+            }
             return Ok(());
         }
         self.server.format().show_done(&summary, || format!("{}\n", words(&summary)))
@@ -196,14 +214,19 @@ fn with_summary(mut error: ApiError, summary: &Summary) -> ApiError {
 }
 
 fn words(summary: &Summary) -> String {
-    let Summary { events, stored, already, first, next } = summary;
+    let Summary { events, stored, already, erased, first, next } = summary;
     let range = match (first, next.map(|next| next - 1)) {
         (Some(first), Some(last)) if *first < last => format!(" at positions {first} to {last}"),
         (Some(first), _) => format!(" at position {first}"),
         (None, _) => String::new(),
     };
     let (events, are) = (some(*events, "event"), if *events == 1 { "is" } else { "are" });
-    format!("{events} {are} stored: {} new{range}, {} already present", count(*stored), count(*already))
+    let erased = match erased {
+        0 => String::new(),
+        1 => "; 1 event is not stored, because it was erased".to_owned(),
+        _ => format!("; {} events are not stored, because they were erased", count(*erased)),
+    };
+    format!("{events} {are} stored: {} new{range}, {} already present{erased}", count(*stored), count(*already))
 }
 
 /// A running import.
@@ -212,6 +235,8 @@ struct Import {
     wait_reporter: WaitReporter,
     /// Bytes of the file that were read. After a successful send all their events are stored.
     read: u64,
+    /// The number of stubs in the file.
+    stubs: u64,
     dry_run: bool,
     context: ContextId,
     name: String,
@@ -267,6 +292,7 @@ impl Import {
 
     async fn take(&mut self, number: u64, event: Event) -> Result<(), ApiError> {
         self.warn_of_mistakes(number, &event);
+        self.stubs += u64::from(event.is_erased());
         if self.dry_run {
             self.summary.events += 1;
             return if self.summary.events <= SHOWN_MAX { say_json(&cloudevent::to_json(&event)) } else { Ok(()) };
@@ -331,9 +357,12 @@ impl Import {
                 same_id.is_some_and(|stored| stored.iter().any(|stored| stored.is(event)))
             };
             let rest = || batch.iter().filter(|(_, event)| !is_known(event));
-            if error.is(&codes::PARTLY_STORED) && rest().count() < batch.len() {
+            if (error.is(&codes::PARTLY_STORED) || error.is(&codes::ONLY_STUBS)) && rest().count() < batch.len() {
                 let rest: Vec<_> = rest().cloned().collect();
-                self.count_already(batch.len() - rest.len());
+                match batch.len() - rest.len() {
+                    known if error.is(&codes::ONLY_STUBS) => self.summary.erased += known as u64,
+                    known => self.count_already(known),
+                }
                 batch = rest;
                 continue;
             }
@@ -347,8 +376,9 @@ impl Import {
 
     async fn one_by_one(&mut self, batch: Vec<(u64, Event)>) -> Result<(), ApiError> {
         for pair in batch.chunks(1) {
-            if let Err(error) = self.append(pair).await {
-                return Err(self.at_line(error, pair[0].0));
+            match self.append(pair).await {
+                Err(error) if error.is(&codes::ONLY_STUBS) => self.summary.erased += 1,
+                appended => appended.map_err(|error| self.at_line(error, pair[0].0))?,
             }
         }
         Ok(())
@@ -404,7 +434,14 @@ mod tests {
     #[test]
     fn the_summary_uses_singular_and_plural() {
         let line = |events, first: u64| {
-            words(&Summary { events, stored: events, already: 0, first: Some(first), next: Some(first + events) })
+            words(&Summary {
+                events,
+                stored: events,
+                already: 0,
+                erased: 0,
+                first: Some(first),
+                next: Some(first + events),
+            })
         };
         assert_eq!(line(1, 4), "1 event is stored: 1 new at position 4, 0 already present");
         assert_eq!(line(3, 4), "3 events are stored: 3 new at positions 4 to 6, 0 already present");

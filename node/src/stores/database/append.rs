@@ -8,13 +8,13 @@
 //! ```
 //!
 //! So conditions that read far back do not delay other appends: with the lock, they are only compared with the events
-//! since then. The rules are those of the log: [`check`] with the events of the database, and
+//! since then. The rules are those of the log: [`check_with_stubs`] with the events of the database, and
 //! [`evaluate_with_digests`] with those of the group.
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 use evener_core::{
-    append::{Append, Appended, Checked, Refusal, Request, check, evaluate_with_digests},
+    append::{Append, Appended, Checked, Refusal, Request, check_with_stubs, evaluate_with_digests},
     event::{DataKind, Event, EventContent},
     id::{ContextId, Revision},
     tail::Tail,
@@ -28,7 +28,7 @@ use super::{
 use crate::{cloudevent, codes, error::ApiError, stores::lookup::refused};
 
 /// The positions of an append's events, or why it was refused.
-pub(super) type Answer = Result<Appended, Refusal>;
+pub(super) type Answer = Result<Appended, ApiError>;
 
 /// Returns the request as the database can store it.
 pub fn checked(request: Request) -> Result<Request, ApiError> {
@@ -65,10 +65,11 @@ pub(super) async fn compare(
     request: &Request,
 ) -> Result<ControlFlow<Answer, Compared>, ApiError> {
     let facts = Facts::read(events, request).await?;
-    Ok(match check(&facts, &LIMITS, request) {
-        Checked::Passed(_) => ControlFlow::Continue(facts.compared()),
-        Checked::Answered(appended) => ControlFlow::Break(Ok(appended)),
-        Checked::Refused(refusal) => ControlFlow::Break(Err(refusal)),
+    Ok(match check_with_stubs(&facts, &LIMITS, request) {
+        Ok(Checked::Passed(_)) => ControlFlow::Continue(facts.compared()),
+        Ok(Checked::Answered(appended)) => ControlFlow::Break(Ok(appended)),
+        Ok(Checked::Refused(refusal)) => ControlFlow::Break(Err(refusal.into())),
+        Err(stubs) => ControlFlow::Break(Err(stubs.into())),
     })
 }
 
@@ -105,10 +106,10 @@ impl<'r> Group<'r> {
 
     /// Adds the events of an append, unless it is refused or stored already.
     fn add(&mut self, request: &'r Request) -> Answer {
-        let stamp = match check(&self.facts, &LIMITS, request) {
+        let stamp = match check_with_stubs(&self.facts, &LIMITS, request)? {
             Checked::Passed(stamp) => stamp,
             Checked::Answered(appended) => return Ok(appended),
-            Checked::Refused(refusal) => return Err(refusal),
+            Checked::Refused(refusal) => return Err(refusal.into()),
         };
         if let Some(appended) = evaluate_with_digests(&self.tail, &Append::new(request.clone(), stamp))? {
             return Ok(appended);
@@ -125,6 +126,7 @@ impl<'r> Group<'r> {
                 *events += 1;
                 Revision(*events - 1)
             });
+            self.facts.add(self.tail.head(), event);
             self.tail.push(event, event.digest(), u32::MAX, u32::MAX);
             self.new.events.push((event, revision));
         }

@@ -1,9 +1,11 @@
 //! What the database says about appends, for the rules in [`evener_core::append`].
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use evener_core::{
     append::{Condition, History, Request},
     criteria::{Criteria, Criterion},
-    event::Event,
+    event::{Event, EventContent},
     id::{ContextId, Position, Revision},
     limits::Limits,
     tracking::{Tracked, Tracking},
@@ -45,12 +47,17 @@ pub(super) struct Facts {
     matches: Vec<(Criterion, Position, (Position, String))>,
     /// Events with which some conditions were not compared yet, in order, with their types and tags.
     recent: Vec<Summary>,
+    /// The stubs of the stored events that digests cannot compare, since they or their repetitions are erased.
+    stubs: BTreeMap<Position, Event>,
+    /// Whether the appends have stubs.
+    appends_stubs: bool,
 }
 
 impl Facts {
     /// Reads the facts for one append. Others may append meanwhile.
     pub(super) async fn read(events: &mut dyn Events, request: &Request) -> Result<Self, ApiError> {
         let mut facts = Self::new(events.find(request.context, &keys([request])).await?);
+        facts.read_stubs(events, request.context, &[request]).await?;
         facts.search(events, request, Position(0)).await?;
         Ok(facts)
     }
@@ -61,8 +68,10 @@ impl Facts {
         context: ContextId,
         candidates: &[Candidate],
     ) -> Result<Self, ApiError> {
-        let keys = keys(candidates.iter().map(|candidate| &candidate.request));
+        let requests: Vec<_> = candidates.iter().map(|candidate| &candidate.request).collect();
+        let keys = keys(requests.iter().copied());
         let mut facts = Self::new(events.lock(context, &keys).await?);
+        facts.read_stubs(events, context, &requests).await?;
         facts.complete(events, context, candidates).await?;
         Ok(facts)
     }
@@ -72,7 +81,40 @@ impl Facts {
         for (source, position) in found.sources.clone() {
             let _ = sources.record(&Tracking { source, position }, &LIMITS);
         }
-        Self { found, sources, matches: Vec::new(), recent: Vec::new() }
+        Self { found, sources, matches: Vec::new(), recent: Vec::new(), stubs: BTreeMap::new(), appends_stubs: false }
+    }
+
+    async fn read_stubs(
+        &mut self,
+        events: &mut dyn Events,
+        context: ContextId,
+        requests: &[&Request],
+    ) -> Result<(), ApiError> {
+        let mut wanted = BTreeSet::new();
+        for event in requests.iter().flat_map(|request| &request.events) {
+            let found = self.found.ids.get(&event.id);
+            let found = found.filter(|(_, digest)| *digest == Event::ERASED_DIGEST || event.is_erased());
+            wanted.extend(found.map(|(position, _)| *position));
+            self.appends_stubs |= event.is_erased();
+        }
+        while let Some(from) = wanted.pop_first() {
+            let limit = 1 + wanted.iter().zip(from.0 + 1..).take_while(|(at, next)| at.0 == *next).count() as u64;
+            let (to, criteria) = (Position(from.0 + limit), &Criteria::ANY);
+            let run = Search { context, from, to, stream: None, criteria, backwards: false, limit };
+            for stored in events.select(run).await?.0 {
+                wanted.remove(&stored.position);
+                self.stubs.insert(stored.position, stored.event.into_stub());
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds an event of the same transaction, unless the digests of a tail suffice to compare it.
+    pub(super) fn add(&mut self, position: Position, event: &Event) {
+        if self.appends_stubs {
+            self.found.ids.insert(event.id, (position, event.digest()));
+            self.stubs.insert(position, event.clone().into_stub());
+        }
     }
 
     /// Compares conditions with the events since they were compared before.
@@ -151,10 +193,9 @@ impl History for Facts {
         self.found.ids.get(&id).copied()
     }
 
-    /// Returns nothing: only events that are stored under a bare UUID are looked up by their position, and the database
-    /// has none.
-    fn event_at(&self, _: ContextId, _: Position) -> Option<Event> {
-        None
+    /// Returns only stubs: payloads matter only for events under a bare UUID, and the database has none.
+    fn event_at(&self, _: ContextId, position: Position) -> Option<Event> {
+        self.stubs.get(&position).cloned()
     }
 }
 
