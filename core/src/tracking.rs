@@ -37,6 +37,11 @@ impl From<LimitExceeded> for Error {
 pub struct Tracked(BTreeMap<String, u64>);
 
 impl Tracked {
+    /// Returns the names of the sources.
+    pub fn sources(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
     /// Returns the position that is recorded for a source.
     #[must_use]
     pub fn position(&self, source: &str) -> Option<u64> {

@@ -1,15 +1,18 @@
 //! Requests to erase events.
 
-use std::io;
+use std::time::Duration;
 
+pub use evener_core::erasure::orders::Selector;
 use evener_core::{
     command::{Command, Outcome},
     context,
-    erasure::{Erase, RULES_MAX, StorageChange, Target},
-    id::{ContextId, FeatureLevel, LogIndex, Position},
-    time::Timestamp,
+    erasure::{
+        Erase, RULES_MAX, StorageChange, Target,
+        orders::{ERASURES_PENDING_MAX, Mark},
+    },
+    id::{ContextId, FeatureLevel},
 };
-use evener_store::{eraser::count, events::ReadError};
+use evener_store::{eraser::Basis, events::ReadError};
 
 use super::Cluster;
 use crate::{
@@ -20,23 +23,6 @@ use crate::{
 /// The longest stream or tag that can be selected: no limit allows longer ones.
 const SELECTED_BYTES_MAX: usize = 64 << 10;
 
-/// The events of a context that an operator wants erased.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Selector {
-    /// Those of a stream.
-    Stream(String),
-    /// Those with a tag.
-    Tag(String),
-    /// The one at a position.
-    Position(Position),
-    /// Those that were recorded before a time.
-    Before(Timestamp),
-    /// All, with the context itself.
-    Context,
-    /// None, but the snapshots that later ones have replaced.
-    SupersededSnapshots,
-}
-
 impl Cluster {
     /// Returns the request that erases these events of a context. The caller gives it an id, a requester and a reason.
     ///
@@ -44,43 +30,63 @@ impl Cluster {
     ///
     /// The cluster would refuse it, or has no leader.
     pub async fn prepare_erasure(&self, context: &str, selector: Selector) -> Result<Erase, Error> {
-        let (next, id) = (self.barrier().await?.next(), context::of(context));
-        self.check_level(FeatureLevel::ERASURE)?;
-        let invalid = |why: String| Error::new(Class::Invalid, why);
-        let has_rule = matches!(selector, Selector::Stream(_) | Selector::Tag(_) | Selector::Position(_));
-        if has_rule && self.state().storage.rules.count() >= RULES_MAX {
-            return Err(invalid(format!(
-                "{RULES_MAX} streams, tags and events are erased (erasure_rules_max); erasing by time frees their rules"
-            )));
-        }
+        self.prepare_erasure_as_of(context, selector, None).await
+    }
+
+    /// Does what [`prepare_erasure`](Self::prepare_erasure) does, for the events that existed at a mark.
+    ///
+    /// # Errors
+    ///
+    /// The cluster would refuse it, or has no leader.
+    pub async fn prepare_erasure_as_of(
+        &self,
+        context: &str,
+        selector: Selector,
+        as_of: Option<Mark>,
+    ) -> Result<Erase, Error> {
+        self.barrier().await?;
+        let id = context::of(context);
+        self.check_selector(id, &selector, as_of)?;
         // A context may be given by its number.
         let name = context.parse::<u32>().map_or_else(|_| context.to_owned(), |_| self.state().context_name(id));
         let (target, (request, events, principal, reason)) = (Target::SupersededSnapshots, Default::default());
         let request = Erase { id: request, context: name, target, events, principal, reason };
         self.check_erasure(&request)?;
-        let index = self.applied_state.index.clone();
-        let resolve = self.search(SearchPhase::Start, move |events| {
-            let target = match selector {
-                Selector::Stream(name) | Selector::Tag(name) if name.is_empty() || name.len() > SELECTED_BYTES_MAX => {
-                    return Err(invalid(format!("a stream or a tag has 1 to {SELECTED_BYTES_MAX} bytes")));
-                }
-                Selector::Stream(stream) => Target::Stream(stream),
-                Selector::Tag(tag) => Target::Tag(tag),
-                Selector::Position(position) => {
-                    let none = || invalid(format!("there is no event at position {position}"));
-                    Target::Event(position, events.get(id, position)?.ok_or_else(none)?.event.id)
-                }
-                Selector::Before(time) => {
-                    let end = index.partition(id, |event| event.recorded < time && event.index < next);
-                    Target::Before(time, end.and_then(|end| entry_after(&index, id, end)).map_err(ReadError::Index)?)
-                }
-                Selector::Context => Target::Context,
-                Selector::SupersededSnapshots => Target::SupersededSnapshots,
-            };
-            Ok(Erase { events: count(events, id, &target).map_err(ReadError::Index)?, target, ..request })
-        });
-        let request = resolve.await??;
+        let (basis, last) = self.with_state(|state, last| (Basis::new(state, last, id), last));
+        // The index follows the state.
+        self.applied_state.view.wait_applied(last).await;
+        let wanted = selector.clone();
+        let found = self.search(SearchPhase::Start, move |events| basis.order(events, wanted, as_of)).await?;
+        let (order, events) = found.map_err(ReadError::Index)?.ok_or_else(|| missing(&selector))?;
+        let request = Erase { target: Target::Ordered(Box::new(order)), events, ..request };
         self.check_erasure(&request).map(|()| request)
+    }
+
+    fn check_selector(&self, context: ContextId, selector: &Selector, as_of: Option<Mark>) -> Result<(), Error> {
+        self.check_level(FeatureLevel::ERASURE)?;
+        let invalid = |why: String| Err(Error::new(Class::Invalid, why));
+        if let Selector::Stream(name) | Selector::Tag(name) | Selector::BeforeSnapshot(name, _) = selector
+            && !(1..=SELECTED_BYTES_MAX).contains(&name.len())
+        {
+            return invalid(format!("a stream or a tag has 1 to {SELECTED_BYTES_MAX} bytes"));
+        }
+        if as_of.and_then(|mark| mark.origin).is_some_and(|origin| origin.selector != selector.digest(context)) {
+            return invalid("`as_of` belongs to an erasure of other events".into());
+        }
+        let has_rule = !matches!(selector, Selector::Before(_) | Selector::Context | Selector::SupersededSnapshots);
+        if has_rule && self.state().storage.rules.count() >= RULES_MAX {
+            return invalid(format!(
+                "{RULES_MAX} streams, tags and events are erased (erasure_rules_max); erasing by time frees their rules"
+            ));
+        }
+        if self.state().has_erasures_pending_max() {
+            let why = format!(
+                "{ERASURES_PENDING_MAX} erasures are unfinished (erasures_pending_max); `evener erasures` shows what \
+                 they wait for"
+            );
+            return Err(Error::new(Class::Overloaded, why).retry_after(Duration::from_secs(1)));
+        }
+        Ok(())
     }
 
     fn check_erasure(&self, request: &Erase) -> Result<(), Error> {
@@ -106,8 +112,14 @@ impl Cluster {
     }
 }
 
-/// Returns the entry after the last event before a position.
-fn entry_after(index: &evener_store::index::Index, context: ContextId, end: Position) -> io::Result<LogIndex> {
-    let Some(last) = end.0.checked_sub(1) else { return Ok(LogIndex(0)) };
-    Ok(index.location(context, Position(last))?.map_or(LogIndex(0), |last| last.index.next()))
+/// Returns the error for a selector whose event or snapshot does not exist.
+fn missing(selector: &Selector) -> Error {
+    let why = match selector {
+        Selector::BeforeSnapshot(stream, name) => {
+            format!("the stream {stream} has no snapshot {name} that was saved after its events; save one first")
+        }
+        Selector::Position(position) => format!("there is no event at position {position}"),
+        _ => unreachable!("other selectors may select nothing"),
+    };
+    Error::new(Class::Invalid, why)
 }

@@ -56,6 +56,12 @@ impl Key {
     pub fn snapshots(stream: &str) -> Self {
         Self(xxh3_128_with_seed(stream.as_bytes(), 4))
     }
+
+    /// Selects nothing, but keeps later snapshots from superseding the one with this id.
+    #[must_use]
+    pub fn kept(id: Uuid) -> Self {
+        Self(xxh3_128_with_seed(id.as_bytes(), 5))
+    }
 }
 
 /// The rules of all contexts. A clone is cheap.
@@ -85,15 +91,21 @@ impl Rules {
     /// Adds the rule of an erasure, whose copies are in the entries up to `as_of`.
     pub fn add(&mut self, erasure: &Erasure, as_of: LogIndex) {
         let (context, index) = (context::named(&erasure.request.context), erasure.index);
+        let (target, order) = (erasure.request.target.unbounded(), erasure.request.target.order());
+        let end = order.map_or(index, |order| order.before.min(index));
+        for id in order.iter().flat_map(|order| &order.ids) {
+            self.add_key(context, Key::event(*id), end.next());
+        }
         let rules = self.0.entry(context).or_default();
-        if !matches!(erasure.request.target, Target::Expired(_) | Target::SupersededSnapshots) {
+        if !matches!(target, Target::Expired(_) | Target::SupersededSnapshots) {
             rules.refused = rules.refused.max(as_of.next());
         }
-        let all = match &erasure.request.target {
-            Target::Stream(stream) => return self.add_key(context, Key::stream(stream), index),
-            Target::Tag(tag) => return self.add_key(context, Key::tag(tag), index),
+        let all = match &target {
+            Target::Ordered(_) => unreachable!("an unbounded target has no order"),
+            Target::Stream(stream) => return self.add_key(context, Key::stream(stream), end),
+            Target::Tag(tag) => return self.add_key(context, Key::tag(tag), end),
             Target::Event(_, id) => return self.add_key(context, Key::event(*id), index),
-            Target::SupersededSnapshots => return rules.superseded = index,
+            Target::SupersededSnapshots => return rules.superseded = rules.superseded.max(end),
             Target::Before(_, before) | Target::Expired(before) => index.min(*before),
             // An append may precede it in its own entry.
             Target::Context => index.next(),
@@ -150,6 +162,12 @@ impl Rules {
     #[must_use]
     pub fn superseded_before(&self, context: ContextId, event: &impl EventContent) -> LogIndex {
         self.of_snapshot(context, event).map_or(LogIndex(0), |rules| rules.superseded)
+    }
+
+    /// Returns whether a snapshot is [kept](Key::kept).
+    #[must_use]
+    pub fn keeps(&self, snapshot: Uuid) -> bool {
+        self.0.get(&snapshot_context()).is_some_and(|rules| rules.keys.contains_key(&Key::kept(snapshot)))
     }
 
     /// Returns the rules of the context that an event is a snapshot of.

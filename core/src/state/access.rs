@@ -89,7 +89,7 @@ impl State {
         Outcome::Changed(1)
     }
 
-    fn revoke_token(&mut self, hash: Sha256) {
+    pub(super) fn revoke_token(&mut self, hash: Sha256) {
         self.access.tokens.remove(&hash);
         remember(&mut self.access.revoked_tokens, hash);
     }

@@ -4,9 +4,10 @@ use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
 
 use super::{Context, State, invalid, not_found};
 use crate::{
+    access::{AccessToken, Sha256},
     command::{Outcome, RefusalReason},
     context,
-    id::{ContextId, LogIndex, Position},
+    id::{ContextId, FeatureLevel, LogIndex, Position},
     limits::LimitName,
     merge::Source,
     reason::{Invalid, LimitReached, NotFound},
@@ -30,6 +31,20 @@ impl State {
     #[must_use]
     pub fn heads(&self) -> BTreeMap<String, Position> {
         self.contexts.iter().map(|(id, context)| (context.name.clone(), self.head(*id))).collect()
+    }
+
+    /// Returns the position of a context's first event. Earlier ones belonged to deleted contexts of its name.
+    #[must_use]
+    pub fn start(&self, context: ContextId) -> Position {
+        let deletion = self.safeguards.orders.deletions.get(&context);
+        let is_own = || self.contexts.get(&context).is_none_or(|known| known.merges.is_empty());
+        deletion.filter(|_| is_own()).map_or(Position(0), |(_, start)| *start)
+    }
+
+    /// Returns the tokens that name a context.
+    pub fn tokens_of(&self, id: ContextId) -> impl Iterator<Item = (&Sha256, &AccessToken)> {
+        let names_it = move |token: &AccessToken| token.grant.contexts.iter().any(|name| context::named(name) == id);
+        self.access.tokens.iter().filter(move |(_, token)| names_it(token))
     }
 
     /// Returns the merged contexts with their sources.
@@ -99,7 +114,7 @@ impl State {
         wanted.retain(|of| !merges.iter().any(|source| source.to.is_none() && source.context == *of));
         merges.retain(|source| source.to != Some(source.from));
         // What was merged so far keeps its positions, so earlier events of a new source cannot come between.
-        let from = |of| if known.is_some() { self.head(of) } else { Position(0) };
+        let from = |of| if known.is_some() { self.head(of) } else { self.start(of) };
         merges.extend(wanted.into_iter().map(|context| Source { context, from: from(context), to: None }));
         if merges.len() > MERGED_RANGES_MAX {
             return invalid(Invalid::MergedTooOften { name: name.into(), max: MERGED_RANGES_MAX as u32 });
@@ -130,7 +145,7 @@ impl State {
         if FIXED.contains(&id) {
             return Some(invalid(Invalid::FixedContext(name.into())));
         }
-        let events = known.tail.head().0;
+        let events = known.tail.head().0.saturating_sub(self.start(id).0);
         if events > 0 && !erases {
             return Some(invalid(Invalid::ContextWithEvents { name: name.into(), events }));
         }
@@ -143,11 +158,36 @@ impl State {
     }
 
     pub(super) fn remove_context(&mut self, index: LogIndex, id: ContextId) {
-        self.contexts.remove(&id);
+        let head = self.contexts.remove(&id).map(|context| context.tail.head());
+        if self.level >= FeatureLevel::SAFEGUARDS {
+            self.storage.deleted.extend(head.filter(|head| head.0 > 0).map(|head| (id, head)));
+            self.release_name(index, id);
+        }
         self.storage.retention.remove(&id);
         self.storage.copies.contexts.retain(|_, context| *context != id);
         self.forget_copies(index, |_| false);
         self.mark_changed(index);
+    }
+
+    /// Releases the names of the contexts that were deleted below level 17.
+    pub(super) fn release_deleted_names(&mut self, index: LogIndex) {
+        let deleted = self.storage.deleted.keys().filter(|id| !self.contexts.contains_key(id));
+        for id in deleted.copied().collect::<Vec<_>>() {
+            self.release_name(index, id);
+        }
+    }
+
+    /// Leaves neither events nor grants of a deleted context to the next one of its name.
+    fn release_name(&mut self, index: LogIndex, id: ContextId) {
+        self.safeguards.orders.deletions.insert(id, (index, self.head(id)));
+        for hash in self.tokens_of(id).map(|(hash, _)| *hash).collect::<Vec<_>>() {
+            let contexts = &mut self.access.tokens.get_mut(&hash).expect("it was just found").grant.contexts;
+            contexts.retain(|name| context::named(name) != id);
+            // A grant that names no context applies to all.
+            if contexts.is_empty() {
+                self.revoke_token(hash);
+            }
+        }
     }
 
     /// Forgets events beyond the limits for the tails of all contexts together, first those of the context that was

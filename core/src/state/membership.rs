@@ -268,6 +268,9 @@ impl State {
             return Outcome::Refused(RefusalReason::Outdated);
         }
         if self.level < level {
+            if self.level < FeatureLevel::SAFEGUARDS && level >= FeatureLevel::SAFEGUARDS {
+                self.release_deleted_names(index);
+            }
             self.level = level;
             self.mark_changed(index);
         }

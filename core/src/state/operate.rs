@@ -201,7 +201,7 @@ impl State {
         }
         let head = self.head(definition.context);
         let start = match definition.start {
-            Start::Beginning => Position(0),
+            Start::Beginning => self.start(definition.context),
             Start::Head => head,
             Start::At(position) if position > head => {
                 return invalid(Invalid::StartBeyondHead { start: position, head });

@@ -13,6 +13,7 @@ mod letters;
 mod loans;
 mod members;
 mod operations;
+mod orders;
 mod programs;
 mod reset;
 mod reshape;

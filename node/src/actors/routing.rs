@@ -44,9 +44,11 @@ pub(super) async fn route(
         Some(name) => Ok((id, policy, Some(runner.component(name).ok_or(MissingComponent::CAUSE)?))),
     };
     let components = definition.sequencing.components().map(with_runner).collect::<Result<Vec<_>, String>>()?;
-    let wants_stubs = services.look(|state, _| {
+    let stubs_from = services.look(|state, _| {
         let readers = &state.storage.stub_readers;
-        !readers.is_empty() && state.defined(&definition.name).is_some_and(|known| readers.contains(&known.id))
+        let wants = !readers.is_empty() && state.defined(&definition.name).is_some_and(|it| readers.contains(&it.id));
+        // Earlier stubs are those of a deleted context.
+        if wants { state.start(definition.context) } else { Position(u64::MAX) }
     });
     let mut works = Vec::new();
     // The places in `works` of events whose sequences a function names, for each component.
@@ -57,7 +59,7 @@ pub(super) async fn route(
         let event_at = |nth| block.event(nth).map_err(|error| error_chain(&error));
         let EventParts { kind, stream, key, .. } = event.parts().map_err(broken)?;
         let tags = if has_tags { event.tags().map_err(broken)? } else { Vec::new() };
-        if !criteria.matches(kind, &tags) || (!wants_stubs && event.is_erased()) {
+        if !criteria.matches(kind, &tags) || (position < stubs_from && event.is_erased()) {
             continue;
         }
         for ((component, policy, own_runner), unnamed) in components.iter().zip(&mut unnamed) {

@@ -1,10 +1,11 @@
 //! The requests and replies for erasures.
 
-use evener_core::id::Position;
+use evener_core::{erasure::orders::Mark, id::Position};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::Retention;
+use crate::model::reset::time;
 
 /// A request to erase the payloads and extensions of existing events, which exactly one field selects.
 ///
@@ -30,6 +31,9 @@ pub struct Erase {
     pub context: Option<String>,
     /// Selects the events of this stream.
     pub stream: Option<String>,
+    /// With `stream`: selects only the events that its snapshot of this name includes, and keeps that snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_snapshot: Option<String>,
     /// Selects the events with this tag.
     pub tag: Option<String>,
     /// Selects the event at this position.
@@ -38,12 +42,15 @@ pub struct Erase {
     pub event: Option<Uuid>,
     /// Selects the events that were recorded before this time, in RFC 3339.
     pub before: Option<String>,
-    /// Selects no events, but the snapshots for which a later one has the same stream and name.
+    /// Selects no events, but the snapshots of each stream and name other than the one that reads begin with.
     #[serde(default)]
     pub superseded_snapshots: bool,
     /// Selects all events, and deletes the context.
     #[serde(default)]
     pub delete_context: bool,
+    /// The `as_of` of a dry run, or of the erasure that this one repeats. Events that did not exist then are spared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<String>,
     /// The reason, which is kept. Only a dry run needs none.
     pub reason: Option<String>,
     /// Whether to count the events without erasing them.
@@ -58,6 +65,11 @@ impl Erase {
     /// Selects the events of a stream.
     pub fn stream(stream: impl Into<String>) -> Self {
         Self { stream: Some(stream.into()), ..Self::with_id() }
+    }
+
+    /// Closes the books of a stream: selects the events that its snapshot of this name includes, and keeps that.
+    pub fn before_snapshot(stream: impl Into<String>, name: impl Into<String>) -> Self {
+        Self { keep_snapshot: Some(name.into()), ..Self::stream(stream) }
     }
 
     /// Selects the events with a tag.
@@ -75,7 +87,7 @@ impl Erase {
         Self { before: Some(time.into()), ..Self::with_id() }
     }
 
-    /// Selects the snapshots that later ones have replaced.
+    /// Selects the snapshots that reads no longer begin with.
     pub fn superseded_snapshots() -> Self {
         Self { superseded_snapshots: true, ..Self::with_id() }
     }
@@ -114,8 +126,8 @@ pub struct Erasure {
     pub operation: Uuid,
     /// The context.
     pub context: String,
-    /// What has selected the events: `stream`, `tag`, `position`, `before`, `superseded-snapshots`, `context` or
-    /// `retention`.
+    /// What has selected the events: `stream`, `tag`, `position`, `before`, `before-snapshot`,
+    /// `superseded-snapshots`, `context` or `retention`.
     pub target: String,
     /// The stream, the tag, the position or the time.
     pub value: Option<String>,
@@ -123,6 +135,19 @@ pub struct Erasure {
     pub event: Option<Uuid>,
     /// The number of selected events, including those that were erased before.
     pub events: u64,
+    /// The name of the snapshot that is kept.
+    pub keep_snapshot: Option<String>,
+    /// What existed when it was ordered. A request with this value erases nothing that came later.
+    pub as_of: Option<String>,
+    /// The number of matching events that were left alone, because they came after `as_of`.
+    #[serde(default)]
+    pub spared: u64,
+    /// Whether a context to delete stays, because it was created or has got events after `as_of`.
+    #[serde(default)]
+    pub context_kept: bool,
+    /// In a dry run, what else would be lost or missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<String>,
     /// The reason.
     pub reason: String,
     /// The name of the requester's token.
@@ -149,11 +174,13 @@ impl Erasure {
         self.stage == "complete"
     }
 
-    /// Returns the request that repeats it, as after a restore; `None` if no request selects its target.
+    /// Returns the request that repeats it, as after a restore, for the events that existed when it was ordered.
+    /// Returns `None` if no request selects its target, or if it has neither `as_of` nor `recorded`.
     #[must_use]
     pub fn request(&self) -> Option<Erase> {
         let request = match (self.target.as_str(), &self.value) {
             ("stream", Some(stream)) => Erase::stream(stream),
+            ("before-snapshot", Some(stream)) => Erase::before_snapshot(stream, self.keep_snapshot.as_ref()?),
             ("tag", Some(tag)) => Erase::tag(tag),
             ("position", Some(position)) => Erase::position(Position(position.parse().ok()?)),
             ("before", Some(time)) => Erase::before(time),
@@ -162,7 +189,15 @@ impl Erasure {
             _ => return None,
         };
         let request = request.in_context(&self.context).because(&self.reason);
-        Some(Erase { operation: Some(self.operation), event: self.event, ..request })
+        let as_of = match &self.as_of {
+            // The id identifies the event, even if it was imported again.
+            _ if self.event.is_some() => None,
+            Some(as_of) => Some(as_of.clone()),
+            None => {
+                Some(Mark { time: time(self.recorded.as_ref()?).ok()?, events: self.events, origin: None }.to_string())
+            }
+        };
+        Some(Erase { operation: Some(self.operation), event: self.event, as_of, ..request })
     }
 }
 

@@ -118,6 +118,10 @@ impl History {
                 // A producer may append a lost event again, with the same id and at the same position, but later.
                 return Ok(Self { end, last: Some(xxh64(stored.event.id.as_bytes(), stored.recorded.0)) });
             }
+            // The context was deleted, and its successor begins later.
+            if page.to.min(page.marker) >= end {
+                return Ok(Self::of_length(end));
+            }
         }
         Err(changed(end, "no longer exists"))
     }

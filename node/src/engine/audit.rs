@@ -1,5 +1,7 @@
 //! Appends audit events to the context `system`, with the tag `audit`.
 
+use std::time::Duration;
+
 use evener_core::{append, event::Event, id::ContextId};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
@@ -10,13 +12,16 @@ use super::{
     system_events::{RETRY_WAIT, event},
 };
 
+/// How long a request of a burst waits until its audit event may be appended.
+const ROOM_WAIT: Duration = Duration::from_secs(3);
+
 impl Engine {
     /// Logs and appends the event `evener.{kind}.v1`. If that takes long, it continues in the background: an operator
     /// must still be able to repair a cluster that cannot append.
     pub(crate) async fn audit(&self, kind: &str, mut data: Value) {
         data["node"] = self.cluster().status().name.into();
         tracing::info!(target: "evener::audit", %data, "{kind}");
-        let Ok(room) = self.audits().clone().try_acquire_owned() else {
+        let Ok(Ok(room)) = timeout(ROOM_WAIT, self.audits().clone().acquire_owned()).await else {
             return tracing::error!(%data, "too many audit events are pending; this one is only logged");
         };
         let (id, now) = (Uuid::new_v4(), self.cluster().wall_time());

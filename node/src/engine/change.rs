@@ -5,6 +5,7 @@ mod change_log;
 mod dead_letters;
 mod edit;
 mod limit;
+pub(super) mod losses;
 mod members;
 mod position_at;
 mod promote;
@@ -53,7 +54,8 @@ pub(super) async fn change(engine: &Engine, change: Change) -> Result<Operation,
     match make(engine, &change).await {
         Ok(done) => {
             change_log::changed(&change, &done, position);
-            let Done { state, why, changed } = done;
+            let Done { state, why, changed, losses } = done;
+            let why = why.into_iter().chain(losses).reduce(|why, loss| format!("{why}; {loss}"));
             Ok(Operation { operation: id, state, why, changed, events, dry_run: change.dry_run, note: None })
         }
         Err(error) => Err(error.operation(id)),
@@ -68,12 +70,14 @@ pub(super) struct Done {
     pub why: Option<String>,
     /// How many things it changed.
     pub changed: Option<u64>,
+    /// In a dry run, what would be lost or missing.
+    losses: Vec<String>,
 }
 
 impl Done {
     /// Returns the outcome of a change that is done.
     pub(super) fn complete(why: Option<String>) -> Self {
-        Self { state: OperationState::Done, why, changed: None }
+        Self { state: OperationState::Done, why, changed: None, losses: Vec::new() }
     }
 
     /// Adds a note to its description.
@@ -84,7 +88,7 @@ impl Done {
 
     /// Returns the outcome of a change that is committed but not in effect yet.
     pub(super) fn waiting(why: impl Into<String>) -> Self {
-        Self { state: OperationState::Waiting, why: Some(why.into()), changed: None }
+        Self { state: OperationState::Waiting, why: Some(why.into()), changed: None, losses: Vec::new() }
     }
 }
 
@@ -129,7 +133,10 @@ async fn make(engine: &Engine, change: &Change) -> Result<Done, ApiError> {
             check_sources(&engine.cluster().state(), &name, &sources, remove == Some(true))?;
             To::MergeContexts(name, sources)
         }
-        What::DeleteContext(name) => To::DeleteContext(name),
+        What::DeleteContext(name) => {
+            losses::check_tokens_end(&engine.cluster().state(), context::of(&name))?;
+            To::DeleteContext(name)
+        }
         What::SetLimit(name, value) => return limit::set_limit(engine, &name, value, change).await,
         What::Join(peer) => To::Expect(peer),
         What::Leave(node) => return members::leave(engine, &node, change).await,
@@ -192,7 +199,9 @@ pub(super) async fn perform(engine: &Engine, command: command::Change, change: &
             return Ok(reached(engine, change.operation).await.map_or(first, Done::waiting));
         }
         let outcome = engine.cluster().state().try_change(&command);
-        return to_done(outcome, |touched| Some(trial(&change.what, touched)));
+        let done = to_done(outcome, |touched| Some(trial(&change.what, touched)))?;
+        let losses = if done.changed == Some(0) { Vec::new() } else { losses::of(&engine.cluster().state(), &command) };
+        return Ok(Done { losses, ..done });
     }
     let done = decide(engine, command, change).await?;
     Ok(reached(engine, change.operation).await.map_or(done, Done::waiting))
@@ -208,6 +217,9 @@ pub(super) fn repeated(engine: &Engine, command: &command::Change, change: &Chan
 fn trial(what: &What, touched: u64) -> String {
     if let What::SkipEvent(.., position) = what {
         return format!("it would skip the event at position {position}; nothing was changed");
+    }
+    if let (What::Leave(node), 1..) = (what, touched) {
+        return format!("it would remove {node}, which cannot rejoin with its current data; nothing was changed");
     }
     let (_, thing) = what.verb_and_thing();
     match touched {

@@ -1,12 +1,14 @@
 //! Erases events, and reports how far erasures have come.
 
+mod audit;
+mod losses;
+
 use std::time::Duration;
 
 use evener_cluster::{SearchPhase, Selector};
 use evener_core::{
     context,
-    criteria::Criteria,
-    erasure::{self, Stage, StorageChange, Target},
+    erasure::{self, Stage, StorageChange, Target, orders::Mark},
     id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
     reason::{Invalid, RefusalReason},
     state::State,
@@ -15,12 +17,14 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
+pub use self::audit::audit_erasures;
 use super::{
+    change::losses::check_tokens_end,
     local::{ANSWER_WAIT, Engine},
     peers, read,
 };
 use crate::{
-    api::{Answer, Erase, Erasure, Read},
+    api::{Answer, Erase, Erasure},
     codes,
     error::ApiError,
     model::reset::time,
@@ -30,33 +34,44 @@ use crate::{
 /// How long a request waits until all active nodes hide the events. After that, its client repeats it.
 const HIDING_WAIT: Duration = Duration::from_secs(8);
 
+/// How long a request of a burst waits for its turn.
+const TURN_WAIT: Duration = Duration::from_secs(5);
+
 /// The polling interval while it waits.
 const POLL: Duration = Duration::from_millis(25);
 
 impl Answer<Erase> for Engine {
     async fn answer(&self, request: &Erase) -> Result<Erasure, ApiError> {
         let (id, selected) = (request.operation.unwrap_or_else(Uuid::new_v4), selection(request)?);
-        let reason = request.reason.clone().unwrap_or_default();
-        if reason.trim().is_empty() && !request.dry_run {
+        if request.reason.as_ref().is_none_or(|reason| reason.trim().is_empty()) && !request.dry_run {
             return Err(invalid("an erasure needs a `reason`"));
         }
         self.check_can_erase().await?;
+        let turn = timeout(TURN_WAIT, self.erasure_turns().acquire()).await.map_err(|_| {
+            let why = "this node is preparing too many other erasures (erasures_preparing_max)";
+            ApiError::new(&codes::OVERLOADED, why).retry_after(Duration::from_secs(1))
+        })?;
         if self.known_erasure(id).await?.is_none() {
-            let name = request.context.as_deref().unwrap_or("default");
-            let context = self.check_context(name)?;
-            if selected.1 == Selector::Context {
-                self.check_unused_by_applications(name, context).await?;
-            }
-            self.check_position(request, selected.0).await?;
-            let prepared = self.cluster().prepare_erasure(name, selected.1.clone()).await;
-            let prepared = prepared.map_err(|error| self.api_error(error))?;
-            let erase = erasure::Erase { id, principal: request.principal.clone(), reason, ..prepared };
-            if request.dry_run {
-                return Ok(Erasure { stage: "dry-run".into(), ..requested(&erase) });
-            }
-            self.cluster().change_storage(StorageChange::Erase(erase)).await.map_err(|error| self.api_error(error))?;
+            let ordered = match self.prepare(id, request, &selected.1).await {
+                Ok(erase) if request.dry_run => {
+                    let losses = losses::of(self, &erase).await?;
+                    return Ok(Erasure { stage: "dry-run".into(), losses, ..requested(&self.for_all_members(erase)) });
+                }
+                // The state refuses an order only for earlier attempts that it has applied after the preparation.
+                _ if self.known_erasure(id).await?.is_some() => Ok(()),
+                Ok(erase) => {
+                    let change = StorageChange::Erase(self.for_all_members(erase));
+                    self.cluster().change_storage(change).await.map_err(|error| self.api_error(error))
+                }
+                Err(error) => Err(error),
+            };
+            ordered.map_err(|error| if error.is(&codes::OUTDATED) { overtaken() } else { error })?;
         }
+        drop(turn);
         let is_hidden = timeout(HIDING_WAIT, self.until_hidden(id)).await.is_ok();
+        // It is recorded, so it is not refused if it gets no turn.
+        let is_listed = self.cluster().state().storage.erasure(id).is_some();
+        let _turn = if is_listed { None } else { timeout(TURN_WAIT, self.erasure_turns().acquire()).await.ok() };
         let known = self.known_erasure(id).await?.unwrap_or_default();
         if known.request().is_none_or(|known| selection(&known) != Ok(selected)) {
             return Err(ApiError::new(&codes::OTHER_CHANGE, format!("the operation {id} has erased other events")));
@@ -74,16 +89,45 @@ impl Engine {
     /// Catches up with the log, and checks that all members know erasures and stubs.
     pub(super) async fn check_can_erase(&self) -> Result<(), ApiError> {
         self.cluster().barrier().await.map_err(|error| self.api_error(error))?;
+        self.wait_for_level(FeatureLevel::ERASURE, "knows no erasures or stubs").await
+    }
+
+    async fn wait_for_level(&self, level: FeatureLevel, older: &str) -> Result<(), ApiError> {
         // The level rises a moment after the last member is upgraded.
         let upgraded = async {
-            while self.cluster().state().level < FeatureLevel::ERASURE {
+            while self.cluster().state().level < level {
                 sleep(POLL).await;
             }
         };
         timeout(ANSWER_WAIT, upgraded).await.map_err(|_| {
-            let why = "a member runs an older version, which knows no erasures or stubs: upgrade all members first";
+            let why = format!("a member runs an older version, which {older}: upgrade all members first");
             ApiError::new(&codes::REFUSED_BY_CLUSTER, why).hint("`evener cluster status` shows each member's version")
         })
+    }
+
+    async fn prepare(&self, id: Uuid, request: &Erase, selector: &Selector) -> Result<erasure::Erase, ApiError> {
+        let wrong = || invalid("`as_of` must be the unchanged value of a dry run or of an earlier erasure");
+        let as_of = request.as_of.as_deref().map(|text| Mark::parse(text).ok_or_else(wrong)).transpose()?;
+        if as_of.is_some() || matches!(selector, Selector::SupersededSnapshots | Selector::BeforeSnapshot(..)) {
+            self.wait_for_level(FeatureLevel::SAFEGUARDS, "could erase more than is meant").await?;
+        }
+        let name = request.context.as_deref().unwrap_or("default");
+        let context = self.check_context(name)?;
+        self.check_position(request, context).await?;
+        let prepared = self.cluster().prepare_erasure_as_of(name, selector.clone(), as_of).await;
+        let prepared = prepared.map_err(|error| self.api_error(error))?;
+        if prepared.target.unbounded() == Target::Context {
+            self.check_unused_by_applications(name, context).await?;
+            check_tokens_end(&self.cluster().state(), context)?;
+        }
+        let (principal, reason) = (request.principal.clone(), request.reason.clone().unwrap_or_default());
+        Ok(erasure::Erase { id, principal, reason, ..prepared })
+    }
+
+    /// Returns an erasure in a form that all members know. Below level 17, only its own entry bounds it.
+    fn for_all_members(&self, erase: erasure::Erase) -> erasure::Erase {
+        let has_orders = self.cluster().state().level >= FeatureLevel::SAFEGUARDS;
+        if has_orders { erase } else { erasure::Erase { target: erase.target.unbounded(), ..erase } }
     }
 
     async fn check_unused_by_applications(&self, name: &str, context: ContextId) -> Result<(), ApiError> {
@@ -113,27 +157,24 @@ impl Engine {
 
     /// Returns the erasure with this id. One that the state no longer lists is complete, and has its audit event.
     async fn known_erasure(&self, id: Uuid) -> Result<Option<Erasure>, ApiError> {
-        let listed = self.cluster().with_state(|state, _| state.storage.erasure(id).map(|known| shown(state, known)));
+        let listed = |state: &State, last| (state.storage.erasure(id).map(|known| shown(state, known)), last);
+        let (listed, last) = self.cluster().with_state(listed);
         if listed.is_some() {
             return Ok(listed);
         }
-        let audit = Read { context: ContextId::SYSTEM, criteria: Criteria::tags([audit_tag(id)]), ..Read::default() };
-        let found = self.cluster().search(SearchPhase::Start, move |events| read::snapshot::first(events, &audit));
-        let found = found.await.map_err(|error| self.api_error(error))?.map_err(read::unread)?;
-        let found = found.filter(|stored| stored.event.kind == AUDIT_TYPE);
-        if found.as_ref().is_some_and(|stored| stored.event.is_erased()) {
-            let error =
-                ApiError::new(&codes::ERASED, format!("the erasure {id} is complete, and its record was erased"));
-            return Err(error.hint("nothing more was erased; a new erasure needs a new id"));
-        }
-        let known = found.and_then(|stored| serde_json::from_slice(&stored.event.data).ok());
-        Ok(known.map(|known| Erasure { stage: "complete".into(), ..known }))
+        // The index follows the state.
+        self.until_applied(self.cluster().me(), last).await;
+        audit::find(self, id).await
     }
 
     /// Waits until all nodes with a session have applied the entries that hide the copies of an erasure's events.
     async fn until_hidden(&self, id: Uuid) {
+        let Some(index) = self.cluster().state().storage.erasure(id).map(|known| known.index) else { return };
         let entry = loop {
-            let stage = self.cluster().state().storage.erasure(id).map(|known| known.stage);
+            // Thousands of requests may poll. The erasures of one entry have the same stage.
+            let stage = self.cluster().with_state(|State { storage, .. }, _| {
+                storage.erasures.binary_search_by_key(&index, |it| it.index).ok().map(|at| storage.erasures[at].stage)
+            });
             match stage {
                 Some(Stage::Hiding) => sleep(POLL).await,
                 Some(Stage::Examining(entry) | Stage::Rewriting(entry)) => break entry,
@@ -155,17 +196,12 @@ impl Engine {
     }
 }
 
-/// The type of the event in the context `system` that records an erasure.
-pub(super) const AUDIT_TYPE: &str = "evener.events-erased.v1";
-
-/// Returns the tag of that event.
-pub(super) fn audit_tag(id: Uuid) -> String {
-    format!("erasure={id}")
-}
-
 fn selection(request: &Erase) -> Result<(ContextId, Selector), ApiError> {
     let selectors = [
-        request.stream.clone().map(Selector::Stream),
+        request.stream.clone().map(|stream| match &request.keep_snapshot {
+            Some(name) => Selector::BeforeSnapshot(stream, name.clone()),
+            None => Selector::Stream(stream),
+        }),
         request.tag.clone().map(Selector::Tag),
         request.position.map(Position).map(Selector::Position),
         request.before.as_deref().map(time).transpose()?.map(Selector::Before),
@@ -175,6 +211,9 @@ fn selection(request: &Erase) -> Result<(ContextId, Selector), ApiError> {
     let mut given = selectors.into_iter().flatten();
     match (given.next(), given.next()) {
         _ if request.event.is_some() && request.position.is_none() => Err(invalid("`event` needs `position`")),
+        _ if request.keep_snapshot.is_some() && request.stream.is_none() => {
+            Err(invalid("`keep_snapshot` needs `stream`"))
+        }
         (Some(selector), None) => Ok((request.context.as_deref().map_or(ContextId::DEFAULT, context::of), selector)),
         _ => Err(invalid(
             "an erasure needs exactly one of `stream`, `tag`, `position`, `before`, `superseded_snapshots` and \
@@ -184,19 +223,43 @@ fn selection(request: &Erase) -> Result<(ContextId, Selector), ApiError> {
 }
 
 /// Returns an erasure as it was requested, in its first stage.
-pub(super) fn requested(request: &erasure::Erase) -> Erasure {
-    let erasure::Erase { id: operation, context, target, events, principal, reason } = request.clone();
-    let (target, value, event) = match target {
-        Target::Stream(stream) => ("stream", Some(stream), None),
-        Target::Tag(tag) => ("tag", Some(tag), None),
-        Target::Event(position, id) => ("position", Some(position.to_string()), Some(id)),
-        Target::Before(time, _) => ("before", Some(time_text(time)), None),
-        Target::Expired(_) => ("retention", None, None),
-        Target::Context => ("context", None, None),
-        Target::SupersededSnapshots => ("superseded-snapshots", None, None),
+fn requested(request: &erasure::Erase) -> Erasure {
+    let (order, unbounded) = (request.target.order(), request.target.unbounded());
+    let (mut event, mut keep_snapshot) = (None, None);
+    let (target, value) = match (order.map(|order| &order.selector), unbounded) {
+        // Earlier versions refuse to repeat this target. They would take `stream` for the whole stream.
+        (Some(Selector::BeforeSnapshot(stream, name)), _) => {
+            keep_snapshot = Some(name.clone());
+            ("before-snapshot", Some(stream.clone()))
+        }
+        (Some(Selector::Context), _) | (_, Target::Context) => ("context", None),
+        (_, Target::Stream(stream)) => ("stream", Some(stream)),
+        (_, Target::Tag(tag)) => ("tag", Some(tag)),
+        (_, Target::Event(position, id)) => {
+            event = Some(id);
+            ("position", Some(position.to_string()))
+        }
+        (_, Target::Before(time, _)) => ("before", Some(time_text(time))),
+        (_, Target::Expired(_)) => ("retention", None),
+        (_, Target::SupersededSnapshots) => ("superseded-snapshots", None),
+        (_, Target::Ordered(_)) => unreachable!("an unbounded target has no order"),
     };
-    let (target, stage) = (target.into(), "hiding".into());
-    Erasure { operation, context, target, value, event, events, reason, principal, stage, ..Erasure::default() }
+    Erasure {
+        operation: request.id,
+        context: request.context.clone(),
+        target: target.into(),
+        value,
+        event,
+        keep_snapshot,
+        as_of: order.map(|order| order.mark.to_string()),
+        events: request.events,
+        spared: order.map_or(0, |order| order.spared),
+        context_kept: order.is_some_and(|order| order.selector == Selector::Context && !order.deletes),
+        reason: request.reason.clone(),
+        principal: request.principal.clone(),
+        stage: "hiding".into(),
+        ..Erasure::default()
+    }
 }
 
 /// Returns an erasure with its progress.
@@ -217,6 +280,11 @@ pub(super) fn shown(state: &State, erasure: &erasure::Erasure) -> Erasure {
         }
         Stage::Complete(at) => Erasure { stage: "complete".into(), completed: Some(time_text(at)), ..shown },
     }
+}
+
+fn overtaken() -> ApiError {
+    let why = "other erasures or changes of the context have overtaken this request; nothing was erased by it";
+    ApiError::new(&codes::OVERLOADED, why).retry_after(POLL)
 }
 
 fn invalid(message: &str) -> ApiError {

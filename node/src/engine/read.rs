@@ -91,6 +91,7 @@ pub(super) async fn tail(engine: &Engine, read: &Read, size: PageSize) -> Result
     let waiting = async {
         loop {
             applied.borrow_and_update();
+            check_same_context(engine, &read)?;
             let page = page(engine, &read, size).await?;
             if !page.events.is_empty() || reached(&read, &page) {
                 return Ok(page);
@@ -109,6 +110,16 @@ pub(super) async fn tail(engine: &Engine, read: &Read, size: PageSize) -> Result
         Err(_) => page(engine, &read, size).await,
     }
     .map(|page| Page { end: reached(&read, &page), ..page })
+}
+
+/// Fails a tail that was still within a context when that was deleted and created again.
+fn check_same_context(engine: &Engine, read: &Read) -> Result<(), ApiError> {
+    let (from, start) = (read.from, engine.cluster().state().start(read.context));
+    if from == Position(0) || from >= start {
+        return Ok(());
+    }
+    let why = format!("position {from} belongs to a context of this name that was deleted");
+    Err(ApiError::new(&codes::HISTORY_CHANGED, why).hint("to follow a new context of that name, begin at position 0"))
 }
 
 /// Fails if this node has had no leader for longer than a tail waits. Elections are shorter.

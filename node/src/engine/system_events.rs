@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `evener.sequence-{set-aside,dead}.v1` | `processor`, `sequence`, `position`, `type`, `attempts`, `cause` |
 //! | `evener.processor-{created,deleted,paused,resumed,reset}.v1` | `processor`, `reason`, `principal` |
-//! | `evener.events-erased.v1` | the erasure as it was requested |
 //!
 //! If the processor has components, `component` names the one whose sequence it is.
 //!
@@ -18,7 +17,7 @@ use evener_cluster::SearchPhase;
 use evener_core::{
     append,
     command::Outcome,
-    erasure::{Erasure, Target, reported_failure},
+    erasure::reported_failure,
     event::{DataKind, Event},
     id::{ClusterId, ComponentId, ContextId, LogIndex},
     incident::Incident,
@@ -27,14 +26,18 @@ use evener_core::{
 };
 use serde_json::{Value, json};
 
-use super::{erasures, local::Engine};
-use crate::cloudevent;
+use super::{erasures::audit_erasures, local::Engine};
+use crate::{cloudevent, codes};
 
 /// The delay before an append that failed is repeated.
 pub(super) const RETRY_WAIT: Duration = Duration::from_secs(1);
 
-/// Appends the events while this node leads.
+/// Appends these events and the audit events of erasures while this node leads.
 pub(crate) async fn report(engine: Engine) {
+    tokio::join!(audit_erasures(engine.clone()), report_changes(engine));
+}
+
+async fn report_changes(engine: Engine) {
     let (mut changes, mut leadership) = (engine.cluster().changes(), engine.cluster().leadership());
     // Everything up to this entry is reported; nothing is known of what other leaders reported.
     let mut reported = LogIndex(0);
@@ -59,7 +62,7 @@ pub(crate) async fn report(engine: Engine) {
 async fn append_after(engine: &Engine, reported: &mut LogIndex) -> bool {
     let (events, until) = {
         let state = engine.cluster().state();
-        let latest = state.last_report().max(state.storage.erasures.last().map_or(LogIndex(0), |last| last.index));
+        let latest = state.last_report();
         if latest <= *reported {
             return true;
         }
@@ -73,6 +76,7 @@ async fn append_after(engine: &Engine, reported: &mut LogIndex) -> bool {
         let request = append::Request { context: ContextId::SYSTEM, request, events, ..append::Request::default() };
         match engine.append_own(&request).await {
             Ok(_) => {}
+            Err(error) if error.is(&codes::ONLY_STUBS) => {}
             Err(error) if error.may_repeat() => {
                 tracing::debug!(%error, "failed to append an event to the system context; retrying");
                 return false;
@@ -107,10 +111,7 @@ fn events_after(state: &State, reported: LogIndex) -> Vec<Event> {
         operations.filter_map(|operation| Some((operation.index, of_operation(state.cluster, operation)?)));
     let incidents = state.incidents.iter().filter(|incident| incident.index > reported);
     let incidents = incidents.map(|incident| (incident.index, of_incident(state, incident)));
-    let is_requested = |erasure: &&Erasure| !matches!(erasure.request.target, Target::Expired(_));
-    let erasures = state.storage.erasures.iter().filter(|erasure| erasure.index > reported).filter(is_requested);
-    let erasures = erasures.map(|erasure| (erasure.index, of_erasure(state.cluster, erasure)));
-    let mut events: Vec<_> = operations.chain(incidents).chain(erasures).collect();
+    let mut events: Vec<_> = operations.chain(incidents).collect();
     events.sort_by_key(|(index, _)| *index);
     events.into_iter().map(|(_, event)| event).collect()
 }
@@ -144,12 +145,6 @@ fn of_operation(cluster: ClusterId, operation: &Operation) -> Option<Event> {
     }
     let id = operation.operation.to_string();
     Some(event(cluster, id, format!("evener.{done}.v1"), processor, operation.recorded, &data))
-}
-
-fn of_erasure(cluster: ClusterId, Erasure { request, recorded, .. }: &Erasure) -> Event {
-    let (tag, data) = (erasures::audit_tag(request.id), json!(erasures::requested(request)));
-    let event = event(cluster, tag.clone(), erasures::AUDIT_TYPE.into(), "", *recorded, &data);
-    Event { stream: None, key: Some("audit".into()), tags: vec!["audit".into(), tag], ..event }
 }
 
 fn of_incident(state: &State, incident: &Incident) -> Event {

@@ -17,7 +17,8 @@
 use evener_core::{
     context,
     criteria::{Criteria, Criterion},
-    event::{DataKind, Event, EventContent},
+    erasure::orders::TakenAt,
+    event::{DataKind, Event},
     id::{ContextId, Position, Revision},
 };
 use serde::de::DeserializeOwned;
@@ -28,9 +29,6 @@ use crate::{cloudevent, event::Stored};
 pub(crate) const CONTEXT: &str = "snapshots";
 /// The producer of the events that hold snapshots.
 const SOURCE: &str = "/evener/snapshots";
-const POSITION: &str = "ofposition";
-const REVISION: &str = "ofrevision";
-const DIGEST: &str = "ofdigest";
 
 /// The state derived from a stream, up to a given event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,21 +90,15 @@ pub(crate) fn criteria(name: &str, of: ContextId) -> Criteria {
 
 /// Returns the position and the revision of the last event that a snapshot includes.
 pub(crate) fn last_included(snapshot: &Event) -> Option<(Position, Revision)> {
-    let number = |name: &str| extension(snapshot, name)?.parse().ok();
-    Some((Position(number(POSITION)?), Revision(number(REVISION)?)))
+    TakenAt::of(snapshot).map(|last| (last.position, last.revision))
 }
 
 /// Returns whether a snapshot was taken at this event. It may have been copied from another cluster, or its context may
 /// have been deleted and created again.
 pub(crate) fn was_taken_at(snapshot: &Stored, last: &Stored) -> bool {
-    let is_same_event = match extension(&snapshot.event, DIGEST) {
-        Some(stored) if !last.event.is_erased() => stored == digest(&last.event),
-        // A stub has no digest. A snapshot outlasts its event if only the event's retention period has ended.
-        _ => last.recorded <= snapshot.recorded,
-    };
-    is_same_event
-        && last.event.stream == snapshot.event.stream
-        && last.revision.is_some_and(|revision| last_included(&snapshot.event) == Some((last.position, revision)))
+    let is_later = last.recorded > snapshot.recorded;
+    let is_last = |at: TakenAt| at.position == last.position && at.is(&last.event, last.revision, is_later);
+    last.event.stream == snapshot.event.stream && TakenAt::of(&snapshot.event).is_some_and(is_last)
 }
 
 /// Returns whether two snapshots of one name and stream have the same data and were taken at the same event.
@@ -121,7 +113,7 @@ pub(crate) fn are_equal(one: &Event, other: &Event) -> bool {
 /// saved again.
 pub(crate) fn event(request: SaveSnapshot, last: &Event, revision: Revision, after: Position) -> Event {
     let SaveSnapshot { context, stream, name, position, data_kind, data } = request;
-    let extensions = [(POSITION, position.to_string()), (REVISION, revision.to_string()), (DIGEST, digest(last))];
+    let extensions = TakenAt::extensions(position, revision, last);
     let place = format!("{context}/{after}/{}", data_kind as u8);
     let parts = [&place, &stream, &name].into_iter().chain(extensions.iter().map(|(_, value)| value));
     let id = cloudevent::uuid_v5(parts.flat_map(|part| [part.as_bytes(), &[0]]).chain([&data[..]]));
@@ -131,20 +123,11 @@ pub(crate) fn event(request: SaveSnapshot, last: &Event, revision: Revision, aft
         kind: name,
         stream: Some(stream),
         tags: vec![tag(context)],
-        extensions: extensions.map(|(name, json)| (name.to_owned(), json)).into(),
+        extensions: extensions.into(),
         data_kind,
         data,
         ..Event::default()
     }
-}
-
-fn extension<'e>(event: &'e Event, name: &str) -> Option<&'e str> {
-    event.extensions.iter().find(|(known, _)| known == name).map(|(_, json)| json.as_str())
-}
-
-/// Returns the digest of an event as a JSON string.
-fn digest(event: &Event) -> String {
-    format!("\"{:016x}\"", event.digest())
 }
 
 fn tag(context: ContextId) -> String {

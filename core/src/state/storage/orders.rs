@@ -1,9 +1,53 @@
-//! Applies the changes of [`Orders`](crate::erasure::orders::Orders).
+//! Which orders to erase are still valid, and how long the state lists them.
 
-use crate::{command::Outcome, erasure::orders::OrdersChange, id::LogIndex, state::State};
+use crate::{
+    command::Outcome,
+    erasure::{
+        COMPLETED_KEPT, Erasure, Stage,
+        orders::{ERASURES_PENDING_MAX, Order, OrdersChange},
+    },
+    id::{ContextId, FeatureLevel, LogIndex},
+    state::State,
+};
 
 impl State {
-    pub(super) fn change_orders(&mut self, _index: LogIndex, change: &OrdersChange) -> Outcome {
-        match *change {}
+    pub(super) fn change_orders(&mut self, index: LogIndex, change: &OrdersChange) -> Outcome {
+        let (OrdersChange::Audited(through), orders) = (change, &mut self.safeguards.orders);
+        orders.audited = orders.audited.max(*through);
+        self.unlist_erasures();
+        self.changed = index;
+        Outcome::Done
+    }
+
+    /// Returns whether [`ERASURES_PENDING_MAX`] is reached.
+    #[must_use]
+    pub fn has_erasures_pending_max(&self) -> bool {
+        let erasures = &self.storage.erasures;
+        erasures.len() >= ERASURES_PENDING_MAX && erasures.len() - self.settled_erasures() >= ERASURES_PENDING_MAX
+    }
+
+    /// Returns whether an order has to be prepared again.
+    pub(super) fn is_order_outdated(&self, context: ContextId, order: &Order) -> bool {
+        let orders = &self.safeguards.orders;
+        let may_be_repetition = order.prepared <= orders.unlisted;
+        let was_deleted = orders.deletions.get(&context).is_some_and(|(entry, _)| order.prepared <= *entry);
+        let would_take_more = order.deletes && self.head(context) > order.range.end;
+        may_be_repetition || was_deleted || would_take_more || self.has_erasures_pending_max()
+    }
+
+    /// Removes the oldest settled erasures from the list.
+    pub(super) fn unlist_erasures(&mut self) {
+        let surplus = self.settled_erasures().saturating_sub(COMPLETED_KEPT);
+        let last = self.storage.erasures.drain(..surplus).next_back();
+        if let Some(last) = last.filter(|_| self.level >= FeatureLevel::SAFEGUARDS) {
+            self.safeguards.orders.unlisted = last.index;
+        }
+    }
+
+    /// Returns the number of leading erasures that are complete and audited.
+    fn settled_erasures(&self) -> usize {
+        let is_audited =
+            |it: &Erasure| self.level < FeatureLevel::SAFEGUARDS || !self.safeguards.orders.awaits_audit(it);
+        self.storage.erasures.iter().take_while(|it| matches!(it.stage, Stage::Complete(_)) && is_audited(it)).count()
     }
 }

@@ -206,7 +206,7 @@ impl Caller {
     fn check(&self, role: Role, rule: impl FnOnce(&Rights<'_>) -> Answer<()>) -> Answer<()> {
         match &self.0.identity {
             Identity::Trusted => Ok(()),
-            Identity::Token(pass) => pass.check(role, |state| rule(&Rights { state, token: &pass.token })),
+            Identity::Token(pass) => pass.check(role, |state, token| rule(&Rights { state, token })),
             Identity::Stranger(error) => Err(error.clone()),
         }
     }

@@ -147,22 +147,25 @@ impl Guard {
 }
 
 impl Pass {
-    /// Calls `look` with the applied state, if the token is still valid for a request that needs this role.
-    pub(super) fn check<T>(&self, role: Role, look: impl FnOnce(&State) -> Result<T, ApiError>) -> Result<T, ApiError> {
+    /// Calls `look` with the applied state and the token, if that is still valid for a request that needs this role.
+    /// The token may have lost contexts since the request began.
+    pub(super) fn check<T>(
+        &self,
+        role: Role,
+        look: impl FnOnce(&State, &AccessToken) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
         let cluster = self.engine.cluster();
         let has_expired = self.token.expires.is_some() && self.token.has_expired(cluster.wall_time());
         let state = cluster.state();
-        if has_expired || !state.access.tokens.contains_key(&self.hash) {
-            return Err(invalid());
-        }
-        if self.guard.is_current(role) { look(&state) } else { Err(stale()) }
+        let token = state.access.tokens.get(&self.hash).filter(|_| !has_expired).ok_or_else(invalid)?;
+        if self.guard.is_current(role) { look(&state, token) } else { Err(stale()) }
     }
 
     /// Waits until the token is no longer valid for a stream of events.
     pub(super) async fn ended(&self) -> ApiError {
         let mut changes = self.engine.cluster().changes();
         loop {
-            if let Err(error) = self.check(Role::Read, |_| Ok(())) {
+            if let Err(error) = self.check(Role::Read, |_, _| Ok(())) {
                 return error;
             }
             if let Ok(Err(_)) = timeout(CONFIRM_INTERVAL, changes.changed()).await {

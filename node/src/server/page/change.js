@@ -110,7 +110,9 @@ class ChangeDialog {
         answers.push(await this.send({ ...body, dry_run: true }));
         if (this.values !== values || !this.dialog.open) return;
       }
-      this.requests = answers.map(({ operation }, at) => ({ ...bodies[at], operation }));
+      // With `as_of`, an erasure spares the events that arrive while the dialog is open.
+      this.requests = answers.map((it, at) =>
+        ({ ...bodies[at], operation: it.operation, as_of: it.as_of ?? undefined }));
       this.show('ready', this.change.destroys ? 'warning' : 'busy', 'Dry run', describe(answers));
     } catch (error) {
       if (this.values === values) this.show('checking', 'critical', 'The dry run failed', messageOf(error));

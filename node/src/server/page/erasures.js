@@ -9,7 +9,7 @@ import { dateTime, joined, number, plural } from './format.js';
 import { badge, card, empty, field, heading, muted, select } from './parts.js';
 import { paged, table } from './table.js';
 
-const TARGETS = ['stream', 'tag', 'position', 'before', 'superseded snapshots', 'whole context'];
+const TARGETS = ['stream', 'tag', 'position', 'before', 'before snapshot', 'superseded snapshots', 'whole context'];
 
 /** @type {Omit<Change, 'subject'>} */
 const ERASE = {
@@ -18,10 +18,11 @@ const ERASE = {
   path: '/erasures',
   destroys: true,
   outcome(answer) {
-    const { stage, target, events } = /** @type {Erasure} */ (answer);
+    const { stage, target, events, spared, context_kept: isKept, losses = [] } = /** @type {Erasure} */ (answer);
     const what = target === 'superseded-snapshots' ? 'superseded snapshots' : plural(events, 'event');
-    const deletion = target === 'context' ? ' with their context' : '';
-    return `${stage === 'dry-run' ? 'would erase' : 'erased'} ${what}${deletion}`;
+    const deletion = target === 'context' && !isKept ? ' with their context' : '';
+    return joined(`${stage === 'dry-run' ? 'would erase' : 'erased'} ${what}${deletion}`, ...losses,
+      spared && `spared ${plural(spared, 'later event')}`, isKept && 'the context is not deleted');
   },
 };
 
@@ -43,14 +44,16 @@ const erase = (caller) => ({
   fields: ({ target = 'stream' }) => [
     contextField(caller),
     field('Select by', select({ name: 'target' }, TARGETS)),
-    target === 'stream' && input('Stream', 'stream'),
+    ['stream', 'before snapshot'].includes(target) && input('Stream', 'stream'),
+    target === 'before snapshot' && input('Snapshot to keep', 'snapshot'),
     target === 'tag' && input('Tag', 'tag'),
     target === 'position' && input('Position', 'position', { type: 'number', min: 0 }),
     target === 'before' && input('Local time', 'before', { type: 'datetime-local', step: 1 }),
   ],
-  bodies({ context, target = '', stream, tag, position, before = '' }) {
+  bodies({ context, target = '', stream, snapshot = '', tag, position, before = '' }) {
     const selectors = {
       stream: { stream }, tag: { tag }, position: { position: Number(position) }, before: { before: new Date(before) },
+      'before snapshot': { stream, keep_snapshot: snapshot },
       'superseded snapshots': { superseded_snapshots: true }, 'whole context': { delete_context: true },
     };
     return [{ context, ...Reflect.get(selectors, target) }];

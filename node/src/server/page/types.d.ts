@@ -72,6 +72,7 @@ export interface BusySequence extends Sequence { component?: string; events: num
 export interface Operation {
   operation: string; state: 'done' | 'waiting' | 'refused'; why: string | null; changed?: number; events?: number;
   recorded: string; principal: string | null; kind: string; subject: Record<string, string | number>; reason?: string;
+  as_of?: string | null;
 }
 
 export interface Payload { data?: unknown; data_base64?: string; data_erased?: boolean }
@@ -91,6 +92,7 @@ export interface StoredEvent extends Payload {
 export interface Erasure {
   operation: string; context: string; target: string; value: string | null; events: number; reason: string;
   principal: string | null; recorded: string; stage: string; waits_for: string[]; chunks_left: number;
+  spared: number; context_kept: boolean; losses?: string[];
 }
 export interface Retention {
   context: string; period: string; erased_before: number; expired: number; waits_for: string[];

@@ -397,6 +397,19 @@ pub struct EraseRequest {
     /// Only counts the events.
     #[prost(bool, tag = "10")]
     pub dry_run: bool,
+    /// The events of a stream that its snapshot includes. The snapshot is kept.
+    #[prost(message, optional, tag = "11")]
+    pub before_snapshot: ::core::option::Option<SnapshotName>,
+    /// The `as_of` of a dry run, or of the erasure that this one repeats. Events that did not exist then are spared.
+    #[prost(string, optional, tag = "12")]
+    pub as_of: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotName {
+    #[prost(string, tag = "1")]
+    pub stream: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EraseResponse {
@@ -411,6 +424,18 @@ pub struct EraseResponse {
     /// The members that this stage waits for.
     #[prost(string, repeated, tag = "4")]
     pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What existed when the erasure was ordered.
+    #[prost(string, optional, tag = "5")]
+    pub as_of: ::core::option::Option<::prost::alloc::string::String>,
+    /// The number of matching events that were left alone, because they came after `as_of`.
+    #[prost(uint64, tag = "6")]
+    pub spared: u64,
+    /// Whether a context to delete stays, because it was created or has got events after `as_of`.
+    #[prost(bool, tag = "7")]
+    pub context_kept: bool,
+    /// In a dry run, what else would be lost or missing.
+    #[prost(string, repeated, tag = "8")]
+    pub losses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Why a call failed. It is in the trailing metadata `evener-error-bin`.
 #[derive(Clone, PartialEq, ::prost::Message)]

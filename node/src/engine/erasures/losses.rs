@@ -1,0 +1,106 @@
+//! What the dry run of an erasure names beside its events.
+
+use std::io;
+
+use evener_cluster::SearchPhase;
+use evener_core::{
+    context,
+    erasure::{
+        Erase,
+        orders::{Order, Selector},
+        snapshot_context,
+    },
+    id::{ContextId, Position},
+    state::State,
+    time::Timestamp,
+};
+use evener_store::{
+    EventReader,
+    eraser::{Snapshots, count_from},
+};
+
+use crate::{
+    engine::{
+        applications,
+        change::losses::{of_context, some},
+        local::Engine,
+    },
+    error::ApiError,
+    text::describe::time_text,
+};
+
+/// How far the log's time may be ahead of the clocks before a selection by time warns of it.
+const AHEAD_MS_MAX: u64 = 60_000;
+
+/// Returns all else that would be lost or missing.
+pub(super) async fn of(engine: &Engine, request: &Erase) -> Result<Vec<String>, ApiError> {
+    let Some(order) = request.target.order().cloned() else { return Ok(Vec::new()) };
+    let (context, now) = (context::of(&request.context), engine.cluster().wall_time());
+    let mut readers = applications::readers(engine).await;
+    readers.retain(|(_, own, _)| *own == context);
+    let (rules, known) = engine.cluster().with_state(|state, _| {
+        let needed = state.needed_by_processors(context);
+        readers.extend(needed.map(|(it, first)| (it.definition.name.clone(), it.definition.context, first)));
+        (state.storage.rules_for_reads(), in_state(state, context, &order, request.events, now))
+    });
+    let found = engine.cluster().search(SearchPhase::Continue, move |reader| {
+        let snapshots = of_snapshots(&Snapshots { reader, rules: &rules, of: context }, &order);
+        let missed = readers.iter().map(|processor| of_processor(reader, context, &order, processor));
+        snapshots.into_iter().map(Ok).chain(missed.filter_map(Result::transpose)).collect::<io::Result<Vec<_>>>()
+    });
+    let found = found.await.map_err(|error| engine.api_error(error))?;
+    Ok([found.map_err(|error| crate::engine::read::unread(error.into()))?, known].concat())
+}
+
+fn of_snapshots(snapshots: &Snapshots<'_>, order: &Order) -> Vec<String> {
+    let line = |(name, count)| format!("{} named {name} would be erased", some(count, "snapshot"));
+    match snapshots.taken_by(order) {
+        Ok(counts) => counts.into_iter().map(line).collect(),
+        // An operator must be able to confirm an erasure while the archive is unavailable.
+        Err(error) => vec![format!("snapshots would be erased, but cannot be counted: {error}")],
+    }
+}
+
+fn of_processor(
+    reader: &EventReader,
+    context: ContextId,
+    order: &Order,
+    (name, own, first): &(String, ContextId, Position),
+) -> io::Result<Option<String>> {
+    let count = count_from(reader, context, order, (*own, *first))?;
+    let events = some(count, "event");
+    Ok((count > 0).then(|| {
+        format!("processor {name} would miss up to {events} that it has not handled, with any dead letters and edits")
+    }))
+}
+
+fn in_state(state: &State, context: ContextId, order: &Order, events: u64, now: Timestamp) -> Vec<String> {
+    let mut losses = if order.deletes { of_context(state, context) } else { Vec::new() };
+    match &order.selector {
+        Selector::Before(time) if *time > now.max(state.recorded) => {
+            losses.push("the time is in the future, so even the latest events would be erased".into());
+        }
+        Selector::Before(_) if state.recorded.0 > now.0.saturating_add(AHEAD_MS_MAX) => {
+            let time = time_text(state.recorded);
+            losses
+                .push(format!("the log's time is ahead, at {time}: events may be older than recorded, and would stay"));
+        }
+        Selector::BeforeSnapshot(_, name) => {
+            losses.push(format!("the snapshot {name} would stay, and could not be derived again"));
+        }
+        _ => {}
+    }
+    if events > 0 {
+        let merged = state.contexts.values().filter(|it| it.merges.iter().any(|source| source.context == context));
+        losses.extend(merged.map(|it| format!("the merged context {} would lose the events too", it.name)));
+        if state.storage.copies.contexts.values().any(|failed| *failed == context) {
+            losses.push("the causes of their failures would be erased, also in the context system".into());
+        }
+        if context == ContextId::SYSTEM {
+            losses.push("any audit events among them would be lost, also for `erase --repeat`".into());
+        } else if context == snapshot_context() {
+            losses.push("they are snapshots: a stream whose earlier events are erased could not be loaded".into());
+        }
+    }
+    losses
+}

@@ -1,0 +1,251 @@
+//! Turns a selector into an order: finds its bounds in this log.
+
+use std::{collections::VecDeque, io, ops::Range};
+
+use evener_core::{
+    checkpoint::Restored,
+    criteria::Criteria,
+    erasure::{
+        Rules,
+        orders::{Mark, Order, Origin, Selector, Shared},
+        snapshot_context,
+    },
+    event::EventContent,
+    hash::Hasher,
+    id::{ClusterId, ContextId, LogIndex, Position},
+    state::State,
+};
+use uuid::Uuid;
+
+use super::{Selection, snapshots::Snapshots};
+use crate::{
+    events::EventReader,
+    index::{EventLocation, Index},
+};
+
+/// The latest events of an erasure that its repetition recognizes if they were imported after the restore.
+const RECOGNIZED_EVENTS_MAX: usize = 1_024;
+
+/// The state of a context from which an order is prepared.
+pub struct Basis {
+    context: ContextId,
+    cluster: ClusterId,
+    restores: Vec<Restored>,
+    rules: Rules,
+    /// The entry that follows the state.
+    next: LogIndex,
+    /// The last entry that appended to the context, or that created it.
+    appended: LogIndex,
+    /// Whether a context of its name was ever deleted.
+    has_predecessor: bool,
+}
+
+impl Basis {
+    /// Takes it from the state after entry `last`.
+    #[must_use]
+    pub fn new(state: &State, last: LogIndex, context: ContextId) -> Self {
+        Self {
+            context,
+            cluster: state.cluster,
+            restores: state.restores.clone(),
+            rules: state.storage.rules.clone(),
+            next: last.next(),
+            appended: state.contexts.get(&context).map_or(last, |known| known.appended),
+            has_predecessor: state.safeguards.orders.deletions.contains_key(&context),
+        }
+    }
+
+    /// Returns the order for the selected events that exist, or that existed at a mark, and their number. Returns
+    /// `None` if the selector names an event or a snapshot that does not exist.
+    pub fn order(
+        &self,
+        reader: &EventReader,
+        selector: Selector,
+        as_of: Option<Mark>,
+    ) -> io::Result<Option<(Order, u64)>> {
+        let (index, has_events) = (&reader.index, selector != Selector::SupersededSnapshots);
+        let context = if has_events { self.context } else { snapshot_context() };
+        let head = index.partition(context, |event| event.index < self.next)?;
+        let all = Selection::by(context, &selector, index.start(context).min(head)..head);
+        let existed = as_of.map_or(Ok(head), |mark| self.marked_end(reader, &all, &selector, &mark))?;
+        let range = match &selector {
+            Selector::Position(at) if (all.range.start..existed).contains(at) => *at..at.next(),
+            Selector::Position(_) => return Ok(None),
+            // A mark with an origin has this bound already, and imported events have later times.
+            Selector::Before(time) if as_of.is_none_or(|mark| mark.origin.is_none()) => {
+                all.until(index.partition(context, |event| event.recorded < *time)?.min(existed)).range
+            }
+            Selector::BeforeSnapshot(stream, name) => {
+                let snapshots = Snapshots { reader, rules: &self.rules, of: context };
+                let Some(last) = snapshots.last_included(stream, name, existed)? else { return Ok(None) };
+                all.until(last.next()).range
+            }
+            _ => all.until(existed).range,
+        };
+        let selected = Selection { range: range.clone(), ..all.clone() };
+        let events = if has_events { selected.count(index)? } else { 0 };
+        let spared = match selector {
+            Selector::Stream(_) | Selector::Tag(_) | Selector::Context => {
+                Selection { range: range.end..head, ..all }.count(index)?
+            }
+            // Events that were imported again have lost their times, and any later one may be among them.
+            Selector::Before(_) => as_of.map_or(0, |mark| mark.events.saturating_sub(events).min(head.0 - range.end.0)),
+            _ => 0,
+        };
+        let (before, ids) = selected.rule_bounds(reader, &selector)?;
+        let is_marked = |mark: Mark| spared == 0 && (events > 0 || self.existed_empty(&mark, head));
+        let deletes = selector == Selector::Context && as_of.is_none_or(is_marked);
+        let mark = as_of.map_or_else(|| self.mark(reader, &selected, &selector, events), Ok)?;
+        // Otherwise a context could not be deleted while its clients append.
+        let range = if deletes && as_of.is_none() { range.start..Position(u64::MAX) } else { range };
+        Ok(Some((Order { selector, mark, prepared: self.next, range, before, ids, deletes, spared }, events)))
+    }
+
+    fn mark(&self, reader: &EventReader, selected: &Selection, selector: &Selector, events: u64) -> io::Result<Mark> {
+        let mut latest = Vec::new();
+        // The next context of a name may import the very events of the deleted one.
+        if matches!(selector, Selector::Stream(_) | Selector::Tag(_) | Selector::Before(_)) {
+            latest = selected.last_of_first(&reader.index, events, RECOGNIZED_EVENTS_MAX)?;
+        }
+        // Neither the archive nor damage may keep events from being hidden.
+        let local = latest.rsplit(|event| reader.journal.is_archived(event.index)).next().unwrap_or_default();
+        let (latest, digest) = selected.digest(reader, local).map_or((0, 0), |digest| (local.len() as u32, digest));
+        let (cluster, entry, end) = (self.cluster, self.next, selected.range.end);
+        let origin = Origin { cluster, entry, end, selector: selector.digest(self.context), latest, digest };
+        let time = selected.last_in_range(&reader.index)?.map(|last| last.recorded).unwrap_or_default();
+        Ok(Mark { time, events, origin: Some(origin) })
+    }
+
+    /// Returns the position before which the events of a selection existed at a mark.
+    fn marked_end(
+        &self,
+        reader: &EventReader,
+        all: &Selection,
+        selector: &Selector,
+        mark: &Mark,
+    ) -> io::Result<Position> {
+        let (index, may_include) =
+            (&reader.index, |event: EventLocation| mark.may_include(event.index, event.recorded));
+        let end = match mark.shared(self.cluster, &self.restores, all.context) {
+            Shared::Exactly(end) => end,
+            Shared::AtMost(end) if all.until(end).last_in_range(index)?.is_some_and(may_include) => end,
+            Shared::AtMost(end) => end.min(index.partition(all.context, may_include)?),
+        };
+        let shared = all.until(end);
+        if matches!(selector, Selector::Position(_) | Selector::SupersededSnapshots) {
+            return Ok(shared.range.end);
+        }
+        let (known, digest) = mark.origin.map_or((0, 0), |origin| (origin.latest as usize, origin.digest));
+        let latest = all.last_of_first(index, mark.events, known.clamp(1, RECOGNIZED_EVENTS_MAX))?;
+        let counted_end = latest.last().map_or(all.range.start, |last| last.position.next());
+        Ok(match mark.events.checked_sub(shared.count(index)?) {
+            None => counted_end,
+            Some(lost) if (1..=known as u64).contains(&lost) && all.digest(reader, &latest)? == digest => counted_end,
+            Some(_) => shared.range.end,
+        })
+    }
+
+    /// Returns whether a context without events is known to be the one that existed at a mark.
+    fn existed_empty(&self, mark: &Mark, head: Position) -> bool {
+        match (mark.origin, self.restores.last()) {
+            (Some(origin), _) if origin.cluster == self.cluster => self.appended < origin.entry,
+            (_, Some(restore)) => restore.heads.get(&self.context) == Some(&head) && !self.has_predecessor,
+            (_, None) => false,
+        }
+    }
+}
+
+/// Returns the number of events of a context that an order selects, from a position of it or of a merged context on.
+pub fn count_from(
+    reader: &EventReader,
+    context: ContextId,
+    order: &Order,
+    (own, first): (ContextId, Position),
+) -> io::Result<u64> {
+    let from = match reader.index.location(own, first)? {
+        None => return Ok(0),
+        Some(_) if own == context => first,
+        Some(first) => reader.index.partition(context, |event| event.index < first.index)?,
+    };
+    let selected = Selection::ordered(context, order, reader.head(context));
+    Selection { range: from.max(selected.range.start)..selected.range.end, ..selected }.count(&reader.index)
+}
+
+impl Selection {
+    /// Returns the events of an order before a head.
+    pub(super) fn ordered(context: ContextId, order: &Order, head: Position) -> Self {
+        let has_events = order.selector != Selector::SupersededSnapshots;
+        Self::by(context, &order.selector, order.range.clone()).until(if has_events { head } else { Position(0) })
+    }
+
+    fn by(context: ContextId, selector: &Selector, range: Range<Position>) -> Self {
+        let all = Self { range, ..Self::all(context, Criteria::default()) };
+        match selector {
+            Selector::Stream(stream) | Selector::BeforeSnapshot(stream, _) => all.of_stream(stream),
+            Selector::Tag(tag) => Self { criteria: Criteria::tags([tag]), ..all },
+            Selector::Position(_) | Selector::Before(_) | Selector::Context | Selector::SupersededSnapshots => all,
+        }
+    }
+
+    fn until(&self, end: Position) -> Self {
+        Self { range: self.range.start..end.min(self.range.end).max(self.range.start), ..self.clone() }
+    }
+
+    fn is_whole_range(&self) -> bool {
+        self.stream.is_none() && self.criteria.is_any()
+    }
+
+    fn count(&self, index: &Index) -> io::Result<u64> {
+        if self.is_whole_range() {
+            return Ok(self.range.end.0.saturating_sub(self.range.start.0));
+        }
+        self.matches(index).map(|found| Ok(found?.len() as u64)).sum()
+    }
+
+    /// Returns the last event of its range, whether or not that matches.
+    fn last_in_range(&self, index: &Index) -> io::Result<Option<EventLocation>> {
+        if self.range.is_empty() { Ok(None) } else { index.location(self.context, Position(self.range.end.0 - 1)) }
+    }
+
+    /// Returns the last `max` of its first `count` events.
+    fn last_of_first(&self, index: &Index, count: u64, max: usize) -> io::Result<Vec<EventLocation>> {
+        let skipped = if self.is_whole_range() { count.saturating_sub(max as u64) } else { 0 };
+        let rest = Self { range: Position(self.range.start.0.saturating_add(skipped))..self.range.end, ..self.clone() };
+        let (mut last, mut left, mut matches) = (VecDeque::new(), count - skipped, rest.matches(index));
+        while left > 0
+            && let Some(found) = matches.next().transpose()?
+        {
+            let taken = left.min(found.len() as u64);
+            last.extend(found.into_iter().take(taken as usize));
+            last.drain(..last.len().saturating_sub(max));
+            left -= taken;
+        }
+        Ok(last.into())
+    }
+
+    /// Returns the digest of the stubs of some consecutive ones of its events.
+    fn digest(&self, reader: &EventReader, events: &[EventLocation]) -> io::Result<u64> {
+        let (Some(first), Some(last)) = (events.first(), events.last()) else { return Ok(0) };
+        let (part, mut digest) = (Self { range: first.position..last.position.next(), ..self.clone() }, Hasher::new());
+        for stub in part.collect(reader, |_, event| Some(event.stub_digest()))? {
+            digest.part(Some(&stub.to_le_bytes()));
+        }
+        Ok(digest.finish())
+    }
+
+    /// Returns [`Order::before`] and [`Order::ids`].
+    fn rule_bounds(&self, reader: &EventReader, selector: &Selector) -> io::Result<(LogIndex, Vec<Uuid>)> {
+        let index = &reader.index;
+        let Some(last) = self.last_in_range(index)? else { return Ok((LogIndex(0), Vec::new())) };
+        let entry = self.clone().in_entries(index, last.index..last.index.next())?.range;
+        let rest = Self { range: self.range.end..entry.end, ..self.clone() };
+        match selector {
+            Selector::Position(_) => {}
+            _ if rest.first(index)?.is_none() => return Ok((last.index.next(), Vec::new())),
+            Selector::SupersededSnapshots => return Ok((last.index, Vec::new())),
+            _ => {}
+        }
+        let part = Self { range: entry.start.max(self.range.start)..self.range.end, ..self.clone() };
+        Ok((last.index, part.collect(reader, |_, event| Some(event.id()))?.into_iter().collect()))
+    }
+}

@@ -1,0 +1,41 @@
+//! Samples of the bounds and the audit of erasures.
+
+use evener_core::{
+    erasure::{
+        Erase, StorageChange, Target,
+        orders::{Mark, Order, Orders, OrdersChange, Origin, Selector},
+    },
+    id::{ClusterId, ContextId, LogIndex, Position},
+    time::Timestamp,
+};
+use uuid::Uuid;
+
+/// Returns a state with every field set.
+pub(crate) fn state() -> Orders {
+    let deletions = [(ContextId(3), (LogIndex(4), Position(5)))].into();
+    Orders { audited: LogIndex(2), unlisted: LogIndex(1), deletions }
+}
+
+/// Returns each kind of change, and an order for each selector.
+pub(crate) fn changes() -> Vec<StorageChange> {
+    let selectors = [
+        Selector::Stream("s".into()),
+        Selector::Tag("t=1".into()),
+        Selector::Position(Position(1)),
+        Selector::Before(Timestamp(2)),
+        Selector::Context,
+        Selector::SupersededSnapshots,
+        Selector::BeforeSnapshot("s".into(), "n".into()),
+    ];
+    selectors.into_iter().map(erase).chain([StorageChange::Orders(OrdersChange::Audited(LogIndex(1)))]).collect()
+}
+
+fn erase(selector: Selector) -> StorageChange {
+    let (id, entry, end) = (Uuid::from_u128(1), LogIndex(9), Position(3));
+    let origin = Origin { cluster: ClusterId(id), entry, end, selector: 4, latest: 5, digest: 6 };
+    let mark = Mark { time: Timestamp(7), events: 8, origin: Some(origin) };
+    let (range, before) = (Position(1)..end, LogIndex(2));
+    let order = Order { selector, mark, prepared: entry, range, before, ids: vec![id], deletes: true, spared: 10 };
+    let target = Target::Ordered(Box::new(order));
+    StorageChange::Erase(Erase { id, context: "c".into(), target, events: 11, principal: None, reason: "r".into() })
+}
