@@ -1,6 +1,10 @@
 //! An application whose events are erased and expire during the faults, and the faults of the bucket. It does one thing
 //! at a time, so it knows exactly which events are erased.
 
+mod appends;
+mod books;
+mod bursts;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -10,11 +14,10 @@ use std::{
 use evener::storage::in_bucket;
 use evener_cluster::{Cluster, Error, Selector};
 use evener_core::{
-    append::Request,
     command::{Change, LetterChange, Selection},
     context,
-    erasure::{Erase, Stage, StorageChange, Target, snapshot_tag},
-    event::{DataKind, Event},
+    erasure::{COMPLETED_KEPT, Erase, Stage, StorageChange, Target, snapshot_tag},
+    event::Event,
     id::Position,
     letter::LetterEdit,
 };
@@ -23,10 +26,11 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
+use self::{appends::personal, books::LEDGER, bursts::CROWD};
 use super::{
     backups::Backups,
     client::{RunContext, read_log},
-    fault_kind::Recovery,
+    fault_kind::{FaultKind, Recovery},
     operators, quoting,
     sim_cluster::SimCluster,
     sim_rng::SimRng,
@@ -47,6 +51,9 @@ const RETENTION: Duration = Duration::from_secs(1);
 /// The time after which a request is repeated at another node.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
 
+/// Longer than the erasures of a burst take.
+const AUDIT_LAG: Duration = Duration::from_secs(15);
+
 /// The application. Clones refer to the same one.
 #[derive(Clone)]
 pub(super) struct Erasures {
@@ -57,6 +64,10 @@ pub(super) struct Erasures {
     vault: Arc<MemoryBucket>,
     seed: u64,
     logs: Arc<Mutex<BTreeMap<&'static str, Vec<Expected>>>>,
+    /// The events of deleted contexts.
+    deleted: Arc<Mutex<Vec<Uuid>>>,
+    /// The erasures that need audit events.
+    ordered: Arc<Mutex<BTreeSet<Uuid>>>,
 }
 
 /// Gives the bucket one fault after the other, until the run stops.
@@ -81,12 +92,16 @@ impl Erasures {
             backups: Backups::new(run, seed),
             seed,
             logs: Arc::default(),
+            deleted: Arc::default(),
+            ordered: Arc::default(),
             vault: Arc::default(),
         }
     }
 
     /// Works until the run stops.
-    pub(super) async fn run(self) {
+    pub(super) async fn run(self, scenario: Option<FaultKind>) {
+        let has_burst = scenario == Some(FaultKind::ErasureBurst);
+        self.start_audit(if has_burst { AUDIT_LAG } else { Duration::ZERO });
         let backing_up = async {
             while !self.run.stop.is_cancelled() {
                 sleep(Duration::from_secs(3)).await;
@@ -96,7 +111,7 @@ impl Erasures {
         };
         let rng = &mut SimRng::new(self.seed);
         let faults = break_bucket(self.run.clone(), self.vault.clone(), rng.derive("vault"));
-        tokio::join!(self.work(rng), backing_up, faults);
+        tokio::join!(self.work(rng, has_burst), backing_up, faults);
     }
 
     /// Returns whether the backup is complete.
@@ -106,22 +121,32 @@ impl Erasures {
         backup.is_ok()
     }
 
-    async fn work(&self, rng: &mut SimRng) {
-        let contexts = [PEOPLE, VISITS, TENANT, SNAPSHOTS].map(|name| Change::CreateContext(name.into()));
+    async fn work(&self, rng: &mut SimRng, has_burst: bool) {
+        let contexts =
+            [PEOPLE, VISITS, TENANT, SNAPSHOTS, CROWD, LEDGER].map(|name| Change::CreateContext(name.into()));
         let merge = Change::MergeContexts(quoting::NAME.into(), vec![PEOPLE.into(), VISITS.into()]);
         let create = Change::Create(Box::new(self.cluster.handler_context.quoting.embedded().0));
         for change in contexts.into_iter().chain([merge, create]) {
             operators::propose(&self.run, rng, change, u64::MAX).await;
         }
         self.change(rng, StorageChange::Retain(context::of(VISITS), Some(RETENTION.as_millis() as u64))).await;
+        if has_burst {
+            self.burst(rng, COMPLETED_KEPT + 64).await;
+            self.close_books(rng).await;
+        }
         while !self.run.stop.is_cancelled() {
             for _ in 0..rng.between(5, 25) {
                 self.append(rng).await;
                 sleep(rng.time(Duration::ZERO, Duration::from_millis(60))).await;
             }
             self.meddle(rng).await;
-            self.erase(rng).await;
+            match rng.between(0, 5) {
+                0 => self.burst(rng, bursts::STREAMS).await,
+                1 => self.close_books(rng).await,
+                _ => self.erase(rng).await,
+            }
         }
+        self.until_audited(rng).await;
         let mut expired = 0;
         while expired < self.logs.lock().get(VISITS).map_or(0, Vec::len) {
             sleep(RETENTION).await;
@@ -149,41 +174,6 @@ impl Erasures {
         let change = &change;
         self.ask(rng, move |node| async move { node.change_storage(change.clone()).await }).await;
         self.run.trace.record(format_args!("the log has {change:?}"));
-    }
-
-    /// Appends a new event, or an earlier one again.
-    async fn append(&self, rng: &mut SimRng) {
-        let (name, id) = (rng.pick(&[PEOPLE, PEOPLE, PEOPLE, VISITS, TENANT, SNAPSHOTS]), rng.uuid());
-        let tag =
-            if name == SNAPSHOTS { snapshot_tag(context::of(PEOPLE)) } else { format!("t={}", rng.between(0, 5)) };
-        let json = format!("\"{}\"", canary(id));
-        let new = Event {
-            id,
-            kind: "personal".into(),
-            stream: Some(format!("s{}", rng.between(0, 7))),
-            tags: vec![tag],
-            extensions: vec![("secret".into(), json.clone())],
-            data_kind: DataKind::Json,
-            data: (json + &" ".repeat(rng.pick(&[0, 0, 10, 500]))).into(),
-            ..Event::default()
-        };
-        let (position, event) = {
-            let mut logs = self.logs.lock();
-            let has_stream = logs.entry(PEOPLE).or_default().iter().any(|it| it.event.stream == new.stream);
-            if name == SNAPSHOTS && !has_stream {
-                return;
-            }
-            let log = logs.entry(name).or_default();
-            let position = if rng.once_in(8) { rng.between(0, log.len() as u64) as usize } else { log.len() };
-            log.extend((position == log.len()).then_some(Expected { event: new, is_erased: false }));
-            (position, log[position].event.clone())
-        };
-        let request = &Request { context: context::of(name), request: id, events: vec![event], ..Request::default() };
-        let append = move |node: Cluster| async move {
-            node.barrier().await?;
-            node.append(request).await
-        };
-        assert_eq!(self.ask(rng, append).await.first.0, position as u64, "an event is stored once, erased or not");
     }
 
     /// Edits a letter, twice, and retries letters by their cause: the outcomes of both depend on what is blanked.
@@ -216,31 +206,62 @@ impl Erasures {
             Ok(node.events().get(context::of(PEOPLE), position)?)
         };
         let some = self.ask(rng, read).await.expect("it was acknowledged");
+        let (stream, tag) = (some.event.stream.unwrap_or_default(), some.event.tags[0].clone());
         let (name, selector) = &rng.pick(&[
-            (PEOPLE, Selector::Stream(some.event.stream.unwrap_or_default())),
-            (PEOPLE, Selector::Tag(some.event.tags[0].clone())),
+            (PEOPLE, Selector::Stream(stream.clone())),
+            (PEOPLE, Selector::Tag(tag.clone())),
             (PEOPLE, Selector::Position(position)),
             (PEOPLE, Selector::Before(some.recorded)),
             (PEOPLE, Selector::SupersededSnapshots),
             (TENANT, Selector::Context),
         ]);
+        let request = self.prepare(rng, name, selector).await;
+        self.expect(name, &Erase { target: request.target.unbounded(), ..request.clone() });
+        // The order is delayed, and must spare an event that it would select by now.
+        let later = personal(rng, stream, tag);
+        self.append_new(rng, PEOPLE, vec![later]).await;
+        self.order(rng, &request).await;
+        self.check_now(rng, PEOPLE).await;
+        if *name == TENANT {
+            self.replace_tenant(rng).await;
+        }
+    }
+
+    /// Creates a deleted context again, with an id that it had.
+    async fn replace_tenant(&self, rng: &mut SimRng) {
+        let former = self.logs.lock().remove(TENANT).unwrap_or_default();
+        self.deleted.lock().extend(former.iter().map(|it| it.event.id));
+        operators::propose(&self.run, rng, Change::CreateContext(TENANT.into()), u64::MAX).await;
+        if let Some(former) = former.last() {
+            let event = Event { id: former.event.id, kind: "successor".into(), ..Event::default() };
+            self.append_new(rng, TENANT, vec![event]).await;
+        }
+        self.check_now(rng, TENANT).await;
+    }
+
+    async fn prepare(&self, rng: &mut SimRng, name: &str, selector: &Selector) -> Erase {
         let prepared =
             self.ask(rng, move |node| async move { node.prepare_erasure(name, selector.clone()).await }).await;
-        let request = Erase { id: rng.uuid(), ..prepared };
+        Erase { id: rng.uuid(), ..prepared }
+    }
+
+    /// Proposes an erasure, and waits until its copies are hidden.
+    async fn order(&self, rng: &mut SimRng, request: &Erase) {
         self.change(rng, StorageChange::Erase(request.clone())).await;
-        self.expect(name, &request);
+        self.ordered.lock().insert(request.id);
         let is_hidden =
             |node: &Cluster| node.state().storage.erasure(request.id).is_some_and(|it| it.stage != Stage::Hiding);
         while !is_hidden(&self.ask(rng, async |node| Ok(node)).await) {
             sleep(Duration::from_millis(50)).await;
         }
-        let expected = self.logs.lock().entry(PEOPLE).or_default().clone();
+    }
+
+    /// Checks a context on some node.
+    async fn check_now(&self, rng: &mut SimRng, name: &'static str) {
+        let expected = self.logs.lock().entry(name).or_default().clone();
         let node = self.ask(rng, async |node| node.barrier().await.map(|_| node)).await;
-        let log = read_log(&node, context::of(PEOPLE)).ok();
+        let log = read_log(&node, context::of(name)).ok();
         self.cluster.monitor.report(log.and_then(|log| check_log(node.name(), &log, &expected)));
-        if *name == TENANT {
-            operators::propose(&self.run, rng, Change::CreateContext(TENANT.into()), u64::MAX).await;
-        }
     }
 
     /// Marks the events and the snapshots that an erasure selects.
@@ -256,7 +277,8 @@ impl Erasures {
             *is_erased |= is_selected;
             streams.extend(event.stream.clone().filter(|_| is_selected && name == PEOPLE));
         }
-        for Expected { event, is_erased } in logs.entry(SNAPSHOTS).or_default().iter_mut().rev() {
+        let is_of_people = |it: &&mut Expected| it.event.tags == [snapshot_tag(context::of(PEOPLE))];
+        for Expected { event, is_erased } in logs.entry(SNAPSHOTS).or_default().iter_mut().rev().filter(is_of_people) {
             *is_erased |= event.stream.as_ref().is_some_and(|stream| streams.contains(stream));
             streams.extend(event.stream.clone().filter(|_| request.target == Target::SupersededSnapshots));
         }
@@ -265,7 +287,8 @@ impl Erasures {
     /// Checks the nodes of a cluster that has settled, the bucket, the next backup, and a cluster restored from that.
     pub(super) async fn check(&self) -> Vec<Violation> {
         let logs = self.logs.lock().clone();
-        let erased: BTreeSet<Uuid> = logs.values().flatten().filter(|it| it.is_erased).map(|it| it.event.id).collect();
+        let erased = logs.values().flatten().filter(|it| it.is_erased).map(|it| it.event.id);
+        let erased: BTreeSet<Uuid> = erased.chain(self.deleted.lock().clone()).collect();
         self.cluster.recoveries.lock().add(Recovery::Erased, erased.len() as u64);
         if !(self.back_up_to_vault().await && in_bucket::verify(self.vault.clone(), None).is_ok_and(|it| it.ok)) {
             return vec![violation("the backup in the bucket has failed, or is damaged".into())];
@@ -277,6 +300,7 @@ impl Erasures {
         if nodes.iter().any(|(_, node)| node.state().clone() != *nodes[0].1.state()) {
             found.push(violation("the states of the nodes differ".into()));
         }
+        found.extend(self.check_audit(&nodes[0].1));
         let mut images = Vec::new();
         match self.backups.last().await {
             Ok((backup, machine, node)) => {
@@ -297,7 +321,11 @@ impl Erasures {
             found.extend(image.files().into_iter().filter_map(check));
         }
         let handled = self.cluster.handler_context.quoting.0.lock();
-        let due = logs[VISITS].iter().chain(logs.get(PEOPLE).into_iter().flatten().filter(|it| !it.is_erased));
+        let due = logs
+            .get(VISITS)
+            .into_iter()
+            .flatten()
+            .chain(logs.get(PEOPLE).into_iter().flatten().filter(|it| !it.is_erased));
         let missed = due.filter(|it| !handled.contains(&it.event.id));
         found.extend(missed.map(|it| violation(format!("the event {} was never handled", it.event.id))));
         found

@@ -2,6 +2,7 @@
 
 mod clients;
 mod handlers;
+mod orders;
 mod readers;
 
 use std::{
@@ -197,6 +198,7 @@ async fn an_erasure_is_confirmed_recorded_and_made_once() {
     assert!(erase(&cluster, &format!("--stream gone --operation {id} --wait")).await.contains("no member has"));
     refuses(&cluster, &format!("erase --stream kept --reason r --yes --operation {id}"), "EV0310").await;
     assert_eq!(stubs(&cluster, "").await, [1, 3]);
+    until("it is audited", async || !run(&cluster, "read --context system --tag audit").await.is_empty()).await;
     let audit = lines(&run(&cluster, "read --context system --tag audit").await);
     assert_eq!(
         (audit.len(), &audit[0]["data"]["value"], &audit[0]["data"]["reason"]),
@@ -287,7 +289,7 @@ async fn a_context_with_events_and_superseded_snapshots_are_erased() {
     assert!(run(&cluster, "read --stream s --snapshot sum").await.contains("latest"));
     assert!(!run(&cluster, "read --stream s --snapshot sum --to 1").await.contains("snapshot"));
     run(&cluster, "context create tenant").await;
-    assert_eq!(stubs(&cluster, "--context tenant").await, [0]);
+    assert_eq!(run(&cluster, "read --context tenant").await, "");
 }
 
 #[tokio::test(flavor = "multi_thread")]

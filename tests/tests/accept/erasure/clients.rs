@@ -13,6 +13,7 @@ from evener import Client, ErasedError
 from evener.v1 import evener_pb2 as pb, evener_pb2_grpc as services
 
 client, channel = Client(sys.argv[1]), grpc.insecure_channel(sys.argv[1].removeprefix("http://"))
+[gone, _] = client.read(stream="gone")
 assert client.admin.erase(position=1, reason="r")["events"] == 1
 assert services.EventsStub(channel).Erase(pb.EraseRequest(position=3, reason="r")).events == 1
 assert [event.erased for event in client.read(erased="stubs", limit=2)] == [False, True]
@@ -20,6 +21,12 @@ assert [event.position for event in client.read(erased="skip")] == [0, 2, 4]
 assert [event.position for event in client.tail(end=5)] == [0, 2, 4]
 assert next(channel.unary_stream("/umadb.v1.DCB/Subscribe")(b"")).count(b"noted") == 3
 assert "EV0111" in channel.unary_stream("/umadb.v1.DCB/Read")(b"").details()
+kept = pb.EraseRequest(before_snapshot=pb.SnapshotName(stream="kept", name="sum"), dry_run=True)
+assert "no snapshot sum" in services.EventsStub(channel).Erase.future(kept).details()
+try:
+    sys.exit(str(client.append(gone)))
+except ErasedError as error:
+    assert (error.code, error.position) == ("EV0112", 1)
 try:
     client.decide(lambda events: None, stream="gone")
 except ErasedError as error:
@@ -31,9 +38,12 @@ import { deepEqual } from "node:assert/strict";
 import { Client, ErasedError } from "evener";
 
 const client = new Client(process.argv[1], { strict: true });
+const [gone] = await client.read({ stream: "gone" }).all();
 deepEqual((await client.admin.erase({ stream: "gone", reason: "r" })).events, 2);
 deepEqual((await client.read({ erased: "stubs", limit: 2 }).all()).map((it) => it.erased), [undefined, true]);
 deepEqual((await client.tail({ to: 5 }).all()).map((it) => it.position), [0, 2, 4]);
+const again = await client.append(gone).catch((error) => error);
+deepEqual([again.code, again.position], ["EV0112", 1]);
 const error = await client.decide({ tags: ["of=gone"] }, () => []).catch((error) => error);
 console.log(error instanceof ErasedError && error.position);
 client.close();

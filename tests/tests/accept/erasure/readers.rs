@@ -139,6 +139,7 @@ async fn stubs_stay_stubs_in_a_database() {
     let (cluster, server) = (node_with_events().await, evener_tests::postgres::Postgres::start());
     let pool = sqlx::PgPool::connect(&server.url()).await.unwrap();
     let store = evener::stores::PostgresStore::new(&pool).await.unwrap();
+    let events = Node::connect(&cluster.urls()).unwrap().read(Criteria::ANY).await.unwrap().events;
     erase(&cluster, "--position 4").await;
     for new in [5, 0] {
         let source = Node::connect(&cluster.urls()).unwrap();
@@ -146,5 +147,11 @@ async fn stubs_stay_stubs_in_a_database() {
     }
     assert!(store.read_with_stubs(Read::default()).await.unwrap().events[4].event.is_erased());
     assert_eq!(store.tail(Read::default()).await.unwrap().events.len(), 4);
-    assert!(Node::on(store).load::<Notes>("kept").await.unwrap_err().is(&codes::ERASED));
+    let (node, other) = (Node::on(store), |nth: usize| evener::RawEvent { tags: vec![], ..events[nth].event.clone() });
+    assert!(node.append_raw([events[4].event.clone()]).await.unwrap_err().is(&codes::ONLY_STUBS));
+    assert!(node.append_raw([events[0].event.clone().into_stub()]).await.unwrap().repeated);
+    for other in [other(4), other(4).into_stub(), other(0).into_stub()] {
+        assert!(node.append_raw([other]).await.unwrap_err().is(&codes::OTHER_CONTENT));
+    }
+    assert!(node.load::<Notes>("kept").await.unwrap_err().is(&codes::ERASED));
 }
