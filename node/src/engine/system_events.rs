@@ -26,18 +26,14 @@ use evener_core::{
 };
 use serde_json::{Value, json};
 
-use super::{erasures::audit_erasures, local::Engine};
+use super::local::Engine;
 use crate::{cloudevent, codes};
 
 /// The delay before an append that failed is repeated.
 pub(super) const RETRY_WAIT: Duration = Duration::from_secs(1);
 
-/// Appends these events and the audit events of erasures while this node leads.
+/// Appends the events while this node leads.
 pub(crate) async fn report(engine: Engine) {
-    tokio::join!(audit_erasures(engine.clone()), report_changes(engine));
-}
-
-async fn report_changes(engine: Engine) {
     let (mut changes, mut leadership) = (engine.cluster().changes(), engine.cluster().leadership());
     // Everything up to this entry is reported; nothing is known of what other leaders reported.
     let mut reported = LogIndex(0);

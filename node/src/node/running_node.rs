@@ -17,8 +17,8 @@ use crate::{
     api::Security,
     codes,
     engine::{
-        Applications, Engine, EngineCell, Monitor, Permissions, measure_paces, report_system_events, segments_wanted,
-        take_samples, watch_unowned,
+        Applications, Engine, EngineCell, Monitor, Permissions, audit_erasures, measure_paces, report_system_events,
+        segments_wanted, take_samples, watch_unowned,
     },
     error::ApiError,
     handler::{Handlers, Runner},
@@ -122,6 +122,7 @@ pub(super) async fn start(
         node_threads.spawn(watch),
         node_threads.spawn(watch_unowned(engine.clone())),
         node_threads.spawn(report_system_events(engine.clone())),
+        node_threads.spawn(audit_erasures(engine.clone())),
         node_threads.spawn(measure_paces(engine.clone())),
     ];
     watching.extend(securing.into_iter().chain([node_threads.spawn(take_samples(engine.clone()))]));

@@ -10,8 +10,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    checkpoint::Restored,
-    id::{ClusterId, ContextId, LogIndex, Position},
+    id::{ClusterId, LogIndex, Position},
     time::Timestamp,
 };
 
@@ -53,13 +52,14 @@ pub enum Shared {
 }
 
 impl Mark {
-    /// Returns what a cluster with these restores has of the marked events of a context.
+    /// Returns what a cluster has of the marked events. `restores` has the clusters that it was restored from, oldest
+    /// first, each with the head of the context then.
     #[must_use]
-    pub fn shared(&self, cluster: ClusterId, restores: &[Restored], context: ContextId) -> Shared {
+    pub fn shared(&self, cluster: ClusterId, restores: &[(ClusterId, Position)]) -> Shared {
         let end = self.origin.map_or(Position(u64::MAX), |origin| origin.end);
         let is_origin = |cluster| self.origin.is_some_and(|origin| origin.cluster == cluster);
-        let restored = |restore: &Restored| end.min(restore.heads.get(&context).copied().unwrap_or_default());
-        match restores.iter().find(|restore| is_origin(restore.cluster)) {
+        let restored = |(_, head): &(ClusterId, Position)| end.min(*head);
+        match restores.iter().find(|(from, _)| is_origin(*from)) {
             // Its disks may have been rolled back.
             _ if is_origin(cluster) => Shared::AtMost(end),
             Some(restore) => Shared::Exactly(restored(restore)),
@@ -108,7 +108,7 @@ mod tests {
     use crate::{
         erasure::orders::Selector,
         event::{Event, EventContent},
-        id::Epoch,
+        id::ContextId,
     };
 
     const GOLDEN: &str = "a-2-0-1-14-9-5-2-0000000000000007";
@@ -132,13 +132,8 @@ mod tests {
 
     #[test]
     fn p9_no_clock_extends_a_mark_beyond_a_restore() {
-        let context = ContextId::DEFAULT;
-        let restored = |from, head| Restored {
-            cluster: cluster(from),
-            epoch: Epoch(0),
-            heads: [(context, Position(head))].into(),
-        };
-        let shared = |text, own, restores: &[_]| Mark::parse(text).unwrap().shared(cluster(own), restores, context);
+        let restored = |from, head| (cluster(from), Position(head));
+        let shared = |text, own, restores: &[_]| Mark::parse(text).unwrap().shared(cluster(own), restores);
         assert_eq!(shared(GOLDEN, 1, &[restored(7, 3)]), Shared::AtMost(Position(9)));
         assert_eq!(shared(GOLDEN, 3, &[restored(1, 4), restored(2, 8)]), Shared::Exactly(Position(4)));
         assert_eq!(shared(GOLDEN, 2, &[restored(1, 30)]), Shared::Exactly(Position(9)));

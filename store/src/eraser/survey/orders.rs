@@ -126,7 +126,8 @@ impl Basis {
     ) -> io::Result<Position> {
         let (index, may_include) =
             (&reader.index, |event: EventLocation| mark.may_include(event.index, event.recorded));
-        let end = match mark.shared(self.cluster, &self.restores, all.context) {
+        let head = |it: &Restored| (it.cluster, it.heads.get(&all.context).copied().unwrap_or_default());
+        let end = match mark.shared(self.cluster, &self.restores.iter().map(head).collect::<Vec<_>>()) {
             Shared::Exactly(end) => end,
             Shared::AtMost(end) if all.until(end).last_in_range(index)?.is_some_and(may_include) => end,
             Shared::AtMost(end) => end.min(index.partition(all.context, may_include)?),

@@ -367,7 +367,7 @@ pub struct TrackedResponse {
     #[prost(uint64, optional, tag = "1")]
     pub position: ::core::option::Option<u64>,
 }
-/// Exactly one of the first six fields selects the events.
+/// Exactly one of the first six fields and `before_snapshot` selects the events.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EraseRequest {
     #[prost(string, optional, tag = "1")]
@@ -379,7 +379,7 @@ pub struct EraseRequest {
     /// The events that were recorded before this time, in the format of RFC 3339.
     #[prost(string, optional, tag = "4")]
     pub before: ::core::option::Option<::prost::alloc::string::String>,
-    /// No events, but the snapshots for which a later one has the same stream and name.
+    /// No events, but the snapshots of each stream and name other than the one that reads begin with.
     #[prost(bool, tag = "5")]
     pub superseded_snapshots: bool,
     /// All events; the context is deleted.
