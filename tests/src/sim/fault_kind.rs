@@ -48,6 +48,8 @@ pub enum FaultKind {
     DamagedObject,
     /// A disk has no free space for longer than a lease.
     FullDisk,
+    /// More erasures than the state lists arrive at once, while their audit lags and processes are killed.
+    ErasureBurst,
 }
 
 impl FaultKind {

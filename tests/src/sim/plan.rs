@@ -123,7 +123,7 @@ impl Plan {
             turnover: Turnover::Nobody,
             meddled: false,
             application: false,
-            erases: false,
+            erases: kind == FaultKind::ErasureBurst,
             local_chunks: kind.local_chunks(),
             liveness: LIVENESS,
             idle: Duration::ZERO,
