@@ -1,11 +1,21 @@
 //! Requests to S3. They run on threads of their own, so that signing and copying a chunk delays nothing else.
 
-use std::{error::Error, io, iter, ops::Range, sync::Arc, time::Duration};
+use std::{
+    error::Error,
+    hash::{BuildHasher, RandomState},
+    io, iter,
+    ops::Range,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use evener::object_storage::{Bucket, Reply};
 use futures::TryStreamExt;
-use object_store::{ObjectStore, ObjectStoreExt, aws::AmazonS3, path::Path, prefix::PrefixStore};
+use object_store::{
+    Attribute, Attributes, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutOptions, aws::AmazonS3, path::Path,
+    prefix::PrefixStore,
+};
 use tokio::{
     runtime::{Builder, Runtime},
     time::timeout,
@@ -64,6 +74,11 @@ impl Bucket for S3Bucket {
         self.send(reply, async move { in_time(bytes.len() as u64, store.put(&path, bytes.into())).await.map(drop) });
     }
 
+    fn create(&self, name: &str, bytes: Bytes, reply: Reply<()>) {
+        let (store, path) = (self.store.clone(), Path::from(name));
+        self.send(reply, async move { create(&*store, &path, bytes).await });
+    }
+
     fn list(&self, directory: &str, reply: Reply<Vec<(String, u64)>>) {
         let (store, path) = (self.store.clone(), Path::from(directory));
         self.send(reply, async move {
@@ -88,13 +103,48 @@ impl Bucket for S3Bucket {
     }
 }
 
+/// Creates an object with a conditional write.
+async fn create(store: &dyn ObjectStore, path: &Path, bytes: Bytes) -> io::Result<()> {
+    let exists = || io::Error::new(io::ErrorKind::AlreadyExists, format!("{path} exists already"));
+    // Some servers ignore the condition. With this check, they replace an object only in a race.
+    if attributes_of(store, path).await?.is_some() {
+        return Err(exists());
+    }
+    let (key, id) = (Attribute::Metadata("evener-request".into()), RandomState::new().hash_one(path).to_string());
+    let attributes = Attributes::from_iter([(key.clone(), id.clone())]);
+    let options = PutOptions { mode: PutMode::Create, attributes, ..PutOptions::default() };
+    let Err(error) = in_time(bytes.len() as u64, store.put_opts(path, bytes.into(), options)).await else {
+        return Ok(());
+    };
+    // The status does not tell who has won: a retry is refused if the first attempt has succeeded, and a 409 only means
+    // that another request was under way.
+    match attributes_of(store, path).await {
+        Ok(Some(found)) if found.get(&key).is_some_and(|found| **found == *id) => Ok(()),
+        Ok(Some(_)) => Err(exists()),
+        Ok(None) | Err(_) => Err(error),
+    }
+}
+
+/// Returns the attributes of an object; `None` if it is missing.
+async fn attributes_of(store: &dyn ObjectStore, path: &Path) -> io::Result<Option<Attributes>> {
+    match in_time(0, store.get_opts(path, GetOptions { head: true, ..GetOptions::default() })).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        found => Ok(Some(found?.attributes)),
+    }
+}
+
 /// Waits for a request that transfers this many bytes.
 async fn in_time<T>(bytes: u64, request: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
     let wait = REQUEST_WAIT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {wait:?}"));
     timeout(wait, request).await.map_err(late)?.map_err(|error| {
-        let is_missing = matches!(error, object_store::Error::NotFound { .. });
-        io::Error::new(if is_missing { io::ErrorKind::NotFound } else { io::ErrorKind::Other }, describe(&error))
+        let kind = match error {
+            object_store::Error::NotFound { .. } => io::ErrorKind::NotFound,
+            object_store::Error::NotImplemented { .. } => io::ErrorKind::Unsupported,
+            _ if error.to_string().contains("501 Not Implemented") => io::ErrorKind::Unsupported,
+            _ => io::ErrorKind::Other,
+        };
+        io::Error::new(kind, describe(&error))
     })
 }
 

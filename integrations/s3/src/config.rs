@@ -3,7 +3,7 @@
 use evener::{codes, error::ApiError};
 use object_store::{
     ClientOptions, RetryConfig,
-    aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key},
+    aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum},
     path::Path,
 };
 
@@ -48,8 +48,12 @@ pub(crate) fn store(
     let mut builder = AmazonS3Builder::new().with_client_options(options).with_retry(retry);
     // Objects are deleted one at a time, and some servers lack the bulk request.
     builder = builder.with_config(Key::DisableBulkDelete, "true");
+    let mut sends_checksums = true;
     for (name, value) in variables {
         let (name, value) = (name.as_ref(), value.as_ref().trim_start_matches('\u{feff}').trim());
+        if name == "AWS_REQUEST_CHECKSUM_CALCULATION" {
+            sends_checksums = !value.eq_ignore_ascii_case("when_required");
+        }
         let key = name.to_ascii_lowercase().parse().ok().filter(|_| name.starts_with("AWS_") && !value.is_empty());
         let Some(key) = key else { continue };
         // The library panics if one of these does not fit into a request.
@@ -63,6 +67,11 @@ pub(crate) fn store(
             }
         };
         return Err(invalid(format!("{name} must be {expected}")));
+    }
+    // The server refuses an upload that was damaged on its way, and Object Lock requires a checksum. The signature needs
+    // this hash anyway.
+    if sends_checksums && builder.get_config_value(&Key::Checksum).is_none() {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
     builder.with_bucket_name(bucket).build().map_err(|error| invalid(format!("failed to set up S3: {error}")))
 }

@@ -8,6 +8,7 @@ mod archive;
 mod canary;
 mod erased_backups;
 mod s3_backups;
+mod s3_uploads;
 
 /// The binary under test.
 const EVENER: &str = env!("CARGO_BIN_EXE_evener-under-test");

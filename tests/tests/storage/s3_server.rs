@@ -96,6 +96,21 @@ impl S3Server {
         cluster
     }
 
+    /// Creates a bucket in which Object Lock retains every version for a day.
+    pub(crate) async fn create_locked_bucket(&self, name: &str) {
+        let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
+            <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+        for (query, body) in [("", ""), ("?object-lock=", rule)] {
+            let mut curl = Command::new("curl");
+            curl.args(["-sS", "--fail-with-body", "--noproxy", "*", "-X", "PUT", "--data", body]);
+            curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", &format!("tester:{SECRET_KEY}")]);
+            curl.args(["-H", "x-amz-bucket-object-lock-enabled: true", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
+            curl.args(["-H", "content-type: application/xml"]);
+            let output = curl.arg(format!("http://{}/{name}{query}", self.port.address())).output().await.unwrap();
+            assert!(output.status.success(), "{output:?}");
+        }
+    }
+
     /// Opens a URL without the proxy.
     pub(crate) fn bucket(&self, url: &str) -> Arc<dyn Bucket> {
         evener_s3::open_with(url, variables(&self.port.address())).unwrap()
