@@ -81,6 +81,17 @@ impl ChunkDisk {
         Ok(layout)
     }
 
+    fn prefetch_archived(&self, file: &str, bytes: Range<u64>) {
+        let names = self.names.read();
+        let Ok(Some(layout)) = self.layout(file) else { return };
+        drop(names);
+        let within = |offset: u64| offset.saturating_sub(HEADER_BYTES).min(layout.frames_bytes);
+        let frames = within(bytes.start)..within(bytes.end);
+        if layout.form.is_archived() && !frames.is_empty() {
+            self.archive.prefetch(&layout, &frames);
+        }
+    }
+
     fn read_packed(&self, file: &str, layout: &Layout, frames: Range<u64>, out: &mut Vec<u8>) -> io::Result<()> {
         let blocks = (frames.start / BLOCK_BYTES) as usize..frames.end.div_ceil(BLOCK_BYTES) as usize;
         let place = layout.place(&blocks);
@@ -155,6 +166,9 @@ impl Disk for ChunkDisk {
     }
 
     fn prefetch(&self, file: &str, offset: u64, len: u64) {
+        if self.form(file).is_ok_and(Form::is_archived) {
+            return self.prefetch_archived(file, offset..offset.saturating_add(len));
+        }
         // In a packed chunk this loads the right bytes only if all of it is read.
         self.disk.prefetch(file, offset, len);
     }

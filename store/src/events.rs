@@ -8,6 +8,7 @@
 //! Processors read all events, as [`Block`]s, which are shared by all processors of a node. Their events are decoded
 //! when a handler needs them.
 
+mod archived;
 mod blocks;
 mod last_entries;
 mod log_event;
@@ -26,6 +27,7 @@ use evener_core::{
 };
 
 use self::{
+    archived::Downloads,
     blocks::{BlockCache, BlockEvents},
     last_entries::LastEntries,
     long_entry::LongEntry,
@@ -231,7 +233,7 @@ impl EventReader {
         let (mut page, mut probes) = (Packer::default(), 0);
         while low < high && page.len() < limit && page.event_bytes() < bytes_max && probes < PAGE_PROBES_MAX {
             let max = (limit - page.len()).min(SELECT_EVENTS_MAX);
-            let found = self.index.select(&wanted, low, high, max)?;
+            let found = self.select_window(&wanted, low..high, max)?;
             probes += found.probes;
             if page.len() == 0 && found.locations.len() == SELECT_EVENTS_MAX {
                 page.reserve(limit, bytes_max.min(FETCH_BYTES_MAX));
@@ -410,8 +412,9 @@ impl EventReader {
         bytes_max: usize,
         mut take: impl FnMut(&EventLocation, ContextId, &Bytes, &[u8]) -> Result<bool, DecodeError>,
     ) -> Result<usize, ReadError> {
-        let mut rest = locations;
+        let (mut rest, mut downloads) = (locations, Downloads::of(locations));
         while let Some(first) = rest.first() {
+            let together = downloads.advance(self, rest);
             if let Some((context, events)) = self.read_few(rest) {
                 for event in events {
                     let EventLocation { position, index, .. } = rest[0];
@@ -423,7 +426,7 @@ impl EventReader {
                 }
                 continue;
             }
-            for (index, entry) in self.read_payloads(rest, bytes_max)? {
+            for (index, entry) in self.read_payloads(together, bytes_max)? {
                 let broken = |position, source| ReadError::Decode { position, index, source };
                 let here = rest.iter().take_while(|location| location.index == index).count();
                 let (wanted, others) = rest.split_at(here);

@@ -217,5 +217,5 @@ fn p10_only_a_bounded_number_of_threads_wait_for_a_slow_bucket_and_they_hold_not
     });
     assert_eq!((results.iter().flatten().count(), silent.0.lock().len()), (DOWNLOADS_MAX, 0));
     assert!(journal.get(LogIndex(1)).is_err());
-    assert_eq!(silent.0.lock().len(), 3, "the parts after the wanted one are downloaded too");
+    assert_eq!(silent.0.lock().len(), 3, "the blocks after the wanted ones are downloaded too");
 }

@@ -1,6 +1,6 @@
 //! The interface to object storage. Like that of the disk it is completion-based, and needs no runtime.
 
-use std::{fmt, io, ops::Range};
+use std::{fmt, io, ops::Range, sync::mpsc, time::Duration};
 
 use bytes::Bytes;
 
@@ -36,4 +36,11 @@ impl fmt::Debug for dyn Bucket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.location())
     }
+}
+
+/// Sends a request, and blocks until its reply or for at most `wait`.
+pub fn wait_for_reply<T: Send + 'static>(wait: Duration, send: impl FnOnce(Reply<T>)) -> io::Result<T> {
+    let (reply, result) = mpsc::channel();
+    send(Box::new(move |result| drop(reply.send(result))));
+    result.recv_timeout(wait).map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the bucket has not answered"))?
 }

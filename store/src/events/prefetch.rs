@@ -22,7 +22,7 @@ impl EventReader {
         }
         alone.iter().for_each(|event| self.journal.prefetch_offset(event.index));
         let mut in_long_entries = Vec::new();
-        for event in alone {
+        for event in alone.into_iter().filter(|event| !self.journal.is_archived(event.index)) {
             let mut is_long = false;
             self.journal.prefetch(event.index, |len| {
                 is_long = len >= LONG_PAYLOAD_BYTES;
