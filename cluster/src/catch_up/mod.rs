@@ -2,6 +2,7 @@
 
 pub(crate) mod damage_survey;
 pub(crate) mod divergence;
+pub(crate) mod heads;
 pub(crate) mod join;
 pub(crate) mod log_copy;
 pub(crate) mod new_node;
