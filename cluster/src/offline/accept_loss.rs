@@ -1,14 +1,22 @@
 //! An operator's decision that a stopped node votes with the log that it has, although a crash has destroyed entries
 //! that it may have acknowledged.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use evener_core::id::LogIndex;
+use bytes::Bytes;
+use evener_core::id::{LogIndex, Position};
 use evener_store::{
-    Disk, Identity, Journal, JournalSettings, OpenError, garbled_tail::GarbledTail, lost_tail::LostTail,
-    patch::last_committed, recovery, repair,
+    Disk, Frame, Identity, Journal, JournalSettings, OpenError,
+    chunk::{CHUNK_HEADER_BYTES, chunk_file},
+    frame::FrameLocation,
+    garbled_tail::GarbledTail,
+    lost_tail::LostTail,
+    patch::last_committed,
+    recovery, repair,
+    verify::verify_checkpoints,
 };
 
+use super::replay::Replay;
 use crate::{applied::recovery::state_of, raft::check_membership};
 
 /// What a node has lost.
@@ -36,6 +44,35 @@ pub fn find(disk: &dyn Disk, identity: &Identity) -> Result<Option<Loss>, OpenEr
     let end = repair::end_of_frames(disk, repair::chunk_at(disk, LogIndex(u64::MAX))?);
     let next = cut.map_or(end, Ok).map_err(OpenError::io(format!("read the log in {}", disk.name())))?;
     Ok(Some(Loss { committed, last: next.0.checked_sub(1).map(LogIndex) }))
+}
+
+/// Returns the first position of each context that the log lacks if it ends with entry `last`; `None` if the entries
+/// since the checkpoint before that one cannot be read.
+#[must_use]
+pub fn heads_at(disk: &dyn Disk, identity: &Identity, last: LogIndex) -> Option<BTreeMap<String, Position>> {
+    let mut checkpoints = verify_checkpoints(disk).0.into_iter().filter(|(_, checkpoint)| checkpoint.index <= last);
+    let recovered = checkpoints.find_map(|(_, checkpoint)| {
+        Some((Replay::from(state_of(identity.cluster, &checkpoint, check_membership).ok()?), checkpoint.index.next()))
+    });
+    let (replay, mut next) = recovered.unwrap_or_default();
+    while next <= last {
+        let (chunk, before) = (repair::chunk_at(disk, next).ok()?, next);
+        let (file, mut offset) = (chunk_file(chunk), CHUNK_HEADER_BYTES);
+        let bytes = Bytes::from(disk.read(&file, 0, disk.len(&file).ok()?? as usize).ok()?);
+        while next <= last
+            && offset < bytes.len()
+            && let Ok(frame) = Frame::decode(FrameLocation { chunk, offset: offset as u64 }, &bytes.slice(offset..))
+        {
+            offset += frame.bytes();
+            if frame.index == next {
+                next = replay.apply(&frame).ok()?.index.next();
+            }
+        }
+        if next == before {
+            return None;
+        }
+    }
+    Some(replay.state().heads())
 }
 
 /// Cuts off what is destroyed, and removes the mark that restricts the node's votes.

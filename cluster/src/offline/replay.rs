@@ -16,6 +16,12 @@ pub(crate) struct Replay {
     view: StateView,
 }
 
+impl From<StateView> for Replay {
+    fn from(view: StateView) -> Self {
+        Self { view }
+    }
+}
+
 impl Replay {
     /// Applies the next frame.
     ///

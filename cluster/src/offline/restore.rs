@@ -5,8 +5,11 @@
 //! first started, because its name and addresses are known only then. A node that joins later replays the same log, and
 //! so has the same state; there is no second source of it.
 
+mod plan;
+mod upload;
+
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     sync::{Arc, mpsc::channel},
 };
@@ -16,6 +19,7 @@ use evener_core::{
     command::{Change, Command, Entry, Operate, Outcome},
     id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, Position, SegmentId, Term},
     processor::Processor,
+    state::State,
     time::Timestamp,
 };
 use evener_store::{
@@ -24,6 +28,7 @@ use evener_store::{
     chunk_disk::pack,
     disk::{Form, Op},
     frame::FrameLocation,
+    index::Index,
     payload::{Payload, encode_entry, read_entry},
     recovery::adopt_chunks,
     verify::verify_log,
@@ -31,6 +36,8 @@ use evener_store::{
 
 use uuid::Uuid;
 
+pub use self::plan::{Losses, Plan};
+use self::upload::Uploads;
 use super::replay::Replay;
 use crate::raft::group_of_one;
 
@@ -125,18 +132,35 @@ pub fn restore(
     new: NewCluster,
 ) -> Result<Restored, RestoreError> {
     let cut = Cut::find(source, chunk_bytes, to)?;
-    copy(source, &**target, chunk_bytes, cut.end)?;
+    copy(source, &**target, chunk_bytes, cut.end, &BTreeSet::new())?;
+    complete(target, chunk_bytes, cut, new, None)
+}
+
+/// Makes the copied log on `target` that of a new cluster.
+fn complete(
+    target: &Arc<dyn Disk>,
+    chunk_bytes: u64,
+    cut: Cut,
+    new: NewCluster,
+    uploads: Option<&mut Uploads<'_>>,
+) -> Result<Restored, RestoreError> {
     let settings = JournalSettings { chunk_bytes, ..JournalSettings::default() };
     adopt_chunks(&**target, settings)?;
     let (journal, _) = Journal::open(target.clone(), settings)?;
-    let log = RestoredLog { journal, replay: Replay::default() };
+    // Otherwise the first start would download the archive to build it.
+    let index = uploads.is_some().then(|| Index::open(target.clone(), new.cluster, &journal)).transpose()?;
+    let log = RestoredLog { journal, replay: Replay::default(), index };
     log.replay()?;
     if let Some(rest) = cut.rest {
         log.append(vec![rest])?;
     }
     let restored = log.describe()?;
+    let identity = log.create_cluster(chunk_bytes, new)?;
+    if let Some(uploads) = uploads {
+        uploads.run(&log, &**target)?;
+    }
     // Without it no node starts, so it is written last.
-    log.create_cluster(chunk_bytes, new)?.replace(&**target)?;
+    identity.replace(&**target)?;
     Ok(restored)
 }
 
@@ -228,11 +252,18 @@ fn first_commands(frame: &Frame, keep: usize) -> Result<Option<Frame>, String> {
     }))
 }
 
-/// Copies the files of the chunks up to `end`.
-fn copy(source: &dyn Disk, target: &dyn Disk, chunk_bytes: u64, end: Option<FrameLocation>) -> io::Result<()> {
+/// Copies the files of the chunks up to `end`, except for those that are to be `archived`.
+fn copy(
+    source: &dyn Disk,
+    target: &dyn Disk,
+    chunk_bytes: u64,
+    end: Option<FrameLocation>,
+    archived: &BTreeSet<LogIndex>,
+) -> io::Result<()> {
     for first in source.list(CHUNK_DIR)?.iter().filter_map(|name| chunk_first(name)) {
         let file = chunk_file(first);
         let len = match end {
+            _ if archived.contains(&first) => continue,
             Some(end) if end.chunk < first => break,
             Some(end) if end.chunk == first => end.offset,
             _ => source.len(&file)?.unwrap_or(0),
@@ -265,6 +296,7 @@ fn copy(source: &dyn Disk, target: &dyn Disk, chunk_bytes: u64, end: Option<Fram
 struct RestoredLog {
     journal: Journal,
     replay: Replay,
+    index: Option<Index>,
 }
 
 impl RestoredLog {
@@ -281,7 +313,11 @@ impl RestoredLog {
 
     fn apply(&self, frames: &[Frame]) -> io::Result<()> {
         let verdicts = frames.iter().map(|frame| self.replay.apply(frame)).collect::<Result<Vec<Verdict>, _>>();
-        self.journal.applied(verdicts.map_err(io::Error::other)?);
+        let verdicts = verdicts.map_err(io::Error::other)?;
+        if let Some(index) = &self.index {
+            upload::add_to_index(index, frames, &verdicts)?;
+        }
+        self.journal.applied(verdicts);
         self.journal.stopped().map_or(Ok(()), |why| Err(io::Error::other(why)))
     }
 
@@ -292,9 +328,7 @@ impl RestoredLog {
 
     fn describe(&self) -> io::Result<Restored> {
         let (last, _) = self.journal.last().ok_or_else(|| io::Error::other("the copy of the log is empty"))?;
-        let state = self.replay.state();
-        let processors = state.processors.values().map(progress).collect();
-        Ok(Restored { last, recorded: state.recorded, heads: state.heads(), processors })
+        Ok(describe(last, &self.replay.state()))
     }
 
     /// Returns the commands that pause all processors. Their ids follow from the incarnation, which is unique.
@@ -337,6 +371,11 @@ impl RestoredLog {
         })?;
         Ok(Identity { cluster, node, name: String::new(), incarnation, chunk_bytes })
     }
+}
+
+fn describe(last: LogIndex, state: &State) -> Restored {
+    let processors = state.processors.values().map(progress).collect();
+    Restored { last, recorded: state.recorded, heads: state.heads(), processors }
 }
 
 fn progress(processor: &Processor) -> RestoredProcessor {

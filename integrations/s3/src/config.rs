@@ -68,8 +68,8 @@ pub(crate) fn store(
         };
         return Err(invalid(format!("{name} must be {expected}")));
     }
-    // The server refuses an upload that was damaged on its way, and Object Lock requires a checksum. The signature needs
-    // this hash anyway.
+    // The server refuses an upload that was damaged on its way, and Object Lock requires a checksum. The signature
+    // needs this hash anyway.
     if sends_checksums && builder.get_config_value(&Key::Checksum).is_none() {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }

@@ -1,8 +1,8 @@
 //! Lets a stopped node vote with the log that a crash has left it.
 
-use std::{path::Path, sync::Arc};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
-use evener_cluster::accept_loss::{accept, find};
+use evener_cluster::accept_loss::{accept, find, heads_at};
 use evener_store::{
     ChunkDisk, Disk, FileDisk, Identity,
     archive::{Archive, waiting},
@@ -24,6 +24,9 @@ pub struct AcceptedLoss {
     pub committed: Option<u64>,
     /// The last entry up to which its log is intact, if it has lost its tail. All later ones are given up.
     pub last: Option<u64>,
+    /// The position of each context from which on this node gives up any events, if that can be determined.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub lost_from: BTreeMap<String, u64>,
 }
 
 /// Cuts off what a crash has destroyed at the end of a stopped node's log, and lets the node vote without waiting for
@@ -40,6 +43,8 @@ pub fn accept_loss(directory: &Path, archive: Archive, dry_run: bool) -> Result<
         return Err(ApiError::new(&codes::FILE, format!("{} holds no node", disk.name())).hint(hint));
     };
     let loss = waiting((), || find(&disk, &identity)).map_err(not_read)?;
+    let heads = loss.and_then(|loss| waiting((), || heads_at(&disk, &identity, loss.last?)));
+    let lost_from = heads.into_iter().flatten().map(|(context, head)| (context, head.0)).collect();
     drop(disk);
     if loss.is_some() && !dry_run {
         let files = Arc::new(FileDisk::open(directory).map_err(not_read)?);
@@ -48,5 +53,5 @@ pub fn accept_loss(directory: &Path, archive: Archive, dry_run: bool) -> Result<
     }
     let committed = loss.and_then(|loss| loss.committed).map(|committed| committed.0);
     let last = loss.and_then(|loss| loss.last).map(|last| last.0);
-    Ok(AcceptedLoss { node: identity.name, has_lost_tail: loss.is_some(), committed, last })
+    Ok(AcceptedLoss { node: identity.name, has_lost_tail: loss.is_some(), committed, last, lost_from })
 }

@@ -1,7 +1,8 @@
 //! The objects below a prefix as the files of a backup. Like those of a directory, its operations block.
 //!
-//! A bucket has no locks. Instead, a backup puts a random id into the object `writer`, and changes nothing more once
-//! that has another id: of two backups that overlap, the earlier one fails.
+//! A bucket has no locks. Instead, a backup creates the next number in `runs/`, and changes nothing more once there is
+//! a higher one: of two backups that overlap, the earlier one fails. Earlier releases notice it by the random id in
+//! `writer`. For the request that the earlier backup may still have under way, see [`runs`](super::runs).
 
 use std::{
     collections::BTreeMap,
@@ -29,7 +30,14 @@ use crate::{codes, error::ApiError};
 /// The object with the id of the latest backup that has begun.
 pub(super) const WRITER: &str = "writer";
 
-const OVERLAP: &str = "another backup has begun to write there; run one more after it, as both may be incomplete";
+/// The directory of the objects whose names begin with the number of a run.
+const RUNS: &str = "runs";
+
+pub(super) const OVERLAP: &str = "another backup has begun to write there, so this one has stopped";
+
+/// Reads below this length download only their range, until an object has had this many in a row.
+const SHORT_READ_BYTES: usize = 1 << 20;
+const SHORT_READS_MAX: usize = 8;
 
 /// The bytes of one download, and the downloads that run at a time.
 const RANGE_BYTES: usize = 4 << 20;
@@ -50,7 +58,10 @@ struct Shared {
     cached: Mutex<Option<(String, Bytes)>>,
     /// An object that stays in memory.
     pinned: OnceLock<(String, Vec<u8>)>,
-    writer: OnceLock<Bytes>,
+    /// The object of the latest short reads, and their number.
+    short_reads: Mutex<(String, usize)>,
+    /// The number and the id of this run.
+    writer: OnceLock<(u64, String)>,
     /// The first failure of the bucket. No request follows it, and it is reported in place of what looks like damage.
     failure: OnceLock<String>,
 }
@@ -58,8 +69,11 @@ struct Shared {
 impl BucketDisk {
     /// Lists the objects of a bucket.
     pub(super) fn open(bucket: Arc<dyn Bucket>) -> Result<Self, ApiError> {
-        let (lengths, cached, pinned, writer, failure) = Default::default();
-        let disk = Self { shared: Arc::new(Shared { bucket, lengths, cached, pinned, writer, failure }), kept: None };
+        let (lengths, cached, pinned, short_reads, writer, failure) = Default::default();
+        let disk = Self {
+            shared: Arc::new(Shared { bucket, lengths, cached, pinned, short_reads, writer, failure }),
+            kept: None,
+        };
         disk.refresh().map_err(|error| disk.error(&error.to_string()))?;
         Ok(disk)
     }
@@ -72,7 +86,11 @@ impl BucketDisk {
     fn error(&self, why: &str) -> ApiError {
         let error = ApiError::new(&codes::BUCKET, format!("failed to use {}: {why}", self.name()));
         let replaced = "a later backup has probably replaced it: stop the schedule meanwhile, or back up with --keep";
-        if why.starts_with("NoSuchKey") { error.hint(replaced) } else { error }
+        match why {
+            OVERLAP => error.hint("complete backups are intact; run one backup per prefix at a time"),
+            _ if why.starts_with("NoSuchKey") => error.hint(replaced),
+            _ => error,
+        }
     }
 
     /// Returns the kept backup with this name, or the only one.
@@ -92,10 +110,35 @@ impl BucketDisk {
         Ok(())
     }
 
-    /// Stops any other backup, and permits changes.
-    pub(super) fn take_over(&self) -> io::Result<()> {
-        self.upload(WRITER, self.shared.writer.get_or_init(|| hex(rand::random()).into()))?;
-        self.refresh()
+    /// Stops any earlier backup, and permits changes. Returns what the names of this run's objects begin with.
+    pub(super) fn take_over(&self) -> io::Result<String> {
+        let last = self.objects().iter().filter_map(|name| run_of(name)).max().unwrap_or(0);
+        let (run, id) = self.shared.writer.get_or_init(|| (last.saturating_add(1), hex(rand::random())));
+        let claim = format!("{RUNS}/{run:020}");
+        self.create(&claim, &id.clone().into())?;
+        self.upload(WRITER, &id.clone().into())?;
+        self.refresh().map(|()| format!("{claim}.{id}"))
+    }
+
+    /// Creates an object, unless another backup has. Without conditional writes, `writer` decides between the two.
+    pub(super) fn create(&self, name: &str, bytes: &Bytes) -> io::Result<()> {
+        let created = self.request(|bucket, reply| bucket.create(name, bytes.clone(), Box::new(|it| reply(Ok(it)))))()?;
+        match created {
+            Ok(()) => self.read_back(name, bytes),
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => self.upload(name, bytes),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(self.fail(OVERLAP.into())),
+            Err(error) => Err(self.fail(error.to_string())),
+        }
+    }
+
+    /// Returns all bytes of a file; none if it is missing.
+    pub(super) fn read_all(&self, file: &str) -> io::Result<Vec<u8>> {
+        self.len(file)?.map_or(Ok(Vec::new()), |len| self.read(file, 0, len as usize))
+    }
+
+    /// Writes a whole file.
+    pub(super) fn write_all(&self, file: String, bytes: Vec<u8>) -> io::Result<()> {
+        self.perform(vec![Op::Write { file, offset: 0, bytes: bytes.into() }])
     }
 
     /// Downloads a file now, because the next backup may delete it before it is read. A failure is found by that read.
@@ -107,16 +150,21 @@ impl BucketDisk {
 
     /// Fails if another backup has begun since this one.
     pub(super) fn check_writer(&self) -> io::Result<()> {
-        let own = self.shared.writer.get().ok_or_else(read_only)?;
+        let (run, own) = self.shared.writer.get().ok_or_else(read_only)?;
         let found = self.request(|bucket, reply| bucket.get(WRITER, 0..own.len() as u64, reply))()?;
-        if found == own { Ok(()) } else { Err(self.fail(OVERLAP.into())) }
+        let runs = self.request(|bucket, reply| bucket.list(RUNS, reply))()?;
+        if found == *own && runs.iter().all(|(name, _)| run_of(name) <= Some(*run)) {
+            Ok(())
+        } else {
+            Err(self.fail(OVERLAP.into()))
+        }
     }
 
     fn object(&self, file: &str) -> String {
         self.kept.as_ref().filter(|_| file == MANIFEST).map_or_else(|| file.into(), |kept| format!("{kept}/{file}"))
     }
 
-    fn fail(&self, why: String) -> io::Error {
+    pub(super) fn fail(&self, why: String) -> io::Error {
         io::Error::other(self.shared.failure.get_or_init(|| why).clone())
     }
 
@@ -149,11 +197,28 @@ impl BucketDisk {
     fn upload(&self, name: &str, bytes: &Bytes) -> io::Result<()> {
         *self.shared.cached.lock() = None;
         self.request(|bucket, reply| bucket.put(name, bytes.clone(), reply))()?;
+        self.read_back(name, bytes)
+    }
+
+    /// Counts a read, and returns whether to download only its range, as for the footer of a chunk.
+    fn is_short_read(&self, name: &str, len: usize) -> bool {
+        let mut latest = self.shared.short_reads.lock();
+        *latest = (name.to_owned(), if latest.0 == name { latest.1 + 1 } else { 1 });
+        (1..SHORT_READ_BYTES).contains(&len) && latest.1 <= SHORT_READS_MAX
+    }
+
+    fn read_back(&self, name: &str, bytes: &Bytes) -> io::Result<()> {
         let mut is_same = true;
         self.download(name, bytes.len() as u64, |offset, part| is_same &= bytes[offset..].starts_with(&part))?;
         self.shared.lengths.lock().insert(name.into(), bytes.len() as u64);
         if is_same { Ok(()) } else { Err(self.fail(format!("it returns other bytes of {name} than it was sent"))) }
     }
+}
+
+/// Returns the number of the run that has written an object in `runs/`.
+pub(super) fn run_of(name: &str) -> Option<u64> {
+    let name = name.strip_prefix(RUNS)?.strip_prefix('/').filter(|name| !name.contains('/'))?;
+    name.split('.').next().filter(|digits| digits.len() == 20)?.parse().ok()
 }
 
 impl Disk for BucketDisk {
@@ -197,6 +262,10 @@ impl Disk for BucketDisk {
         let whole = self.len(file)?.ok_or(io::ErrorKind::NotFound)?;
         if whole > chunk_file_bytes_max(CHUNK_BYTES_MAX) {
             return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        let range = offset..offset.saturating_add(len as u64);
+        if whole > SHORT_READ_BYTES as u64 && range.end <= whole && self.is_short_read(&name, len) {
+            return read_range(&self.request(|bucket, reply| bucket.get(&name, range, reply))()?, 0, len);
         }
         let mut bytes = Vec::with_capacity(whole as usize);
         self.download(&name, whole, |_, part| bytes.extend_from_slice(&part))?;

@@ -1,18 +1,22 @@
 //! One chunk in memory, where a backup verifies and packs it before anything is written.
 
-use std::{io, iter, thread};
+use std::{io, iter, sync::Arc, thread};
 
 use bytes::Bytes;
 use evener_core::id::LogIndex;
 use evener_store::{
-    Disk, Done, Frame,
-    chunk::CHUNK_HEADER_BYTES,
+    ChunkDisk, Disk, Done, Frame,
+    archive::Archive,
+    chunk::{CHUNK_HEADER_BYTES, chunk_file_bytes_max},
     disk::{Op, Space},
     frame::FrameLocation,
     log_match::is_same_frame,
 };
 
-use super::{files::read_only, manifest::hex};
+use super::{
+    files::read_only,
+    manifest::{FileEntry, PACKED, hex},
+};
 
 /// The last bytes of a sealed chunk, which begin with its hash.
 pub(super) const FOOTER_END_BYTES: usize = 24;
@@ -33,6 +37,36 @@ pub(super) fn footer_hash(bytes: &[u8]) -> Option<String> {
 }
 
 impl ChunkCopy {
+    /// Reads and unpacks what there is of a backup's file, without checking it.
+    pub(super) fn load(disk: &dyn Disk, entry: &FileEntry, chunk_bytes: u64) -> Option<Self> {
+        let (first, file) = (entry.chunk()?, &entry.file);
+        let read = |disk: &dyn Disk, len_max: u64| {
+            let len =
+                Some(disk.len(file).ok()??.min(len_max)).filter(|len| *len <= chunk_file_bytes_max(chunk_bytes))?;
+            Some(Self { first, bytes: disk.read(file, 0, len as usize).ok()?.into(), sealed: entry.sealed, next: None })
+        };
+        let stored = read(disk, entry.bytes)?;
+        if !file.ends_with(PACKED) {
+            return Some(stored);
+        }
+        read(&ChunkDisk::new(Arc::new(stored), Archive::default()), u64::MAX)
+    }
+
+    /// Returns whether another copy, which may be damaged, has another intact entry in the place of one of its own.
+    pub(super) fn contradicts(&self, other: &Self) -> bool {
+        let mut offset = CHUNK_HEADER_BYTES;
+        self.frames().any(|own| {
+            let theirs = other.frame_at(offset);
+            offset += own.bytes();
+            theirs.is_some_and(|theirs| !is_same_frame(&own, &theirs))
+        })
+    }
+
+    fn frame_at(&self, offset: usize) -> Option<Frame> {
+        let rest = self.bytes.slice(offset.min(self.bytes.len())..);
+        Frame::decode(FrameLocation { chunk: self.first, offset: offset as u64 }, &rest).ok()
+    }
+
     /// Returns the hash in its footer, which changes when an erasure rewrites it.
     pub(super) fn version(&self) -> Option<String> {
         footer_hash(&self.bytes).filter(|_| self.sealed)
@@ -50,11 +84,8 @@ impl ChunkCopy {
     }
 
     fn frames(&self) -> impl Iterator<Item = Frame> {
-        let mut offset = CHUNK_HEADER_BYTES.min(self.bytes.len());
-        iter::from_fn(move || {
-            let location = FrameLocation { chunk: self.first, offset: offset as u64 };
-            Frame::decode(location, &self.bytes.slice(offset..)).ok().inspect(|frame| offset += frame.bytes())
-        })
+        let mut offset = CHUNK_HEADER_BYTES;
+        iter::from_fn(move || self.frame_at(offset).inspect(|frame| offset += frame.bytes()))
     }
 }
 

@@ -10,14 +10,12 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::Path,
-    sync::Arc,
 };
 
 use evener_core::id::LogIndex;
 use evener_store::{
-    ChunkDisk, Disk, FileDisk,
-    archive::Archive,
-    chunk::{CHUNK_DIR, chunk_file, chunk_file_bytes_max},
+    Disk, FileDisk,
+    chunk::{CHUNK_DIR, chunk_file},
     chunk_disk::pack,
     disk::Op,
     verify::{hash, hash_file, verify_chunk},
@@ -25,12 +23,14 @@ use evener_store::{
 use serde::Serialize;
 
 use super::{
+    BackupOptions, BackupOutcome, OpenBackup,
     chunk_copy::ChunkCopy,
     directory::entries,
     manifest::{FileEntry, MANIFEST, Manifest, PACKED, PLAIN, chunk_in, hex, version_file},
-    not_read,
+    not_read, open_backup,
+    origin::{ORIGIN, Origin},
     source::Source,
-    tar_file::{TarFile, is_tar},
+    tar_file::{TarFile, check_new, is_tar},
 };
 use crate::{
     api::{Answers, Ask, BackupRequest, Cut, ask},
@@ -91,19 +91,63 @@ pub struct Backup {
 /// The directory holds anything else than a backup of this cluster, the file exists, the disk cannot be written, or no
 /// node answers.
 pub async fn backup(answers: &dyn Answers, target: &Path, rate: u64) -> Result<Backup, ApiError> {
-    let done = if is_tar(target) {
-        backup_to_tar(answers, TarFile::create(target)?, rate).await?
+    update(answers, target, &BackupOptions { rate, ..BackupOptions::default() }).await.map(|outcome| outcome.backup)
+}
+
+/// Creates or updates a single backup.
+pub(super) async fn update(
+    answers: &dyn Answers,
+    target: &Path,
+    options: &BackupOptions,
+) -> Result<BackupOutcome, ApiError> {
+    let has_manifest = target.join(MANIFEST).exists();
+    if is_tar(target) {
+        check_new(target)?;
     } else {
         check_target(target)?;
         // A backup begins with its manifest, so these chunks may be all that is left of another log.
-        if !target.join(MANIFEST).exists() && entries(&target.join(CHUNK_DIR)).is_ok_and(|names| !names.is_empty()) {
+        if !has_manifest && entries(&target.join(CHUNK_DIR)).is_ok_and(|names| !names.is_empty()) {
             let message = format!("{} holds chunks, but no {MANIFEST}", target.display());
             return Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("use a new directory"));
         }
-        backup_to(answers, &FileDisk::open(target).map_err(not_read)?, rate, Medium::Directory).await?
+    }
+    let done = if options.dry_run {
+        return preview(answers, target, if has_manifest { open_backup(target)? } else { None }, options).await;
+    } else if is_tar(target) {
+        BackupOutcome::of(backup_to_tar(answers, TarFile::create(target)?, options.rate).await?)
+    } else {
+        backup_in(answers, target, &FileDisk::open(target).map_err(not_read)?, options).await?.1
     };
-    report_completed(answers, &done).await;
+    report_completed(answers, &done.backup).await;
     Ok(done)
+}
+
+/// Makes the checks of a backup into `target` that continues the `latest` one, and writes nothing.
+pub(super) async fn preview(
+    answers: &dyn Answers,
+    target: &Path,
+    latest: Option<OpenBackup>,
+    options: &BackupOptions,
+) -> Result<BackupOutcome, ApiError> {
+    let source = Source::open(answers, options.rate).await?;
+    let outcome = match latest {
+        Some((disk, known)) => Copy::begin(source, &*disk, Some(&known), Medium::Directory).await?.outcome(),
+        None => BackupOutcome::of(source.describe(target.display().to_string())),
+    };
+    Origin::of(answers, options, Medium::Directory).await?.map_or(Ok(()), |origin| origin.claim(target, true))?;
+    Ok(BackupOutcome { dry_run: true, ..outcome })
+}
+
+/// Backs up the log to a locked directory, which is `target` or one in it.
+pub(super) async fn backup_in(
+    answers: &dyn Answers,
+    target: &Path,
+    disk: &dyn Disk,
+    options: &BackupOptions,
+) -> Result<(Manifest, BackupOutcome), ApiError> {
+    let copy = begin_on(answers, disk, options.rate, Medium::Directory).await?;
+    Origin::of(answers, options, Medium::Directory).await?.map_or(Ok(()), |origin| origin.claim(target, false))?;
+    complete_on(copy).await
 }
 
 /// Tells the cluster of a backup, for its verdict. The backup is good even if this fails.
@@ -126,8 +170,11 @@ async fn backup_to_tar(answers: &dyn Answers, tar: TarFile, rate: u64) -> Result
 pub(super) fn check_target(directory: &Path) -> Result<(), ApiError> {
     let failed = |error| ApiError::new(&codes::FILE, format!("failed to read {}: {error}", directory.display()));
     let names = entries(directory).map_err(failed)?;
-    let begun =
-        |name: &String| name == "lock" || FileDisk::DIRECTORIES.contains(&name.as_str()) || name.starts_with(MANIFEST);
+    let begun = |name: &String| {
+        name == "lock"
+            || FileDisk::DIRECTORIES.contains(&name.as_str())
+            || [MANIFEST, ORIGIN].iter().any(|own| name.starts_with(own))
+    };
     let Some(other) = names.iter().find(|name| !begun(name)) else { return Ok(()) };
     if names.iter().any(|name| name == MANIFEST) {
         return Ok(());
@@ -143,16 +190,36 @@ pub(super) async fn backup_to(
     rate: u64,
     medium: Medium,
 ) -> Result<Backup, ApiError> {
-    let known = Manifest::read(disk)?;
-    let (manifest, done) = copy_log(Source::open(answers, rate).await?, disk, known, medium).await?;
-    let written = manifest.write(disk).and_then(|()| remove_unnamed(disk, &manifest.names().collect()));
-    written.map(|()| done).map_err(|error| not_written(disk, &error))
+    Ok(complete_on(begin_on(answers, disk, rate, medium).await?).await?.1.backup)
 }
 
-/// Removes the files of chunks that are not `needed`: replaced versions, and what interrupted backups have left.
-pub(super) fn remove_unnamed(disk: &dyn Disk, needed: &BTreeSet<String>) -> io::Result<()> {
-    let unnamed = chunk_files(disk)?.into_iter().filter(|(_, file)| !needed.contains(file));
-    disk.perform(unnamed.map(|(_, file)| Op::Remove { file }).chain([Op::SyncDir { dir: CHUNK_DIR.into() }]).collect())
+async fn begin_on<'a>(
+    answers: &'a dyn Answers,
+    disk: &'a dyn Disk,
+    rate: u64,
+    medium: Medium,
+) -> Result<Copy<'a>, ApiError> {
+    let (known, source) = (Manifest::read(disk)?, Source::open(answers, rate).await?);
+    if known.is_none() && medium == Medium::Directory {
+        let empty = Manifest::new(source.first.cluster, source.first.chunk_bytes);
+        empty.write(disk).map_err(|error| not_written(disk, &error))?;
+    }
+    Copy::begin(source, disk, known.as_ref(), medium).await
+}
+
+async fn complete_on(copy: Copy<'_>) -> Result<(Manifest, BackupOutcome), ApiError> {
+    let disk = copy.disk;
+    let (manifest, done) = copy.finish(BTreeSet::new()).await?;
+    let written = manifest.write(disk).and_then(|()| {
+        let removals = unnamed(disk, &manifest.names().collect())?.into_iter().map(|file| Op::Remove { file });
+        disk.perform(removals.chain([Op::SyncDir { dir: CHUNK_DIR.into() }]).collect())
+    });
+    written.map(|()| (manifest, done)).map_err(|error| not_written(disk, &error))
+}
+
+/// Returns the files of chunks that are not `needed`: replaced versions, and what interrupted backups have left.
+pub(super) fn unnamed(disk: &dyn Disk, needed: &BTreeSet<String>) -> io::Result<Vec<String>> {
+    Ok(chunk_files(disk)?.into_iter().map(|(_, file)| file).filter(|file| !needed.contains(file)).collect())
 }
 
 fn chunk_files(disk: &dyn Disk) -> io::Result<BTreeSet<(LogIndex, String)>> {
@@ -160,37 +227,8 @@ fn chunk_files(disk: &dyn Disk) -> io::Result<BTreeSet<(LogIndex, String)>> {
     Ok(files.filter_map(|file| Some((chunk_in(&file)?, file))).collect())
 }
 
-/// Copies what the `known` backup lacks, and returns the new manifest, which is not written yet.
-pub(super) async fn copy_log(
-    source: Source<'_>,
-    disk: &dyn Disk,
-    known: Option<Manifest>,
-    medium: Medium,
-) -> Result<(Manifest, Backup), ApiError> {
-    let failed = |error: io::Error| not_written(disk, &error);
-    let mut manifest = Manifest::new(source.first.cluster, source.first.chunk_bytes);
-    let files = known.iter().flat_map(|known| &known.files).filter_map(|it| Some((it.chunk()?, it.clone()))).collect();
-    let (found, mut next) = (chunk_files(disk).map_err(failed)?, Some(source.first.chunk));
-    let has_erased_bytes = source.rewrites.is_pending;
-    let mut copy = Copy { source, disk, medium, files, found, unusable: BTreeSet::new(), has_erased_bytes };
-    copy.find_unusable().map_err(failed)?;
-    match known {
-        Some(known) => copy.check_history(&known).await?,
-        None if medium == Medium::Directory => manifest.write(disk).map_err(failed)?,
-        None => {}
-    }
-    while let Some(chunk) = next {
-        next = copy.chunk(LogIndex(chunk)).await?;
-    }
-    let Copy { source: Source { cut, copied, .. }, files, has_erased_bytes, .. } = copy;
-    (manifest.files, manifest.cut) = (files.into_values().collect(), Some(cut.clone()));
-    let bytes = manifest.files.iter().map(|entry| entry.bytes).sum();
-    let (directory, cluster, files) = (disk.name(), manifest.cluster.to_string(), manifest.files.len() as u64);
-    Ok((manifest, Backup { directory, cluster, cut, files, bytes, copied, deleted: 0, has_erased_bytes }))
-}
-
 /// A copy in progress.
-struct Copy<'a> {
+pub(super) struct Copy<'a> {
     source: Source<'a>,
     disk: &'a dyn Disk,
     medium: Medium,
@@ -200,10 +238,68 @@ struct Copy<'a> {
     unusable: BTreeSet<LogIndex>,
     /// All files that were there at the beginning.
     found: BTreeSet<(LogIndex, String)>,
+    /// The files that another backup may still delete.
+    condemned: BTreeSet<String>,
     has_erased_bytes: bool,
 }
 
-impl Copy<'_> {
+impl<'a> Copy<'a> {
+    /// Checks that the log continues the `known` backup. Writes nothing.
+    pub(super) async fn begin(
+        source: Source<'a>,
+        disk: &'a dyn Disk,
+        known: Option<&Manifest>,
+        medium: Medium,
+    ) -> Result<Self, ApiError> {
+        let files = known.iter().flat_map(|it| &it.files).filter_map(|it| Some((it.chunk()?, it.clone()))).collect();
+        let (has_erased_bytes, (unusable, found, condemned)) = (source.rewrites.is_pending, Default::default());
+        let mut copy = Self { source, disk, medium, files, unusable, found, condemned, has_erased_bytes };
+        if let Some(known) = known {
+            copy.check_history(known).await?;
+        }
+        Ok(copy)
+    }
+
+    /// Describes the backup, before anything is copied.
+    pub(super) fn outcome(&self) -> BackupOutcome {
+        let outdated = self.files.iter().filter(|(first, entry)| !self.is_current(**first, entry));
+        let replaced_files = outdated.map(|(_, entry)| entry.file.clone()).collect();
+        BackupOutcome { replaced_files, ..BackupOutcome::of(self.source.describe(self.disk.name())) }
+    }
+
+    /// Copies what the known backup lacks, and returns the new manifest, which is not written yet and names no
+    /// `condemned` file.
+    pub(super) async fn finish(mut self, condemned: BTreeSet<String>) -> Result<(Manifest, BackupOutcome), ApiError> {
+        let (disk, mut done, mut next) = (self.disk, self.outcome(), Some(self.source.first.chunk));
+        let failed = |error: io::Error| not_written(disk, &error);
+        (self.found, self.condemned) = (chunk_files(disk).map_err(failed)?, condemned);
+        self.find_unusable().map_err(failed)?;
+        while let Some(chunk) = next {
+            next = self.chunk(LogIndex(chunk)).await?;
+        }
+        let Self { source: Source { first, cut, copied, .. }, files, has_erased_bytes, .. } = self;
+        let mut manifest = Manifest::new(first.cluster, first.chunk_bytes);
+        (manifest.files, manifest.cut) = (files.into_values().collect(), Some(cut));
+        let (files, bytes) = (manifest.files.len() as u64, manifest.files.iter().map(|entry| entry.bytes).sum());
+        done.backup = Backup { files, bytes, copied, has_erased_bytes, ..done.backup };
+        Ok((manifest, done))
+    }
+
+    /// Returns whether no erasure is known to have replaced the version in a file.
+    fn is_current(&self, first: LogIndex, entry: &FileEntry) -> bool {
+        let versions = self.source.rewrites.chunks.get(&first.0);
+        versions.is_none_or(|versions| versions.iter().any(|it| entry.file == self.file_for(first, it, PACKED)))
+    }
+
+    /// Returns the file for a version of a chunk: the usual one, unless that is condemned.
+    fn file_for(&self, first: LogIndex, version: &str, form: &str) -> String {
+        let mut file = version_file(first, version, form);
+        while self.condemned.contains(&file) {
+            file = version_file(first, &hex(hash(file.as_bytes())), form);
+        }
+        file
+    }
+
     /// Checks that the directory's backup is an earlier one of the same log. A cluster that was started with older
     /// copies of its disks has the same id, and other entries in the places of those that it has lost.
     async fn check_history(&mut self, known: &Manifest) -> Result<(), ApiError> {
@@ -223,7 +319,8 @@ impl Copy<'_> {
             "the cluster has other entries in their places".to_owned()
         };
         let message = format!("the backup in {directory} has the log up to entry {before}, and {found}");
-        let hint = "the cluster has lost entries: keep this backup, and make the next one in another directory";
+        let hint = "the cluster has lost entries, or one of the two is a clone: keep this backup, and make the next \
+                    one in another directory";
         Err(ApiError::new(&codes::OTHER_BACKUP, message).hint(hint))
     }
 
@@ -233,6 +330,9 @@ impl Copy<'_> {
         for first in self.files.keys().rev().copied().collect::<Vec<_>>() {
             let Some(own) = self.known(first) else {
                 self.unusable.insert(first);
+                if self.server_contradicts(first).await? {
+                    return Ok(false);
+                }
                 continue;
             };
             if !self.server_has(&own, own.bytes.len().saturating_sub(left)).await? {
@@ -244,6 +344,15 @@ impl Copy<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// Returns whether the server's log differs from what is left of a damaged file, which it would replace.
+    async fn server_contradicts(&mut self, first: LogIndex) -> Result<bool, ApiError> {
+        let Some(damaged) = self.load(&self.files[&first]) else { return Ok(false) };
+        match self.source.intact(first, Vec::new()).await {
+            Err(error) if error.is(&codes::BAD_BODY) => Ok(true),
+            copy => Ok(copy?.contradicts(&damaged)),
+        }
     }
 
     /// Returns whether the server's log has the entries of a chunk here, from an offset on.
@@ -279,7 +388,8 @@ impl Copy<'_> {
         let begin = rand::random_range(0..entries.len().max(1));
         entries.rotate_left(begin);
         for (first, entry) in entries {
-            if self.disk.len(&entry.file)? < Some(entry.bytes) || left > 0 && !is_intact(self.disk, entry) {
+            let is_gone = self.disk.len(&entry.file)? < Some(entry.bytes) || self.condemned.contains(&entry.file);
+            if is_gone || left > 0 && !is_intact(self.disk, entry) {
                 self.unusable.insert(*first);
             }
             left = left.saturating_sub(entry.bytes);
@@ -290,32 +400,18 @@ impl Copy<'_> {
     /// Returns a chunk of the earlier backup, if it is intact.
     fn known(&self, first: LogIndex) -> Option<ChunkCopy> {
         let entry = self.files.get(&first).filter(|entry| is_intact(self.disk, entry))?;
-        self.load(first, &entry.file, entry.bytes, entry.sealed)
+        self.load(entry)
     }
 
-    /// Reads and unpacks the first `len` bytes of a file.
-    fn load(&self, first: LogIndex, file: &str, len: u64, sealed: bool) -> Option<ChunkCopy> {
-        let read = |disk: &dyn Disk, len: u64| {
-            let len = (len <= chunk_file_bytes_max(self.source.first.chunk_bytes)).then_some(len as usize)?;
-            Some(ChunkCopy { first, bytes: disk.read(file, 0, len).ok()?.into(), sealed, next: None })
-        };
-        let stored = read(self.disk, len)?;
-        if !file.ends_with(PACKED) {
-            return Some(stored);
-        }
-        let unpacked = ChunkDisk::new(Arc::new(stored), Archive::default());
-        read(&unpacked, unpacked.len(file).ok()??)
+    fn load(&self, entry: &FileEntry) -> Option<ChunkCopy> {
+        ChunkCopy::load(self.disk, entry, self.source.first.chunk_bytes)
     }
 
     /// Copies a chunk, or what is missing of it, and returns the next chunk.
     async fn chunk(&mut self, first: LogIndex) -> Result<Option<u64>, ApiError> {
         let whole = self.files.get(&first).filter(|entry| entry.sealed && !self.unusable.contains(&first));
-        let versions = self.source.rewrites.chunks.get(&first.0);
-        let (is_whole, is_rewritten) = (whole.is_some(), versions.is_some());
-        let is_current = |entry: &FileEntry| {
-            versions.is_none_or(|versions| versions.iter().any(|it| entry.file == version_file(first, it, PACKED)))
-        };
-        if whole.is_some_and(is_current) {
+        let (is_whole, is_rewritten) = (whole.is_some(), self.source.rewrites.chunks.contains_key(&first.0));
+        if whole.is_some_and(|entry| self.is_current(first, entry)) {
             return match self.files.range(first.next()..).next() {
                 Some((next, _)) => Ok(Some(next.0)),
                 None => Ok(self.source.part(first, u64::MAX).await?.next),
@@ -345,7 +441,8 @@ impl Copy<'_> {
             if Some(file) != named
                 && let Ok(Some(len)) = self.disk.len(file)
                 && (len > chunk_bytes || file.ends_with(PACKED))
-                && let Some(copy) = self.load(first, file, len, true)
+                && let Some(copy) =
+                    self.load(&FileEntry { file: file.clone(), bytes: len, sealed: true, hash: String::new() })
                 && self.source.is_current(&copy)
                 && verify_chunk(&copy, first, chunk_bytes).is_empty()
                 && let Some(part) = self.source.confirm(&copy).await?
@@ -370,7 +467,7 @@ impl Copy<'_> {
         let (file, offset) = if form == PLAIN && self.medium != Medium::Bucket && known.is_none_or(is_prefix) {
             (chunk_file(first), known.filter(|known| is_intact(self.disk, known)).map_or(0, |known| known.bytes))
         } else {
-            (version_file(first, copy.version().as_ref().unwrap_or(&hash), form), 0)
+            (self.file_for(first, copy.version().as_ref().unwrap_or(&hash), form), 0)
         };
         let (entry, there) = (FileEntry { file: file.clone(), bytes: len, sealed, hash }, self.disk.len(&file)?);
         let mut ops = Vec::new();
@@ -390,7 +487,7 @@ impl Copy<'_> {
 }
 
 /// Returns whether a file of a backup can be read, and has the hash in the manifest.
-fn is_intact(disk: &dyn Disk, entry: &FileEntry) -> bool {
+pub(super) fn is_intact(disk: &dyn Disk, entry: &FileEntry) -> bool {
     hash_file(disk, &entry.file, entry.bytes).is_ok_and(|hash| hex(hash) == entry.hash)
 }
 

@@ -4,7 +4,8 @@
 //! chunks/FIRST.VERSION.chunk            or .packed
 //! backup.json                           the only backup; or, for each kept one:
 //! 2026-01-31T080000.123Z/backup.json
-//! writer
+//! runs/NUMBER…, writer                  what keeps overlapping backups apart
+//! .origin-CLUSTER                       the addresses of the cluster
 //! ```
 //!
 //! The order that survives an interruption: upload chunks and read them back, write the manifest, delete old manifests,
@@ -14,20 +15,17 @@ use std::{collections::BTreeSet, io, num::NonZeroUsize, path::Path, sync::Arc};
 
 use evener_cluster::restore::RestorePoint;
 use evener_core::time::Timestamp;
-use evener_store::{
-    Disk,
-    archive::{Archive, Bucket},
-    disk::Op,
-};
+use evener_store::{Disk, archive::Bucket, disk::Op};
 
 use super::{
-    Backup, OpenBackup, Report, Restore,
-    bucket_disk::{BucketDisk, WRITER},
-    create::{Medium, copy_log, not_written, remove_unnamed, report_completed},
-    files::log_of,
-    kept::{is_name, name},
+    Backup, BackupOptions, BackupOutcome, OpenBackup, Report, Restore, RestoreOptions, RestoreOutcome,
+    bucket_disk::{BucketDisk, OVERLAP, WRITER, run_of},
+    create::{Copy, Medium, not_written, report_completed, unnamed},
     manifest::{MANIFEST, Manifest},
-    restore::{check_backup, check_empty, open_target, restore_to},
+    origin::Origin,
+    pruning::{self, Collection, is_name, new_name, prune, read_kept},
+    restore::{Target, check_backup, check_empty, restore_as},
+    runs::{Run, has_single, read_single},
     source::Source,
     verify::verify_backup,
 };
@@ -52,21 +50,36 @@ pub async fn backup(
     rate: u64,
     keep: Option<NonZeroUsize>,
 ) -> Result<Backup, ApiError> {
+    let options = BackupOptions { rate, keep, ..BackupOptions::default() };
+    backup_with_options(answers, bucket, &options).await.map(|outcome| outcome.backup)
+}
+
+/// Does what [`backup`] does, with all options.
+///
+/// # Errors
+///
+/// The same, or the cluster seems to be a clone of the one that the prefix is for.
+pub async fn backup_with_options(
+    answers: &dyn Answers,
+    bucket: Arc<dyn Bucket>,
+    options: &BackupOptions,
+) -> Result<BackupOutcome, ApiError> {
     let root = BucketDisk::open(bucket)?;
-    check_target(&root, keep.is_some())?;
-    let source = Source::open(answers, rate).await?;
-    let done = root.checked(write(source, &root, keep).await)?;
-    report_completed(answers, &done).await;
+    check_target(&root, options.keep.is_some())?;
+    let done = root.checked(write(answers, &root, options).await)?;
+    if !options.dry_run {
+        report_completed(answers, &done.backup).await;
+    }
     Ok(done)
 }
 
 fn check_target(root: &BucketDisk, keeps: bool) -> Result<(), ApiError> {
     let objects = root.objects();
-    let has = |name: &str| objects.iter().any(|object| object == name);
+    let is_of_backup = |name: &String| name == WRITER || name == MANIFEST || run_of(name).is_some();
     let (found, hint) = match objects.first() {
-        _ if keeps && has(MANIFEST) => ("a single backup".into(), "use another prefix, or leave out --keep"),
+        _ if keeps && has_single(root) => ("a single backup".into(), "use another prefix, or leave out --keep"),
         _ if !keeps && !kept(root).is_empty() => ("several backups".into(), "use another prefix, or add --keep"),
-        Some(other) if !has(WRITER) && !has(MANIFEST) => {
+        Some(other) if !objects.iter().any(is_of_backup) => {
             (format!("{other}, and no backup"), "use a new prefix, or one that holds an earlier backup")
         }
         _ => return Ok(()),
@@ -74,42 +87,92 @@ fn check_target(root: &BucketDisk, keeps: bool) -> Result<(), ApiError> {
     Err(ApiError::new(&codes::OTHER_BACKUP, format!("{} holds {found}", root.name())).hint(hint))
 }
 
-async fn write(source: Source<'_>, root: &BucketDisk, keep: Option<NonZeroUsize>) -> Result<Backup, ApiError> {
+async fn write(answers: &dyn Answers, root: &BucketDisk, options: &BackupOptions) -> Result<BackupOutcome, ApiError> {
     let failed = |error: io::Error| not_written(root, &error);
-    root.take_over().map_err(failed)?;
-    let (mut own, cluster) = (kept(root), source.first.cluster);
-    own.retain(|backup| Manifest::read(backup).is_ok_and(|found| found.is_some_and(|it| it.cluster == cluster)));
-    let target = root.of(keep.map(|_| name(&source.cut.recorded)).as_deref());
-    let latest = own.last().unwrap_or(root);
-    let (manifest, done) = copy_log(source, latest, Manifest::read(latest)?, Medium::Bucket).await?;
-    // The backup that this one has stopped may have had a deletion under way.
-    root.refresh().map_err(failed)?;
-    if let Some(lost) = manifest.files.iter().find(|entry| !matches!(root.len(&entry.file), Ok(Some(_)))) {
-        let message = format!("{} was deleted from {} during the backup", lost.file, root.name());
+    // The manifests are read before the log is cut, so none of the same history is ahead of the cut.
+    let (names, single) = (kept(root), read_single(root)?);
+    let (mut own, source) = (read_kept(root, &names), Source::open(answers, options.rate).await?);
+    own.retain(|backup| backup.manifest.cluster == source.first.cluster);
+    let mut name = options.keep.map(|_| new_name(&source.cut.recorded, own.last(), &names));
+    let latest = root.of(own.last().map(|latest| latest.name.as_str()));
+    let known = own.last().map(|latest| &latest.manifest).or(single.as_ref());
+    // A cluster that is refused must not stop a backup that is running.
+    let copy = Copy::begin(source, &latest, known, Medium::Bucket).await?;
+    let origin = Origin::of(answers, options, Medium::Bucket).await?;
+    if let Some(origin) = &origin {
+        origin.check(&root.read_all(&origin.file).map_err(failed)?, &root.name())?;
+    }
+    if options.dry_run {
+        let mut done = BackupOutcome { dry_run: true, ..copy.outcome() };
+        done.backup.directory = root.of(name.as_deref()).name();
+        pruning::preview(root, own, options, &mut done);
+        return Ok(done);
+    }
+    let run = Run::begin(root).map_err(failed)?;
+    if kept(root) != names || read_single(root)? != single {
+        return Err(failed(root.fail(OVERLAP.into())));
+    }
+    origin.map_or(Ok(()), |origin| root.write_all(origin.file.clone(), origin.encode())).map_err(failed)?;
+    let (manifest, mut done) = copy.finish(run.condemned.clone()).await?;
+    assert!(manifest.names().all(|file| !run.condemned.contains(&file)), "a late deletion would damage the backup");
+    // Earlier releases do not announce their deletions.
+    root.refresh().and_then(|()| root.check_writer()).map_err(failed)?;
+    if !manifest.has_files_on(root) {
+        let message = format!("objects were deleted from {} during the backup", root.name());
         return Err(ApiError::new(&codes::BUCKET, message).hint("run the backup again"));
     }
-    // A slow upload may have replaced the manifest of a later backup.
-    manifest.write(&target).and_then(|()| root.check_writer()).map_err(failed)?;
-    own.retain(|backup| backup.name() != target.name());
-    own.truncate(keep.map_or(0, |keep| (own.len() + 1).saturating_sub(keep.get())));
-    own.iter().try_for_each(|old| old.perform(vec![Op::Remove { file: MANIFEST.into() }])).map_err(failed)?;
+    let written = match (own.last().filter(|latest| latest.manifest == manifest), &name) {
+        (Some(same), _) => manifest.write(&latest).map(|()| name = Some(same.name.clone())),
+        (None, Some(name)) => root.create(&format!("{name}/{MANIFEST}"), &manifest.encode().into()),
+        (None, None) => run.replace_single(&manifest),
+    };
+    written.and_then(|()| root.check_writer()).map_err(failed)?;
+    done.backup.directory = root.of(name.as_deref()).name();
     let mut needed: BTreeSet<_> = manifest.names().collect();
-    for other in kept(root) {
+    if let Some(name) = name {
+        prune(root, own, (name, manifest), options, &mut done)?;
+    }
+    for other in kept(root).iter().map(|name| root.of(Some(name))) {
         let unknown = |error: ApiError| {
-            let doing = format!("{} is complete, but unused objects were not deleted", target.name());
+            let doing = format!("{} is complete, but unused objects were not deleted", done.backup.directory);
             error.doing(doing).hint(format!("delete {}/{MANIFEST} if you do not need that backup", other.name()))
         };
         needed.extend(Manifest::read(&other).map_err(unknown)?.iter().flat_map(Manifest::names));
     }
-    remove_unnamed(root, &needed).map_err(failed)?;
-    Ok(Backup { directory: target.name(), deleted: own.len() as u64, ..done })
+    unnamed(root, &needed).and_then(|chunks| run.clean_up(chunks)).map_err(failed)?;
+    Ok(done)
 }
 
-/// Returns the kept backups, oldest first.
-fn kept(root: &BucketDisk) -> Vec<BucketDisk> {
+/// Returns the sorted names of the kept backups.
+fn kept(root: &BucketDisk) -> Vec<String> {
     let objects = root.objects();
     let names = objects.iter().filter_map(|object| object.strip_suffix(MANIFEST)?.strip_suffix('/'));
-    names.filter(|name| is_name(name)).map(|name| root.of(Some(name))).collect()
+    names.filter(|name| is_name(name)).map(String::from).collect()
+}
+
+impl Collection for BucketDisk {
+    fn location(&self, name: &str) -> String {
+        self.of(Some(name)).name()
+    }
+
+    fn open(&self, name: &str) -> Result<Arc<dyn Disk>, ApiError> {
+        Ok(Arc::new(self.of(Some(name))))
+    }
+
+    fn is_shared(&self, _: &str, _: [&str; 2]) -> bool {
+        true
+    }
+
+    fn delete(&self, name: &str) -> io::Result<bool> {
+        self.of(Some(name)).perform(vec![Op::Remove { file: MANIFEST.into() }]).map(|()| true)
+    }
+}
+
+/// Returns the URL of the longest kept backup of the cluster that has the last name.
+fn latest(root: &BucketDisk) -> Option<String> {
+    let backups = read_kept(root, &kept(root));
+    let cluster = backups.iter().max_by_key(|backup| &backup.name)?.manifest.cluster;
+    backups.iter().rfind(|backup| backup.manifest.cluster == cluster).map(|latest| root.location(&latest.name))
 }
 
 /// Passes the only backup, or the kept one with this name, to `work`.
@@ -119,8 +182,8 @@ pub(super) fn read<T>(
     work: impl FnOnce(OpenBackup) -> Result<T, ApiError>,
 ) -> Result<T, ApiError> {
     let disk = BucketDisk::open(bucket)?.of(name);
-    let Some(manifest) = disk.checked(Manifest::read(&disk))? else {
-        let latest = kept(&disk).pop().map(|latest| format!("name one backup; the latest is {}", latest.name()));
+    let Some(manifest) = disk.checked(if name.is_some() { Manifest::read(&disk) } else { read_single(&disk) })? else {
+        let latest = latest(&disk).map(|latest| format!("name one backup; the latest is {latest}"));
         let hint = latest.unwrap_or_else(|| "use the URL that `evener backup` has printed".into());
         return Err(ApiError::new(&codes::NO_BACKUP, format!("{} has no {MANIFEST}", disk.name())).hint(hint));
     };
@@ -136,7 +199,13 @@ pub(super) fn read<T>(
 ///
 /// The bucket fails, or has no such backup. Damage is part of the report.
 pub fn verify(bucket: Arc<dyn Bucket>, name: Option<&str>) -> Result<Report, ApiError> {
-    read(bucket, name, |(disk, manifest)| verify_backup(disk, &manifest))
+    read(bucket, name, |(disk, manifest)| {
+        let is_copy = !Manifest::read(&*disk).is_ok_and(|found| found.as_ref() == Some(&manifest));
+        let mut report = verify_backup(disk, &manifest)?;
+        let note = || format!("{MANIFEST} is outdated or damaged, so its copy was used; the next backup replaces it");
+        report.notes.extend(is_copy.then(note));
+        Ok(report)
+    })
 }
 
 /// Restores the only backup, or the kept one with this name.
@@ -151,11 +220,26 @@ pub fn restore(
     to: RestorePoint,
     paused: bool,
 ) -> Result<Restore, ApiError> {
+    let options = RestoreOptions { to, paused, ..RestoreOptions::default() };
+    restore_with_options(bucket, name, data, &options).map(|outcome| outcome.restore)
+}
+
+/// Does what [`restore`] does, with all options.
+///
+/// # Errors
+///
+/// The same, or the disk is too small.
+pub fn restore_with_options(
+    bucket: Arc<dyn Bucket>,
+    name: Option<&str>,
+    data: &Path,
+    options: &RestoreOptions,
+) -> Result<RestoreOutcome, ApiError> {
     check_empty(data)?;
-    read(bucket, name, |(source, manifest)| {
-        check_backup(&source, &manifest)?;
-        let log = log_of(source, &manifest, Archive::default());
+    options.check_archive()?;
+    read(bucket, name, |backup| {
+        check_backup(&backup.0, &backup.1)?;
         // It is not known how long after its last entry the backup was taken.
-        restore_to(&log, &manifest, to, Timestamp(0), paused, &open_target(data)?)
+        restore_as(backup, options, Timestamp(0), options.new_cluster(), Target::Directory(data))
     })
 }

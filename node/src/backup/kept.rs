@@ -5,24 +5,29 @@
 //! backups/2026-01-31T080000.123Z/    a backup
 //! backups/2026-01-31T090000.456Z/    a later one
 //! backups/next/                      the one in progress
+//! backups/.lock                      held from the beginning of a backup to its last deletion
 //! ```
 //!
 //! A backup gets its name when it is complete, and only then are the oldest ones deleted. So an interruption never
 //! leaves fewer backups than are to be kept.
 
 use std::{
-    fs::{self, File},
+    fs::{self, File, TryLockError},
     io,
     num::NonZeroUsize,
+    os::unix::fs::{DirBuilderExt, MetadataExt},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
-use evener_store::{Disk, FileDisk, chunk::CHUNK_DIR, disk::Op};
+use evener_store::{Disk, FileDisk, OpenError, chunk::CHUNK_DIR, disk::Op};
 
 use super::{
-    create::{Backup, Medium, backup_to, check_target, report_completed},
+    BackupOptions, BackupOutcome,
+    create::{Backup, backup_in, check_target, preview, report_completed},
     manifest::{MANIFEST, Manifest},
     not_read, open_backup,
+    pruning::{self, Collection, is_name, new_name, prune, read_kept},
 };
 use crate::{
     api::{Answers, Ask, ask},
@@ -47,6 +52,16 @@ pub async fn backup_and_keep(
     rate: u64,
     keep: NonZeroUsize,
 ) -> Result<Backup, ApiError> {
+    let options = BackupOptions { rate, keep: Some(keep), ..BackupOptions::default() };
+    add(answers, directory, &options).await.map(|outcome| outcome.backup)
+}
+
+/// Adds a backup to those in a directory.
+pub(super) async fn add(
+    answers: &dyn Answers,
+    directory: &Path,
+    options: &BackupOptions,
+) -> Result<BackupOutcome, ApiError> {
     if directory.join(MANIFEST).exists() {
         let message = format!("{} is a single backup, not a directory of backups", directory.display());
         return Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("use another directory, or leave out --keep"));
@@ -57,49 +72,105 @@ pub async fn backup_and_keep(
     let cluster = ask::ClusterStatus.send(answers).await?;
     let next = directory.join(NEXT);
     check_target(&next)?;
-    // It stays locked until the backup has its name.
-    let disk = FileDisk::open(&next).map_err(not_read)?;
+    let _lock =
+        if options.dry_run { None } else { Some(lock(directory).map_err(failed)?.ok_or_else(|| busy(directory))?) };
+    let found = if directory.exists() { kept(directory).map_err(failed)? } else { Vec::new() };
+    let names: Vec<_> = found.iter().filter_map(|backup| Some(backup.file_name()?.to_str()?.to_owned())).collect();
+    // Those of another cluster may be all that is left of it, if this one was created after its disks were lost.
     let is_of_cluster = |manifest: &Manifest| manifest.cluster.to_string() == cluster.cluster;
-    if !Manifest::read(&disk).is_ok_and(|begun| begun.as_ref().is_some_and(is_of_cluster)) {
+    let mut own = read_kept(&directory, &names);
+    own.retain(|backup| is_of_cluster(&backup.manifest));
+    if options.dry_run {
+        let latest = own.last().map(|latest| open_backup(&directory.join(&latest.name))).transpose()?.flatten();
+        let mut done = preview(answers, directory, latest, options).await?;
+        done.backup.directory = directory.location(&new_name(&done.backup.cut.recorded, own.last(), &names));
+        pruning::preview(&directory, own, options, &mut done);
+        return Ok(done);
+    }
+    let disk = FileDisk::open(&next).map_err(not_read)?;
+    let is_current = |it: Manifest| is_of_cluster(&it) && own.iter().all(|kept| kept.manifest.entry() <= it.entry());
+    if !Manifest::read(&disk).is_ok_and(|begun| begun.is_some_and(is_current)) {
         clear(&disk).map_err(failed)?;
-        // One that cannot be read must not prevent new ones.
-        let open = |backup: PathBuf| Some((open_backup(&backup).ok()??.1, backup));
-        let backups = kept(directory).map_err(failed)?.into_iter().rev();
-        if let Some((manifest, latest)) = backups.filter_map(open).find(|(manifest, _)| is_of_cluster(manifest)) {
-            share(&latest, &next, &manifest).and_then(|()| manifest.write(&disk)).map_err(failed)?;
+        if let Some(latest) = own.last() {
+            let shared = share(&directory.join(&latest.name), &next, &latest.manifest);
+            shared.and_then(|()| latest.manifest.write(&disk)).map_err(failed)?;
         }
     }
-    let mut done = backup_to(answers, &disk, rate, Medium::Directory).await?;
-    let named = directory.join(name(&done.cut.recorded));
-    // It was made at the same time of the log, so the new one has everything that it has.
-    delete(&named).and_then(|()| fs::rename(&next, &named)).map_err(failed)?;
+    let (manifest, mut done) = backup_in(answers, directory, &disk, options).await?;
+    let same = own.last().filter(|latest| latest.manifest == manifest).map(|latest| latest.name.clone());
+    let name = same.clone().unwrap_or_else(|| new_name(&done.backup.cut.recorded, own.last(), &names));
+    let named = directory.join(&name);
+    if same.is_some() { refresh(&named, &next, &manifest) } else { fs::rename(&next, &named) }.map_err(failed)?;
     File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed)?;
-    done.directory = named.display().to_string();
-    let mut others = kept(directory).map_err(failed)?;
-    others.retain(|backup| *backup != named);
-    // Those of another cluster may be all that is left of it, if this one was created after its disks were lost.
-    let is_own =
-        |backup: &PathBuf| open_backup(backup).is_ok_and(|open| open.is_some_and(|(_, it)| is_of_cluster(&it)));
-    let mut old: Vec<_> = others.into_iter().filter(is_own).collect();
-    old.truncate((old.len() + 1).saturating_sub(keep.get()));
-    old.iter().try_for_each(|backup| delete(backup)).map_err(failed)?;
-    done.deleted = old.len() as u64;
-    report_completed(answers, &done).await;
+    drop(disk);
+    done.backup.directory = directory.location(&name);
+    prune(&directory, own, (name, manifest), options, &mut done)?;
+    remove_deleted(&directory.join(DELETED)).map_err(failed)?;
+    report_completed(answers, &done.backup).await;
     Ok(done)
 }
 
-/// Returns the name of a backup as of this time in RFC 3339; names are in the order of their times.
-pub(super) fn name(recorded: &str) -> String {
-    let time = recorded.parse::<jiff::Timestamp>().unwrap_or_default();
-    time.strftime("%Y-%m-%dT%H%M%S.%3fZ").to_string()
+/// Creates and locks a directory of backups; returns `None` if it is locked already.
+fn lock(directory: &Path) -> io::Result<Option<Lock>> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    let file = File::create(directory.join(".lock"))?;
+    match file.try_lock() {
+        Ok(()) => Ok(Some(Lock(file))),
+        Err(TryLockError::WouldBlock) => Ok(None),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
 }
 
-/// Returns whether a text has the form of a backup's [`name`].
-pub(super) fn is_name(text: &str) -> bool {
-    text.replace(|c: char| c.is_ascii_digit(), "0") == "0000-00-00T000000.000Z"
+struct Lock(File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // Closing is not enough while a process that is being started has a copy of the descriptor.
+        drop(self.0.unlock());
+    }
 }
 
-/// Returns the backups in a directory, oldest first.
+fn busy(directory: &Path) -> ApiError {
+    ApiError::new(&codes::DATA_LOCKED, format!("another backup is writing to {}", directory.display()))
+        .hint("wait for that backup to finish")
+}
+
+impl Collection for &Path {
+    fn location(&self, name: &str) -> String {
+        self.join(name).display().to_string()
+    }
+
+    fn open(&self, name: &str) -> Result<Arc<dyn Disk>, ApiError> {
+        let missing = || ApiError::new(&codes::NO_BACKUP, format!("{} has no {MANIFEST}", self.location(name)));
+        Ok(open_backup(&self.join(name))?.ok_or_else(missing)?.0)
+    }
+
+    fn is_shared(&self, file: &str, backups: [&str; 2]) -> bool {
+        let inodes = backups.map(|name| fs::metadata(self.join(name).join(file)).map(|it| (it.dev(), it.ino())));
+        matches!(inodes, [Ok(one), Ok(other)] if one == other)
+    }
+
+    fn delete(&self, name: &str) -> io::Result<bool> {
+        // A restore holds this lock. It is released first, because NFS cannot remove a directory with an open file.
+        if matches!(FileDisk::open(self.join(name)), Err(OpenError::Locked { .. })) {
+            return Ok(false);
+        }
+        delete(&self.join(name)).map(|()| true)
+    }
+}
+
+/// Gives a backup the files of an equal one in `next` that may be repairs, one by one, so that it stays complete.
+fn refresh(backup: &Path, next: &Path, manifest: &Manifest) -> io::Result<()> {
+    fs::create_dir_all(backup.join(CHUNK_DIR))?;
+    for file in [MANIFEST.to_owned()].into_iter().chain(manifest.names()) {
+        fs::rename(next.join(&file), backup.join(&file))?;
+    }
+    File::open(backup.join(CHUNK_DIR))?.sync_all()?;
+    let deleted = next.with_file_name(DELETED);
+    remove_deleted(&deleted).and_then(|()| fs::rename(next, deleted))
+}
+
+/// Returns the backups in a directory, in the order of their names.
 pub(super) fn kept(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -133,24 +204,29 @@ fn share(from: &Path, to: &Path, manifest: &Manifest) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes a backup if it exists. It loses its name first, so that an interruption leaves no part of it there.
+/// Deletes a backup. It loses its name first, so that an interruption leaves no part of it there.
 fn delete(backup: &Path) -> io::Result<()> {
     let deleted = backup.with_file_name(DELETED);
-    for step in [fs::remove_dir_all(&deleted), fs::rename(backup, &deleted), fs::remove_dir_all(&deleted)] {
-        match step {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+    remove_deleted(&deleted)?;
+    fs::rename(backup, &deleted)?;
+    remove_deleted(&deleted)
+}
+
+fn remove_deleted(deleted: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(deleted) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
-    Ok(())
 }
 
 /// Returns the error for a directory of kept backups that was given in place of one of them; `None` if it has none.
 pub(super) fn several_backups(directory: &Path) -> Option<ApiError> {
-    let mut backups = kept(directory).ok()?;
+    let backups = kept(directory).ok()?;
     let cluster = |backup: &Path| Some(open_backup(backup).ok()??.1.cluster);
-    let latest = backups.pop()?;
-    let (mut hint, own) = (format!("the latest is {}", latest.display()), cluster(&latest));
+    let own = cluster(backups.last()?);
+    let entry = |backup: &&PathBuf| open_backup(backup).ok()??.1.entry();
+    let latest = backups.iter().filter(|backup| cluster(backup) == own).max_by_key(entry)?;
+    let mut hint = format!("the latest is {}", latest.display());
     if let Some(other) = backups.iter().rfind(|backup| cluster(backup).is_some_and(|other| Some(other) != own)) {
         hint += &format!("; the latest of an earlier cluster is {}", other.display());
     }

@@ -97,21 +97,36 @@ impl Manifest {
         self.files.iter().map(|entry| entry.file.clone())
     }
 
+    /// Returns its last entry, which orders the backups of a cluster whatever its clocks said.
+    pub(super) fn entry(&self) -> Option<u64> {
+        self.cut.as_ref().map(|cut| cut.entry)
+    }
+
+    /// Returns whether all its files exist and are long enough.
+    pub(super) fn has_files_on(&self, disk: &dyn Disk) -> bool {
+        self.files.iter().all(|entry| disk.len(&entry.file).is_ok_and(|len| len >= Some(entry.bytes)))
+    }
+
     /// Reads the manifest; returns `None` if there is none.
     ///
     /// # Errors
     ///
     /// It is damaged, of a newer version, or names a file that no backup has.
     pub(super) fn read(disk: &dyn Disk) -> Result<Option<Self>, ApiError> {
+        Self::read_from(disk, MANIFEST)
+    }
+
+    /// Reads a copy of the manifest that has another name.
+    pub(super) fn read_from(disk: &dyn Disk, file: &str) -> Result<Option<Self>, ApiError> {
         let failed = |error: io::Error| {
-            ApiError::new(&codes::FILE, format!("failed to read {MANIFEST} in {}: {error}", disk.name()))
+            ApiError::new(&codes::FILE, format!("failed to read {file} in {}: {error}", disk.name()))
         };
-        match disk.len(MANIFEST).map_err(failed)? {
+        match disk.len(file).map_err(failed)? {
             None => Ok(None),
             Some(bytes) if bytes > MANIFEST_BYTES_MAX => {
                 Err(damaged(disk, &format!("it has {bytes} bytes, more than {MANIFEST_BYTES_MAX}")))
             }
-            Some(bytes) => Self::decode(&disk.read(MANIFEST, 0, bytes as usize).map_err(failed)?, disk).map(Some),
+            Some(bytes) => Self::decode(&disk.read(file, 0, bytes as usize).map_err(failed)?, disk).map(Some),
         }
     }
 
@@ -172,7 +187,7 @@ impl Manifest {
     }
 
     /// Returns its text, with the right hash.
-    fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let text = |manifest: &Self| serde_json::to_string_pretty(manifest).expect("a manifest is plain values") + "\n";
         let has_versions = self.files.iter().any(|it| it.chunk().is_some_and(|first| it.file != chunk_file(first)));
         let without = Self { version: if has_versions { VERSION } else { 1 }, hash: String::new(), ..self.clone() };

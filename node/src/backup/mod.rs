@@ -14,9 +14,14 @@ mod manifest;
 #[cfg(feature = "testing")]
 #[doc(hidden)]
 pub mod on_disks;
+mod options;
+mod origin;
+mod pruning;
 mod report;
 mod restore;
+mod runs;
 mod source;
+mod stopped_node;
 mod tar_file;
 mod verify;
 
@@ -28,6 +33,7 @@ use std::{fs, path::Path, sync::Arc};
 use evener_store::{Disk, FileDisk, chunk::CHUNK_DIR, error::OpenError};
 
 use crate::{
+    api::Answers,
     codes,
     error::{ApiError, is_of_archive},
 };
@@ -39,15 +45,34 @@ pub use accept_loss::{AcceptedLoss, accept_loss};
 pub use compare::{Comparison, Difference, compare};
 pub use create::{BACKUP_RATE, Backup, backup};
 pub use directory::is_unused;
-pub use evener_cluster::restore::{RestorePoint, RestoredProcessor};
+pub use evener_cluster::restore::{Losses, RestorePoint, RestoredProcessor};
 pub use kept::backup_and_keep;
+pub use options::{BackupOptions, BackupOutcome};
 pub use report::{Damage, Positions, Report};
-pub use restore::{Restore, restore, restore_with};
+pub use restore::{
+    Restore, RestoreDetails, RestoreOptions, RestoreOutcome, restore, restore_with, restore_with_options,
+};
 pub use tar_file::is_tar;
 pub use verify::{verify, verify_with};
 
 /// The files of a backup, and which of their bytes belong to it.
 type OpenBackup = (Arc<dyn Disk>, Manifest);
+
+/// Does what [`backup`](fn@backup) or [`backup_and_keep`] does, with all options.
+///
+/// # Errors
+///
+/// Theirs, or the cluster seems to be a clone of the one that the directory is for.
+pub async fn backup_with_options(
+    answers: &dyn Answers,
+    target: &Path,
+    options: &BackupOptions,
+) -> Result<BackupOutcome, ApiError> {
+    match options.keep {
+        Some(_) => kept::add(answers, target, options).await,
+        None => create::update(answers, target, options).await,
+    }
+}
 
 /// Opens the backup in a directory or a tar file, to read it; returns `None` for a directory without a manifest.
 ///

@@ -2,20 +2,16 @@
 
 use std::sync::Arc;
 
-use evener_cluster::restore::{NewCluster, RestorePoint};
+use evener_cluster::restore::NewCluster;
 use evener_core::time::Timestamp;
-use evener_store::{
-    Disk,
-    archive::{Archive, Bucket},
-};
+use evener_store::{Disk, archive::Bucket};
 
 use super::{
-    Backup, Restore,
+    Backup, OpenBackup, Restore, RestoreOptions,
     create::{Medium, backup_to},
-    files::log_of,
     in_bucket,
     manifest::Manifest,
-    restore::{check_backup, restore_as},
+    restore::{Target, check_backup, open_node, restore_as},
 };
 use crate::{api::Answers, codes, error::ApiError};
 
@@ -36,15 +32,7 @@ pub async fn backup(answers: &dyn Answers, disk: &dyn Disk, rate: u64) -> Result
 pub fn restore(source: &Arc<dyn Disk>, target: &Arc<dyn Disk>, new: NewCluster) -> Result<Restore, ApiError> {
     let missing = || ApiError::new(&codes::NO_BACKUP, format!("{} holds no backup", source.name()));
     let manifest = Manifest::read(&**source)?.ok_or_else(missing)?;
-    check_backup(source, &manifest)?;
-    restore_as(
-        &log_of(source.clone(), &manifest, Archive::default()),
-        &manifest,
-        RestorePoint::End,
-        Timestamp(0),
-        new,
-        target,
-    )
+    check_and_restore((source.clone(), manifest), target, new, &RestoreOptions::default())
 }
 
 /// Does what [`restore`] does with a backup that [`in_bucket::backup`] has made; `name` is that of a kept one.
@@ -58,5 +46,44 @@ pub fn restore_from_bucket(
     target: &Arc<dyn Disk>,
     new: NewCluster,
 ) -> Result<Restore, ApiError> {
-    in_bucket::read(bucket, name, |(source, _)| restore(&source, target, new))
+    restore_from_bucket_with(bucket, name, target, new, &RestoreOptions::default())
+}
+
+/// Does what [`restore_from_bucket`] does, with all options.
+///
+/// # Errors
+///
+/// The same, or the disk is too small.
+pub fn restore_from_bucket_with(
+    bucket: Arc<dyn Bucket>,
+    name: Option<&str>,
+    target: &Arc<dyn Disk>,
+    new: NewCluster,
+    options: &RestoreOptions,
+) -> Result<Restore, ApiError> {
+    in_bucket::read(bucket, name, |backup| check_and_restore(backup, target, new, options))
+}
+
+/// Restores the directory of a stopped node.
+///
+/// # Errors
+///
+/// It is damaged, or a disk or a bucket fails.
+pub fn restore_node(
+    source: Arc<dyn Disk>,
+    target: &Arc<dyn Disk>,
+    new: NewCluster,
+    options: &RestoreOptions,
+) -> Result<Restore, ApiError> {
+    Ok(restore_as(open_node(source, &options.archive)?, options, Timestamp(0), new, Target::Disk(target))?.restore)
+}
+
+fn check_and_restore(
+    backup: OpenBackup,
+    target: &Arc<dyn Disk>,
+    new: NewCluster,
+    options: &RestoreOptions,
+) -> Result<Restore, ApiError> {
+    check_backup(&backup.0, &backup.1)?;
+    Ok(restore_as(backup, options, Timestamp(0), new, Target::Disk(target))?.restore)
 }

@@ -5,23 +5,22 @@ use std::{
     fs,
     path::Path,
     sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use evener_cluster::{
-    restore::{self, NewCluster, RestoreError, RestorePoint, Restored, RestoredProcessor},
+    restore::{self, Losses, NewCluster, Plan, RestoreError, RestorePoint, Restored, RestoredProcessor},
     verify::verify_directory,
 };
 use evener_core::{
-    context,
-    id::{ClusterId, ContextId, FeatureLevel, Incarnation},
+    id::{ClusterId, FeatureLevel, Incarnation},
     time::Timestamp,
 };
 use evener_store::{
     ChunkDisk, Disk, FileDisk,
-    archive::{Archive, waiting},
+    archive::{Archive, Bucket, wait_for_reply, waiting},
     chunk::{CHUNK_DIR, chunk_file, chunk_first},
-    disk::Form,
+    disk::{Form, Space},
     error::OpenError,
     verify::hash_file,
 };
@@ -34,7 +33,9 @@ use super::{
     files::log_of,
     kept::several_backups,
     manifest::{FileEntry, MANIFEST, Manifest, hex},
-    not_read, open_backup, without_archive,
+    not_read, open_backup,
+    stopped_node::with_later_heads,
+    without_archive,
 };
 use crate::{
     api::Cut,
@@ -63,6 +64,69 @@ pub struct Restore {
     pub processors: Vec<RestoredProcessor>,
 }
 
+/// How to restore a backup.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct RestoreOptions {
+    /// The point of the log.
+    pub to: RestorePoint,
+    /// Whether the new cluster is paused, see [`restore`](fn@restore).
+    pub paused: bool,
+    /// The archive of the old cluster, if the backup is a stopped node.
+    pub archive: Archive,
+    /// The archive of the new cluster, which receives the old chunks instead of the disk.
+    pub to_archive: Option<Arc<dyn Bucket>>,
+    /// The most bytes of the newest chunks that stay on the disk then.
+    pub local_bytes: u64,
+    /// Whether to begin although the disk seems too small, as one that compresses files does.
+    pub skips_space_check: bool,
+    /// Whether to write nothing.
+    pub dry_run: bool,
+}
+
+impl Default for RestoreOptions {
+    fn default() -> Self {
+        let (paused, archive, to_archive, skips_space_check, dry_run) = Default::default();
+        let local_bytes = evener_cluster::config::Storage::default().local_bytes;
+        Self { to: RestorePoint::End, paused, archive, to_archive, local_bytes, skips_space_check, dry_run }
+    }
+}
+
+/// What a restore has done, or would do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct RestoreOutcome {
+    /// The new cluster. After a dry run, its id is empty.
+    #[serde(flatten)]
+    pub restore: Restore,
+    /// Whether nothing was written.
+    pub dry_run: bool,
+    /// Its sizes and losses. They take another pass over the backup, which a whole restore onto a large disk saves.
+    #[serde(flatten)]
+    pub details: Option<RestoreDetails>,
+}
+
+/// The sizes and the losses of a restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct RestoreDetails {
+    /// About how many bytes the node needs on its disk.
+    pub disk_bytes: u64,
+    /// About how many bytes go to the archive.
+    pub archived_bytes: u64,
+    /// What the new cluster lacks, apart from later events.
+    pub missing: Losses,
+}
+
+/// Where a restore writes.
+#[derive(Clone, Copy)]
+pub(super) enum Target<'t> {
+    /// A directory, which is created only when the restore begins.
+    Directory(&'t Path),
+    #[cfg(any(test, feature = "testing"))]
+    Disk(&'t Arc<dyn Disk>),
+}
+
 /// Restores a backup, or the data directory of a stopped node, into an empty directory, up to a point of its log. With
 /// `paused`, its processors are paused, so that no handler of the new cluster acts before an operator resumes them.
 ///
@@ -86,20 +150,78 @@ pub fn restore_with(
     to: RestorePoint,
     paused: bool,
 ) -> Result<Restore, ApiError> {
+    let options = RestoreOptions { to, paused, archive, ..RestoreOptions::default() };
+    restore_with_options(backup, data, &options).map(|outcome| outcome.restore)
+}
+
+/// Does what [`restore`](fn@restore) does, with all options.
+///
+/// # Errors
+///
+/// The same, the disk is too small, or a bucket fails.
+pub fn restore_with_options(backup: &Path, data: &Path, options: &RestoreOptions) -> Result<RestoreOutcome, ApiError> {
     check_empty(data)?;
+    options.check_archive()?;
     let (source, manifest) = match open_backup(backup)? {
         Some((source, manifest)) => {
             check_backup(&source, &manifest)?;
             (source, manifest)
         }
-        None => waiting((), || open_node(backup, archive.clone()))?,
+        None => open_node(Arc::new(FileDisk::open_read_only(backup).map_err(not_read)?), &options.archive)?,
     };
-    let (log, target) = (log_of(source, &manifest, archive), open_target(data)?);
-    waiting((), || restore_to(&log, &manifest, to, taken_by(backup, &manifest), paused, &target))
+    let taken = taken_by(backup, &manifest);
+    restore_as((source, manifest), options, taken, options.new_cluster(), Target::Directory(data))
 }
 
-pub(super) fn open_target(data: &Path) -> Result<Arc<dyn Disk>, ApiError> {
-    Ok(Arc::new(FileDisk::open(data).map_err(not_read)?))
+impl RestoreOptions {
+    pub(super) fn new_cluster(&self) -> NewCluster {
+        NewCluster { cluster: ClusterId(Uuid::now_v7()), incarnation: Incarnation(Uuid::new_v4()), paused: self.paused }
+    }
+
+    /// Checks that the new archive answers, before the backup is read.
+    pub(super) fn check_archive(&self) -> Result<(), ApiError> {
+        let Some(bucket) = &self.to_archive else { return Ok(()) };
+        wait_for_reply(Duration::MAX, |reply| bucket.list("probe", reply)).map(drop).map_err(|error| {
+            ApiError::new(&codes::BUCKET, format!("failed to use {}: {error}; nothing was restored", bucket.location()))
+        })
+    }
+}
+
+impl Target<'_> {
+    fn name(self) -> String {
+        match self {
+            Self::Directory(path) => path.display().to_string(),
+            #[cfg(any(test, feature = "testing"))]
+            Self::Disk(disk) => disk.name(),
+        }
+    }
+
+    /// Returns the space of its file system, which is unlimited if it cannot be measured.
+    fn space(self) -> Space {
+        let measured = match self {
+            Self::Directory(path) => {
+                let existing = path.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("."));
+                FileDisk::open_read_only(existing).ok().and_then(|disk| disk.space().ok())
+            }
+            #[cfg(any(test, feature = "testing"))]
+            Self::Disk(disk) => disk.space().ok(),
+        };
+        measured.unwrap_or(Space { free: u64::MAX, total: u64::MAX })
+    }
+
+    fn open(self) -> Result<Arc<dyn Disk>, ApiError> {
+        let files: Arc<dyn Disk> = match self {
+            Self::Directory(path) => {
+                let locked = FileDisk::open(path).map_err(not_read)?;
+                // Another restore or a node may have used it while the backup was read.
+                check_empty(path)?;
+                Arc::new(locked)
+            }
+            #[cfg(any(test, feature = "testing"))]
+            Self::Disk(disk) => disk.clone(),
+        };
+        Ok(Arc::new(ChunkDisk::new(files, Archive::default())))
+    }
 }
 
 fn now() -> Timestamp {
@@ -122,10 +244,10 @@ fn taken_by(backup: &Path, manifest: &Manifest) -> Timestamp {
 
 /// Opens the data directory of a stopped node as a backup with all of its log: what is left if a majority of the nodes
 /// is lost.
-fn open_node(directory: &Path, archive: Archive) -> Result<OpenBackup, ApiError> {
-    let disk: Arc<dyn Disk> = Arc::new(FileDisk::open_read_only(directory).map_err(not_read)?);
-    let log = ChunkDisk::new(disk.clone(), archive);
-    let report = verify_directory(&log).map_err(not_read)?.ok_or_else(|| no_backup(directory))?;
+pub(super) fn open_node(files: Arc<dyn Disk>, archive: &Archive) -> Result<OpenBackup, ApiError> {
+    let (name, (disk, _)) = (files.name(), with_later_heads(files, archive));
+    let (directory, log) = (Path::new(&name), ChunkDisk::new(disk.clone(), archive.clone()));
+    let report = waiting((), || verify_directory(&log)).map_err(not_read)?.ok_or_else(|| no_backup(directory))?;
     // The log alone is restored.
     if let Some(damaged) = report.log.damage.iter().find(|damaged| damaged.damage.file.starts_with(CHUNK_DIR)) {
         if is_of_archive(&damaged.damage.found) {
@@ -194,39 +316,81 @@ pub(super) fn check_backup(source: &Arc<dyn Disk>, manifest: &Manifest) -> Resul
     Ok(())
 }
 
-/// Restores a verified backup, which has everything that was recorded until `taken`.
-pub(super) fn restore_to(
-    source: &ChunkDisk,
-    manifest: &Manifest,
-    to: RestorePoint,
-    taken: Timestamp,
-    paused: bool,
-    target: &Arc<dyn Disk>,
-) -> Result<Restore, ApiError> {
-    let new = NewCluster { cluster: ClusterId(Uuid::now_v7()), incarnation: Incarnation(Uuid::new_v4()), paused };
-    restore_as(source, manifest, to, taken, new, target)
-}
-
-/// Restores a verified backup as the cluster with these ids.
+/// Restores a verified backup, which has everything that was recorded until `taken`, as the cluster with these ids.
 pub(super) fn restore_as(
-    source: &ChunkDisk,
-    manifest: &Manifest,
-    to: RestorePoint,
+    (files, manifest): OpenBackup,
+    options: &RestoreOptions,
     taken: Timestamp,
     new: NewCluster,
-    target: &Arc<dyn Disk>,
-) -> Result<Restore, ApiError> {
-    let target: &Arc<dyn Disk> = &(Arc::new(ChunkDisk::new(target.clone(), Archive::default())) as _);
-    let up_to = |to| restore::restore(source, manifest.chunk_bytes, to, target, new);
-    let restored = match (up_to(to), to) {
-        (Err(RestoreError::AfterEnd { .. }), RestorePoint::Time(time)) if time <= taken => up_to(RestorePoint::End),
-        (restored, _) => restored,
+    target: Target<'_>,
+) -> Result<RestoreOutcome, ApiError> {
+    let source: Arc<dyn Disk> = Arc::new(log_of(files, &manifest, options.archive.clone()));
+    let (&RestoreOptions { to, dry_run, .. }, chunk_bytes) = (options, manifest.chunk_bytes);
+    let failed = |error: RestoreError| {
+        let uploads =
+            options.to_archive.iter().map(|it| format!(", delete {}/{}/ if it exists", it.location(), new.cluster));
+        let uploads: String = uploads.collect();
+        let hint = format!("empty the directory{uploads}, and restore again; no node starts with an incomplete one");
+        refusal(error, &*source).doing(format!("failed to restore into {}", target.name())).hint(hint)
     };
-    let Restored { last, recorded, heads, processors } = restored.map_err(|error| match error {
-        RestoreError::Open(error) => {
-            let hint = "empty the directory, and restore again; no node starts with an incomplete one";
-            not_read(error).doing(format!("failed to restore into {}", target.name())).hint(hint)
+    let stored: u64 = manifest.files.iter().map(|entry| entry.bytes.max(chunk_bytes)).sum();
+    let is_whole_backup = manifest.cut.is_some() && to == RestorePoint::End && options.to_archive.is_none();
+    let (restored, left_out, details) = waiting((), || {
+        if is_whole_backup && !dry_run && stored < target.space().free / 2 {
+            let restored = restore::restore(&*source, chunk_bytes, to, &target.open()?, new).map_err(failed)?;
+            return Ok((restored, BTreeMap::new(), None));
         }
+        let plan = plan(&source, chunk_bytes, options, taken, target)?;
+        let (disk_bytes, archived_bytes, left_out) = (plan.disk_bytes(), plan.archived_bytes(), plan.left_out.clone());
+        let details = RestoreDetails { disk_bytes, archived_bytes, missing: plan.losses.clone() };
+        let restored = if dry_run { plan.restored } else { plan.run(&target.open()?, new).map_err(failed)? };
+        Ok::<_, ApiError>((restored, left_out, Some(details)))
+    })?;
+    let Restored { last, recorded, heads, processors } = restored;
+    let heads = heads.into_iter().map(|(context, head)| (context, head.0)).collect();
+    let restore = Restore {
+        directory: target.name(),
+        cluster: if dry_run { String::new() } else { new.cluster.to_string() },
+        backup_of: manifest.cluster.to_string(),
+        cut: Cut { entry: last.0, recorded: time_text(recorded), heads, level: FeatureLevel::CURRENT.0 },
+        left_out,
+        processors,
+    };
+    Ok(RestoreOutcome { restore, dry_run, details })
+}
+
+/// Plans a restore, and checks that it fits.
+fn plan(
+    source: &Arc<dyn Disk>,
+    chunk_bytes: u64,
+    options: &RestoreOptions,
+    taken: Timestamp,
+    target: Target<'_>,
+) -> Result<Plan, ApiError> {
+    let up_to = |to| Plan::new(source.clone(), chunk_bytes, to);
+    let planned = match (up_to(options.to), options.to) {
+        (Err(RestoreError::AfterEnd { .. }), RestorePoint::Time(time)) if time <= taken => up_to(RestorePoint::End),
+        (planned, _) => planned,
+    };
+    let (mut plan, space) = (planned.map_err(|error| refusal(error, &**source))?, target.space());
+    if let Some(bucket) = &options.to_archive {
+        plan.archive_to(bucket.clone(), options.local_bytes, space);
+    }
+    let (needed, free, name) = (plan.disk_bytes(), space.free, target.name());
+    if needed <= free || options.skips_space_check {
+        return Ok(plan);
+    }
+    let message = format!("the log needs about {needed} bytes in {name}, and {free} are free; nothing was restored");
+    let error = ApiError::new(&codes::RESTORE_TOO_LARGE, message);
+    Err(match options.to_archive {
+        Some(_) => error.hint("use a larger disk: it holds the index, and the first and the last chunks"),
+        None => error,
+    })
+}
+
+fn refusal(error: RestoreError, source: &dyn Disk) -> ApiError {
+    match error {
+        RestoreError::Open(error) => not_read(error),
         RestoreError::AfterEnd { head, recorded } => {
             let end = time_text(recorded);
             let message = format!("the backup in {} ends at position {head} and {end}", source.name());
@@ -240,22 +404,5 @@ pub(super) fn restore_as(
             let message = format!("the cluster of the backup in {} was created later", source.name());
             ApiError::new(&codes::USAGE, message).hint("name a later time; nothing was restored")
         }
-    })?;
-    let heads: BTreeMap<_, _> = heads.into_iter().map(|(context, head)| (context, head.0)).collect();
-    let level = FeatureLevel::CURRENT.0;
-    Ok(Restore {
-        directory: target.name(),
-        cluster: new.cluster.to_string(),
-        backup_of: manifest.cluster.to_string(),
-        left_out: manifest.cut.as_ref().map(|cut| left_out(&cut.heads, &heads)).unwrap_or_default(),
-        cut: Cut { entry: last.0, recorded: time_text(recorded), heads, level },
-        processors,
-    })
-}
-
-/// Returns by how much the heads of users' contexts in a backup exceed the restored ones.
-fn left_out(backed_up: &BTreeMap<String, u64>, restored: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
-    let of_users = backed_up.iter().filter(|(name, _)| context::of(name) != ContextId::SYSTEM);
-    let later = of_users.map(|(name, head)| (name.clone(), head.saturating_sub(*restored.get(name).unwrap_or(&0))));
-    later.filter(|(_, events)| *events > 0).collect()
+    }
 }

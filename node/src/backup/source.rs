@@ -10,7 +10,10 @@ use evener_store::{
 };
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::chunk_copy::{ChunkCopy, FOOTER_END_BYTES, footer_hash};
+use super::{
+    Backup,
+    chunk_copy::{ChunkCopy, FOOTER_END_BYTES, footer_hash},
+};
 use crate::{
     api::{Answers, Ask, BackupPart, BackupRequest, Cut, Rewrites, ask},
     codes,
@@ -67,6 +70,13 @@ impl<'a> Source<'a> {
         }
         let (cut, rate) = (cut_of(&first)?, if rate == 0 { u64::MAX } else { rate });
         Ok(Self { answers, first, cut, rewrites: found, erased_until, copied: 0, rate, begun: Instant::now() })
+    }
+
+    /// Describes its backup, without the files.
+    pub(super) fn describe(&self, directory: String) -> Backup {
+        let (cluster, cut, has_erased_bytes) =
+            (self.first.cluster.to_string(), self.cut.clone(), self.rewrites.is_pending);
+        Backup { directory, cluster, cut, files: 0, bytes: 0, copied: 0, deleted: 0, has_erased_bytes }
     }
 
     /// Returns the next bytes of a chunk.

@@ -145,7 +145,7 @@ fn part(path: &Path) -> PathBuf {
     path.with_extension("tar.part")
 }
 
-fn check_new(path: &Path) -> Result<(), ApiError> {
+pub(super) fn check_new(path: &Path) -> Result<(), ApiError> {
     if path.symlink_metadata().is_err() {
         return Ok(());
     }

@@ -27,7 +27,7 @@ use uuid::Uuid;
 use super::{
     create::{Medium, backup_to},
     manifest::Manifest,
-    restore::restore_to,
+    restore::{Target, restore_as},
     verify::verify_backup,
     *,
 };
@@ -365,8 +365,9 @@ fn restored(backup: &MemoryDisk, to: RestorePoint) -> Result<(Restore, MemoryDis
     let source: Arc<dyn Disk> = Arc::new(backup.clone());
     let (manifest, data) = (Manifest::read(&*source)?.expect("it is a backup"), MemoryDisk::new());
     let target: Arc<dyn Disk> = Arc::new(data.clone());
-    restore_to(&files::log_of(source, &manifest, Default::default()), &manifest, to, Timestamp(0), false, &target)
-        .map(|done| (done, data))
+    let options = RestoreOptions { to, ..RestoreOptions::default() };
+    let done = restore_as((source, manifest), &options, Timestamp(0), options.new_cluster(), Target::Disk(&target))?;
+    Ok((done.restore, data))
 }
 
 #[tokio::test]

@@ -15,7 +15,9 @@ use super::{
     files::log_of,
     kept::several_backups,
     manifest::{MANIFEST, Manifest, hex},
-    not_read, open_backup, without_archive,
+    not_read, open_backup,
+    stopped_node::with_later_heads,
+    without_archive,
 };
 use crate::{
     api::Cut,
@@ -42,7 +44,14 @@ pub fn verify_with(directory: &Path, archive: Archive) -> Result<Report, ApiErro
         Some((disk, manifest)) => verify_backup(disk, &manifest),
         None => {
             let files = Arc::new(FileDisk::open_read_only(directory).map_err(not_read)?);
-            waiting((), || verify_node(&ChunkDisk::new(files, archive)))
+            let (files, replaced) = with_later_heads(files, &archive);
+            let mut report = waiting((), || verify_node(&ChunkDisk::new(files, archive)))?;
+            report.notes.extend((replaced > 0).then(|| {
+                format!(
+                    "{replaced} of the archived chunks were read in later versions, which lack what was erased since"
+                )
+            }));
+            Ok(report)
         }
     }
 }

@@ -200,6 +200,9 @@ async fn p1_an_operator_accepts_the_loss_if_the_intact_node_is_gone() {
     }
     assert!(cluster.run_err(&["accept-loss", &n2]).await.1.contains("EV0610"));
     assert!(cluster.run_ok(&["accept-loss", &n2, "--dry-run"]).await.contains("up to entry"));
+    let found = cluster.run_ok(&["accept-loss", &n2, "--dry-run", "-o", "json"]).await;
+    let lost_from = serde_json::from_str::<serde_json::Value>(&found).unwrap()["lost_from"]["default"].as_u64();
+    assert!(lost_from.is_some_and(|from| (1..5).contains(&from)), "{found}");
     assert!(cluster.run_ok(&["accept-loss", &n2, "--yes"]).await.contains("n2 votes with its log"));
     assert!(cluster.run_ok(&["accept-loss", &n3]).await.contains("no change"));
     ["n2", "n3"].into_iter().for_each(|name| cluster.launch(name));

@@ -7,8 +7,11 @@ mod s3_server;
 mod archive;
 mod canary;
 mod erased_backups;
+mod restores;
 mod s3_backups;
 mod s3_uploads;
+mod scattered_reads;
+mod shared_targets;
 
 /// The binary under test.
 const EVENER: &str = env!("CARGO_BIN_EXE_evener-under-test");

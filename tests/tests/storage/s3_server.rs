@@ -46,6 +46,8 @@ pub(crate) struct S3Server {
     pub fault: watch::Sender<Option<Fault>>,
     /// The bytes of all answers through the proxy.
     pub downloaded: Arc<AtomicUsize>,
+    /// The connections that the proxy has accepted.
+    pub connections: Arc<AtomicUsize>,
 }
 
 /// Returns variables with which no request leaves this machine, whatever else the environment has.
@@ -73,11 +75,14 @@ impl S3Server {
         command.env("MINIO_ROOT_USER", "tester").env("MINIO_ROOT_PASSWORD", SECRET_KEY).env("HOME", folder.path());
         let process = command.stdout(Stdio::null()).kill_on_drop(true).spawn().expect("minio is on PATH");
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (proxy, (fault, downloaded)) = (listener.local_addr().unwrap().to_string(), Default::default());
-        let server = Self { _process: process, _folder: folder, port, proxy, fault, downloaded };
+        let (proxy, (fault, downloaded, connections)) =
+            (listener.local_addr().unwrap().to_string(), Default::default());
+        let server = Self { _process: process, _folder: folder, port, proxy, fault, downloaded, connections };
+        let connections = server.connections.clone();
         let (address, fault, downloaded) = (server.port.address(), server.fault.clone(), server.downloaded.clone());
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
+                connections.fetch_add(1, Relaxed);
                 tokio::spawn(relay(client, address.clone(), fault.subscribe(), downloaded.clone()));
             }
         });

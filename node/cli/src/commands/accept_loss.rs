@@ -56,9 +56,14 @@ impl Args {
 }
 
 fn risk(found: &AcceptedLoss) -> String {
+    let from: Vec<_> = found.lost_from.iter().map(|(name, from)| format!("from position {from} of '{name}'")).collect();
+    let events = match from.is_empty() {
+        true => "`evener verify DIR` shows the first position that damage affects".to_owned(),
+        false => format!("it gives up any events {}", from.join(", ")),
+    };
     format!(
         "the end of the log of {} is destroyed, and it would continue with {}; acknowledged events after that are lost \
-         unless a remaining voter has them; `evener verify DIR` shows the first position that damage affects",
+         unless a remaining voter has them, and so are later erasures, operations and progress of processors; {events}",
         found.node,
         remaining(found)
     )

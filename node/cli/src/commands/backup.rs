@@ -17,7 +17,7 @@ use evener::{
     codes,
     error::{ApiError, Class},
     settings::{Size, Value},
-    storage::{Backup, backup, backup_and_keep, in_bucket, is_tar},
+    storage::{Backup, BackupOptions, BackupOutcome, backup_with_options, in_bucket, is_tar},
 };
 
 /// Back up the cluster into a directory, a file or a bucket
@@ -46,6 +46,12 @@ pub(super) struct Args {
     /// Repeat the backup at this interval, such as 1h, until interrupted; a failed run does not end the schedule
     #[arg(long, value_name = "TIME", value_parser = measured_time)]
     schedule: Option<Duration>,
+    /// Accept a cluster that has none of the addresses that it had at the last backup; never use this for a clone
+    #[arg(long)]
+    moved: bool,
+    /// Check the target, show what would be deleted or replaced in it, and write nothing
+    #[arg(long, conflicts_with = "schedule")]
+    dry_run: bool,
     #[command(flatten)]
     server: Server,
 }
@@ -118,22 +124,26 @@ impl Args {
     /// Copies the log, and prints what the backup has.
     fn back_up(&self) -> Result<(), ApiError> {
         let client = self.server.client()?;
+        let mut options = BackupOptions::default();
+        (options.rate, options.keep) = (self.rate.0, self.keep);
+        (options.has_moved, options.dry_run) = (self.moved, self.dry_run);
+        options.servers = self.server.server_args.servers().split(',').map(String::from).collect();
         let done = block_on(async {
-            if let Some(url) = bucket::url(&self.target) {
-                return in_bucket::backup(&client, bucket::open(url)?, self.rate.0, self.keep).await;
-            }
-            match self.keep {
-                Some(keep) => backup_and_keep(&client, &self.target, self.rate.0, keep).await,
-                None => backup(&client, &self.target, self.rate.0).await,
+            match bucket::url(&self.target) {
+                Some(url) => in_bucket::backup_with_options(&client, bucket::open(url)?, &options).await,
+                None => backup_with_options(&client, &self.target, &options).await,
             }
         })?;
-        if done.has_erased_bytes {
+        for why in &done.spared {
+            eprintln!("warning: {why}, so it was not deleted");
+        }
+        if done.backup.has_erased_bytes {
             eprintln!(
                 "warning: this backup may still have the bytes of erased events; back up again when `evener erasures` \
                  shows that all erasures are complete"
             );
         }
-        self.server.format().show_done(&done, || words(&done))
+        self.server.format().show_done(&done, || if done.dry_run { preview(&done) } else { words(&done.backup) })
     }
 }
 
@@ -142,6 +152,17 @@ pub(super) fn stored_events(heads: &BTreeMap<String, u64>) -> String {
     let others = heads.iter().filter(|(context, head)| *context != "default" && **head > 0);
     let others: String = others.map(|(name, head)| format!(" (and {} in '{name}')", count(*head))).collect();
     some(heads.get("default").copied().unwrap_or_default(), "event") + &others
+}
+
+fn preview(BackupOutcome { backup, replaced_files, deleted_backups, .. }: &BackupOutcome) -> String {
+    let Backup { directory, cluster, cut, .. } = backup;
+    let mut lines = vec![
+        format!("would back up cluster {cluster} as of {} to {directory}; nothing was changed", cut.recorded),
+        format!("  {} up to entry {} of the log", stored_events(&cut.heads), count(cut.entry)),
+    ];
+    lines.extend(replaced_files.iter().map(|file| format!("  would lack the erased events that {file} still has")));
+    lines.extend(deleted_backups.iter().map(|backup| format!("  would delete {backup}, with any events erased since")));
+    lines.join("\n") + "\n"
 }
 
 fn words(done: &Backup) -> String {

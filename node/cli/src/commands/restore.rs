@@ -16,7 +16,11 @@ use super::{
 use evener::{
     error::ApiError,
     reset,
-    storage::{Restore, RestorePoint, RestoredProcessor, in_bucket, restore_with},
+    settings::{Size, Value},
+    storage::{
+        Restore, RestoreDetails, RestoreOptions, RestoreOutcome, RestorePoint, RestoredProcessor, in_bucket,
+        restore_with_options,
+    },
 };
 
 /// Restore a backup as a new cluster
@@ -48,6 +52,18 @@ pub(super) struct Args {
     paused: bool,
     #[command(flatten)]
     archive: ArchiveArg,
+    /// Upload old chunks to the new cluster's archive at this s3:// URL, for a log that is larger than the disk
+    #[arg(long, value_name = "URL")]
+    to_archive: Option<String>,
+    /// Keep at most this much of the newest chunks on the disk [default: 8GiB, or half of the spare space]
+    #[arg(long, value_name = "SIZE", value_parser = Size::parse, requires = "to_archive")]
+    archive_local_bytes: Option<Size>,
+    /// Restore even if the disk seems too small, as one that compresses files does
+    #[arg(long)]
+    skip_space_check: bool,
+    /// Check the backup, show what would be restored and what would be missing, and write nothing
+    #[arg(long)]
+    dry_run: bool,
     /// Output format
     #[arg(short, long, value_name = "FORMAT", default_value = "table")]
     output: Format,
@@ -62,15 +78,20 @@ impl Args {
             (None, Some(time)) => RestorePoint::Time(reset::time(&time)?),
             (None, None) => RestorePoint::End,
         };
+        let mut options = RestoreOptions::default();
+        (options.to, options.paused, options.dry_run) = (to, self.paused, self.dry_run);
+        (options.archive, options.skips_space_check) = (self.archive.open()?, self.skip_space_check);
+        options.to_archive = self.to_archive.as_deref().map(bucket::open).transpose()?;
+        options.local_bytes = self.archive_local_bytes.map_or(options.local_bytes, |size| size.0);
         let done = match bucket::url(&self.backup).map(in_bucket::split_url) {
-            Some((url, name)) => in_bucket::restore(bucket::open(url)?, name, &self.data, to, self.paused)?,
-            None => restore_with(&self.backup, self.archive.open()?, &self.data, to, self.paused)?,
+            Some((url, name)) => in_bucket::restore_with_options(bucket::open(url)?, name, &self.data, &options)?,
+            None => restore_with_options(&self.backup, &self.data, &options)?,
         };
-        if matches!(to, RestorePoint::Time(_)) && done.left_out.is_empty() {
-            let end = &done.cut.recorded;
+        if matches!(to, RestorePoint::Time(_)) && done.restore.left_out.is_empty() {
+            let end = &done.restore.cut.recorded;
             eprintln!("warning: the backup has no event after {end}; if the cluster had any, use a later backup");
         }
-        self.output.show_done(&done, || words(&done))
+        self.output.show_done(&done, || words(&done, self.to_archive.as_deref()))
     }
 }
 
@@ -82,17 +103,45 @@ fn continues(processor: &RestoredProcessor) -> String {
     format!("  processor {name} continues from position {}, with {set_aside} set aside\n", count(from))
 }
 
-fn words(done: &Restore) -> String {
-    let Restore { directory, cluster, backup_of, cut, left_out, processors } = done;
+/// Describes what else is missing, and the sizes.
+fn details(RestoreDetails { disk_bytes, archived_bytes, missing, .. }: &RestoreDetails) -> String {
+    let erased = missing.erased_events.iter().map(|(name, events)| format!("{} in '{name}'", some(*events, "event")));
+    let lists = [
+        ("erased, so only stubs are restored", &erased.collect::<Vec<_>>()),
+        ("later contexts that are left out", &missing.later_contexts),
+        ("later processors that are left out", &missing.later_processors),
+        ("later erasures to repeat", &missing.later_erasures),
+        ("tokens that are not restored", &missing.tokens),
+        ("contexts whose restored events may expire, unless you restore with --paused", &missing.expiring_contexts),
+    ];
+    let lines = lists.iter().filter(|(_, names)| !names.is_empty());
+    let lines: Vec<_> = lines.map(|(what, names)| format!("  {what}: {}\n", names.join(", "))).collect();
+    let (disk, archived) = (count(*disk_bytes), count(*archived_bytes));
+    format!("{}  about {disk} bytes on the disk, and {archived} in the archive\n", lines.concat())
+}
+
+fn words(done: &RestoreOutcome, archive: Option<&str>) -> String {
+    let Restore { directory, cluster, backup_of, cut, left_out, processors } = &done.restore;
     let mut progress: String = processors.iter().map(continues).collect();
     if !left_out.is_empty() {
         let events: Vec<_> =
             left_out.iter().map(|(name, events)| format!("{} in '{name}'", some(*events, "event"))).collect();
         progress += &format!("  left out: {}; their handlers' external effects remain\n", events.join(", "));
     }
+    progress.extend(done.details.as_ref().map(details));
+    if done.dry_run {
+        return format!(
+            "would restore cluster {backup_of} as of {} into {directory}; nothing was changed\n  {} up to entry {} of \
+             the log\n{progress}  also missing: the members, the CA, and all events and erasures after the backup\n",
+            cut.recorded,
+            stored_events(&cut.heads),
+            count(cut.entry),
+        );
+    }
+    let archive = archive.map(|url| format!(" --archive {url}")).unwrap_or_default();
     format!(
         "{directory}: cluster {cluster}, restored from {backup_of} as of {}\n  {} up to entry {} of the log\n\
-         {progress}\nStart its first node:\n\n  evener serve --data {directory} --name NAME\n\n\
+         {progress}\nStart its first node:\n\n  evener serve --data {directory} --name NAME{archive}\n\n\
          If the old cluster was secure, add --secure or your --tls flags. Its tokens and its CA are not restored.\n",
         cut.recorded,
         stored_events(&cut.heads),
