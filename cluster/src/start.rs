@@ -30,7 +30,7 @@ use crate::{
     applied::{admission::NodeAdmission, log_clock::LogClock, recovery::AppliedState},
     blocking,
     catch_up::{
-        divergence,
+        divergence, heads,
         join::{self, FOUNDER, Origin},
         repair::StartingNode,
         rollback,
@@ -224,7 +224,7 @@ impl Cluster {
         );
         self.spawn(|node| async move { node.consensus.resume(node.config.raft.heartbeat).await });
         self.spawn(join::announce_address);
-        self.spawn(session_task::run);
+        self.spawn(|node| heads::cover_before(node.clone(), session_task::run(node)));
         self.spawn(Self::propose_batches);
         self.spawn(|node| async move {
             loop {
@@ -238,6 +238,7 @@ impl Cluster {
         self.spawn(heartbeat_task::run);
         self.spawn(clock_watch::watch);
         self.spawn(disk_task::run);
+        self.spawn(heads::run);
         self.spawn(repair_task::run);
         self.spawn(scrub_task::run);
         self.spawn(erasure_task::run);
@@ -274,6 +275,7 @@ impl Parts {
         origin: Origin,
     ) -> Result<(AppliedState, Journal, Recovered), StartError> {
         let (Self { config, disk, .. }, node) = (self, self.starting_node(identity));
+        heads::renew_at_rest(config, disk, identity.chunk_bytes).await;
         if origin == Origin::New && identity.node != FOUNDER {
             node.copy_log().await?;
         } else if origin == Origin::Known {

@@ -421,6 +421,9 @@ codes! {
         "read each finding before you run its command",
         "`evener doctor` exits with status 0 only if the verdict is `ok`. The settings in [health] have the \
          thresholds, and `health.ignore` accepts a kind of finding.";
+    RESTORE_TOO_LARGE = "EV0612" Refused 422 "the restored log does not fit onto the disk",
+        "add --to-archive s3://BUCKET/PREFIX to upload old chunks to the new cluster's archive, or use a larger disk",
+        "Nothing was written. If the file system compresses files, --skip-space-check restores anyway.";
 
     UNAUTHORIZED = "EV0700" Unauthorized 401 "the request is not authenticated",
         "set EVENER_TOKEN or --token-file, or send `Authorization: Bearer TOKEN`; the first token is DATA/admin.token",

@@ -110,6 +110,13 @@ pub(crate) struct Layout {
     pub blocks: Vec<(Range<u64>, u64)>,
 }
 
+/// Returns the name of the object in a file's head, without reading or checking the rest of the head.
+pub(crate) fn object_in(disk: &dyn Disk, file: &str) -> Option<String> {
+    let start = disk.read_stored(file, 0, FIXED_BYTES + 8).ok().filter(|it| it.starts_with(MAGIC_AND_VERSION))?;
+    let len = u16::try_from(u32::from_le_bytes(*start.last_chunk()?)).ok()?;
+    String::from_utf8(disk.read_stored(file, start.len() as u64, len.into()).ok()?).ok()
+}
+
 impl Layout {
     /// Reads the head of a file of this length. Returns `None` if it has no valid one: it is a plain chunk, or is found
     /// to be a damaged one.
@@ -120,7 +127,7 @@ impl Layout {
         Ok(Self::parse(&disk.read(file, 0, head_bytes as usize)?, len))
     }
 
-    fn parse(head: &[u8], len: u64) -> Option<Self> {
+    pub(crate) fn parse(head: &[u8], len: u64) -> Option<Self> {
         let mut body = BodyReader(head.get(FIXED_BYTES - 4..)?);
         if body.u32()? != crc32c::crc32c(body.0) {
             return None;

@@ -10,6 +10,7 @@ mod divergence;
 mod elections;
 mod erasure;
 mod file_requests;
+mod heads;
 mod host;
 mod log_contents;
 mod member_status;

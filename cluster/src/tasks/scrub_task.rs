@@ -75,7 +75,10 @@ async fn chunks(node: &Cluster) {
         let step = LOAD_BYTES_MIN.max(node.config.scrub_bytes_per_second / LOADS_PER_SECOND_MAX);
         for offset in (0..chunk.bytes).step_by(step as usize) {
             let (journal, len) = (node.journal.clone(), step.min(chunk.bytes - offset));
-            let _ = blocking::start(move || journal.prefetch_chunk(chunk.first, offset, len)).await;
+            // Of an archived chunk, only the head is checked.
+            if !journal.is_archived(chunk.first) {
+                let _ = blocking::start(move || journal.prefetch_chunk(chunk.first, offset, len)).await;
+            }
             pace(node, len).await;
         }
         let journal = node.journal.clone();

@@ -38,7 +38,9 @@ pub mod backups;
 pub mod database;
 mod erasures;
 pub mod exactly_once;
+pub mod late_bucket;
 mod quoting;
+mod restores;
 
 pub mod final_check;
 pub mod log_cursor;

@@ -24,6 +24,7 @@ use super::{
     operators,
     plan::Plan,
     report::Report,
+    restores::Restores,
     settle::Settling,
     sim_cluster::{SimCluster, poll, until},
     sim_rng::SimRng,
@@ -90,6 +91,8 @@ impl Run {
         load.extend(application.clone().map(|application| tokio::spawn(application.run())));
         let erasures = self.plan.erases.then(|| Erasures::new(&self.context, &self.cluster, self.plan.seed));
         load.extend(erasures.clone().map(|erasures| tokio::spawn(erasures.run())));
+        let restores = Restores::of(&self.plan, &self.context, &self.cluster);
+        load.extend(restores.clone().map(|restores| tokio::spawn(restores.run())));
         let has_workers = self.plan.scenario.is_none() && SimRng::new(self.plan.seed).derive("has workers").once_in(3);
         let workers = has_workers.then(Workers::default);
         load.extend(workers.clone().map(|workers| tokio::spawn(workers.start(self.context.clone(), self.plan.seed))));
@@ -105,6 +108,9 @@ impl Run {
         cluster.monitor.report(workers.and_then(|workers| workers.check(cluster)));
         if let Some(erasures) = erasures.filter(|_| cluster.monitor.violations().is_empty()) {
             cluster.monitor.report(Box::pin(erasures.check()).await);
+        }
+        if let Some(restores) = restores.filter(|_| cluster.monitor.violations().is_empty()) {
+            cluster.monitor.report(Box::pin(restores.check()).await);
         }
         if let Some(application) = application.filter(|_| cluster.monitor.violations().is_empty()) {
             let members: Vec<_> = cluster.members().into_iter().map(|(_, process)| process.cluster).collect();
