@@ -134,7 +134,7 @@ pub(super) async fn preview(
         Some((disk, known)) => Copy::begin(source, &*disk, Some(&known), Medium::Directory).await?.outcome(),
         None => BackupOutcome::of(source.describe(target.display().to_string())),
     };
-    Origin::of(answers, options, Medium::Directory).await?.map_or(Ok(()), |origin| origin.claim(target, true))?;
+    Origin::of(answers, options, false).await?.map_or(Ok(()), |origin| origin.claim(target, true))?;
     Ok(BackupOutcome { dry_run: true, ..outcome })
 }
 
@@ -146,7 +146,7 @@ pub(super) async fn backup_in(
     options: &BackupOptions,
 ) -> Result<(Manifest, BackupOutcome), ApiError> {
     let copy = begin_on(answers, disk, options.rate, Medium::Directory).await?;
-    Origin::of(answers, options, Medium::Directory).await?.map_or(Ok(()), |origin| origin.claim(target, false))?;
+    Origin::of(answers, options, false).await?.map_or(Ok(()), |origin| origin.claim(target, false))?;
     complete_on(copy).await
 }
 

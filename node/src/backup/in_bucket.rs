@@ -98,7 +98,7 @@ async fn write(answers: &dyn Answers, root: &BucketDisk, options: &BackupOptions
     let known = own.last().map(|latest| &latest.manifest).or(single.as_ref());
     // A cluster that is refused must not stop a backup that is running.
     let copy = Copy::begin(source, &latest, known, Medium::Bucket).await?;
-    let origin = Origin::of(answers, options, Medium::Bucket).await?;
+    let origin = Origin::of(answers, options, true).await?;
     if let Some(origin) = &origin {
         origin.check(&root.read_all(&origin.file).map_err(failed)?, &root.name())?;
     }

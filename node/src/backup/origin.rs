@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use super::{BackupOptions, create::Medium};
+use super::BackupOptions;
 use crate::{
     api::{Answers, Ask, ask},
     codes,
@@ -29,7 +29,7 @@ impl Origin {
     pub(super) async fn of(
         answers: &dyn Answers,
         options: &BackupOptions,
-        medium: Medium,
+        is_for_bucket: bool,
     ) -> Result<Option<Self>, ApiError> {
         if options.servers.is_empty() {
             return Ok(None);
@@ -37,7 +37,7 @@ impl Origin {
         let status = ask::ClusterStatus.send(answers).await?;
         let members = status.members.iter().flat_map(|member| [member.http.as_str(), member.peer.as_str()]);
         // Many machines reach a bucket, and each has its own loopback addresses.
-        let machine = fs::read_to_string("/proc/sys/kernel/hostname").ok().filter(|_| medium == Medium::Bucket);
+        let machine = fs::read_to_string("/proc/sys/kernel/hostname").ok().filter(|_| is_for_bucket);
         let addresses = addresses(&options.servers, members, machine.as_deref());
         Ok(Some(Self { file: format!("{ORIGIN}{}", status.cluster), addresses, has_moved: options.has_moved }))
     }
