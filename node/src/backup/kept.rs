@@ -97,7 +97,9 @@ pub(super) async fn add(
         }
     }
     let (manifest, mut done) = backup_in(answers, directory, &disk, options).await?;
-    let same = own.last().filter(|latest| latest.manifest == manifest).map(|latest| latest.name.clone());
+    // A chunk may have got its footer since, which only extends its file.
+    let is_same = |other: &Manifest| other.cut == manifest.cut && other.names().eq(manifest.names());
+    let same = own.last().filter(|latest| is_same(&latest.manifest)).map(|latest| latest.name.clone());
     let name = same.clone().unwrap_or_else(|| new_name(&done.backup.cut.recorded, own.last(), &names));
     let named = directory.join(&name);
     if same.is_some() { refresh(&named, &next, &manifest) } else { fs::rename(&next, &named) }.map_err(failed)?;
@@ -159,13 +161,15 @@ impl Collection for &Path {
     }
 }
 
-/// Gives a backup the files of an equal one in `next` that may be repairs, one by one, so that it stays complete.
+/// Gives a backup the files of the same moment in `next`, which may be repairs, one by one, so that it stays complete.
 fn refresh(backup: &Path, next: &Path, manifest: &Manifest) -> io::Result<()> {
     fs::create_dir_all(backup.join(CHUNK_DIR))?;
-    for file in [MANIFEST.to_owned()].into_iter().chain(manifest.names()) {
+    for file in manifest.names() {
         fs::rename(next.join(&file), backup.join(&file))?;
     }
     File::open(backup.join(CHUNK_DIR))?.sync_all()?;
+    fs::rename(next.join(MANIFEST), backup.join(MANIFEST))?;
+    File::open(backup)?.sync_all()?;
     let deleted = next.with_file_name(DELETED);
     remove_deleted(&deleted).and_then(|()| fs::rename(next, deleted))
 }
