@@ -9,7 +9,11 @@ mod canary;
 mod erased_backups;
 mod erasure_cost;
 mod last_copy;
+mod restores;
 mod s3_backups;
+mod s3_uploads;
+mod scattered_reads;
+mod shared_targets;
 
 /// The binary under test.
 const EVENER: &str = env!("CARGO_BIN_EXE_evener-under-test");
