@@ -79,6 +79,8 @@ async fn write(source: Source<'_>, root: &BucketDisk, keep: Option<NonZeroUsize>
     root.take_over().map_err(failed)?;
     let (mut own, cluster) = (kept(root), source.first.cluster);
     own.retain(|backup| Manifest::read(backup).is_ok_and(|found| found.is_some_and(|it| it.cluster == cluster)));
+    // Names are out of order if the log's time was reset.
+    own.sort_by_cached_key(|backup| Some(Manifest::read(backup).ok()??.cut?.entry));
     let target = root.of(keep.map(|_| name(&source.cut.recorded)).as_deref());
     let latest = own.last().unwrap_or(root);
     let (manifest, done) = copy_log(source, latest, Manifest::read(latest)?, Medium::Bucket).await?;

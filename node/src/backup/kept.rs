@@ -81,6 +81,8 @@ pub async fn backup_and_keep(
     let is_own =
         |backup: &PathBuf| open_backup(backup).is_ok_and(|open| open.is_some_and(|(_, it)| is_of_cluster(&it)));
     let mut old: Vec<_> = others.into_iter().filter(is_own).collect();
+    // Names are out of order if the log's time was reset.
+    old.sort_by_cached_key(|backup| Some(open_backup(backup).ok()??.1.cut?.entry));
     old.truncate((old.len() + 1).saturating_sub(keep.get()));
     old.iter().try_for_each(|backup| delete(backup)).map_err(failed)?;
     done.deleted = old.len() as u64;
