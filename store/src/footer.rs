@@ -22,6 +22,8 @@
 //!      -8      4  length again, so that the footer is found from the file's end
 //!      -4      4  "SEAL"
 //! ```
+//!
+//! The milliseconds are modulo 2^64: from feature level 17 on, an operator can set the log's time back.
 
 use std::ops::Range;
 
@@ -108,11 +110,11 @@ pub(crate) fn encode(
         });
         contexts[row].take(verdict)?;
         varint::encode(u64::from(end - start), &mut rows);
-        varint::encode(verdict.recorded.0.saturating_sub(recorded.0), &mut rows);
+        varint::encode(verdict.recorded.0.wrapping_sub(recorded.0), &mut rows);
         varint::encode(row as u64, &mut rows);
         varint::encode(u64::from(verdict.events), &mut rows);
         encode_accepted(&verdict.accepted, &mut rows);
-        (start, recorded) = (*end, recorded.max(verdict.recorded));
+        (start, recorded) = (*end, verdict.recorded);
     }
     for row in &contexts {
         out.extend_from_slice(&row.context.0.to_le_bytes());
@@ -257,7 +259,7 @@ fn parse_rows(summary: Summary, bytes: &[u8]) -> Option<Footer> {
     for number in 0..frames {
         let length = take_length(&mut rest)?;
         end += length;
-        recorded = recorded.checked_add(varint::decode(&mut rest).ok()?)?;
+        recorded = recorded.wrapping_add(varint::decode(&mut rest).ok()?);
         let row = usize::try_from(varint::decode(&mut rest).ok()?).ok()?;
         let (context, head, left) = heads.get_mut(row)?;
         let events = u32::try_from(varint::decode(&mut rest).ok()?).ok()?;

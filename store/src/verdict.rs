@@ -21,7 +21,7 @@ pub struct Verdict {
     pub accepted: Vec<u32>,
     /// The number of its stored events.
     pub events: u32,
-    /// The monotonic time at which it was recorded.
+    /// The log's time at which it was recorded.
     pub recorded: Timestamp,
 }
 

@@ -72,7 +72,7 @@ impl EventLocations {
         let append = u32::try_from(self.appends.len()).expect("there are not more appends than events");
         self.appends.extend(appends.map(|(first, command)| AppendAt { first: ordinal(first), command }));
         let first = self.appends[append as usize].first;
-        debug_assert!(self.entries.last().is_none_or(|last| last.index < index && last.recorded <= recorded));
+        debug_assert!(self.entries.last().is_none_or(|last| last.index < index));
         self.entries.push(EntryAt { index, recorded, append, first });
     }
 
