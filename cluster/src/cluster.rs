@@ -12,6 +12,7 @@ mod propose;
 mod session;
 mod shutdown;
 pub(crate) mod storage;
+pub(crate) mod time;
 mod transfer;
 
 use std::{

@@ -1,7 +1,7 @@
 //! Finds wall clocks that are off: a node compares its wall clock with those of the others.
 //!
 //! Wall clocks are stamped into entries and displayed; no safety decision depends on them (P9). A leader whose clock is
-//! off still writes times that no later leader can take back, as the log's time never goes back. So it passes
+//! off still writes times that no later leader can take back, as only an operator resets the log's time. So it passes
 //! leadership on, and until another node takes it, it stamps the time of the other clocks.
 
 use alloc::vec::Vec;
@@ -9,6 +9,21 @@ use core::time::Duration;
 
 /// A clock that differs from the group's by more than this is off.
 pub const CLOCK_OFF_MAX: Duration = Duration::from_secs(2);
+
+/// Clocks that are at most this many milliseconds apart agree well enough for retention.
+pub const AGREEMENT_MS_MAX: u64 = 30_000;
+
+/// If the log's time is further ahead of the clocks, an operator should reset it.
+pub const LOG_AHEAD_MAX: Duration = Duration::from_secs(60);
+
+/// Returns the middle one of a majority of clocks that agree, given the offsets of the voters that have answered.
+#[must_use]
+pub fn agreed(mut offsets: Vec<i64>, voters: usize) -> Option<i64> {
+    offsets.sort_unstable();
+    let spread = |clocks: &&[i64]| clocks[0].abs_diff(clocks[voters / 2]);
+    let closest = offsets.windows(voters / 2 + 1).min_by_key(spread);
+    closest.filter(|clocks| spread(clocks) <= AGREEMENT_MS_MAX).map(|clocks| clocks[voters / 4])
+}
 
 /// Returns by how many milliseconds this node's clock is ahead of the group's median, given how far each other voter's
 /// clock is ahead of this one. Returns `None` if too few clocks are known: of two clocks that differ, either may be
@@ -50,6 +65,15 @@ mod tests {
         check(&[-5_000, -5_000, 0, 10], 5, Some(0));
         check(&[-5_000, -5_001, 10], 5, Some(0));
         check(&[i64::MIN, i64::MIN], 3, Some(i64::MAX));
+    }
+
+    #[test]
+    fn only_a_majority_of_close_clocks_agrees() {
+        assert_eq!(agreed([0].into(), 1), Some(0));
+        assert_eq!(agreed([0, -90_000, -60_000].into(), 3), Some(-90_000));
+        assert_eq!(agreed([0, 30_001, i64::MIN].into(), 3), None);
+        assert_eq!(agreed([0, 0].into(), 5), None);
+        assert_eq!(agreed(Vec::new(), 0), None);
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod nodes;
 mod processors;
 #[cfg(test)]
 mod tests;
+mod time;
 
 use alloc::{format, string::String, vec::Vec};
 use core::{cmp::Reverse, time::Duration};
@@ -14,6 +15,8 @@ use core::{cmp::Reverse, time::Duration};
 pub use members::MemberFacts;
 pub use nodes::NodeFacts;
 pub use processors::{ProcessorFacts, SegmentFacts, Wait};
+
+use crate::erasure::retention::Hold;
 
 /// The most subjects that a folded finding names.
 const SUBJECTS_MAX: usize = 5;
@@ -35,6 +38,10 @@ pub struct Facts {
     pub unswept: Vec<String>,
     /// The processors that still need events whose retention period has ended.
     pub retaining: Vec<String>,
+    /// The contexts whose retention is held.
+    pub held: Vec<(String, Hold)>,
+    /// How far the log's time is ahead of the majority's clocks.
+    pub log_ahead: Duration,
 }
 
 /// The values at which a measurement becomes a finding.
@@ -126,6 +133,8 @@ codes! {
     Backup "backup-overdue" Warning;
     Erasure "erasure-delayed" Warning;
     Retention "retention-delayed" Warning;
+    RetentionHeld "retention-held" Warning;
+    LogTime "log-time-ahead" Warning;
 }
 
 /// Something that needs attention.
@@ -133,7 +142,7 @@ codes! {
 pub struct Finding {
     /// Its kind.
     pub code: Code,
-    /// What it applies to: `cluster`, `node/NAME` or `processor/NAME`.
+    /// What it applies to: `cluster`, `node/NAME`, `context/NAME` or `processor/NAME`.
     pub subjects: Vec<String>,
     /// What is wrong, and what the remedy does.
     pub message: String,
@@ -191,6 +200,7 @@ pub fn assess(facts: &Facts, thresholds: &Thresholds) -> Assessment {
     }
     all.extend(backup(facts, thresholds));
     all.extend(erasures(facts));
+    all.extend(time::findings(facts));
     all.retain(|finding| !thresholds.ignored.contains(&finding.code));
     all.sort_by_cached_key(|finding| (Reverse(finding.code.severity()), finding.code, finding.message.clone()));
     all.dedup_by(|next, kept| {

@@ -5,14 +5,16 @@
 //! clocks have been compared, the clock continues at the rate of the machine's steady clock; while they disagree with
 //! the wall clock, it follows theirs.
 //!
-//! The log's time never goes back. If a leader's clock is an hour ahead for a moment, the log stays an hour ahead. If
+//! Only an operator sets the log's time back. If a leader's clock is an hour ahead for a moment, the log stays so. If
 //! entries were stamped with the wall clock alone, the log's time would not advance for that hour, nor would any
 //! deadline in log time pass: a released segment, for example, would have no owner until then.
 
 use std::{sync::Arc, time::Duration};
 
 use evener_core::{
-    clocks::{self, CLOCK_OFF_MAX},
+    clocks::{self, CLOCK_OFF_MAX, LOG_AHEAD_MAX},
+    erasure::retention::Ages,
+    id::LogIndex,
     time::Timestamp,
 };
 use parking_lot::Mutex;
@@ -21,13 +23,33 @@ use tokio::time::Instant;
 use super::view::StateView;
 use crate::net::transport::Clock;
 
+/// A step forward by more than this is a leap, which is more often a wrong clock than a corrected one.
+const LEAP: Duration = Duration::from_secs(6 * 3_600);
+
+/// How long a leap must last before it is trusted, even if all clocks have made it.
+const LEAP_WAIT: Duration = Duration::from_secs(10);
+
+/// How long a leader that has started with a leap waits for the other voters' clocks.
+const COMPARISON_WAIT: Duration = Duration::from_secs(1);
+
 /// See the [module](self).
 pub(crate) struct LogClock {
     wall: Arc<dyn Clock>,
     view: Arc<StateView>,
-    /// The last time recorded in the log, and when this node first saw it.
-    seen: Mutex<(Timestamp, Instant)>,
+    /// The last time recorded in the log, when this node first saw it, and the last reset before it.
+    seen: Mutex<(Timestamp, Instant, Option<LogIndex>)>,
     steady: Mutex<Steady>,
+    comparison: Mutex<Comparison>,
+    /// The ages of entries, as this process has measured them.
+    pub(crate) ages: Mutex<Ages>,
+}
+
+/// Whether the wall clock was compared with the other voters' since the node started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Comparison {
+    Missing,
+    AwaitedSince(Instant),
+    Done,
 }
 
 /// The expected value of the wall clock.
@@ -42,9 +64,37 @@ struct Steady {
 
 impl LogClock {
     pub(crate) fn new(wall: Arc<dyn Clock>, view: Arc<StateView>) -> Self {
-        let seen = Mutex::new((view.state().recorded, Instant::now()));
+        let seen = Mutex::new((view.state().recorded, Instant::now(), None));
         let steady = Mutex::new(Steady { wall: wall.wall(), boot: wall.boot(), jumped: None });
-        Self { wall, view, seen, steady }
+        Self { wall, view, seen, steady, comparison: Mutex::new(Comparison::Missing), ages: Mutex::default() }
+    }
+
+    /// Returns whether the leader should not stamp an entry yet: its clock has leapt while it was down, and other
+    /// voters are about to show whether that is right.
+    pub(crate) fn awaits_comparison(&self, voters: impl FnOnce() -> usize) -> bool {
+        if *self.comparison.lock() == Comparison::Done {
+            return false;
+        }
+        let recorded = self.view.state().recorded;
+        if self.steady().since(recorded) <= LEAP || voters() <= 1 {
+            return false;
+        }
+        let mut comparison = self.comparison.lock();
+        if *comparison == Comparison::Missing {
+            *comparison = Comparison::AwaitedSince(Instant::now());
+        }
+        matches!(*comparison, Comparison::AwaitedSince(since) if since.elapsed() < COMPARISON_WAIT)
+    }
+
+    /// Takes the offset of a voter that disagrees, when no third clock decides. A node that has started a leap ahead of
+    /// that voter follows it, unless the log shows that the voter is behind.
+    pub(crate) fn prefer_earlier(&self, offset_ms: i64) {
+        let (own, recorded) = (self.wall.wall(), self.view.state().recorded);
+        let other = Timestamp(own.0.saturating_add_signed(offset_ms));
+        let is_first = *self.comparison.lock() != Comparison::Done;
+        if is_first && own.since(other) > LEAP && recorded.since(other) <= LOG_AHEAD_MAX {
+            self.set_ahead(offset_ms.saturating_neg());
+        }
     }
 
     /// Returns when the wall clock was seen to jump. Offsets measured before do not apply.
@@ -60,8 +110,13 @@ impl LogClock {
             true => Timestamp(actual.0.saturating_add_signed(ahead_ms.saturating_neg())),
             false => actual,
         };
+        let is_leap = right.since(self.steady()) > LEAP;
+        if is_leap && self.jumped().is_some_and(|jumped| jumped.elapsed() < LEAP_WAIT) {
+            return;
+        }
         let jumped = self.steady.lock().jumped.filter(|_| clocks::is_off(ahead_ms));
         *self.steady.lock() = Steady { wall: right, boot, jumped };
+        *self.comparison.lock() = Comparison::Done;
     }
 
     /// Returns the wall clock's value, or its expected value if it differs from that by too much.
@@ -89,15 +144,21 @@ impl Clock for LogClock {
     }
 
     fn wall(&self) -> Timestamp {
-        let recorded = self.view.state().recorded;
+        let (recorded, reset, is_resetting) = self.view.with_state(|state, _| {
+            let retention = &state.safeguards.retention;
+            (state.recorded, retention.resets.last(), retention.resetting.is_some())
+        });
+        if is_resetting {
+            return self.steady();
+        }
         let now = Instant::now();
         let mut seen = self.seen.lock();
-        let (last, at) = *seen;
-        let advanced = last.after(now.saturating_duration_since(at));
-        if recorded > advanced {
-            *seen = (recorded, now);
+        let (last, at, known_reset) = *seen;
+        let mut advanced = last.after(now.saturating_duration_since(at));
+        if (reset, recorded) > (known_reset, advanced) {
+            (*seen, advanced) = ((recorded, now, reset), recorded);
         }
-        self.steady().max(advanced).max(recorded)
+        self.steady().max(advanced)
     }
 }
 
@@ -105,7 +166,7 @@ impl Clock for LogClock {
 mod tests {
     use evener_core::{
         command::Entry,
-        id::{ContextId, LogIndex, Term},
+        id::{ContextId, Term},
     };
 
     use super::*;

@@ -1,8 +1,17 @@
-//! The end of retention periods.
+//! The end of retention periods, by the rules of [`evener_core::erasure::retention`].
 
 use std::{io, time::Duration};
 
-use evener_core::id::{ContextId, LogIndex, Position};
+use evener_core::{
+    criteria::Criteria,
+    erasure::{
+        retention::{Hold, lateness_max},
+        snapshot_context, snapshot_tag,
+    },
+    id::{ContextId, LogIndex, Position},
+    time::Timestamp,
+};
+use evener_store::index::{EventLocation, Wanted};
 
 use super::Cluster;
 use crate::blocking;
@@ -12,12 +21,16 @@ use crate::blocking;
 pub struct Expiry {
     /// All events before this position are erased.
     pub erased: Position,
-    /// The period of the events before this position has ended.
+    /// The period of the events before this position has ended, if only by the wall clock.
     pub expired: Position,
+    /// When the last of those was recorded, unless it is erased.
+    pub last_recorded: Option<Timestamp>,
     /// Those before this position, which are in the entries before this one, can be erased now.
     pub erasable: (Position, LogIndex),
     /// The processors that still need expired events.
     pub waits_for: Vec<String>,
+    /// What else keeps expired events, unless it will end soon.
+    pub hold: Option<Hold>,
 }
 
 impl Cluster {
@@ -27,33 +40,85 @@ impl Cluster {
     ///
     /// The index cannot be read.
     pub async fn expiry(&self, context: ContextId, period: Duration) -> io::Result<Expiry> {
-        let (erased, mut needed, last) = self.with_state(|state, last| {
-            let needed = state.needed_by_processors(context);
-            let needed = needed.map(|(it, first)| (it.definition.name.clone(), it.definition.context, first));
-            (state.storage.rules.all_before(context), needed.collect::<Vec<_>>(), last)
+        let needed = self.needed_by_readers(context).await;
+        let (erased, last) = self.with_state(|state, last| (state.storage.rules.all_before(context), last));
+        let (measured, confirmed, is_held, resets) = self.with_state(|state, _| {
+            let retention = &state.safeguards.retention;
+            let confirmed = retention.confirmed.get(&context).copied().unwrap_or_default();
+            (retention.ages.clone(), confirmed, retention.held.contains(&context), state.time_resets())
         });
-        if let Some(others) = self.storage.other_readers.get() {
-            needed.extend(others().await.into_iter().filter(|(_, own, _)| *own == context));
-        }
         // The index follows the state.
         self.applied_state.view.wait_applied(last).await;
-        // A clock that was far ahead for a moment leaves the log's time there.
-        let (index, now) = (self.applied_state.index.clone(), self.log_time().min(self.wall_time()));
+        let (index, own) = (self.applied_state.index.clone(), self.clock.ages.lock().clone());
+        let agreed = self.agreed_time();
+        let now = agreed.unwrap_or_else(|| self.wall_time());
         blocking::run(move || {
+            let recorded = |it: EventLocation| resets.ordered(context, it.position, it.recorded);
+            let age = |it: EventLocation| {
+                measured.of(it.index).max(own.of(it.index)).max(confirmed.age(it.index, recorded(it), now))
+            };
             let before = |entry| index.partition(context, |event| event.index < entry);
             let erased = before(erased)?;
-            let expired = index.partition(context, |it| it.index <= last && now.since(it.recorded) > period)?;
-            let (mut end, mut waits_for) = (expired, Vec::new());
+            let proven = index.partition(context, |it| it.index <= last && age(it) > period)?;
+            let dated = index.partition(context, |it| it.index <= last && now.since(recorded(it)) > period)?;
+            let expired = proven.max(dated);
+            let youngest = if expired > erased { index.location(context, Position(expired.0 - 1))? } else { None };
+            let is_late = |it| period.saturating_sub(age(it)) > lateness_max(period);
+            let (mut end, hold) = match agreed {
+                _ if is_held => (erased, Some(Hold::Restored)),
+                None => (erased, youngest.map(|_| Hold::ClocksDisagree)),
+                Some(_) => (proven, youngest.is_some_and(is_late).then_some(Hold::Unconfirmed)),
+            };
+            let mut waits_for = Vec::new();
             for (name, own, first) in needed {
                 let Some(first) = index.location(own, first)? else { continue };
                 let first = before(first.index)?.max(erased);
                 waits_for.extend((first < expired).then_some(name));
                 end = end.min(first);
             }
+            assert!(end <= erased || (end <= proven && !is_held), "P9: only events of a proven age expire");
             // Up to the next event, so that the snapshots and repetitions that follow the last one expire with it.
             let entry = index.location(context, end)?.map_or(last.next(), |next| next.index.min(last.next()));
-            Ok(Expiry { erased, expired, erasable: (end, entry), waits_for })
+            let last_recorded = youngest.map(|it| it.recorded);
+            Ok(Expiry { erased, expired, last_recorded, erasable: (end, entry), waits_for, hold })
         })
         .await
+    }
+
+    /// Returns the number of snapshots that are erased with the expired events of a context.
+    ///
+    /// # Errors
+    ///
+    /// The index cannot be read.
+    pub async fn expired_snapshots(&self, of: ContextId, expiry: &Expiry) -> io::Result<u64> {
+        if expiry.expired <= expiry.erased {
+            return Ok(0);
+        }
+        let (index, expired) = (self.applied_state.index.clone(), expiry.expired);
+        let from = self.state().storage.rules.all_before(of);
+        blocking::run(move || {
+            let (context, criteria) = (snapshot_context(), &Criteria::tags([snapshot_tag(of)]));
+            let to = index.location(of, expired)?.map_or(LogIndex(u64::MAX), |next| next.index);
+            let before = |entry| index.partition(context, |event| event.index < entry);
+            let wanted = Wanted { context, criteria, stream: None, backwards: false };
+            index.matches(wanted, before(from)?..before(to)?).map(|found| Ok(found?.len() as u64)).sum()
+        })
+        .await
+    }
+
+    /// Returns the processors that read a context, each with its own context and the first position that it needs.
+    async fn needed_by_readers(&self, context: ContextId) -> Vec<(String, ContextId, Position)> {
+        let mut all = match self.storage.other_readers.get() {
+            Some(others) => others().await,
+            None => Vec::new(),
+        };
+        let state = self.state();
+        // They include those in the log, except while the node starts or stops.
+        if all.is_empty() {
+            all.extend(state.safeguards.retention.readers.iter().map(|(id, it)| (id.clone(), it.context, it.token)));
+        }
+        all.retain(|(_, own, _)| state.has_events_of(*own, context));
+        let needed = state.needed_by_processors(context);
+        needed.map(|(it, first)| (it.definition.name.clone(), it.definition.context, first)).chain(all).collect()
     }
 }

@@ -5,10 +5,7 @@ use std::time::Duration;
 use evener_core::clocks;
 use tokio::time::{Instant, sleep_until};
 
-use crate::cluster::Cluster;
-
-/// The age limit of clock offsets, in heartbeats.
-const HEARTBEATS: u32 = 40;
+use crate::cluster::{Cluster, time::OFFSET_HEARTBEATS};
 
 /// Runs the comparison until the node stops.
 pub(crate) async fn watch(node: Cluster) {
@@ -28,15 +25,14 @@ pub(crate) async fn watch(node: Cluster) {
 fn compare(node: &Cluster) {
     let voters = node.consensus.status().voters;
     let others: Vec<_> = voters.iter().copied().filter(|voter| *voter != node.me()).collect();
-    let now = Instant::now();
-    let lately = now.checked_sub(node.config.raft.heartbeat * HEARTBEATS).unwrap_or(now);
-    let since = node.clock.jumped().map_or(lately, |jumped| jumped.max(lately));
-    let offsets: Vec<i64> = node.heartbeats.offsets(&others, since).into_values().collect();
+    let offsets = node.clock_offsets(&others);
     let ahead = clocks::ahead(&offsets, voters.len());
     let agree = !offsets.is_empty() && !offsets.iter().any(|offset| clocks::is_off(*offset));
     // There is no other voter, or all that answer agree with this node's clock.
-    if let Some(ahead) = ahead.or((others.is_empty() || agree).then_some(0)) {
+    if let Some(ahead) = ahead.or(((others.is_empty() && !voters.is_empty()) || agree).then_some(0)) {
         node.clock.set_ahead(ahead);
+    } else if let Some(earliest) = offsets.iter().min() {
+        node.clock.prefer_earlier(*earliest);
     }
     let before = std::mem::replace(&mut *node.ahead.lock(), ahead);
     match (before.filter(|ahead| clocks::is_off(*ahead)), ahead.filter(|ahead| clocks::is_off(*ahead))) {
@@ -56,7 +52,7 @@ fn compare(node: &Cluster) {
 /// Transfers leadership to a voter whose clock is correct. Returns whether there is one.
 async fn transfer_away(node: &Cluster) -> bool {
     let Some(ahead) = *node.ahead.lock() else { return false };
-    let lately = Instant::now().checked_sub(node.config.raft.heartbeat * HEARTBEATS);
+    let lately = Instant::now().checked_sub(node.config.raft.heartbeat * OFFSET_HEARTBEATS);
     let offsets =
         lately.map(|lately| node.heartbeats.offsets(&node.consensus.status().voters, lately)).unwrap_or_default();
     // A voter's offset to the majority is its offset to this node plus this node's offset to the majority.

@@ -1,5 +1,6 @@
 //! The tasks that run until the node stops.
 
+pub(crate) mod age_task;
 pub(crate) mod archive_task;
 pub(crate) mod clock_watch;
 pub(crate) mod disk_task;

@@ -3,10 +3,11 @@
 use std::{io, time::Duration};
 
 use evener_core::{
-    erasure::{Erase, Stage, StorageChange, Target},
+    erasure::{Erase, Stage, StorageChange, Target, retention::RetentionChange},
     id::ContextId,
 };
 
+use super::age_task;
 use crate::{
     cluster::{Cluster, storage::Duty},
     unique_id::{IdPurpose, unique_id},
@@ -18,9 +19,16 @@ const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 
 /// Runs until the node stops.
 pub(crate) async fn run(node: Cluster) {
-    loop {
-        node.rest(Duty::Expire, expire(&node).await).await;
-    }
+    let expiring = async {
+        loop {
+            // The node that began a reset may have failed.
+            if node.leads() && node.state().safeguards.retention.resetting.is_some() {
+                node.report(StorageChange::Retention(RetentionChange::EndTimeReset)).await;
+            }
+            node.rest(Duty::Expire, expire(&node).await).await;
+        }
+    };
+    tokio::join!(age_task::run(node.clone()), expiring);
 }
 
 async fn expire(node: &Cluster) -> io::Result<()> {
@@ -61,6 +69,8 @@ fn is_expiry_due(node: &Cluster, context: ContextId, period: Duration) -> bool {
     let name = state.context_name(context);
     let mut expiries = state.storage.erasures.iter().filter(|it| matches!(it.request.target, Target::Expired(_)));
     expiries.rfind(|it| it.request.context == name).is_none_or(|previous| {
-        now.since(previous.recorded) >= interval && matches!(previous.stage, Stage::Rewriting(_) | Stage::Complete(_))
+        // The log's time may have been reset since.
+        let apart = now.since(previous.recorded).max(previous.recorded.since(now));
+        apart >= interval && matches!(previous.stage, Stage::Rewriting(_) | Stage::Complete(_))
     })
 }

@@ -37,6 +37,7 @@ fn a_measurement_is_a_finding_only_beyond_its_threshold() {
     check(Code::Certificate, 59, |facts, time| node(facts).certificate_time = Some(time));
     check(Code::Backup, 61, |facts, time| facts.log_age = Some(time));
     check(Code::Backup, 61, |facts, time| (facts.backup_age, facts.log_age) = (Some(time), Some(Duration::MAX)));
+    check(Code::LogTime, 61, |facts, time| facts.log_ahead = time);
     check(Code::Hot, 61, |facts, time| lagging(facts, time, [100, 50]));
     check(Code::Lagging, 61, |facts, time| lagging(facts, time, [100, 51]));
     check(Code::Lagging, 61, |facts, time| lagging(facts, time, [99, 0]));

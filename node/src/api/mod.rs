@@ -51,7 +51,7 @@ pub use request::PageSize;
 pub use request::{
     BackupRequest, Change, Consistency, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, OperationFilter, Read, Request,
 };
-pub use retention::{Retain, Retention};
+pub use retention::{ConfirmExpiry, ConfirmedExpiry, ResetTime, Retain, Retention, TimeReset};
 #[doc(hidden)]
 pub use time_range::TimeRange;
 pub use verbs::What;

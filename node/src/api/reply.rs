@@ -370,7 +370,7 @@ pub struct Status {
     /// The milliseconds by which this node's clock is ahead of the majority's, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_ahead_ms: Option<i64>,
-    /// The milliseconds by which the log's time, which never goes back, is ahead of the majority's clock.
+    /// The milliseconds by which the log's time is ahead of the majority's clock.
     #[serde(default)]
     pub log_ahead_ms: u64,
     /// The actors of this node.

@@ -1,4 +1,4 @@
-//! The requests and replies for retention periods.
+//! The requests and replies for retention periods and the log's time.
 
 use std::time::Duration;
 
@@ -50,4 +50,70 @@ pub struct Retention {
     pub expired: u64,
     /// The processors that still need some of those.
     pub waits_for: Vec<String>,
+    /// What else keeps them: `restored` or `unconfirmed` until the expiry is confirmed, or `clocks-disagree`.
+    pub hold: Option<String>,
+    /// When the last of them was recorded.
+    pub last_expired: Option<String>,
+    /// The number of snapshots that are erased with them.
+    #[serde(default)]
+    pub expired_snapshots: u64,
+    /// The merged contexts that lose them too.
+    #[serde(default)]
+    pub merged_into: Vec<String>,
+}
+
+/// A request to let existing events expire by their recorded times, and to end the hold of a paused restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ConfirmExpiry {
+    /// The context; by default all that have a retention period.
+    pub context: Option<String>,
+    /// The `time` of a dry run. No later time is confirmed, even if the clocks have jumped since.
+    pub time: Option<String>,
+    /// The reason, for the audit event.
+    pub reason: Option<String>,
+    /// Whether to count the expired events without confirming their expiry.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// What a confirmation lets expire.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ConfirmedExpiry {
+    /// The confirmed time.
+    pub time: String,
+    /// The contexts, as they were before the confirmation.
+    pub retention: Vec<Retention>,
+}
+
+/// A request to set the log's time back to the majority's clocks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ResetTime {
+    /// The reason, for the audit event.
+    pub reason: Option<String>,
+    /// Whether to compare the times without changing anything.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// A reset of the log's time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct TimeReset {
+    /// Whether the log's time was ahead. Otherwise nothing is changed.
+    pub ahead: bool,
+    /// The log's time before the reset.
+    pub from: String,
+    /// The time of the majority's clocks.
+    pub to: String,
+    /// The number of events with a later time. Selections by time take them as recorded at `to`.
+    pub events: u64,
 }

@@ -48,8 +48,8 @@ pub fn clock_words(clock_ahead_ms: Option<i64>, log_ahead_ms: u64) -> Option<Str
     let log = clocks::is_off(i64::try_from(log_ahead_ms).unwrap_or(i64::MAX)).then(|| {
         let by = log_ahead_ms as f64 / 1_000.0;
         format!(
-            "the log's time is {by:.1} s ahead of the majority's clock, because a leader's clock once was; it never \
-             goes back"
+            "the log's time is {by:.1} s ahead of the majority's clock, because a leader's clock once was; see \
+             `evener cluster reset-time`"
         )
     });
     match (clock, log) {

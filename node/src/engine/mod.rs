@@ -38,6 +38,7 @@ mod sampler;
 pub(crate) mod snapshot_rules;
 mod snapshots;
 mod system_events;
+mod time;
 mod tokens;
 mod versions;
 mod votes;

@@ -1,9 +1,10 @@
 //! The verdict and the overview, from this node's state and the reports of the members. Neither needs a leader.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use evener_cluster::SearchPhase;
 use evener_core::{
+    erasure::retention::Hold,
     health::{self, Assessment, Code, Facts, MemberFacts, Severity},
     id::{NodeId, Position},
     time::Timestamp,
@@ -76,11 +77,13 @@ async fn overview(engine: &Engine) -> Overview {
         members.push(member);
     }
     let up = members.iter().filter(|member| member.votes && member.is_up()).count() as u64;
-    let (retaining, unswept) = (retaining(engine).await, unswept(engine, &members));
+    let ((retaining, held), unswept) = (retaining(engine).await, unswept(engine, &members));
     let facts = Facts {
         trouble: status.trouble,
         unswept,
         retaining,
+        held,
+        log_ahead: engine.cluster().log_time_ahead(),
         members,
         processors: processors.iter().map(|it| facts::of_processor(&engine.cluster().state(), it, log)).collect(),
         backup_age: last_backup.map(|time| now.since(Timestamp(time))),
@@ -115,13 +118,20 @@ fn unswept(engine: &Engine, members: &[MemberFacts]) -> Vec<String> {
     nodes.into_iter().map(|node| state.name_of(node)).filter(is_down).collect()
 }
 
-/// Returns the processors that keep expired events from being erased.
-async fn retaining(engine: &Engine) -> Vec<String> {
-    let retentions = timeout(ANSWER_WAIT / 4, engine.retentions()).await.ok().and_then(Result::ok);
-    let mut names: Vec<_> = retentions.into_iter().flatten().flat_map(|it| it.waits_for).collect();
+/// Returns the processors that keep expired events from being erased, and the contexts whose retention is held.
+async fn retaining(engine: &Engine) -> (Vec<String>, Vec<(String, Hold)>) {
+    let (periods, mut names, mut held) = (engine.cluster().state().storage.retention.clone(), Vec::new(), Vec::new());
+    let collecting = async {
+        for (context, ms) in periods {
+            let Ok(expiry) = engine.cluster().expiry(context, Duration::from_millis(ms)).await else { continue };
+            names.extend(expiry.waits_for);
+            held.extend(expiry.hold.map(|hold| (engine.cluster().state().context_name(context), hold)));
+        }
+    };
+    let _ = timeout(ANSWER_WAIT / 4, collecting).await;
     names.sort();
     names.dedup();
-    names
+    (names, held)
 }
 
 /// Returns the verdict of a node that does not know its cluster yet.

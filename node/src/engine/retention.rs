@@ -16,6 +16,7 @@ use crate::{
     codes,
     error::ApiError,
     settings::Value,
+    text::describe::time_text,
 };
 
 /// The valid retention periods.
@@ -52,7 +53,7 @@ impl Answer<ListErasures> for Engine {
 
 impl Engine {
     /// Returns the contexts that have a retention period.
-    pub(super) async fn retentions(&self) -> Result<Vec<Retention>, ApiError> {
+    async fn retentions(&self) -> Result<Vec<Retention>, ApiError> {
         let (periods, mut all) = (self.cluster().state().storage.retention.clone(), Vec::new());
         for (context, ms) in periods {
             all.push(self.retention(context, Some(Duration::from_millis(ms))).await?);
@@ -60,12 +61,25 @@ impl Engine {
         Ok(all)
     }
 
-    async fn retention(&self, context: ContextId, period: Option<Duration>) -> Result<Retention, ApiError> {
-        let expiry = self.cluster().expiry(context, period.unwrap_or(Duration::MAX)).await;
-        let expiry = expiry.map_err(|error| ApiError::new(&codes::UNREADABLE, error.to_string()))?;
-        let Retain { name: context, period, .. } = Retain::new(self.cluster().state().context_name(context), period);
-        let (erased_before, expired) = (expiry.erased.0, expiry.expired.0.saturating_sub(expiry.erased.0));
-        Ok(Retention { context, period, erased_before, expired, waits_for: expiry.waits_for })
+    /// Returns what has expired in a context, if it has this period.
+    pub(super) async fn retention(&self, id: ContextId, period: Option<Duration>) -> Result<Retention, ApiError> {
+        let unreadable = |error: std::io::Error| ApiError::new(&codes::UNREADABLE, error.to_string());
+        let expiry = self.cluster().expiry(id, period.unwrap_or(Duration::MAX)).await.map_err(unreadable)?;
+        let expired_snapshots = self.cluster().expired_snapshots(id, &expiry).await.map_err(unreadable)?;
+        let state = self.cluster().state();
+        let Retain { name: context, period, .. } = Retain::new(state.context_name(id), period);
+        let merged = state.contexts.iter().filter(|(other, _)| **other != id && state.has_events_of(**other, id));
+        Ok(Retention {
+            context,
+            period,
+            erased_before: expiry.erased.0,
+            expired: expiry.expired.0.saturating_sub(expiry.erased.0),
+            waits_for: expiry.waits_for,
+            hold: expiry.hold.map(|hold| hold.name().into()),
+            last_expired: expiry.last_recorded.map(time_text),
+            expired_snapshots,
+            merged_into: merged.map(|(_, known)| known.name.clone()).collect(),
+        })
     }
 }
 

@@ -55,6 +55,7 @@ mod recovery;
 mod replay;
 mod reshape;
 mod resumed_reads;
+mod retention;
 mod scaling;
 mod scripts;
 mod secure_clients;

@@ -69,7 +69,7 @@ async fn a_leader_whose_clock_jumps_transfers_leadership_and_stamps_correct_time
     }
 }
 
-/// A single node has no other clock to compare with. The log's time never goes back; the status reports how far it is
+/// A single node has no other clock to compare with. The log's time stays ahead; the status reports how far it is
 /// ahead.
 #[tokio::test(start_paused = true)]
 async fn the_status_reports_how_far_the_log_is_ahead() {

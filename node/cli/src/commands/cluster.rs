@@ -57,6 +57,7 @@ pub(super) enum Command {
         #[command(flatten)]
         changing: ChangeArgs,
     },
+    ResetTime(super::retention::ResetTimeArgs),
     /// List the limits that apply on all nodes
     Limits(Server),
     /// Change a limit on all nodes
@@ -83,6 +84,7 @@ impl Command {
             Self::Invite(args) => args.run(),
             Self::Leave { node, giving_up } => giving_up.change(&format!("leave {node}"), What::Leave(node)),
             Self::Transfer { node, changing } => changing.change("transfer", What::Transfer(node)),
+            Self::ResetTime(args) => args.run(),
             Self::Limits(server) => limits(&server),
             Self::SetLimit { limit, value, changing } => {
                 changing.change(&format!("set {limit}"), What::SetLimit(limit, value))

@@ -6,8 +6,8 @@ use super::{
     Server,
     args::{ChangeArgs, DestructiveArgs, name},
     erase::erase,
-    erasures::RetainArgs,
     output::{count, table},
+    retention::{ConfirmArgs, RetainArgs},
 };
 use evener::{
     engine::{Context, Erase, What, ask},
@@ -50,6 +50,7 @@ pub(super) enum Command {
         changing: ChangeArgs,
     },
     Retain(RetainArgs),
+    ConfirmExpiry(ConfirmArgs),
     /// Delete a context that has no events, or erase them with it
     Delete {
         /// Name of the context
@@ -82,6 +83,7 @@ impl Command {
                 changing.change(&action, What::MergeContexts(name, sources, Some(remove)))
             }
             Self::Retain(args) => args.run(),
+            Self::ConfirmExpiry(args) => args.run(),
             Self::Delete { name, erase_events: true, yes, wait, changing } => {
                 erase(Erase::delete_context(name), wait, DestructiveArgs { yes, changing })
             }

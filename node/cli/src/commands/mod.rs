@@ -31,6 +31,7 @@ mod context;
 mod dead_letter;
 mod operations;
 mod processor;
+mod retention;
 
 mod actors;
 mod bundle;

@@ -1,0 +1,42 @@
+//! Findings about time: retention that is held, and a log whose time is ahead.
+
+use alloc::format;
+
+use super::{Code, Facts, Finding, quoted, span};
+use crate::{clocks::LOG_AHEAD_MAX, erasure::retention::Hold};
+
+pub(super) fn findings(facts: &Facts) -> impl Iterator<Item = Finding> {
+    let ahead = (facts.log_ahead > LOG_AHEAD_MAX).then(|| {
+        let message = format!(
+            "New events are stamped {} ahead of the clocks. If the clocks are behind, correct them. If they are right, \
+             one was ahead earlier: reset the log's time.",
+            span(facts.log_ahead)
+        );
+        Finding::new(Code::LogTime, "cluster", message, "evener cluster reset-time")
+    });
+    // Without a majority there are too few clocks to compare.
+    let held = facts.held.iter().filter(|_| facts.trouble.is_none());
+    held.map(|(context, hold)| of_hold(context, *hold)).chain(ahead)
+}
+
+fn of_hold(context: &str, hold: Hold) -> Finding {
+    let confirm = format!("evener context confirm-expiry {}", quoted(context));
+    let (message, remedy) = match hold {
+        Hold::Restored => (
+            "Nothing expires, because the cluster was restored with --paused. Export what you need or lengthen the \
+             period, then confirm the expiry.",
+            confirm,
+        ),
+        Hold::ClocksDisagree => (
+            "Nothing expires, because no majority of the voters agrees on the time. Synchronize their clocks.",
+            "sudo timedatectl set-ntp true".into(),
+        ),
+        Hold::Unconfirmed => (
+            "By the clock, events are past their period, but the cluster has not measured that much time: it was down, \
+             restored or upgraded, the period is new, or a clock is or was wrong. Confirm their expiry only if the \
+             clock and their recorded times are right.",
+            confirm,
+        ),
+    };
+    Finding::new(Code::RetentionHeld, &format!("context/{context}"), message, remedy)
+}
