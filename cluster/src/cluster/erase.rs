@@ -58,7 +58,7 @@ impl Cluster {
         let (target, (request, events, principal, reason)) = (Target::SupersededSnapshots, Default::default());
         let request = Erase { id: request, context: name, target, events, principal, reason };
         self.check_erasure(&request)?;
-        let index = self.applied_state.index.clone();
+        let (index, resets) = (self.applied_state.index.clone(), self.time_resets());
         let resolve = self.search(SearchPhase::Start, move |events| {
             let target = match selector {
                 Selector::Stream(name) | Selector::Tag(name) if name.is_empty() || name.len() > SELECTED_BYTES_MAX => {
@@ -71,7 +71,8 @@ impl Cluster {
                     Target::Event(position, events.get(id, position)?.ok_or_else(none)?.event.id)
                 }
                 Selector::Before(time) => {
-                    let end = index.partition(id, |event| event.recorded < time && event.index < next);
+                    let end = index
+                        .partition(id, |it| resets.ordered(id, it.position, it.recorded) < time && it.index < next);
                     Target::Before(time, end.and_then(|end| entry_after(&index, id, end)).map_err(ReadError::Index)?)
                 }
                 Selector::Context => Target::Context,

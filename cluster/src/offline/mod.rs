@@ -3,4 +3,5 @@
 pub mod accept_loss;
 pub(crate) mod replay;
 pub mod restore;
+mod time_reset;
 pub mod verify;

@@ -14,6 +14,7 @@ use std::{
 use evener_core::{
     append::Appended,
     command::{Change, Command, Entry, Operate, Outcome},
+    erasure::{StorageChange, retention::RetentionChange},
     id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, Position, SegmentId, Term},
     processor::Processor,
     time::Timestamp,
@@ -55,7 +56,7 @@ pub struct NewCluster {
     pub cluster: ClusterId,
     /// The incarnation of the node's directory.
     pub incarnation: Incarnation,
-    /// Whether its processors are paused until an operator resumes them.
+    /// Whether its processors and its retention are paused until an operator resumes them.
     pub paused: bool,
 }
 
@@ -155,9 +156,13 @@ impl Cut {
         if to == RestorePoint::End {
             return Ok(Self::default());
         }
+        let start = match to {
+            RestorePoint::Time(time) => super::time_reset::search_start(source, chunk_bytes, time)?,
+            RestorePoint::End | RestorePoint::Position(..) => LogIndex(0),
+        };
         let (replay, mut found) = (Replay::default(), None);
         let report = verify_log(source, chunk_bytes, &mut |location, frame| {
-            if !may_pass(&replay, frame, to) {
+            if frame.index < start || !may_pass(&replay, frame, to) {
                 return replay.apply(frame).map(Some);
             }
             let (outcomes, _) = replay.fork().apply_with_outcomes(frame)?;
@@ -319,6 +324,9 @@ impl RestoredLog {
         // Earlier builds would derive other epochs from this restore. The version of the second command stops them.
         let commands = [Command::Restore(cluster), Command::RaiseLevel(FeatureLevel::DRAINS)];
         let commands = commands.into_iter().chain(self.pauses(incarnation).filter(|_| paused));
+        let hold = Command::Storage(StorageChange::Retention(RetentionChange::Hold));
+        let is_held = paused && !self.replay.state().storage.retention.is_empty();
+        let commands = commands.chain([Command::RaiseLevel(hold.level()), hold].into_iter().filter(|_| is_held));
         let restore = encode_entry(&Entry { proposed, context, commands: commands.collect() });
         let frame = |index, kind, payload| Frame { index, term, kind, context, count: 0, payload };
         let (first, second) = (last.next(), last.next().next());

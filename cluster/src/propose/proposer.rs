@@ -33,6 +33,7 @@ use super::{
     refusal::{AppendRefusal, refused},
 };
 use crate::{
+    applied::log_clock::LogClock,
     config::Proposer as Settings,
     error::{Class, Error},
     liveness::leadership::{Leadership, NoDecision},
@@ -76,7 +77,7 @@ pub(crate) struct Proposer {
     journal: Journal,
     settings: Settings,
     consensus: Consensus,
-    clock: Arc<dyn Clock>,
+    clock: Arc<LogClock>,
     links: Arc<Links>,
     leadership: watch::Receiver<Leadership>,
     queue: Mutex<Queue>,
@@ -90,7 +91,7 @@ impl Proposer {
     pub(crate) fn start(
         settings: Settings,
         consensus: Consensus,
-        clock: Arc<dyn Clock>,
+        clock: Arc<LogClock>,
         links: Arc<Links>,
         leadership: watch::Receiver<Leadership>,
         journal: Journal,
@@ -262,6 +263,10 @@ impl Proposer {
                         // The followers may commit entries without this node's disk, and all that it has not written is
                         // in memory. Meanwhile another node may become the leader.
                         sleep(DISK_WAIT).await;
+                        continue;
+                    }
+                    if self.clock.awaits_comparison(|| self.consensus.status().voters.len()) {
+                        sleep(RETRY_WAIT).await;
                         continue;
                     }
                     self.write(context, slot).await;

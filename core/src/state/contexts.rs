@@ -138,13 +138,15 @@ impl State {
         if let Some(merged) = self.contexts.values().find(has_it) {
             return Some(invalid(Invalid::SourceContext { name: name.into(), merged: merged.name.clone() }));
         }
-        let user = self.processors.values().find(|processor| processor.definition.context == id)?;
-        Some(invalid(Invalid::ContextInUse { name: name.into(), processor: user.definition.name.clone() }))
+        let user = self.processors.values().find(|processor| processor.definition.context == id);
+        let processor = user.map(|user| user.definition.name.clone()).or_else(|| self.reader_of(id))?;
+        Some(invalid(Invalid::ContextInUse { name: name.into(), processor }))
     }
 
     pub(super) fn remove_context(&mut self, index: LogIndex, id: ContextId) {
         self.contexts.remove(&id);
         self.storage.retention.remove(&id);
+        self.safeguards.retention.held.remove(&id);
         self.storage.copies.contexts.retain(|_, context| *context != id);
         self.forget_copies(index, |_| false);
         self.mark_changed(index);

@@ -43,6 +43,7 @@ impl State {
         self.members.clear();
         self.programs.clear();
         self.removals.clear();
+        self.restore_retention();
         self.restore_access();
         self.restore_storage();
         for share in self.processors.values_mut().flat_map(|processor| processor.segments.values_mut()) {

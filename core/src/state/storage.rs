@@ -100,7 +100,8 @@ impl State {
         if self.contexts.get(&id).is_some_and(|known| known.name != request.context) {
             return Some(not_found(NotFound::Context(id)));
         }
-        if matches!(request.target, Target::Expired(_)) && !self.storage.retention.contains_key(&id) {
+        let may_expire = self.storage.retention.contains_key(&id) && !self.safeguards.retention.held.contains(&id);
+        if matches!(request.target, Target::Expired(_)) && !may_expire {
             return Some(OUTDATED);
         }
         let deletion = (request.target == Target::Context).then(|| self.deletion_refusal(&request.context, true));

@@ -247,6 +247,12 @@ macro_rules! verbs {
                 Retain: Destroys(Admin) POST "/contexts/{name}/retention", "context retain",
                     "set the period after which the events of a context are erased"
                     json Retain -> api::Retention;
+                ConfirmExpiry: Destroys(Admin) POST "/retention/confirm", "context confirm-expiry",
+                    "confirm that events are as old as their recorded times say, so that they expire"
+                    json ConfirmExpiry -> api::ConfirmedExpiry;
+                ResetTime: Destroys(Admin) POST "/cluster/reset-time", "cluster reset-time",
+                    "set the log's time back to the clocks"
+                    json ResetTime -> api::TimeReset;
             }
             cluster {
                 Status: Reads(Observe) GET "/status", "status", "show the status of this node and its actors"

@@ -9,6 +9,7 @@ use evener_cluster::SearchPhase;
 use evener_core::{
     command::RefusalReason,
     criteria::Criteria,
+    erasure::retention::TimeResets,
     id::{ContextId, FeatureLevel, Position},
     limits::Measured,
     reason::NotFound,
@@ -53,8 +54,9 @@ async fn within_times(engine: &Engine, read: &Read) -> Result<Read, ApiError> {
     if since.is_none() && until.is_none() {
         return Ok(read);
     }
+    let resets = engine.cluster().time_resets();
     let found = engine.cluster().search(SearchPhase::Start, move |events| {
-        let place = |time: Option<Timestamp>| time.map(|time| first_at(events, context, time)).transpose();
+        let place = |time: Option<Timestamp>| time.map(|time| first_at(events, &resets, context, time)).transpose();
         Ok((place(since)?, place(until)?))
     });
     let (since, until) = found.await.map_err(|error| engine.api_error(error))?.map_err(unread)?;
@@ -145,15 +147,15 @@ async fn page(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<Packe
     let events = engine.cluster().quick_events();
     let head = events.head(read.context);
     let near = read.snapshot.is_none() && read.from.0.saturating_add(NEAR_EVENTS) >= head.0;
-    let quick = (near && read.to.is_none_or(|to| to >= head)).then(|| look(events, read, size));
+    let quick = (near && read.to.is_none_or(|to| to >= head)).then(|| look(events, &TimeResets::default(), read, size));
     let page = if let Some(Ok(page)) = quick {
         Ok(page)
     } else {
         let turn = if read.continues { SearchPhase::Continue } else { SearchPhase::Start };
-        let read = read.clone();
+        let (read, resets) = (read.clone(), engine.cluster().time_resets());
         engine
             .cluster()
-            .search(turn, move |events| look(events, &read, size))
+            .search(turn, move |events| look(events, &resets, &read, size))
             .await
             .map_err(|error| engine.api_error(error))?
     };
@@ -164,11 +166,12 @@ async fn page(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<Packe
 
 fn look(
     events: &EventReader,
+    resets: &TimeResets,
     read: &Read,
     size: PageSize,
 ) -> Result<(Option<Snapshot>, events::Page<PackedEvents>), ReadError> {
     let name = read.snapshot.as_deref().filter(|_| !read.continues);
-    let snapshot = name.and_then(|name| snapshot::best(events, read, name));
+    let snapshot = name.and_then(|name| snapshot::best(events, resets, read, name));
     let after = snapshot.as_ref().map_or(read.from, |snapshot| snapshot.position.next());
     let limit = read.limit.unwrap_or(size.events).min(size.events);
     let query = Query {

@@ -1,63 +1,14 @@
-//! `evener erasures` and `evener context retain`
+//! `evener erasures`
 
 use evener::{
-    engine::{Erasure, ListErasures, Retain, Retention},
+    engine::{Erasure, ListErasures, Retention},
     error::ApiError,
 };
 
 use super::{
     Server,
-    args::{confirm, name},
     output::{ago, count, maybe, some, table},
 };
-
-/// Set the period after which the events of a context are erased
-///
-/// The period begins when an event is recorded. Expired events are kept while a processor has not handled them.
-#[derive(Debug, clap::Args)]
-pub(super) struct RetainArgs {
-    /// Name of the context
-    #[arg(value_parser = name())]
-    name: String,
-    /// Retention period, such as 12h or 90d, or `forever`
-    period: String,
-    /// Do not ask for confirmation: required without a terminal, as in scripts
-    #[arg(short, long)]
-    yes: bool,
-    /// Reason, recorded in the audit trail
-    #[arg(long)]
-    reason: Option<String>,
-    /// Count the expired events, without setting the period
-    #[arg(long)]
-    dry_run: bool,
-    #[command(flatten)]
-    server: Server,
-}
-
-impl RetainArgs {
-    /// Runs the command.
-    pub(super) fn run(self) -> Result<(), ApiError> {
-        let send = |dry_run| {
-            let mut request = Retain::new(&self.name, None);
-            (request.period, request.reason, request.dry_run) = (self.period.clone(), self.reason.clone(), dry_run);
-            self.server.get("failed to set the retention period", request)
-        };
-        if !self.yes && !self.dry_run && self.period != Retain::FOREVER {
-            confirm("retain", &effect(&send(true)?, "would be"))?;
-        }
-        let retention = send(self.dry_run)?;
-        let verb = if self.dry_run { "would be" } else { "are" };
-        self.server.format().show_done(&retention, || effect(&retention, verb) + "\n")
-    }
-}
-
-fn effect(Retention { context, period, expired, waits_for, .. }: &Retention, verb: &str) -> String {
-    if period == Retain::FOREVER {
-        return format!("events of context {context} {verb} kept forever");
-    }
-    let expired = some(*expired, "event");
-    format!("events of context {context} {verb} erased after {period}; expired now: {expired}{}", waiting(waits_for))
-}
 
 /// Lists the erasures and the retention periods.
 pub(super) fn list(server: &Server) -> Result<(), ApiError> {
@@ -67,7 +18,9 @@ pub(super) fn list(server: &Server) -> Result<(), ApiError> {
         [it.context.clone(), selected(it), count(it.events), progress(it), when, who, it.reason.clone()]
     };
     let retention = |it: &Retention| {
-        [it.context.clone(), it.period.clone(), count(it.erased_before), count(it.expired), it.waits_for.join(", ")]
+        let hold = it.hold.iter().map(|hold| format!("an operator ({hold})"));
+        let waits_for: Vec<_> = hold.chain(it.waits_for.clone()).collect();
+        [it.context.clone(), it.period.clone(), count(it.erased_before), count(it.expired), waits_for.join(", ")]
     };
     server.format().show(&all, || {
         let columns = ["context", "target", "events", "stage", "when", "by", "reason"];

@@ -43,7 +43,8 @@ pub(super) struct Args {
     /// Restore what was recorded up to this time, such as 2026-01-31T08:00:00Z
     #[arg(long, value_name = "TIME")]
     to_time: Option<String>,
-    /// Pause all processors, to inspect the backup without running handlers; `evener processor resume` resumes them
+    /// Pause all processors and hold retention, to inspect the backup; `evener processor resume` and
+    /// `evener context confirm-expiry` end that
     #[arg(long)]
     paused: bool,
     #[command(flatten)]
@@ -93,6 +94,7 @@ fn words(done: &Restore) -> String {
     format!(
         "{directory}: cluster {cluster}, restored from {backup_of} as of {}\n  {} up to entry {} of the log\n\
          {progress}\nStart its first node:\n\n  evener serve --data {directory} --name NAME\n\n\
+         Retention periods start anew for the restored events; with --paused, nothing expires until you confirm it.\n\
          If the old cluster was secure, add --secure or your --tls flags. Its tokens and its CA are not restored.\n",
         cut.recorded,
         stored_events(&cut.heads),

@@ -30,6 +30,7 @@ pub(super) async fn position_at(engine: &Engine, context: ContextId, time: Times
     }
     // A node that lags behind would find an earlier position.
     engine.cluster().barrier().await.map_err(|error| engine.api_error(error))?;
-    let search = engine.cluster().search(SearchPhase::Start, move |events| first_at(events, context, time));
+    let resets = engine.cluster().time_resets();
+    let search = engine.cluster().search(SearchPhase::Start, move |events| first_at(events, &resets, context, time));
     search.await.map_err(|error| engine.api_error(error))?.map_err(unread)
 }

@@ -2,6 +2,7 @@
 
 use evener_core::{
     criteria::Criteria,
+    erasure::retention::TimeResets,
     id::{ContextId, Position},
     time::Timestamp,
 };
@@ -10,9 +11,10 @@ use evener_store::{
     events::{Query, ReadError},
 };
 
-/// Finds the first event at `time` or later by binary search: the log's clock never goes back.
+/// Finds the first event at `time` or later by binary search.
 pub(in crate::engine) fn first_at(
     events: &EventReader,
+    resets: &TimeResets,
     context: ContextId,
     time: Timestamp,
 ) -> Result<Position, ReadError> {
@@ -21,7 +23,7 @@ pub(in crate::engine) fn first_at(
         let middle = Position(low.0 + (high.0 - low.0) / 2);
         let (from, to, limit, criteria) = (middle, Some(middle.next()), 1, &Criteria::ANY);
         let page = events.read(&Query { context, from, to, limit, criteria, stream: None, backwards: false })?;
-        if page.events.first().is_none_or(|stored| stored.recorded < time) {
+        if page.events.first().is_none_or(|stored| resets.ordered(context, middle, stored.recorded) < time) {
             low = middle.next();
         } else {
             high = middle;

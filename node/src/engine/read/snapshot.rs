@@ -2,6 +2,7 @@
 
 use std::future::ready;
 
+use evener_core::erasure::retention::TimeResets;
 use evener_store::{
     EventReader,
     events::{Query, ReadError},
@@ -12,9 +13,14 @@ use super::unread;
 use crate::{api::Read, engine::snapshot_rules::search, event::Stored, model::snapshot::Snapshot};
 
 /// Returns the best snapshot with this name. Damage ends the search: the events are sufficient.
-pub(super) fn best(events: &EventReader, read: &Read, name: &str) -> Option<Snapshot> {
+pub(super) fn best(events: &EventReader, resets: &TimeResets, read: &Read, name: &str) -> Option<Snapshot> {
     let (stream, mut best) = (read.stream.as_deref()?, None);
-    let searched = search(|read| ready(first(events, &read)), read, name, &mut best).now_or_never();
+    // The search tells from the times whether a snapshot was saved after an event.
+    let find = |read: Read| {
+        let ordered = |it: Stored| Stored { recorded: resets.ordered(read.context, it.position, it.recorded), ..it };
+        ready(first(events, &read).map(|found| found.map(ordered)))
+    };
+    let searched = search(find, read, name, &mut best).now_or_never();
     if let Err(error) = searched.expect("all of its reads are ready") {
         let error = unread(error);
         tracing::warn!(stream, name, %error, "a snapshot cannot be read; reading its events");

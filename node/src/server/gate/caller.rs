@@ -330,7 +330,8 @@ impl Answers for Caller {
                 erase.operation.get_or_insert_with(uuid::Uuid::new_v4);
             }
             let (verb, fields) = owned.parts();
-            let is_of_erasures = matches!(verb, Verb::Erase | Verb::Erasures | Verb::Retain);
+            let is_of_erasures =
+                matches!(verb, Verb::Erase | Verb::Erasures | Verb::Retain | Verb::ConfirmExpiry | Verb::ResetTime);
             let rule = |rights: &Rights<'_>| rights.json_request(verb.role(), request);
             let permitted = match self.0.identity {
                 // A token or an invitation would outlast the time in which the node is open to everyone.

@@ -66,7 +66,10 @@ const retain = (caller) => ({
   destroys: true,
   fields: () => [contextField(caller), input('Period', 'period', { placeholder: '12h, 90d or forever' })],
   bodies: ({ period }) => [{ period }],
-  outcome: (answer) => `expired now: ${plural(/** @type {Retention} */ (answer).expired, 'event')}`,
+  outcome(answer) {
+    const { expired, expired_snapshots: snapshots } = /** @type {Retention} */ (answer);
+    return `expired now: ${plural(expired, 'event')} and ${plural(snapshots, 'snapshot')}`;
+  },
 });
 
 /** @param {Erasure[]} rows */
@@ -86,7 +89,7 @@ const retentionTable = (rows) => table(rows, (it) => it.context, [
   ['Period', (it) => it.period],
   ['Erased before', (it) => number(it.erased_before), 'number'],
   ['Expired', (it) => number(it.expired), 'number'],
-  ['Waits for', (it) => joined(...it.waits_for), 'text'],
+  ['Waits for', (it) => joined(it.hold && `an operator (${it.hold})`, ...it.waits_for), 'text'],
 ]);
 
 /** @type {import('./session.js').View} */

@@ -93,6 +93,7 @@ export interface Erasure {
   principal: string | null; recorded: string; stage: string; waits_for: string[]; chunks_left: number;
 }
 export interface Retention {
+  hold: string | null; expired_snapshots: number;
   context: string; period: string; erased_before: number; expired: number; waits_for: string[];
 }
 export interface Handling {

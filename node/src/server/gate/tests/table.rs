@@ -50,6 +50,8 @@ POST /contexts                              | operate         | "name":"c"
 POST /contexts/{name}/merge                 | operate         | "sources":["orders"]
 DELETE /contexts/{name}                     | operate
 POST /contexts/{name}/retention             |                 | "period":"1d"
+POST /retention/confirm                     |
+POST /cluster/reset-time                    |
 POST /erasures                              |                 | "stream":"a"
 GET /erasures                               |
 GET /status                                 | observe operate
