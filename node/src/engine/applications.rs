@@ -5,6 +5,7 @@ mod changes;
 mod findings;
 mod host;
 mod orders;
+mod readers;
 mod status;
 
 pub(super) use changes::{change, is_for_application};

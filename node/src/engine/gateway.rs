@@ -1,5 +1,5 @@
 //! What a node knows of applications that keep their processors' progress in their own databases. They all connect to
-//! the gateway of one node, the host. None of this is in the log: the members exchange it with their status.
+//! the gateway of one node, the host. The members exchange this with their status; the log has only the lowest tokens.
 
 mod name;
 
@@ -36,12 +36,16 @@ pub trait Gateway: Send + Sync {
 pub struct ReportedProcessor {
     /// The name that commands take; see [`processor_name`].
     pub name: String,
+    /// That name with the suffix for its token store, which it has only while there are namesakes.
+    pub id: String,
     /// The name of the application.
     pub application: String,
     /// Its kind, in the application's words.
     pub mode: String,
     /// The connected instances.
     pub instances: Vec<String>,
+    /// Whether only the log knows it.
+    pub is_absent: bool,
     /// How many of them run it.
     pub running: usize,
     /// Whether it has stopped after an error.
@@ -68,6 +72,8 @@ pub struct ReportedSegment {
     pub is_abandoned: bool,
     /// The position of the next event to handle.
     pub token: u64,
+    /// Whether no instance has reported it to this host, so that its token is a guess.
+    pub is_assumed: bool,
     /// Whether it replays events.
     pub is_replaying: bool,
     /// The error of its handler.
@@ -131,6 +137,8 @@ pub(super) struct GatewayState {
     pub addresses: Mutex<BTreeMap<SessionId, Option<String>>>,
     /// The sessions in which members have shown that they have no gateway.
     pub without: Mutex<BTreeMap<NodeId, SessionId>>,
+    /// Notified when an application reports a new processor.
+    pub added: Arc<tokio::sync::Notify>,
     pub operations: Mutex<VecDeque<Operation>>,
     /// Each lasts as long as the request that made it.
     pub orders: Mutex<Vec<std::sync::Weak<Order>>>,

@@ -230,3 +230,37 @@ async fn retention_and_deletion_wait_for_a_processor_and_stubs_are_no_lag() {
     tell(&mut control, report([(0, 1, 1)])).await;
     run("wait caught-up axon:shop:orders").await;
 }
+
+#[tokio::test]
+async fn retention_and_deletion_wait_across_restarts_until_the_processor_is_deleted() {
+    let mut nodes = Nodes::start(1, &["--secure", "--chunk-bytes", "64KiB"]).await;
+    let (channel, _) = nodes.log_in("application", "shop", &["--role=process"]).await;
+    let run = async |nodes: &Nodes, args: &str| nodes.cluster.run_ok(&args.split(' ').collect::<Vec<_>>()).await;
+    let left = async |nodes: &Nodes| run(nodes, "read --context shop").await.matches("123456789").count();
+    for _ in 0..4 {
+        run(&nodes, "append s --type t --data 123456789 --context shop").await;
+    }
+    let mut control = Control::open(&channel, "a").await;
+    tell(&mut control, report([(0, 2, 3), (1, 2, 1)])).await;
+    run(&nodes, "context retain shop 1s --yes").await;
+    until(async || left(&nodes).await == 2).await;
+    nodes.cluster.kill("n1").await;
+    nodes.cluster.start("n1").await;
+    let delete = ["context", "delete", "shop", "--erase-events", "--reason", "r", "--yes"];
+    assert_has(&nodes.cluster.run_err(&delete).await.1, &["axon:shop:orders"]);
+    assert_has(&run(&nodes, "why axon:shop:orders").await, &["evener processor delete axon:shop:orders"]);
+
+    // Neither the segment that is ahead nor another token store speaks for the segment that is behind.
+    let (channel, _) = nodes.log_in("restarted", "shop", &["--role=process"]).await;
+    let mut control = Control::open(&channel, "a").await;
+    tell(&mut control, EventProcessorInfo { token_store_identifier: "other".into(), ..report([(0, 1, 3)]) }).await;
+    until(async || run(&nodes, "erasures").await.contains("axon:shop:orders+")).await;
+    tell(&mut control, report([(0, 2, 3)])).await;
+    let listed = run(&nodes, "erasures").await;
+    let name = listed.split_whitespace().find(|word| word.starts_with("axon:")).unwrap();
+    nodes.cluster.kill("n1").await;
+    nodes.cluster.start("n1").await;
+    assert_eq!(left(&nodes).await, 2);
+    run(&nodes, &format!("processor delete {name} --yes")).await;
+    until(async || left(&nodes).await == 0).await;
+}

@@ -54,12 +54,13 @@ struct Claim {
 
 impl Group {
     pub(super) fn new(now: Instant) -> Self {
+        let last = ReportedSegment { is_assumed: true, ..ReportedSegment::default() };
         Self {
             application: String::new(),
             mode: String::new(),
             members: BTreeMap::new(),
             balances: true,
-            claims: [(0, Claim { last: ReportedSegment::default(), owner: None, seen: now })].into(),
+            claims: [(0, Claim { last, owner: None, seen: now })].into(),
             beyond_head: None,
             balance_after: now,
             attempts: 0,
@@ -128,7 +129,7 @@ impl Group {
         moves
     }
 
-    pub(super) fn reported(&self, now: Instant, name: String) -> ReportedProcessor {
+    pub(super) fn reported(&self, now: Instant, name: String, id: String) -> ReportedProcessor {
         let segment = |claim: &Claim| ReportedSegment {
             owner: claim.owner.and_then(|owner| self.members.get(&owner)).map(|it| it.client.clone()),
             is_abandoned: claim.owner.is_none() && now >= claim.seen + CLAIM_WAIT,
@@ -138,6 +139,8 @@ impl Group {
         instances.sort_unstable();
         ReportedProcessor {
             name,
+            id,
+            is_absent: false,
             application: self.application.clone(),
             mode: self.mode.clone(),
             instances,
@@ -195,7 +198,8 @@ impl Group {
             while let Some(larger) = larger.as_ref().filter(|it| it.last.mask < part.mask)
                 && let Some(sibling @ Segment { id, mask }) = part.sibling()
             {
-                let last = ReportedSegment { id, mask, token: claim.last.token, ..larger.last.clone() };
+                let last =
+                    ReportedSegment { id, mask, token: claim.last.token, is_assumed: true, ..larger.last.clone() };
                 self.claims.insert(id, Claim { last, owner: None, seen: claim.seen });
                 part = part.merge(sibling).expect("siblings can be merged");
             }

@@ -83,6 +83,9 @@ impl Processors {
             !(it.members.is_empty() && other.is_namesake_of(&key) && it.application == application)
         });
         if groups.contains_key(&key) || groups.keys().filter(|it| it.context == key.context).count() < PROCESSORS_MAX {
+            if !groups.contains_key(&key) {
+                self.hosting.node.on_new_processor();
+            }
             groups.entry(key).or_insert_with(|| Group::new(now)).report(
                 now,
                 from.id,
@@ -98,12 +101,13 @@ impl Processors {
     pub(super) fn named(&self) -> Vec<(Key, ReportedProcessor)> {
         let groups = self.groups.lock();
         let named = groups.iter().filter(|_| self.hosting.since().is_some()).map(|(key, group)| {
-            let mut name = processor_name(&key.context, &key.processor);
-            if groups.keys().any(|other| other.is_namesake_of(key)) {
-                let store = key.application.as_ref().unwrap_or(&key.token_store);
-                name += &format!("+{:08x}", xxh3_64(store.as_bytes()) >> 32);
-            }
-            (key.clone(), group.reported(Instant::now(), name))
+            let name = processor_name(&key.context, &key.processor);
+            let store = key.application.as_ref().unwrap_or(&key.token_store);
+            let id = format!("{name}+{:08x}", xxh3_64(store.as_bytes()) >> 32);
+            // Namesakes are neighbours.
+            let mut neighbours = groups.range(..key).next_back().into_iter().chain(groups.range(key..).nth(1));
+            let name = if neighbours.any(|(other, _)| other.is_namesake_of(key)) { id.clone() } else { name };
+            (key.clone(), group.reported(Instant::now(), name, id))
         });
         named.collect()
     }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use evener_core::id::SegmentId;
 
-use super::{orders, status};
+use super::{orders, readers::forget, status};
 use crate::{
     api::{Change, Note, Operation, OperationState, Subject, What},
     codes,
@@ -61,8 +61,17 @@ async fn make(engine: &Engine, change: Change) -> Result<Operation, ApiError> {
     };
     let operation = Operation { operation, state, why: Some(why), changed, events: None, dry_run, note: Some(note) };
     match instruction.filter(|_| !dry_run) {
+        Some(Instruction::Forget) if processor.is_absent => {
+            forget(engine, processor.id).await?;
+            Ok(Operation { state: OperationState::Done, why: None, changed: Some(1), ..operation })
+        }
         Some(instruction) => {
-            orders::send(engine, Order { host, processor: processor.name, instruction, operation }).await
+            let sent = orders::send(engine, Order { host, processor: processor.name, instruction, operation }).await?;
+            // Only now, or the host would record it again.
+            if instruction == Instruction::Forget && sent.state != OperationState::Refused {
+                forget(engine, processor.id).await?;
+            }
+            Ok(sent)
         }
         None => Ok(operation),
     }
@@ -127,7 +136,9 @@ fn describe(instruction: Instruction) -> String {
             format!("merge segments {id} and {other} (a pooled processor may handle some events again)")
         }
         Instruction::Release(id) => format!("release segment {id}"),
-        Instruction::Forget => "remove the processor from the list, and leave its tokens as they are".into(),
+        Instruction::Forget => {
+            "remove the processor from the list, so that events expire without it; its tokens stay".into()
+        }
     }
 }
 

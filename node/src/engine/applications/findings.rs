@@ -38,7 +38,8 @@ pub(in crate::engine) fn explain(of: &ReportedProcessor, segment: &Segment) -> (
             "an instance of the application, and none is connected. Start one; if the processor is no longer needed, \
              remove it from the list",
             run("processor delete"),
-            Some(Code::Unowned),
+            // After a change of host, all are absent for a moment.
+            (!of.is_absent).then_some(Code::Unowned),
         ),
         "unowned" => (
             "an owner. Check the application's log for a failing handler; if the instances have no \
@@ -83,7 +84,7 @@ fn of_processor(reported: &ReportedProcessor, shown: &Processor, thresholds: &Th
     for segment in &shown.segments {
         let (text, remedy, code) = explain(reported, segment);
         let is_late = segment.lag_seconds > thresholds.lag_max.as_secs_f64()
-            && matches!(segment.state.as_str(), "running" | "moving" | "paused");
+            && matches!(segment.state.as_str(), "running" | "moving" | "paused" | "unowned");
         if let Some(code) = code.or(is_late.then_some(Code::Lagging)) {
             *counts.entry((code, text, remedy)).or_default() += 1;
         }

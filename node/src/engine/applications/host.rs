@@ -7,7 +7,7 @@ use evener_core::{id::ContextId, state::Goal, voters::may_lose};
 use futures::{FutureExt, future::join_all};
 use tokio::time::timeout;
 
-use super::orders;
+use super::{orders, readers::record};
 use crate::engine::{
     gateway::Gateway,
     local::{ANSWER_WAIT, Engine, WeakEngine},
@@ -56,6 +56,14 @@ impl Applications {
             && engine.gateway().own.set((address, gateway)).is_ok()
         {
             tokio::spawn(orders::fetch(self.0.clone(), engine.cluster().awaited()));
+            tokio::spawn(record(self.0.clone(), engine.gateway().added.clone()));
+        }
+    }
+
+    /// Has a new processor recorded in the log without delay.
+    pub fn on_new_processor(&self) {
+        if let Some(engine) = self.0.upgrade() {
+            engine.gateway().added.notify_one();
         }
     }
 

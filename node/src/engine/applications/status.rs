@@ -11,6 +11,7 @@ use evener_core::{
 use serde_json::json;
 use tokio::time::timeout;
 
+use super::readers::{absent, lowest};
 use crate::{
     api::{Processor, Segment},
     engine::{
@@ -45,19 +46,22 @@ pub(super) async fn reports(engine: &Engine) -> Vec<(NodeId, GatewayReport)> {
     all
 }
 
-/// Returns the processors by name, each with its host.
+/// Returns the processors by name, each with its host. For those that only the log knows, that is this node.
 pub(in crate::engine) async fn reported(engine: &Engine) -> BTreeMap<String, (NodeId, ReportedProcessor)> {
     let mut all = BTreeMap::new();
     for (node, report) in reports(engine).await.into_iter().rev() {
         all.extend(report.processors.into_iter().map(|it| (it.name.clone(), (node, it))));
     }
+    let absent = absent(&engine.cluster().state(), &Vec::from_iter(all.values().map(|(_, it)| it)));
+    all.extend(absent.into_iter().map(|it| (it.name.clone(), (engine.cluster().me(), it))));
     all.retain(|name, _| context_of(&engine.cluster().state(), name).is_some());
     all
 }
 
 /// Returns the host of a processor and its latest report.
 pub(super) async fn find(engine: &Engine, name: &str) -> Result<(NodeId, ReportedProcessor), ApiError> {
-    let (host, cached) = reported(engine).await.remove(name).ok_or_else(|| lag::unknown(name))?;
+    let found = reported(engine).await.into_values().find(|(_, it)| it.name == name || it.id == name);
+    let (host, cached) = found.ok_or_else(|| lag::unknown(name))?;
     if host == engine.cluster().me() {
         return Ok((host, cached));
     }
@@ -145,6 +149,7 @@ fn state(of: &ReportedProcessor, segment: &ReportedSegment, head: u64) -> (&'sta
     let (state, reason) = match (&segment.owner, &segment.error) {
         _ if is_paused(of) => ("paused", None),
         _ if of.beyond_head.is_some() => ("stalled", Some("a token was beyond the head: see `evener doctor`")),
+        (None, _) if of.is_absent => ("unowned", Some("no instance has connected to this host")),
         (None, _) if segment.is_abandoned && of.instances.is_empty() => ("unowned", Some("no instance is connected")),
         (_, Some(error)) => ("stalled", Some(error.as_str())),
         (None, _) if of.has_failed => ("stalled", Some("the processor has failed: see the application's log")),
@@ -188,8 +193,8 @@ async fn past_stubs(engine: &Engine, context: ContextId, reported: &ReportedProc
 pub(in crate::engine) async fn readers(engine: &Engine) -> Vec<(String, ContextId, Position)> {
     let reader = |(reported, shown): (ReportedProcessor, Processor)| {
         let context = context::of(&context_of(&engine.cluster().state(), &reported.name)?);
-        let token = shown.segments.iter().map(|segment| segment.token).min().unwrap_or(0);
-        Some((reported.name, context, Position(token)))
+        let token = lowest(&engine.cluster().state(), &reported, shown.segments.iter().map(|segment| segment.token));
+        Some((reported.name, context, token))
     };
     processors(engine).await.into_iter().filter_map(reader).collect()
 }
