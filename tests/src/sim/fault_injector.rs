@@ -4,6 +4,7 @@
 //! healthy cluster: Evener tolerates the loss of data on one node at a time.
 
 mod simple;
+mod wrong_year;
 
 mod damage;
 mod older_copy;

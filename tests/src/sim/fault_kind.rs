@@ -24,6 +24,8 @@ pub enum FaultKind {
     BrokenDisk,
     /// A wall clock is minutes ahead or behind for a while.
     ClockJump,
+    /// Some or all wall clocks are wrong by years, also from the start of their nodes, while events expire.
+    WrongYear,
     /// A leader dies with uncommitted entries across the end of a chunk, and catches up by files.
     UncommittedTail,
     /// A node starts on an older copy of its directory, among voters that lag.
@@ -89,6 +91,8 @@ impl FaultKind {
         match self {
             // One append has to fill a chunk.
             Self::UncommittedTail | Self::OlderMajority => chunk_bytes <= 128 << 10,
+            // Each expiry rewrites a chunk.
+            Self::WrongYear => chunk_bytes <= 128 << 10,
             // The syncs of new chunks would delay those of the election.
             Self::SlowElection => chunk_bytes >= 1 << 20,
             _ => true,

@@ -39,6 +39,7 @@ pub mod database;
 mod erasures;
 pub mod exactly_once;
 mod quoting;
+mod retention;
 
 pub mod final_check;
 pub mod log_cursor;

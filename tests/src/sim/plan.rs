@@ -107,6 +107,8 @@ impl Plan {
         };
         let staged = FaultKind::STAGED.into_iter().filter(|kind| !kind.is_fatal() && kind.suits(plan.chunk_bytes));
         plan.kinds.extend(staged.filter(|_| rng.once_in(3)));
+        let has_wrong_years = SimRng::new(seed).derive("wrong years").once_in(3);
+        plan.kinds.extend(Some(FaultKind::WrongYear).filter(|kind| has_wrong_years && kind.suits(plan.chunk_bytes)));
         plan
     }
 

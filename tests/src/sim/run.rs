@@ -19,11 +19,13 @@ use super::{
     client::{self, RunContext, Writer},
     erasures::{self, Erasures},
     fault_injector::FaultInjector,
+    fault_kind::FaultKind,
     final_check, handlers,
     machine::Process,
     operators,
     plan::Plan,
     report::Report,
+    retention,
     settle::Settling,
     sim_cluster::{SimCluster, poll, until},
     sim_rng::SimRng,
@@ -146,6 +148,10 @@ impl Run {
         if self.plan.local_chunks.is_some() {
             let bucket = self.cluster.monitor.bucket.clone();
             load.push(tokio::spawn(erasures::break_bucket(context.clone(), bucket, rng.derive("bucket"))));
+        }
+        if self.plan.kinds.contains(&FaultKind::WrongYear) {
+            let monitor = self.cluster.monitor.clone();
+            load.push(tokio::spawn(retention::run(context.clone(), monitor, rng.derive("retention"))));
         }
         if self.plan.meddled {
             load.push(tokio::spawn(operators::run(context.clone(), rng.derive("people"))));

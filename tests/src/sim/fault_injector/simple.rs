@@ -37,6 +37,7 @@ impl FaultInjector {
                 target.jump_clock(0);
                 target.process().is_some()
             }
+            FaultKind::WrongYear => self.wrong_year(duration).await,
             FaultKind::SlowDisk => {
                 target.disk_speed.slow_down(u64::from(SLOW_FACTOR));
                 sleep(duration).await;
