@@ -7,6 +7,7 @@ mod s3_server;
 mod archive;
 mod canary;
 mod erased_backups;
+mod older_release;
 mod s3_backups;
 
 /// The binary under test.
