@@ -8,6 +8,7 @@ mod processors;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod time;
 
 use alloc::{format, string::String, vec::Vec};
 use core::{cmp::Reverse, time::Duration};
@@ -16,6 +17,8 @@ pub use members::MemberFacts;
 pub use nodes::NodeFacts;
 pub use processors::{ProcessorFacts, SegmentFacts, Wait};
 pub use storage::StorageFacts;
+
+use crate::erasure::retention::Hold;
 
 /// The most subjects that a folded finding names.
 const SUBJECTS_MAX: usize = 5;
@@ -39,6 +42,10 @@ pub struct Facts {
     pub unswept: Vec<String>,
     /// The processors that still need events whose retention period has ended.
     pub retaining: Vec<String>,
+    /// The contexts whose retention is held.
+    pub held: Vec<(String, Hold)>,
+    /// How far the log's time is ahead of the majority's clocks.
+    pub log_ahead: Duration,
 }
 
 /// The values at which a measurement becomes a finding.
@@ -133,6 +140,8 @@ codes! {
     Disputed "archive-disputed" Critical;
     Incomplete "archive-incomplete" Critical;
     Uploads "archive-delayed" Warning;
+    RetentionHeld "retention-held" Warning;
+    LogTime "log-time-ahead" Warning;
 }
 
 /// Something that needs attention.
@@ -140,7 +149,7 @@ codes! {
 pub struct Finding {
     /// Its kind.
     pub code: Code,
-    /// What it applies to: `cluster`, `node/NAME` or `processor/NAME`.
+    /// What it applies to: `cluster`, `node/NAME`, `context/NAME` or `processor/NAME`.
     pub subjects: Vec<String>,
     /// What is wrong, and what the remedy does.
     pub message: String,
@@ -199,6 +208,7 @@ pub fn assess(facts: &Facts, thresholds: &Thresholds) -> Assessment {
     all.extend(facts.storage.findings());
     all.extend(backup(facts, thresholds));
     all.extend(erasures(facts));
+    all.extend(time::findings(facts));
     all.retain(|finding| !thresholds.ignored.contains(&finding.code));
     all.sort_by_cached_key(|finding| (Reverse(finding.code.severity()), finding.code, finding.message.clone()));
     all.dedup_by(|next, kept| {

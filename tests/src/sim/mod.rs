@@ -41,6 +41,7 @@ pub mod exactly_once;
 pub mod late_bucket;
 mod quoting;
 mod restores;
+mod retention;
 
 pub mod final_check;
 pub mod log_cursor;

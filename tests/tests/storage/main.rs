@@ -10,6 +10,7 @@ mod erased_backups;
 mod erasure_cost;
 mod last_copy;
 mod restores;
+mod older_release;
 mod s3_backups;
 mod s3_uploads;
 mod scattered_reads;

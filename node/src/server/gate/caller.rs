@@ -331,7 +331,7 @@ impl Answers for Caller {
             }
             let (verb, fields) = owned.parts();
             let is_of_erasures =
-                matches!(verb, Verb::AdoptArchive | Verb::RepairArchive | Verb::Erase | Verb::Erasures | Verb::Retain);
+                matches!(verb, Verb::Erase | Verb::Erasures | Verb::Retain | Verb::ConfirmExpiry | Verb::ResetTime | Verb::AdoptArchive | Verb::RepairArchive);
             let rule = |rights: &Rights<'_>| rights.json_request(verb.role(), request);
             let permitted = match self.0.identity {
                 // A token or an invitation would outlast the time in which the node is open to everyone.
