@@ -9,6 +9,7 @@ mod erase;
 mod expiry;
 mod member_status;
 mod propose;
+mod seal;
 mod session;
 mod shutdown;
 pub(crate) mod storage;

@@ -9,8 +9,8 @@
 //!      16      8  chunk_bytes, a constant of the cluster
 //!      24      8  Raft index of its first frame, as in the file name
 //!      32         frames without gaps, the first with that index, the indexes consecutive, up to the first frame
-//!                 that ends at or beyond `chunk_bytes`; then, once the chunk is sealed, the footer (see
-//!                 `footer.rs`)
+//!                 that ends at or beyond `chunk_bytes`, or that ends the chunk early; then, once the chunk is sealed,
+//!                 the footer (see `footer.rs`)
 //! ```
 //! So a chunk ends with the frame that fills it. This follows from its frames alone, however they were grouped in
 //! writes, and a full chunk stays full. Until the chunk is sealed, the file is longer than its frames: the rest is
@@ -54,7 +54,7 @@ pub fn chunk_first(name: &str) -> Option<LogIndex> {
     (format!("{:020}", first.0) == digits).then_some(first)
 }
 
-/// Returns whether a chunk whose frames end at `end` accepts no more frames.
+/// Returns whether frames that end at `end` fill a chunk. It may also end earlier, see [`Frame::ends_chunk`].
 #[must_use]
 pub const fn is_full(end: u64, chunk_bytes: u64) -> bool {
     end >= chunk_bytes

@@ -212,6 +212,13 @@ impl Summary {
     }
 }
 
+/// Returns whether the unchecked bytes of a footer list a context.
+pub(crate) fn has_context(bytes: &[u8], context: ContextId) -> bool {
+    let Some((fixed, rows)) = bytes.split_at_checked(FIXED_BYTES) else { return false };
+    let count = u32::from_le_bytes(fixed[24..28].try_into().expect("four bytes"));
+    rows.chunks(20).take(count as usize).any(|row| row.starts_with(&context.0.to_le_bytes()))
+}
+
 /// Removes the row of a frame from the front of `rows`, and returns the length of the frame.
 pub(crate) fn take_frame_bytes(rows: &mut &[u8]) -> Option<u32> {
     let length = take_length(rows)?;

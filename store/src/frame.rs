@@ -7,7 +7,7 @@
 //!       4      4  crc32c of: first index of the chunk (8), offset of the frame in it (8),
 //!                 bytes 0..4 and bytes 8..length of the frame
 //!       8      1  kind: 1 blank, 2 membership, 3 commands
-//!       9      1  version of the frame, 1
+//!       9      1  version of the frame: 1, or 2 if it ends its chunk early
 //!      10      2  0
 //!      12      4  context
 //!      16      8  Raft index
@@ -19,7 +19,10 @@
 //! location, so that a frame written elsewhere, or left from an earlier use of the file, is detected (P8).
 
 use bytes::Bytes;
-use evener_core::id::{ContextId, LogIndex, Term};
+use evener_core::{
+    erasure::compaction::SEALING,
+    id::{ContextId, LogIndex, Term},
+};
 
 /// Bytes before the payload.
 pub const FRAME_HEADER_BYTES: usize = 36;
@@ -28,7 +31,8 @@ pub const PAYLOAD_BYTES_MAX: usize = 1 << 20;
 /// The longest frame.
 pub const FRAME_BYTES_MAX: usize = FRAME_HEADER_BYTES + PAYLOAD_BYTES_MAX;
 
-const VERSION: u8 = 1;
+/// The latest version. Only frames that an older build would misread have it.
+const VERSION: u8 = 2;
 
 /// One entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,6 +116,12 @@ impl Frame {
         FRAME_HEADER_BYTES + self.payload.len()
     }
 
+    /// Returns whether it is the last frame of its chunk, however short that is.
+    #[must_use]
+    pub fn ends_chunk(&self) -> bool {
+        self.context == SEALING && self.count == 0
+    }
+
     /// Encodes it for `location`. The payload must be within [`PAYLOAD_BYTES_MAX`].
     pub fn encode(&self, location: FrameLocation, out: &mut Vec<u8>) {
         out.reserve(self.bytes());
@@ -127,7 +137,7 @@ impl Frame {
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(&[0; 4]);
         out.push(self.kind as u8);
-        out.push(VERSION);
+        out.push(if self.ends_chunk() { VERSION } else { 1 });
         out.extend_from_slice(&[0; 2]);
         out.extend_from_slice(&self.context.0.to_le_bytes());
         out.extend_from_slice(&self.index.0.to_le_bytes());
@@ -145,7 +155,7 @@ impl Frame {
         if found != expected {
             return Err(FrameError::Checksum { found, expected });
         }
-        if frame[9] != VERSION {
+        if !(1..=VERSION).contains(&frame[9]) {
             return Err(FrameError::Version(frame[9]));
         }
         if frame[10..12] != [0; 2] {
@@ -238,6 +248,8 @@ mod tests {
             b'h', b'e', b'l', b'l', b'o',
         ];
         assert_eq!(encoded(&frame(b"hello")), golden);
+        let sealing = Frame { context: SEALING, count: 0, ..frame(b"") };
+        assert_eq!(encoded(&sealing)[8..16], [3, 2, 0, 0, 255, 255, 255, 127]);
     }
 
     #[test]
@@ -260,7 +272,7 @@ mod tests {
             assert_eq!(Frame::decode(LOCATION, &bytes.into()), Err(expect));
         };
         check(8, 4, FrameError::Kind(4));
-        check(9, 2, FrameError::Version(2));
+        check(9, 3, FrameError::Version(3));
         check(11, 1, FrameError::Flags(256));
     }
 

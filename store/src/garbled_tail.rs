@@ -11,9 +11,10 @@ use evener_core::id::LogIndex;
 
 use crate::{
     checkpoint::SavedCheckpoint,
-    chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file, chunk_first, create, decode_header, is_full},
+    chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file, chunk_first, create, decode_header},
     disk::{BLOCK_BYTES, Disk, Op},
     error::{Damage, OpenError},
+    footer::FOOTER_BYTES_MIN,
     frame::{FRAME_HEADER_BYTES, Frame, FrameError, FrameLocation},
     lost_tail::LostTail,
     recovery::chunk_files,
@@ -21,6 +22,9 @@ use crate::{
     scan::{Scan, ScanStep},
     watermark::Watermark,
 };
+
+/// More than the bytes that a frame usually adds to a footer.
+const ROW_BYTES: u64 = 16;
 
 /// Damage at the end of the log that a write in flight explains, although the watermark or a checkpoint covers it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +36,7 @@ pub struct GarbledTail {
     location: FrameLocation,
     watermark: Watermark,
     chunk_bytes: u64,
+    has_frames: bool,
 }
 
 impl GarbledTail {
@@ -50,15 +55,18 @@ impl GarbledTail {
         }
         let action = || OpenError::io(format!("read the end of the log in {}", disk.name()));
         let Some(len) = disk.len(&chunk_file(chunk)).map_err(action())? else { return Ok(None) };
-        let Some((location, next, reach)) = end_of_frames(disk, chunk, len, chunk_bytes).map_err(action())? else {
+        let Some((scan, reach)) = end_of_frames(disk, chunk, len, chunk_bytes).map_err(action())? else {
             return Ok(None);
         };
+        let (location, next, has_frames) = (scan.location, scan.next, !scan.is_full(chunk_bytes));
         let is_in_checkpoint = damage.file == SavedCheckpoint::FILES[0] && damage.frame >= Some(next);
         let is_last_write = watermark.end.is_none_or(|(synced, _)| {
             let block = synced.offset - synced.offset % BLOCK_BYTES as u64;
             synced.chunk < chunk || (synced.chunk == chunk && synced.offset <= len && reach > block)
         });
-        let is_seal = len >= chunk_bytes && reach + BLOCK_BYTES as u64 > chunk_bytes;
+        let is_seal = !has_frames
+            || (len >= chunk_bytes && reach + BLOCK_BYTES as u64 > chunk_bytes)
+            || may_end_early(&scan, reach, chunk_bytes).map_err(action())?;
         let is_rewritten = if chunk == last { is_last_write } else { is_seal };
         if !is_rewritten || (damage.file != chunk_file(chunk) && !is_in_checkpoint) {
             return Ok(None);
@@ -66,13 +74,13 @@ impl GarbledTail {
         let marked = LostTail::read(disk)?.and_then(|mark| mark.committed);
         let applied = SavedCheckpoint::read(disk).0.iter().map(|saved| saved.checkpoint.index).max();
         let committed = watermark.committed.max(applied).max(marked);
-        Ok(Some(Self { next, committed, location, watermark, chunk_bytes }))
+        Ok(Some(Self { next, committed, location, watermark, chunk_bytes, has_frames }))
     }
 
     /// Returns whether frames are lost. Otherwise only a footer is, which follows from the frames.
     #[must_use]
     pub const fn has_frames(&self) -> bool {
-        !is_full(self.location.offset, self.chunk_bytes)
+        self.has_frames
     }
 
     /// Marks the directory, and cuts the tail off. After a crash in between, a start finds the tail again.
@@ -81,7 +89,7 @@ impl GarbledTail {
     ///
     /// The disk fails.
     pub fn cut(self, disk: &dyn Disk) -> Result<(), OpenError> {
-        let Self { next, committed, location, watermark, chunk_bytes } = self;
+        let Self { next, committed, location, watermark, chunk_bytes, .. } = self;
         let (file, action) = (chunk_file(location.chunk), format!("cut off the end of the log in {}", disk.name()));
         let truncate = Op::Truncate { file: file.clone(), len: location.offset };
         if !self.has_frames() {
@@ -107,23 +115,26 @@ impl GarbledTail {
     }
 }
 
-/// Returns where the valid frames of a chunk end, the index there, and the offset up to which the invalid bytes there
+/// Returns whether the invalid bytes at which a scan has stopped may be the last block of a chunk that ended early:
+/// no more than a footer follows that block.
+fn may_end_early(scan: &Scan<'_>, reach: u64, chunk_bytes: u64) -> io::Result<bool> {
+    let footer = BLOCK_BYTES as u64 + ROW_BYTES * (scan.next.0 - scan.location.chunk.0);
+    let has_room = (reach + FOOTER_BYTES_MIN as u64..=chunk_bytes).contains(&scan.len);
+    Ok(has_room && scan.last_written()? < Some(reach + BLOCK_BYTES as u64 + footer))
+}
+
+/// Returns a scan that has read the valid frames of a chunk, and the offset up to which the invalid bytes after them
 /// belong together. Returns `None` if no torn write leaves such a chunk.
-fn end_of_frames(
-    disk: &dyn Disk,
-    chunk: LogIndex,
-    len: u64,
-    chunk_bytes: u64,
-) -> io::Result<Option<(FrameLocation, LogIndex, u64)>> {
+fn end_of_frames(disk: &dyn Disk, chunk: LogIndex, len: u64, chunk_bytes: u64) -> io::Result<Option<(Scan<'_>, u64)>> {
     let file = chunk_file(chunk);
     if is_sealed(disk, chunk, chunk_bytes)? {
         return Ok(None);
     }
     if decode_header(chunk, &disk.read(&file, 0, CHUNK_HEADER_BYTES.min(len as usize))?).is_err() {
-        return Ok(Some((FrameLocation { chunk, offset: 0 }, chunk, CHUNK_HEADER_BYTES as u64)));
+        return Ok(Some((Scan::new(disk, chunk, len).starting_at_header(), CHUNK_HEADER_BYTES as u64)));
     }
     let mut scan = Scan::new(disk, chunk, len);
-    while !is_full(scan.location.offset, chunk_bytes) {
+    while !scan.is_full(chunk_bytes) {
         match scan.step()? {
             ScanStep::Frame(..) => {}
             ScanStep::WrongIndex(_)
@@ -135,5 +146,5 @@ fn end_of_frames(
     }
     let offset = scan.location.offset;
     let length = Frame::length(&disk.read(&file, offset, (len - offset).min(4) as usize)?);
-    Ok(Some((scan.location, scan.next, offset + length.unwrap_or(FRAME_HEADER_BYTES) as u64)))
+    Ok(Some((scan, offset + length.unwrap_or(FRAME_HEADER_BYTES) as u64)))
 }

@@ -26,7 +26,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
     checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint, SavedCheckpoint},
-    chunk::{CHUNK_HEADER_BYTES, chunk_file, damaged_frame, is_full, read_written},
+    chunk::{CHUNK_HEADER_BYTES, chunk_file, damaged_frame, read_written},
     disk::{Disk, Done, Space},
     error::{Damage, OpenError},
     footer,
@@ -252,7 +252,7 @@ impl Journal {
         }
         let mut writer = self.inner.writer.lock();
         let Err(reason) = record_verdicts(&mut writer, verdicts) else {
-            return full_chunk(&writer, self.inner.chunk_bytes).is_some();
+            return full_chunk(&writer).is_some();
         };
         let completions = self.inner.step_locked(&mut writer, Input::Failed(reason));
         drop(writer);
@@ -263,7 +263,12 @@ impl Journal {
     /// Returns whether a chunk is full, applied and synced, but not sealed. A frame that a quorum has may be applied
     /// before this disk has synced it, so this can become true after the last [`record`](Self::record).
     pub fn has_full_chunk(&self) -> bool {
-        full_chunk(&self.inner.writer.lock(), self.inner.chunk_bytes).is_some()
+        full_chunk(&self.inner.writer.lock()).is_some()
+    }
+
+    /// Returns whether the last chunk accepts more frames.
+    pub fn has_open_chunk(&self) -> bool {
+        self.inner.writer.lock().log.chunks.last().is_some_and(|chunk| !chunk.is_full)
     }
 
     /// Seals the full chunks, the oldest first. May read them; the disk thread writes the footers. A chunk that is
@@ -272,7 +277,7 @@ impl Journal {
         let _in_order = self.inner.sealing.lock();
         loop {
             let damaged = self.damaged_chunks();
-            let sealing = begin_sealing(&mut self.inner.writer.lock(), self.inner.chunk_bytes, &damaged);
+            let sealing = begin_sealing(&mut self.inner.writer.lock(), &damaged);
             let Some(sealing) = sealing else { return };
             let input = match self.inner.noting_damage(sealing.first, self.inner.footer_of(&sealing)) {
                 Ok((footer, hash)) => Input::Seal { chunk: sealing.first, footer, hash },
@@ -430,16 +435,16 @@ struct SealInput {
 }
 
 /// Returns the number of the oldest chunk that is to be sealed.
-fn full_chunk(writer: &Writer, chunk_bytes: u64) -> Option<usize> {
+fn full_chunk(writer: &Writer) -> Option<usize> {
     let Writer { log, applied_next, .. } = writer;
     let ready = (*applied_next).min(log.durable.map(LogIndex::next)).unwrap_or_default();
     let open = log.chunks.iter().enumerate().filter(|(_, chunk)| !chunk.is_sealed());
-    let mut full = open.take_while(|(_, chunk)| chunk.next() <= ready && is_full(chunk.end(), chunk_bytes));
+    let mut full = open.take_while(|(_, chunk)| chunk.next() <= ready && chunk.is_full);
     full.find(|(_, chunk)| chunk.phase != Phase::Sealing).map(|(at, _)| at)
 }
 
-fn begin_sealing(writer: &mut Writer, chunk_bytes: u64, damaged: &BTreeSet<LogIndex>) -> Option<SealInput> {
-    let at = full_chunk(writer, chunk_bytes).filter(|at| !damaged.contains(&writer.log.chunks[*at].first))?;
+fn begin_sealing(writer: &mut Writer, damaged: &BTreeSet<LogIndex>) -> Option<SealInput> {
+    let at = full_chunk(writer).filter(|at| !damaged.contains(&writer.log.chunks[*at].first))?;
     let Writer { log, verdicts, hashes, .. } = writer;
     let chunk = &mut log.chunks[at];
     chunk.phase = Phase::Sealing;

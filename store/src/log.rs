@@ -20,6 +20,8 @@ pub(crate) struct Chunk {
     pub ends: Vec<u32>,
     /// Its phase.
     pub phase: Phase,
+    /// Whether it accepts no more frames.
+    pub is_full: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +36,7 @@ pub(crate) enum Phase {
 
 impl Chunk {
     pub(crate) fn new(first: LogIndex) -> Self {
-        Self { first, ends: Vec::new(), phase: Phase::Open }
+        Self { first, ends: Vec::new(), phase: Phase::Open, is_full: false }
     }
 
     pub(crate) fn end(&self) -> u64 {
@@ -240,13 +242,13 @@ impl Log {
         }
         // The recent frames have no gaps, and the frames of this chunk are not among them.
         (self.recent, self.recent_bytes) = (VecDeque::new(), 0);
-        self.chunks.push(Chunk { phase: Phase::Sealed(chunk), ..Chunk::new(chunk.first) });
+        self.chunks.push(Chunk { phase: Phase::Sealed(chunk), is_full: true, ..Chunk::new(chunk.first) });
     }
 
     /// Appends a frame; returns its location and whether it starts a chunk.
     pub(crate) fn push(&mut self, frame: Frame) -> (FrameLocation, bool) {
         debug_assert!(self.next().is_none_or(|next| next == frame.index));
-        let is_new = self.chunks.last().is_none_or(|chunk| is_full(chunk.end(), self.chunk_bytes));
+        let is_new = self.chunks.last().is_none_or(|chunk| chunk.is_full);
         if is_new {
             self.chunks.push(Chunk::new(frame.index));
         }
@@ -255,6 +257,7 @@ impl Log {
         let location = chunk.end_location();
         let end = location.offset + frame.bytes() as u64;
         chunk.ends.push(u32::try_from(end).expect("a chunk is at most 1 GiB and a frame"));
+        chunk.is_full = is_full(end, self.chunk_bytes) || frame.ends_chunk();
         self.record_term(frame.index, frame.term);
         self.recent_bytes += frame.bytes();
         self.recent.push_back(frame);
@@ -298,6 +301,7 @@ impl Log {
                 self.chunks.pop();
             } else {
                 chunk.ends.truncate((next.0 - chunk.first.0) as usize);
+                chunk.is_full = false;
                 truncation.shortened = Some(chunk.end_location());
             }
         }

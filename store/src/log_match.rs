@@ -10,7 +10,7 @@ use evener_core::{
 
 use crate::{
     checkpoint::SavedCheckpoint,
-    chunk::{chunk_file, is_full},
+    chunk::chunk_file,
     disk::{Disk, Op},
     error::OpenError,
     frame::Frame,
@@ -78,7 +78,7 @@ fn compare_copy(
     let Some(len) = disk.len(&chunk_file(chunk))? else { return Ok(found) };
     let mut own = Scan::new(disk, chunk, len).yielding();
     let mut copy = Scan::of_file(disk, copy_file(chunk), chunk, disk.len(&copy_file(chunk))?.unwrap_or(0));
-    while !is_full(copy.location.offset, chunk_bytes) {
+    while !copy.is_full(chunk_bytes) {
         let (offset, index) = (copy.location.offset, copy.next);
         match (frame_at(&mut own, offset, index)?.filter(&is_own), frame_at(&mut copy, offset, index)?) {
             (own, None) => return Ok(Comparison { is_longer: own.is_some(), ..found }),

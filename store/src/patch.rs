@@ -12,7 +12,7 @@ use crate::{
     chunk::{CHUNK_HEADER_BYTES, chunk_file, create, encode_header, is_full},
     disk::{Disk, Form, Op},
     frame::{Frame, FrameLocation},
-    repair::copy_file,
+    repair::{copy_file, is_sealed},
     scan::{Scan, ScanStep},
     watermark::Watermark,
 };
@@ -44,7 +44,8 @@ pub fn patch_at_rest(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64, last: L
 /// The writes that repair a chunk.
 pub(crate) struct Patch {
     chunk: LogIndex,
-    chunk_bytes: u64,
+    /// The space that the file needs: none if it ends with a footer, which must stay at its end.
+    preallocate: u64,
     writes: Vec<Op>,
     /// The number of writes that precede the last intact frame.
     before_intact: usize,
@@ -66,7 +67,7 @@ impl Patch {
         let len = disk.len(&file)?.ok_or(io::ErrorKind::NotFound)?;
         // Only a plain chunk has its frames at their offsets.
         if disk.form(&file)? != Form::Plain {
-            return Ok(Self { chunk, chunk_bytes, writes: Vec::new(), before_intact: 0 });
+            return Ok(Self { chunk, preallocate: 0, writes: Vec::new(), before_intact: 0 });
         }
         let mut own = Scan::new(disk, chunk, len);
         let mut copy = Scan::of_file(disk, copy_file(chunk), chunk, disk.len(&copy_file(chunk))?.unwrap_or(0));
@@ -91,9 +92,13 @@ impl Patch {
                 writes.push(Op::Write { file: file.clone(), offset, bytes: bytes.into() });
                 frame
             };
+            if frame.ends_chunk() {
+                break;
+            }
             (offset, index) = (offset + frame.bytes() as u64, index.next());
         }
-        Ok(Self { chunk, chunk_bytes, writes, before_intact })
+        let preallocate = if is_sealed(disk, chunk, chunk_bytes).unwrap_or(false) { 0 } else { chunk_bytes };
+        Ok(Self { chunk, preallocate, writes, before_intact })
     }
 
     /// Returns the operations that remove the copy and apply the patch.
@@ -101,7 +106,7 @@ impl Patch {
         let mut ops = vec![Op::Remove { file: copy_file(self.chunk) }];
         if !self.writes.is_empty() {
             // A truncated file gets its space back.
-            ops.push(create(self.chunk, self.chunk_bytes));
+            ops.push(create(self.chunk, self.preallocate));
             ops.extend(self.writes);
             ops.push(Op::SyncData { file: chunk_file(self.chunk) });
         }

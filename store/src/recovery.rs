@@ -24,7 +24,7 @@ use crate::{
     checkpoint::{Checkpoint, SavedCheckpoint},
     chunk::{
         CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file, chunk_file_bytes_max, chunk_first,
-        create, damaged_frame, decode_header, is_full,
+        create, damaged_frame, decode_header,
     },
     disk::{Disk, Op, SECTOR_BYTES},
     error::{Damage, OpenError},
@@ -329,7 +329,7 @@ impl<'a> Recovery<'a> {
         let file = chunk_file(first);
         let doing = || OpenError::io(format!("read {file} in {}", self.disk.name()));
         let mut scan = Scan::new(self.disk, first, len);
-        while !is_full(scan.location.offset, self.chunk_bytes) {
+        while !scan.is_full(self.chunk_bytes) {
             let (location, index) = (scan.location, scan.next);
             let error = match scan.step().map_err(doing())? {
                 ScanStep::Frame(frame, _) => {
@@ -361,7 +361,7 @@ impl<'a> Recovery<'a> {
         let bytes = bytes.map_err(OpenError::io(format!("read the footer of {file} in {}", self.disk.name())))?;
         match footer::decode(first, end, &bytes) {
             Err(found) if footer::is_fully_written(end, &bytes) => Err(Damage::new(file, end, found).into()),
-            Err(found) if !bytes.is_empty() => {
+            Err(found) if bytes.iter().any(|byte| *byte != 0) => {
                 tracing::warn!(file, found, "a crash tore the footer of a chunk; rebuilding it from the frames");
                 Ok(())
             }

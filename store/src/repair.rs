@@ -145,7 +145,8 @@ pub(crate) fn verify_copy(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) ->
 pub(crate) fn place_verified_copy(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64) -> io::Result<()> {
     let file = copy_file(chunk);
     // As by the journal, a chunk that accepts more frames has space for them.
-    let is_open = disk.len(&file)?.is_none_or(|len| len < chunk_bytes);
+    let is_open =
+        disk.len(&file)?.is_none_or(|len| len < chunk_bytes) && hash_of_copy(disk, chunk, chunk_bytes)?.is_none();
     let preallocate = if is_open { chunk_bytes } else { 0 };
     disk.perform(vec![
         Op::Create { file: file.clone(), preallocate },

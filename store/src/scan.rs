@@ -6,7 +6,7 @@ use bytes::Bytes;
 use evener_core::id::LogIndex;
 
 use crate::{
-    chunk::{CHUNK_HEADER_BYTES, chunk_file},
+    chunk::{CHUNK_HEADER_BYTES, chunk_file, is_full},
     disk::Disk,
     frame::{FRAME_BYTES_MAX, Frame, FrameError, FrameLocation},
 };
@@ -31,6 +31,8 @@ pub(crate) struct Scan<'a> {
     window: Bytes,
     window_at: u64,
     yields: bool,
+    /// Whether the frame that was read last ends the chunk early.
+    has_ended: bool,
 }
 
 /// The result of a step of a scan.
@@ -52,7 +54,17 @@ impl<'a> Scan<'a> {
     /// Creates a scan of a chunk that is in another file than its own.
     pub(crate) fn of_file(disk: &'a dyn Disk, file: String, first: LogIndex, len: u64) -> Self {
         let location = FrameLocation { chunk: first, offset: CHUNK_HEADER_BYTES as u64 };
-        Self { disk, file, location, next: first, len, window: Bytes::new(), window_at: 0, yields: false }
+        Self {
+            disk,
+            file,
+            location,
+            next: first,
+            len,
+            window: Bytes::new(),
+            window_at: 0,
+            yields: false,
+            has_ended: false,
+        }
     }
 
     /// Starts the scan at the header instead, for a file whose header is invalid.
@@ -81,10 +93,15 @@ impl<'a> Scan<'a> {
                     self.disk.yield_thread();
                 }
                 self.location.offset += bytes.len() as u64;
-                self.next = self.next.next();
+                (self.next, self.has_ended) = (self.next.next(), frame.ends_chunk());
                 Ok(ScanStep::Frame(frame, bytes))
             }
         }
+    }
+
+    /// Returns whether the chunk can have no frame after those that were read.
+    pub(crate) const fn is_full(&self, chunk_bytes: u64) -> bool {
+        self.has_ended || is_full(self.location.offset, chunk_bytes)
     }
 
     /// Continues with the frame at `offset`, which is at or after the current one.

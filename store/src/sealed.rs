@@ -2,7 +2,10 @@
 
 use std::io;
 
-use evener_core::id::{LogIndex, Term};
+use evener_core::{
+    erasure::compaction::SEALING,
+    id::{LogIndex, Term},
+};
 
 use crate::{
     chunk::{chunk_file, is_full, read_written},
@@ -77,6 +80,7 @@ pub(crate) fn read_footer_bytes(
 ) -> io::Result<Option<(u64, Vec<u8>)>> {
     let Some(trailer_at) = len.checked_sub(TRAILER_BYTES as u64) else { return Ok(None) };
     let Some(length) = footer::length(&disk.read(file, trailer_at, TRAILER_BYTES)?) else { return Ok(None) };
-    let Some(end) = len.checked_sub(length as u64).filter(|end| is_full(*end, chunk_bytes)) else { return Ok(None) };
-    Ok(Some((end, disk.read(file, end, length)?)))
+    let Some(end) = len.checked_sub(length as u64) else { return Ok(None) };
+    let bytes = disk.read(file, end, length)?;
+    Ok((is_full(end, chunk_bytes) || footer::has_context(&bytes, SEALING)).then_some((end, bytes)))
 }

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
     checkpoint::{Checkpoint, SavedCheckpoint},
-    chunk::{CHUNK_HEADER_BYTES, chunk_file, chunk_file_bytes_max, damaged_frame, decode_header, is_full},
+    chunk::{CHUNK_HEADER_BYTES, chunk_file, chunk_file_bytes_max, damaged_frame, decode_header},
     disk::Disk,
     error::{Damage, OpenError},
     footer::{self, Footer},
@@ -244,7 +244,7 @@ impl<'a, 'b> Verification<'a, 'b> {
     /// Reads a chunk without a footer: nothing after the first invalid frame can be located.
     fn unsealed(&mut self, first: LogIndex, len: u64, is_last: bool) -> io::Result<()> {
         let mut scan = Scan::of_file(self.disk, self.file_of(first), first, len).yielding();
-        while !is_full(scan.location.offset, self.chunk_bytes) {
+        while !scan.is_full(self.chunk_bytes) {
             let (offset, index) = (scan.location.offset, scan.next);
             let damage = match scan.step()? {
                 ScanStep::Frame(frame, _) => {

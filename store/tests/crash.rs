@@ -7,14 +7,39 @@ mod common;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use common::{ManualScheduler, Rng, frame_of, verdict};
-use evener_core::id::{LogIndex, Term};
+use common::{ManualScheduler, Rng};
+use evener_core::{
+    erasure::compaction::SEALING,
+    id::{LogIndex, Position, Term},
+};
 use evener_store::{
-    Checkpoint, Done, Frame, Journal, JournalSettings, Recovered,
+    Checkpoint, Done, Frame, Journal, JournalSettings, OpenError, Recovered, Verdict,
+    chunk::chunk_file,
     disk::{DiskImage, FaultyDisk, Op},
+    garbled_tail::GarbledTail,
 };
 
 const SMALL_CHUNKS: JournalSettings = JournalSettings { chunk_bytes: 4096, recent_bytes_max: 3000 };
+
+/// One frame in this many ends its chunk early, in every other term. The chunks in between fill up.
+const SEALING_INTERVAL: u64 = 47;
+
+fn may_end_chunk(index: u64) -> bool {
+    (index + 1).is_multiple_of(SEALING_INTERVAL)
+}
+
+fn frame_of(index: u64, term: u64) -> Frame {
+    let frame = common::frame_of(index, term);
+    if may_end_chunk(index) && term % 2 == 1 { Frame { context: SEALING, count: 0, ..frame } } else { frame }
+}
+
+fn verdict(index: u64) -> Verdict {
+    let verdict = Verdict { index: LogIndex(index), ..common::verdict(index - index / SEALING_INTERVAL) };
+    if may_end_chunk(index) {
+        return Verdict { context: SEALING, first: Position(0), accepted: Vec::new(), events: 0, ..verdict };
+    }
+    verdict
+}
 
 /// A request and the log after it: the term of each frame.
 #[derive(Clone, Debug)]
@@ -146,6 +171,9 @@ fn checkpoint(index: u64, term: u64) -> Checkpoint {
 fn logged(journal: &Journal) -> Vec<u64> {
     let frames = journal.read(LogIndex(0), LogIndex(u64::MAX), usize::MAX).unwrap();
     frames.iter().enumerate().for_each(|(index, frame)| check_frame(index as u64, frame));
+    for frame in frames.iter().filter(|frame| frame.ends_chunk()) {
+        assert!(journal.chunks().iter().any(|chunk| chunk.last == frame.index), "{} ends a chunk", frame.index);
+    }
     frames.iter().map(|frame| frame.term.0).collect()
 }
 
@@ -366,6 +394,24 @@ fn p1_a_failed_watermark_stops_the_node_and_the_group_behind_it_completes_once()
     scheduler.run();
     assert_eq!(*results.lock().unwrap(), [true, false]);
     assert!(journal.stopped().is_some());
+}
+
+#[test]
+fn p1_the_footer_of_a_short_chunk_may_garble_its_last_block_but_no_other() {
+    let (scheduler, settings) = (ManualScheduler::default(), JournalSettings { chunk_bytes: 1 << 20, ..SMALL_CHUNKS });
+    let disk = FaultyDisk::new(DiskImage::default(), scheduler.handle());
+    let (journal, _) = Journal::open(Arc::new(disk.clone()), settings).unwrap();
+    let frames = (0..240).map(|index| frame_of(index, 2 + index / 200)).collect();
+    journal.append(frames, Box::new(Result::unwrap)).unwrap();
+    scheduler.run();
+    let end = journal.chunks()[0].bytes;
+    for (offset, is_tail) in [(end - end % 4096, true), (4096, false)] {
+        let mut image = disk.image();
+        image.perform(Op::Write { file: chunk_file(LogIndex(0)), offset, bytes: vec![0xAA; 4096].into() }).unwrap();
+        let disk = Arc::new(FaultyDisk::new(image, scheduler.handle()));
+        let Err(OpenError::Damaged(damage)) = Journal::open(disk.clone(), settings) else { panic!("no damage") };
+        assert_eq!(GarbledTail::find(&*disk, settings.chunk_bytes, &damage).unwrap().is_some(), is_tail);
+    }
 }
 
 /// Appends ten groups of ten frames and returns the result of each.

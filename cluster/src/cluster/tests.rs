@@ -18,6 +18,7 @@ mod older_copies;
 mod power_cuts;
 mod random_damage;
 mod repair;
+mod sealing;
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 

@@ -32,7 +32,7 @@ impl LogCursor {
         let entry = Frame::decode(self.location, &Bytes::from(disk.read(&file, offset, length).ok()?)).ok()?;
         self.previous = Some(entry.term);
         self.location.offset += length as u64;
-        if is_full(self.location.offset, self.chunk_bytes) {
+        if is_full(self.location.offset, self.chunk_bytes) || entry.ends_chunk() {
             self.location = start_of(entry.index.next());
         }
         Some(entry)

@@ -4,6 +4,8 @@ use crate::{command::Outcome, erasure::compaction::CompactionChange, id::LogInde
 
 impl State {
     pub(super) fn change_compaction(&mut self, _index: LogIndex, change: &CompactionChange) -> Outcome {
-        match *change {}
+        match change {
+            CompactionChange::Seal => Outcome::Done,
+        }
     }
 }
