@@ -26,6 +26,7 @@ use evener_store::{
     frame::FrameLocation,
     payload::{Payload, encode_entry, read_entry},
     recovery::adopt_chunks,
+    repair::is_sealed,
     verify::verify_log,
 };
 
@@ -250,7 +251,8 @@ fn copy(source: &dyn Disk, target: &dyn Disk, chunk_bytes: u64, end: Option<Fram
             continue;
         }
         // As by the journal, a chunk that accepts more frames has space for them.
-        let preallocate = if len < chunk_bytes { chunk_bytes } else { 0 };
+        let is_whole = end.is_none_or(|end| end.chunk > first) && is_sealed(source, first, chunk_bytes)?;
+        let preallocate = if len < chunk_bytes && !is_whole { chunk_bytes } else { 0 };
         target.perform(vec![Op::Create { file: file.clone(), preallocate }])?;
         for offset in (0..len).step_by(STEP_BYTES) {
             let bytes = source.read(&file, offset, (len - offset).min(STEP_BYTES as u64) as usize)?.into();

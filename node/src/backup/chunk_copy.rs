@@ -46,7 +46,12 @@ impl ChunkCopy {
 
     /// Returns whether nothing follows its frames. A verification takes zeros there for unused space.
     pub(super) fn ends_with_frame(&self) -> bool {
-        CHUNK_HEADER_BYTES + self.frames().map(|frame| frame.bytes()).sum::<usize>() == self.bytes.len()
+        self.frames_end() == self.bytes.len()
+    }
+
+    /// Returns the offset at which its frames end.
+    pub(super) fn frames_end(&self) -> usize {
+        CHUNK_HEADER_BYTES + self.frames().map(|frame| frame.bytes()).sum::<usize>()
     }
 
     fn frames(&self) -> impl Iterator<Item = Frame> {

@@ -20,6 +20,7 @@ use evener_store::{
     chunk::{CHUNK_DIR, chunk_file, chunk_file_bytes_max},
     chunk_disk::pack,
     disk::Op,
+    repair::is_sealed,
     verify::{hash, hash_file, verify_chunk},
 };
 use serde::Serialize;
@@ -261,7 +262,7 @@ impl Copy<'_> {
             let len = part.bytes.len().min(own.bytes.len() - offset);
             if len == 0 {
                 // The server may not have written the footer of a full chunk yet.
-                return Ok(!part.sealed && part.end >= part.chunk_bytes);
+                return Ok(!part.sealed && own.sealed && part.end == own.frames_end() as u64);
             }
             if own.bytes[offset..][..len] != part.bytes[..len] {
                 return Ok(self.source.intact(own.first, Vec::new()).await?.continues(own));
@@ -344,8 +345,8 @@ impl Copy<'_> {
         for (_, file) in self.found.range((first, String::new())..(first.next(), String::new())) {
             if Some(file) != named
                 && let Ok(Some(len)) = self.disk.len(file)
-                && (len > chunk_bytes || file.ends_with(PACKED))
                 && let Some(copy) = self.load(first, file, len, true)
+                && is_sealed(&copy, first, chunk_bytes).unwrap_or(false)
                 && self.source.is_current(&copy)
                 && verify_chunk(&copy, first, chunk_bytes).is_empty()
                 && let Some(part) = self.source.confirm(&copy).await?
