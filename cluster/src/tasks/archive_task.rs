@@ -100,6 +100,12 @@ async fn examine_open(node: &Cluster, first: LogIndex) -> io::Result<()> {
         node.report(StorageChange::Examined(first, round, None)).await;
         return Ok(());
     }
+    if node.check_level(evener_core::id::FeatureLevel::SAFEGUARDS).is_ok() {
+        if node.journal.chunks().last().is_some_and(|last| last.first == first) {
+            drop(node.seal_chunk().await);
+        }
+        return Ok(());
+    }
     while let Some(chunk) = info(node, first).filter(|chunk| leads(node) && !is_full(chunk.bytes, node.chunk_bytes())) {
         let bytes = PAD_BYTES.min(node.chunk_bytes() - chunk.bytes);
         if !node.report(StorageChange::Pad("\0".repeat(bytes as usize))).await {
