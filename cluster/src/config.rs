@@ -83,12 +83,20 @@ pub struct Storage {
     pub cache_bytes: usize,
     /// The most bytes of chunks that are examined, rewritten, uploaded or padded per second; 0 sets no limit.
     pub bytes_per_second: u64,
+    /// How long a compaction waits for a member that is not ready.
+    pub compaction_wait: Duration,
 }
 
 impl Default for Storage {
     fn default() -> Self {
         let cache_bytes = evener_store::archive::CACHE_BYTES;
-        Self { bucket: None, local_bytes: 8 << 30, cache_bytes, bytes_per_second: 64 << 20 }
+        Self {
+            bucket: None,
+            local_bytes: 8 << 30,
+            cache_bytes,
+            bytes_per_second: 64 << 20,
+            compaction_wait: Duration::from_secs(60),
+        }
     }
 }
 

@@ -57,9 +57,9 @@ use crate::{
     queues::searches::Searches,
     raft::{Consensus, Guard, check_membership, vote_of},
     tasks::{
-        archive_task, clock_watch, disk_task, erasure_task, guard_task, heartbeat_task, leader_duties, leadership_task,
-        members_task, peer_events, peer_service::PeerService, repair_task, retention_task, scrub_task, security_task,
-        session_task, sweep_task,
+        archive_task, clock_watch, compaction_task, disk_task, erasure_task, guard_task, heartbeat_task, leader_duties,
+        leadership_task, members_task, peer_events, peer_service::PeerService, repair_task, retention_task, scrub_task,
+        security_task, session_task, sweep_task,
     },
 };
 
@@ -244,6 +244,7 @@ impl Cluster {
         self.spawn(retention_task::run);
         self.spawn(archive_task::run);
         self.spawn(sweep_task::run);
+        self.spawn(compaction_task::run);
         self.spawn(leader_duties::count_leases);
         self.spawn(leader_duties::reconcile);
         self.spawn(|node| node.links.clone().watch());
@@ -276,8 +277,10 @@ impl Parts {
         let (Self { config, disk, .. }, node) = (self, self.starting_node(identity));
         if origin == Origin::New && identity.node != FOUNDER {
             node.copy_log().await?;
+            node.copy_to_base().await?;
         } else if origin == Origin::Known {
             node.catch_up().await?;
+            node.copy_to_base().await?;
         }
         let mut repaired = Vec::new();
         loop {
@@ -399,6 +402,7 @@ impl Parts {
             clock,
             unrepaired: Mutex::default(),
             begun: Instant::now(),
+            backup_before_base: Mutex::default(),
             ahead: Mutex::default(),
             wall,
             stop,

@@ -9,6 +9,7 @@
 //! when a handler needs them.
 
 mod blocks;
+mod dropped;
 mod last_entries;
 mod log_event;
 mod long_entry;
@@ -300,13 +301,16 @@ impl EventReader {
         Ok(Page { events: page.events.into(), next, marker, head, more: low < high })
     }
 
-    /// Returns the event at a position, or `None` at or beyond the head.
+    /// Returns the event at a position, or `None` at or beyond the head, or if it is dropped.
     ///
     /// # Errors
     ///
     /// The disk fails, or the entry of an event is missing or cannot be decoded.
     pub fn get(&self, context: ContextId, position: Position) -> Result<Option<Stored>, ReadError> {
         let locations = self.index.run(context, position, 1)?;
+        if position < self.first(context) {
+            return Ok(None);
+        }
         let mut page = Packer::default();
         self.pack(&locations, &mut page, PAGE_BYTES_MAX)?;
         page.assign_revisions(&self.index, context)?;
@@ -314,7 +318,8 @@ impl EventReader {
     }
 
     /// Returns consecutive events from position `from`: none at the head, otherwise at least one and at most
-    /// `events_max` in `bytes_max`. They are fetched once for all readers.
+    /// `events_max` in `bytes_max`. They are fetched once for all readers. If `from` is dropped, the block is empty and
+    /// ends at the first position.
     ///
     /// # Errors
     ///
@@ -326,6 +331,9 @@ impl EventReader {
         events_max: usize,
         bytes_max: usize,
     ) -> Result<Block, ReadError> {
+        if let Some(empty) = self.dropped_block(context, from) {
+            return Ok(empty);
+        }
         let shared = self
             .blocks
             .get_or_fetch((context, self.index.version(context)), from, |max| self.fetch_block(context, from, max))?;

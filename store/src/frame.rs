@@ -7,7 +7,7 @@
 //!       4      4  crc32c of: first index of the chunk (8), offset of the frame in it (8),
 //!                 bytes 0..4 and bytes 8..length of the frame
 //!       8      1  kind: 1 blank, 2 membership, 3 commands
-//!       9      1  version of the frame: 1, or 2 if it ends its chunk early
+//!       9      1  version of the frame: 1, or 2 if it ends its chunk early or is hollow
 //!      10      2  0
 //!      12      4  context
 //!      16      8  Raft index
@@ -20,7 +20,7 @@
 
 use bytes::Bytes;
 use evener_core::{
-    erasure::compaction::SEALING,
+    erasure::compaction::{BASE_END, HOLLOW, SEALING},
     id::{ContextId, LogIndex, Term},
 };
 
@@ -119,7 +119,26 @@ impl Frame {
     /// Returns whether it is the last frame of its chunk, however short that is.
     #[must_use]
     pub fn ends_chunk(&self) -> bool {
-        self.context == SEALING && self.count == 0
+        matches!(self.context, SEALING | BASE_END) && self.count == 0
+    }
+
+    /// Returns what remains of an entry that a base replaces: a payload of this many zeros.
+    #[must_use]
+    pub fn hollow(index: LogIndex, term: Term, payload_bytes: usize) -> Self {
+        Self {
+            index,
+            term,
+            kind: FrameKind::Commands,
+            context: HOLLOW,
+            count: 0,
+            payload: vec![0; payload_bytes].into(),
+        }
+    }
+
+    /// Returns whether it is [hollow](Self::hollow).
+    #[must_use]
+    pub fn is_hollow(&self) -> bool {
+        self.context == HOLLOW && self.count == 0
     }
 
     /// Encodes it for `location`. The payload must be within [`PAYLOAD_BYTES_MAX`].
@@ -137,7 +156,7 @@ impl Frame {
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(&[0; 4]);
         out.push(self.kind as u8);
-        out.push(if self.ends_chunk() { VERSION } else { 1 });
+        out.push(if self.ends_chunk() || self.is_hollow() { VERSION } else { 1 });
         out.extend_from_slice(&[0; 2]);
         out.extend_from_slice(&self.context.0.to_le_bytes());
         out.extend_from_slice(&self.index.0.to_le_bytes());

@@ -15,6 +15,7 @@ use std::{
 use evener_core::{
     append::History,
     criteria::Criterion,
+    erasure::compaction::DROPPED_TYPE,
     event::{Event, EventContent},
     id::{ContextId, Position, Revision},
 };
@@ -124,7 +125,9 @@ impl History for HistorySearch<'_> {
             debug_assert!(step.reached < to, "every step makes progress");
             to = step.reached;
         }
-        None
+        // The reader has not seen some dropped events, which may have matched. Marker 0 asks only for those that exist.
+        let first = self.reader.first(context);
+        (Position(1)..first).contains(&from).then(|| (Position(first.0 - 1), DROPPED_TYPE.into()))
     }
 
     fn event_id(&self, context: ContextId, id: Uuid) -> Option<(Position, u64)> {

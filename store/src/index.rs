@@ -12,12 +12,14 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     fmt, io,
+    ops::Range,
     sync::Arc,
 };
 
 use evener_core::{
     append::Appended,
     command::{Entry, Outcome},
+    erasure::compaction::Compaction,
     event::EventContent,
     id::{ContextId, LogIndex, Position, Revision},
     time::Timestamp,
@@ -55,6 +57,7 @@ pub(crate) mod checksums;
 mod file;
 mod files;
 mod filter;
+mod floors;
 mod hidden;
 mod id_key;
 mod locations;
@@ -72,6 +75,8 @@ mod select;
 mod slots;
 mod source;
 mod table;
+mod trim;
+mod trimmed;
 mod view;
 mod write;
 
@@ -117,6 +122,8 @@ struct Parts {
     /// The parts that do not change any more, the oldest first.
     complete: Arc<[CompletePart]>,
     recent: MemoryPart,
+    /// Which events are dropped. The parts may still have any of them.
+    compaction: Compaction,
 }
 
 /// A part that does not change any more.
@@ -270,13 +277,17 @@ impl Index {
         let (Some(first), Some(last)) = (stored.first(), stored.last()) else { return Ok(()) };
         // Appends are checked against the index meanwhile, so it is locked for writing only as long as it changes.
         let mut parts = self.0.parts.upgradable_read();
-        let head = parts.heads.get(&context).copied().unwrap_or_default();
+        let mut head = parts.heads.get(&context).copied().unwrap_or_default();
+        if first.first > head && first.first <= parts.first(context) && !parts.recent.contexts.contains_key(&context) {
+            head = first.first;
+        }
         if first.first > head {
             return Err(ApplyError::Gap { index, context, first: first.first, head });
         }
         if first.first == head {
             if !parts.recent.contexts.contains_key(&context) {
-                parts.with_upgraded(|parts| parts.recent.begin_context(context, head));
+                let floor = parts.floor_at(context, index);
+                parts.with_upgraded(|parts| parts.recent.begin_context(context, head, floor));
             }
             let checksums: Vec<_> = checksums::of_payload(index, payload).collect();
             let additions = parts.recent.contexts[&context].prepare(stored);
@@ -311,11 +322,17 @@ impl Index {
         if from >= to || max == 0 {
             return Ok(Selected::nothing(if wanted.backwards { to } else { from }));
         }
+        let first = self.first(wanted.context);
+        if to <= first {
+            return Ok(Selected::nothing(if wanted.backwards { from } else { to }));
+        }
+        let from = from.max(first);
         let start = if wanted.backwards { Position(to.0 - 1) } else { from };
         self.in_part(wanted.context, start, |part| select::select(part, wanted, from, to, max))
     }
 
     /// Returns the locations of at most `max` consecutive events from `from`: fewer if the rest is in another part.
+    /// Dropped events have no location, but count as being in the entry of the last one, so that searches work.
     ///
     /// # Errors
     ///
@@ -327,6 +344,10 @@ impl Index {
         let to = self.head(context).min(Position(from.0.saturating_add(max as u64)));
         if from >= to {
             return Ok(Vec::new());
+        }
+        if let Some(floor) = self.floor(context).filter(|floor| from < floor.position) {
+            let (index, recorded) = (floor.last_entry, floor.recorded);
+            return Ok(vec![EventLocation { position: from, index, command: u32::MAX, nth: 0, recorded }]);
         }
         self.in_part(context, from, |part| {
             let (first, to) = (part.first().0, to.min(part.head()));
@@ -376,16 +397,21 @@ impl Index {
 
     /// Returns the number of events of a stream before `bound`.
     fn stream_events(&self, context: ContextId, stream: &Name<'_>, bound: Position) -> io::Result<u64> {
-        let (recent, first, complete) = {
+        let (recent, first, complete, floor) = {
             let parts = self.0.parts.read();
             let known = parts.recent.contexts.get(&context);
             let recent = known.and_then(|known| known.stream_events(stream.text, bound));
-            (recent.map(|(events, known)| (events, known.earlier())), parts.recent.first, parts.complete.clone())
+            (
+                recent.map(|(events, known)| (events, known.earlier())),
+                parts.recent.first,
+                parts.complete.clone(),
+                parts.first(context),
+            )
         };
         let (events, earlier) = match recent {
-            None => return events_in(&complete, context, stream, bound),
+            None => return events_in(&complete, context, stream, floor..bound),
             Some((events, Some(earlier))) => return Ok(events + earlier),
-            Some((events, None)) => (events, events_in(&complete, context, stream, Position(u64::MAX))?),
+            Some((events, None)) => (events, events_in(&complete, context, stream, floor..Position(u64::MAX))?),
         };
         let parts = self.0.parts.read();
         let recent = parts.recent.contexts.get(&context).filter(|_| parts.recent.first == first);
@@ -412,27 +438,37 @@ impl Index {
                 parts.complete.clone()
             };
             let mut older = complete.iter().rev().filter_map(|part| part.context(context));
-            query(older.find(|part| part.first() <= at).expect("the parts hold all events before the head"))
+            let dropped = || io::Error::other(format!("the event at position {at} was dropped during the read"));
+            query(older.find(|part| part.first() <= at && at < part.head()).ok_or_else(dropped)?)
         })
     }
 }
 
-/// Returns the number of events of a stream before `bound` in these parts, which begin with the oldest one.
-fn events_in(parts: &[CompletePart], context: ContextId, stream: &Name<'_>, bound: Position) -> io::Result<u64> {
+/// Returns the number of events of a stream before the end of `within` in these parts, which begin with the oldest one.
+/// A stream without an event in that range has none: it begins again once all of its events are dropped.
+fn events_in(
+    parts: &[CompletePart],
+    context: ContextId,
+    stream: &Name<'_>,
+    within: Range<Position>,
+) -> io::Result<u64> {
     for (nth, part) in parts.iter().enumerate().rev() {
         match part {
             CompletePart::Memory(part) => {
-                let found = part.contexts.get(&context).and_then(|part| part.stream_events(stream.text, bound));
-                let Some((events, known)) = found else { continue };
+                let Some(part) = part.contexts.get(&context) else { continue };
+                let Some((events, known)) = part.stream_events(stream.text, within.end) else { continue };
+                if part.first().0 + u64::from(known.postings[events as usize - 1]) < within.start.0 {
+                    break;
+                }
                 let earlier = match known.earlier() {
                     Some(earlier) => earlier,
-                    None => events_in(&parts[..nth], context, stream, Position(u64::MAX))?,
+                    None => events_in(&parts[..nth], context, stream, part.floor..Position(u64::MAX))?,
                 };
                 known.set_earlier(earlier);
                 return Ok(events + earlier);
             }
             CompletePart::File(part) => {
-                let found = part.context(context).map(|part| part.stream_events(stream, bound)).transpose()?;
+                let found = part.context(context).map(|part| part.stream_events(stream, &within)).transpose()?;
                 if let Some(events) = found.flatten() {
                     return Ok(events);
                 }

@@ -31,6 +31,7 @@ mod cache;
 pub mod chunk_disk;
 pub mod derived;
 pub mod garbled_tail;
+mod hollow;
 pub mod journal;
 mod log;
 pub mod log_match;
@@ -52,6 +53,7 @@ pub mod payload;
 #[cfg(test)]
 mod samples;
 
+pub mod base;
 pub mod eraser;
 pub mod events;
 pub mod history;

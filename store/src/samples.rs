@@ -1,5 +1,7 @@
 //! Random events, entries and criteria for tests, with few names, so that many of them match.
 
+pub(crate) mod compaction;
+
 use std::sync::Arc;
 
 use bytes::Bytes;

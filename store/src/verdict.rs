@@ -1,5 +1,7 @@
 //! The verdict of a frame: which of its appends were stored, and at which positions.
 
+use std::ops::Range;
+
 use evener_core::{
     id::{ContextId, LogIndex, Position},
     time::Timestamp,
@@ -26,6 +28,12 @@ pub struct Verdict {
 }
 
 impl Verdict {
+    /// Returns the positions of its stored events.
+    #[must_use]
+    pub fn positions(&self) -> Range<Position> {
+        self.first..Position(self.first.0 + u64::from(self.events))
+    }
+
     /// Returns whether both record the same result of the same frame. Where a frame without events would have stored
     /// one is not a result: footers record it only roughly.
     pub(crate) fn agrees_with(&self, other: &Self) -> bool {

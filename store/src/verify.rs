@@ -6,7 +6,10 @@
 
 use std::io;
 
-use evener_core::id::{ContextId, LogIndex, Position, Term};
+use evener_core::{
+    erasure::compaction::Compacted,
+    id::{ContextId, LogIndex, Position, Term},
+};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
@@ -66,8 +69,23 @@ impl From<Damage> for Damaged {
 ///
 /// The chunks cannot be listed. Chunks that cannot be read are reported as damage.
 pub fn verify_log(disk: &dyn Disk, chunk_bytes: u64, apply: &mut Apply<'_>) -> Result<LogReport, OpenError> {
+    verify_log_after(disk, chunk_bytes, None, apply)
+}
+
+/// Does what [`verify_log`] does, but passes on a frame up to a base only if it is hollow although the base has not
+/// `replaced` it.
+///
+/// # Errors
+///
+/// Those of [`verify_log`].
+pub fn verify_log_after(
+    disk: &dyn Disk,
+    chunk_bytes: u64,
+    replaced: Option<Compacted>,
+    apply: &mut Apply<'_>,
+) -> Result<LogReport, OpenError> {
     let firsts = chunk_files(disk)?;
-    let mut verification = Verification::new(disk, chunk_bytes, apply);
+    let mut verification = Verification { replaced, ..Verification::new(disk, chunk_bytes, apply) };
     for (number, first) in firsts.iter().enumerate() {
         if let Err(error) = verification.chunk(*first, number + 1 == firsts.len()) {
             verification.lost(Damage::new(chunk_file(*first), 0, format!("the file cannot be read: {error}")));
@@ -142,6 +160,7 @@ struct Verification<'a, 'b> {
     file: Option<String>,
     chunk_bytes: u64,
     apply: &'a mut Apply<'b>,
+    replaced: Option<Compacted>,
     /// Whether all frames so far were applied.
     applies: bool,
     /// The next frame, if it is known.
@@ -156,7 +175,18 @@ struct Verification<'a, 'b> {
 impl<'a, 'b> Verification<'a, 'b> {
     fn new(disk: &'a dyn Disk, chunk_bytes: u64, apply: &'a mut Apply<'b>) -> Self {
         let report = LogReport::default();
-        Self { disk, file: None, chunk_bytes, apply, applies: true, next: None, head: Position(0), gap: None, report }
+        Self {
+            disk,
+            file: None,
+            chunk_bytes,
+            apply,
+            replaced: None,
+            applies: true,
+            next: None,
+            head: Position(0),
+            gap: None,
+            report,
+        }
     }
 
     fn file_of(&self, chunk: LogIndex) -> String {
@@ -277,7 +307,11 @@ impl<'a, 'b> Verification<'a, 'b> {
     fn frame(&mut self, chunk: LogIndex, offset: u64, frame: &Frame, sealed: Option<&Verdict>) {
         self.report.frames += 1;
         let location = FrameLocation { chunk, offset };
-        let verdict = match self.applies.then(|| (self.apply)(location, frame)) {
+        let is_skipped = self.replaced.as_ref().zip(sealed).is_some_and(|(replaced, verdict)| {
+            frame.index <= replaced.base.at
+                && (!frame.is_hollow() || replaced.covers(frame.index, verdict.context, verdict.positions()))
+        });
+        let verdict = match (self.applies && !is_skipped).then(|| (self.apply)(location, frame)) {
             None => sealed.cloned(),
             Some(Ok(None)) => {
                 self.applies = false;

@@ -46,7 +46,7 @@ pub(crate) struct AppliedState {
     /// The index of all events.
     pub index: Index,
     /// `None` in openraft's test suite for state machines, which has no log.
-    journal: Option<Journal>,
+    pub journal: Option<Journal>,
     pace: Arc<Pace>,
     /// The work on the data directory for which a stop waits.
     pub background: Arc<Background>,
@@ -71,7 +71,8 @@ struct Pace {
 impl AppliedState {
     /// Opens the journal of a node of `cluster`. The applied state is that of the newest usable checkpoint, with an
     /// index of all events whose positions are known. Later entries are applied again when Raft reports them as
-    /// committed; if no checkpoint is usable, these are all entries. For `check_layout` see [`StateView::recover`].
+    /// committed; if no checkpoint is usable, these are all entries after the latest base. For `check_layout` see
+    /// [`StateView::recover`].
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         journal: evener_store::JournalSettings,
@@ -85,8 +86,13 @@ impl AppliedState {
             Ok(())
         };
         let (journal, recovered) = Journal::open_with(disk.clone(), journal, &mut accept)?;
-        let view = view.unwrap_or_default();
-        let index = Index::open(disk, cluster, &journal).map_err(OpenError::io("index the events of the log"))?;
+        let action = || OpenError::io("read the base of the log");
+        let view = match journal.skip_to_base().map_err(action())? {
+            Some(base) => StateView::recover(&base.checkpoint(), &check_layout).map_err(action())?,
+            None => view.unwrap_or_default(),
+        };
+        let index = Index::open_for(&disk, cluster, &journal, &view.state());
+        let index = index.map_err(OpenError::io("index the events of the log"))?;
         let pace = Pace {
             settings,
             entries: AtomicU64::new(0),
@@ -168,6 +174,9 @@ impl AppliedState {
         }
         if entry.commands.iter().any(erases) {
             self.update_erased();
+        }
+        if entry.commands.iter().any(|command| matches!(command, Command::Storage(StorageChange::Compaction(_)))) {
+            self.index.set_compaction(self.view.with_state(|state, _| state.safeguards.compaction.clone()));
         }
         self.index.apply(index, recorded, entry, payload, outcomes);
     }

@@ -7,14 +7,15 @@ use bytes::Bytes;
 use evener_core::{
     append::Appended,
     command::{Entry, Outcome},
+    erasure::compaction::Step,
     event::EventContent,
     id::{ContextId, LogIndex, Position, Term},
     log_match::Digests,
     state::State,
 };
-use evener_store::{Checkpoint, Verdict, codec};
-use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
-use tokio::sync::watch;
+use evener_store::{Checkpoint, Verdict, base::Base, codec};
+use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
+use tokio::sync::{oneshot, watch};
 
 /// The mark up to which this node has applied the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,6 +65,8 @@ pub(crate) struct StateView {
     /// The mark of the last entry that changed anything other than events and tokens, is to be reported, or began a
     /// term. Most tasks wait only for these, so an append does not wake them.
     changes: watch::Sender<Applied>,
+    /// Who waits for the state of the next base.
+    base_wanted: Mutex<Option<oneshot::Sender<Base>>>,
 }
 
 impl Default for StateView {
@@ -88,7 +91,7 @@ impl StateView {
     fn new(inner: Inner) -> Self {
         let mark = mark(&inner);
         let ((applied, _), (changes, _)) = (watch::channel(mark), watch::channel(mark));
-        Self { inner: RwLock::new(inner), applied, changes }
+        Self { inner: RwLock::new(inner), applied, changes, base_wanted: Mutex::default() }
     }
 
     /// Returns a view of a copy of the state.
@@ -166,7 +169,20 @@ impl StateView {
         let outcomes = inner.state.apply(index, entry);
         inner.record_applied(term, index);
         let verdict = verdict(index, entry.context, head, &inner.state, &outcomes);
+        if inner.state.safeguards.compaction.step == Step::Writing(index)
+            && let Some(wanted) = self.base_wanted.lock().take()
+        {
+            let (membership, state) = (codec::encode_image(&inner.membership).into(), inner.state.clone());
+            drop(wanted.send(Base { at: index, term, membership, revisions: Default::default(), state }));
+        }
         (outcomes, verdict)
+    }
+
+    /// Returns a receiver of the next base that an entry begins, without its revisions.
+    pub(crate) fn next_base(&self) -> oneshot::Receiver<Base> {
+        let (sender, receiver) = oneshot::channel();
+        *self.base_wanted.lock() = Some(sender);
+        receiver
     }
 
     /// Advances the mark to what was applied, and wakes the tasks that wait for it.

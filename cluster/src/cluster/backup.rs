@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, io};
 
 use evener_core::{
+    erasure::compaction::Step,
     id::{FeatureLevel, LogIndex, Position},
     time::Timestamp,
 };
@@ -12,7 +13,10 @@ use evener_store::{
     journal::ChunkPart,
     verify::{hash_file, verify_chunk},
 };
-use tokio::{sync::oneshot, time::timeout};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout},
+};
 
 use super::Cluster;
 use crate::{
@@ -104,7 +108,28 @@ impl Cluster {
     ) -> Queued<Option<ChunkPart>> {
         let node = self.clone();
         let read = blocking::run(move || node.read_chunk(chunk, offset, last, bytes_max));
-        self.file_requests.backup_reads.run(read).await
+        let part = self.file_requests.backup_reads.run(read).await?;
+        if let Ok(Some(part)) = &part {
+            self.check_has_base(part, last)?;
+        }
+        Ok(part)
+    }
+
+    /// Refuses bytes that may be hollow to a backup up to entry `last` that would lack their base. Delays the next
+    /// compaction for a backup that ends before its base.
+    fn check_has_base(&self, part: &ChunkPart, last: LogIndex) -> Result<(), Error> {
+        let compaction = self.state().safeguards.compaction.clone();
+        let (base, refused) = (compaction.compacted.base, |why| Err(Error::new(Class::Refused, why)));
+        if last < base.end && part.chunk < base.at && !part.bytes.is_empty() {
+            return refused("the log was compacted during the backup; run it again: it keeps what it has copied");
+        } else if !part.sealed && compaction.base().is_some_and(|base| (part.chunk..=last).contains(&base.end)) {
+            let why = format!("this node has not sealed chunk {} yet", part.chunk);
+            return Err(Error::new(Class::Overloaded, why).retry_after(self.config.raft.heartbeat));
+        }
+        if !matches!(compaction.step, Step::Written(next, _) if next.end <= last) {
+            *self.backup_before_base.lock() = Some(Instant::now());
+        }
+        Ok(())
     }
 
     /// Returns a part without bytes, and what [`verify_chunk`](Self::verify_chunk) finds in its chunk. Works on another

@@ -3,6 +3,7 @@
 mod batches;
 mod checkpoints;
 mod clocks;
+mod compaction;
 mod conditions;
 mod damage;
 mod disk_reserve;

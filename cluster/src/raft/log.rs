@@ -252,7 +252,11 @@ impl RaftLogStorage<Types> for Log {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let frames = entries.into_iter().map(frame_of).collect();
+        let frames: Vec<_> = entries.into_iter().map(frame_of).collect();
+        // Their results are only in the footers, which Raft does not send.
+        if frames.iter().any(Frame::is_hollow) {
+            return Err(self.journal.lacks_base());
+        }
         let (sync_times, begun) = (self.sync_times.clone(), Instant::now());
         let done = move |result| {
             callback.io_completed(result);

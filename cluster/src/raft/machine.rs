@@ -9,6 +9,7 @@ use std::{io, sync::Arc};
 use bytes::Bytes;
 use evener_core::{
     command::{Entry, Outcome},
+    erasure::compaction::HOLLOW,
     id::{LogIndex, Term},
 };
 use evener_store::{Checkpoint, Verdict, codec::EncodedEvent, payload};
@@ -63,6 +64,9 @@ impl Machine {
     }
 
     fn apply_entry(&self, term: Term, index: LogIndex, payload: &Payload) -> io::Result<(Vec<Outcome>, Verdict)> {
+        if let (HOLLOW, 0, Some(journal)) = (payload.context, payload.count, &self.applied_state.journal) {
+            return Err(journal.lacks_base());
+        }
         let entry: Entry<EncodedEvent<'_>> = payload::read_entry(&payload.bytes)
             .map_err(|error| io::Error::other(format!("failed to apply entry {index} of the log: {error}")))?;
         let (outcomes, verdict) = self.applied_state.view.apply(term, index, &entry);

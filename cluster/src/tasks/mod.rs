@@ -2,6 +2,7 @@
 
 pub(crate) mod archive_task;
 pub(crate) mod clock_watch;
+pub(crate) mod compaction_task;
 pub(crate) mod disk_task;
 pub(crate) mod erasure_task;
 pub(crate) mod guard_task;

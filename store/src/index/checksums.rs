@@ -18,7 +18,7 @@ pub(crate) const LONG_PAYLOAD_BYTES: usize = 32 << 10;
 /// The crc32c of a block of an entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BlockChecksum {
-    entry: LogIndex,
+    pub entry: LogIndex,
     checksum: u32,
 }
 

@@ -12,9 +12,13 @@
 
 use std::{
     io,
+    ops::Range,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{
+            AtomicBool,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
 };
 
@@ -280,6 +284,11 @@ impl FilePart {
         self.file.pages * PAGE_BYTES as u64
     }
 
+    /// Makes all reads fail as if they had found damage, before a file with other tables takes its name.
+    pub(super) fn retire(&self) {
+        self.file.is_retired.store(true, SeqCst);
+    }
+
     /// Removes the file once nobody reads it.
     pub(super) fn remove_later(&self) {
         self.obsolete.store(true, Relaxed);
@@ -291,7 +300,7 @@ impl FilePart {
         pages::verify(&*self.file.disk, &self.file.file)?;
         let now = Self::open_without_filters(self.file.disk.clone(), self.contents.first, self.contents.next)?;
         let replaced = || Damage::new(&self.file.file, 0, "another file has replaced it").into();
-        if now.layout == self.layout { Ok(()) } else { Err(replaced()) }
+        if now.layout == self.layout && !self.file.is_retired.load(SeqCst) { Ok(()) } else { Err(replaced()) }
     }
 }
 
@@ -356,16 +365,20 @@ impl FileContext {
         }
     }
 
-    /// Returns the number of events of a stream before `bound`, in this part and all earlier ones; `None` if this part
-    /// has none.
-    pub(super) fn stream_events(&self, stream: &Name<'_>, bound: Position) -> io::Result<Option<u64>> {
+    /// Returns the number of events of a stream before the end of `within`, in this part and all earlier ones; `None` if
+    /// this part has none in that range.
+    pub(super) fn stream_events(&self, stream: &Name<'_>, within: &Range<Position>) -> io::Result<Option<u64>> {
+        let (floor, bound) = (within.start, within.end);
         if bound >= self.head() {
-            return Ok(self.search_names().find(stream.key(), stream.kind)?.map(|(_, name)| name.stream_events));
+            return self.search_names().stream_events(stream.key(), floor);
         }
         let mut events = Part::postings(self, stream)?;
         let before = events.rank(bound.0.saturating_sub(self.contents.first.0))?;
         let Some(last) = before.checked_sub(1) else { return Ok(None) };
         let last = events.get(last)?.expect("it is before another one");
+        if self.first().0 + u64::from(last) < floor.0 {
+            return Ok(None);
+        }
         Ok(Some(self.revisions.list().get(u64::from(last))?.0 + 1))
     }
 
@@ -383,6 +396,23 @@ pub(super) struct NameSearch<'f> {
 }
 
 impl NameSearch<'_> {
+    /// Returns the number of events of a stream in this part and all earlier ones; `None` if this part has none from
+    /// `floor` on.
+    pub(super) fn stream_events(&mut self, key: NameKey, floor: Position) -> io::Result<Option<u64>> {
+        let Some((nth, name)) = self.find(key, NameKind::Stream)? else { return Ok(None) };
+        if self.part.first() < floor {
+            let end = self.postings_end(nth)?;
+            if self.part.first().0 + u64::from(self.part.postings.list().get(end - 1)?) < floor.0 {
+                return Ok(None);
+            }
+        }
+        Ok(Some(name.stream_events))
+    }
+
+    fn postings_end(&mut self, nth: u64) -> io::Result<u64> {
+        Ok(if nth + 1 < self.names.len() { self.names.get(nth + 1)?.start } else { self.part.postings.len() })
+    }
+
     /// Returns the number of a name and its record.
     pub(super) fn find(&mut self, key: NameKey, kind: NameKind) -> io::Result<Option<(u64, NameRecord)>> {
         let is_filtered = self.part.filters_names || kind == NameKind::Stream;
@@ -413,9 +443,7 @@ impl Part for FileContext {
     fn postings(&self, name: &Name<'_>) -> io::Result<PostingsList<'_>> {
         let mut search = self.search_names();
         let Some((nth, found)) = search.find(name.key(), name.kind)? else { return Ok(PostingsList::Memory(&[])) };
-        let names = &mut search.names;
-        let end = if nth + 1 < names.len() { names.get(nth + 1)?.start } else { self.postings.len() };
-        Ok(PostingsList::File(self.postings.part(found.start, end)))
+        Ok(PostingsList::File(self.postings.part(found.start, search.postings_end(nth)?)))
     }
 
     fn prefetch_locations(&self, ordinals: &mut dyn Iterator<Item = Ordinal>) {

@@ -9,7 +9,10 @@ use std::{
     },
 };
 
-use evener_core::id::{ClusterId, ContextId, LogIndex, Position};
+use evener_core::{
+    erasure::compaction::{Compaction, Floors, first_position},
+    id::{ClusterId, ContextId, LogIndex, Position},
+};
 use parking_lot::Mutex;
 
 use super::{
@@ -17,13 +20,15 @@ use super::{
     file::{FilePart, FileRange, entries_in, entries_of},
     filter::PIECE_BYTES,
     memory::MemoryPart,
-    name::{NameKey, NameKind},
+    name::NameKey,
     pages::{self, DIRECTORY, UNFINISHED},
     records::Records,
     source::{SortedContext, Source},
+    trimmed::Kept,
     write::{Sources, write_file},
 };
 use crate::{
+    base::Base,
     disk::{Disk, Op, Space},
     error::Damage,
     journal::Journal,
@@ -44,12 +49,15 @@ pub(super) struct Sizes {
     /// The files of one size that are merged into a larger one.
     pub merged_files: usize,
 }
+
+pub(super) const SIZES: Sizes = Sizes { part_events: PART_EVENTS, merged_files: MERGED_FILES };
+
 /// The number of chunks of the log that fit into the space that a merge leaves free.
 const FREE_CHUNKS: u64 = 4;
 /// One part in this many of a disk stays free beside a merge: more than what is reserved by default.
 const FREE_SHARE: u64 = 50;
 /// The most events in a file: smaller than what an ordinal can count.
-const FILE_EVENTS_MAX: u64 = 1 << 31;
+pub(super) const FILE_EVENTS_MAX: u64 = 1 << 31;
 /// Filters of more bytes are loaded only after those that they replace are freed.
 const LARGE_FILTER_BYTES: u64 = 16 * PIECE_BYTES as u64;
 /// The bytes of the log that are read at once to build the index.
@@ -65,7 +73,7 @@ pub(super) struct Files {
     stopped: Arc<AtomicBool>,
     /// Whether the last merge that was due lacked space.
     lacks_space: Arc<AtomicBool>,
-    sizes: Sizes,
+    pub sizes: Sizes,
 }
 
 impl Index {
@@ -76,7 +84,7 @@ impl Index {
     ///
     /// The disk fails, or the log cannot be read.
     pub fn open(disk: Arc<dyn Disk>, cluster: ClusterId, journal: &Journal) -> io::Result<Self> {
-        Self::open_with(disk, cluster, journal, Sizes { part_events: PART_EVENTS, merged_files: MERGED_FILES })
+        Self::open_with(disk, cluster, journal, SIZES, &Compaction::default())
     }
 
     pub(super) fn open_with(
@@ -84,6 +92,7 @@ impl Index {
         cluster: ClusterId,
         journal: &Journal,
         sizes: Sizes,
+        compaction: &Compaction,
     ) -> io::Result<Self> {
         let files = Files {
             disk,
@@ -97,6 +106,7 @@ impl Index {
         let index = Self(Arc::new(Shared { files: Some(files.clone()), ..Shared::default() }), OnDamage::Repair);
         let mut next = first.unwrap_or_default();
         index.0.parts.write().recent = MemoryPart::starting_at(next);
+        index.0.parts.write().compaction = compaction.clone();
         for (from, to) in files.found()? {
             // A file that ends before `next` was merged into a larger one. One that ends after the checkpoint from
             // which this start applies the log is ahead of the state.
@@ -106,7 +116,7 @@ impl Index {
                 continue;
             };
             index.index_entries(next, from)?;
-            index.complete_recent_part(1);
+            index.end_part(from);
             index.repairing(|| index.write_complete_parts())?;
             if index.adopt(part) {
                 next = to;
@@ -115,6 +125,7 @@ impl Index {
             }
         }
         index.index_entries(next, applied)?;
+        index.0.parts.write().raise_heads();
         Ok(index)
     }
 
@@ -128,12 +139,28 @@ impl Index {
     /// Adds the events of the applied entries `[from, to)`.
     fn index_entries(&self, mut from: LogIndex, to: LogIndex) -> io::Result<()> {
         let Some(Files { journal, sizes, .. }) = &self.0.files else { return Ok(()) };
+        let dropped_at = self.0.parts.read().compaction.dropped_at;
+        let has_drops = dropped_at > LogIndex(0) && from <= dropped_at && from < to;
+        let applied = LogIndex(0)..journal.applied_next().unwrap_or_default();
+        let base = if has_drops { journal.base(applied)?.unwrap_or_default() } else { Base::default() };
+        let (floors, revisions) = (base.state.safeguards.compaction.floors, Arc::new(base.revisions));
         while from < to {
             let frames = journal.read_applied(from, to, READ_BYTES)?;
             let missing = || io::Error::other(format!("failed to index entry {from}: the log lacks it or its result"));
             let (last, _) = frames.last().ok_or_else(missing)?;
             from = last.index.next();
-            for (frame, verdict) in frames.iter().filter(|(_, verdict)| verdict.events > 0) {
+            for (frame, verdict) in &frames {
+                if has_drops && frame.index == dropped_at {
+                    self.end_part(dropped_at.next());
+                    self.repairing(|| self.write_complete_parts())?;
+                }
+                if verdict.events == 0 || verdict.first < first_position(&floors, verdict.context) {
+                    continue;
+                } else if frame.is_hollow() {
+                    return Err(journal.lacks_base());
+                } else if frame.index < dropped_at {
+                    self.0.parts.write().recent.revisions = revisions.clone();
+                }
                 self.apply_accepted(frame.index, verdict.recorded, verdict.first, &verdict.accepted, &frame.payload)
                     .map_err(io::Error::other)?;
                 if self.complete_recent_part(sizes.part_events) {
@@ -149,7 +176,8 @@ impl Index {
         let mut parts = self.0.parts.write();
         let continues = part.contexts.iter().all(|context| {
             let known = &context.contents;
-            parts.heads.get(&known.context).copied().unwrap_or_default() == known.first
+            let head = parts.heads.get(&known.context).copied().unwrap_or_default();
+            (head..=head.max(parts.first(known.context))).contains(&known.first)
         });
         if continues {
             for context in &part.contexts {
@@ -257,7 +285,7 @@ impl Index {
         };
         let due = written.windows(files.sizes.merged_files).find(is_due);
         let Some(merged) = due.filter(|merged| files.has_space_to_merge(merged)) else { return Ok(false) };
-        let file = Arc::new(files.merge(merged, merged[0].contents.first, level + 1)?);
+        let file = Arc::new(files.merge(merged, merged[0].contents.first, level + 1, &self.removable())?);
         // Large filters would double the memory of all nodes at the same moment. Without them, lookups read the new
         // file, which is slower, for about a millisecond for each megabyte of them.
         let is_large = file.filter_bytes() > LARGE_FILTER_BYTES;
@@ -274,7 +302,7 @@ impl Index {
     }
 
     /// Puts a file in the place of the parts for the same entries.
-    fn replace(&self, file: Arc<FilePart>) {
+    pub(super) fn replace(&self, file: Arc<FilePart>) {
         let FileRange { first, next, .. } = file.contents;
         let mut parts = self.0.parts.write();
         let (before, rest): (Vec<_>, Vec<_>) = parts.complete.iter().cloned().partition(|part| part.first() < first);
@@ -360,13 +388,18 @@ impl Index {
         let (first, next) = range;
         let heads = damaged.contexts.iter().map(|context| (context.contents.context, context.contents.first));
         let recent = MemoryPart::starting_at(first);
-        let parts = Parts { heads: heads.collect(), complete: complete[..nth].into(), recent, ..Parts::default() };
+        let compaction = self.0.parts.read().compaction.clone();
+        if !compaction.floors.is_empty() {
+            damaged.retire();
+        }
+        let parts =
+            Parts { compaction, heads: heads.collect(), complete: complete[..nth].into(), recent, ..Parts::default() };
         let again = Self(
             Arc::new(Shared { parts: parts.into(), files: Some(files.clone()), ..Shared::default() }),
             OnDamage::Repair,
         );
         again.index_entries(first, next)?;
-        again.complete_recent_part(1);
+        again.end_part(next);
         again.repairing(|| again.write_complete_parts())?;
         let pieces = again.0.parts.read().complete[nth..].to_vec();
         let pieces: Vec<&Arc<FilePart>> = pieces
@@ -379,7 +412,7 @@ impl Index {
         let file = match pieces[..] {
             [piece] if piece.contents.next == next => FilePart::open(files.disk.clone(), first, next)?,
             _ => {
-                let file = files.merge(&pieces, first, damaged.contents.level)?;
+                let file = files.merge(&pieces, first, damaged.contents.level, &Floors::new())?;
                 pieces.iter().for_each(|piece| piece.remove_later());
                 file
             }
@@ -412,20 +445,25 @@ pub fn verify_files(disk: &dyn Disk) -> io::Result<(u64, u64, Vec<Damage>)> {
 }
 
 impl Parts {
-    fn push(&mut self, part: CompletePart) {
+    pub(super) fn push(&mut self, part: CompletePart) {
         self.complete = self.complete.iter().cloned().chain([part]).collect();
     }
 }
 
 /// Returns the number of events of each of these streams in files. The keys are in ascending order, so that each file
 /// is read in its order: one by one, the streams would take longer than everything else that is done for their events.
-fn stream_events(files: &[CompletePart], context: ContextId, streams: &[NameKey]) -> io::Result<Vec<u64>> {
+pub(super) fn stream_events(
+    files: &[CompletePart],
+    context: ContextId,
+    floor: Position,
+    streams: &[NameKey],
+) -> io::Result<Vec<u64>> {
     let (mut events, mut missing) = (vec![0; streams.len()], (0..streams.len()).collect::<Vec<_>>());
     for file in files.iter().rev().filter_map(|part| part.file_context(context)) {
         let (mut names, mut older) = (file.search_names(), Vec::new());
         for nth in missing {
-            match names.find(streams[nth], NameKind::Stream)? {
-                Some((_, name)) => events[nth] = name.stream_events,
+            match names.stream_events(streams[nth], floor)? {
+                Some(found) => events[nth] = found,
                 None => older.push(nth),
             }
         }
@@ -476,13 +514,19 @@ impl Files {
     fn write_part(&self, part: &MemoryPart, earlier: &[CompletePart]) -> io::Result<FilePart> {
         let mut sorted: Vec<(ContextId, SortedContext<'_>)> = Vec::with_capacity(part.contexts.len());
         for (context, known) in &part.contexts {
-            let before = |streams: &[NameKey]| stream_events(earlier, *context, streams);
-            sorted.push((*context, SortedContext::new(known, before)?));
+            let before = |streams: &[NameKey]| stream_events(earlier, *context, known.floor, streams);
+            let revision = |position| part.revisions.get(&(*context, position)).copied();
+            sorted.push((*context, SortedContext::new(known, before, revision)?));
         }
         let contexts = sorted.iter().map(|(context, sorted)| (*context, vec![sorted as &dyn Source]));
         let sources =
             Sources { contexts: contexts.collect(), checksums: vec![Records::of(part.checksums.iter().copied())] };
         write_file(&self.disk, &self.stopped, self.range(part.first, part.next, 0)?, sources)
+    }
+
+    /// Returns whether a file of this size leaves space for the next chunk.
+    pub(super) fn has_space_for(&self, bytes: u64) -> bool {
+        self.disk.space().is_ok_and(|space| space.free >= bytes + self.journal.chunk_bytes())
     }
 
     /// Returns whether the disk has space for the merged file beside the merged ones, and as much again for the log. An
@@ -498,20 +542,16 @@ impl Files {
         has_space
     }
 
-    /// Merges files that follow each other.
-    fn merge(&self, parts: &[&Arc<FilePart>], first: LogIndex, level: u8) -> io::Result<FilePart> {
-        let mut contexts: Vec<ContextId> =
-            parts.iter().flat_map(|part| part.contexts.iter().map(|context| context.contents.context)).collect();
-        contexts.sort_unstable();
-        contexts.dedup();
-        let sources = |context| {
-            let known = parts.iter().filter_map(|part| part.context(context));
-            (context, known.map(|part| part as &dyn Source).collect())
-        };
-        let contexts = contexts.into_iter().map(sources).collect();
-        let checksums = parts.iter().map(|part| part.checksums.records()).collect();
+    /// Merges files that follow each other, without the events below these floors.
+    pub(super) fn merge(
+        &self,
+        parts: &[&Arc<FilePart>],
+        first: LogIndex,
+        level: u8,
+        floors: &Floors,
+    ) -> io::Result<FilePart> {
         let next = parts.last().map_or(first, |part| part.contents.next);
-        write_file(&self.disk, &self.stopped, self.range(first, next, level)?, Sources { contexts, checksums })
+        write_file(&self.disk, &self.stopped, self.range(first, next, level)?, Kept::of(parts, floors)?.sources()?)
     }
 
     fn range(&self, first: LogIndex, next: LogIndex, level: u8) -> io::Result<FileRange> {

@@ -1,6 +1,6 @@
 //! A part of the index in memory: the newest events, until they are written to a file.
 
-use std::{collections::BTreeMap, hash::BuildHasher, io};
+use std::{collections::BTreeMap, hash::BuildHasher, io, sync::Arc};
 
 use evener_core::{
     event::{Event, EventContent},
@@ -21,6 +21,7 @@ use super::{
     prefetch::prefetched,
     slots::Slots,
 };
+use crate::base::Revisions;
 
 /// The names that an event is expected to have: its type, its stream and a few tags.
 const NAMES_PER_EVENT: usize = 6;
@@ -57,12 +58,16 @@ pub(super) struct MemoryPart {
     pub contexts: BTreeMap<ContextId, MemoryContext>,
     /// The checksums of its long entries, in order.
     pub checksums: Vec<BlockChecksum>,
+    /// The revisions in the base, if it is built from a compacted log. It is then written before it is used.
+    pub revisions: Arc<Revisions>,
 }
 
 /// The events of one context.
 #[derive(Debug, Default)]
 pub(super) struct MemoryContext {
     first: Position,
+    /// The first position of the context when these events were appended.
+    pub floor: Position,
     pub locations: EventLocations,
     pub names: NameTable,
     /// The key of each event's id.
@@ -87,8 +92,8 @@ impl MemoryPart {
     }
 
     /// Makes sure that it has a context, which then begins at this position.
-    pub(super) fn begin_context(&mut self, context: ContextId, first: Position) {
-        self.contexts.entry(context).or_insert_with(|| MemoryContext { first, ..MemoryContext::default() });
+    pub(super) fn begin_context(&mut self, context: ContextId, first: Position, floor: Position) {
+        self.contexts.entry(context).or_insert_with(|| MemoryContext { first, floor, ..MemoryContext::default() });
     }
 
     /// Adds the appends of one entry, which were [prepared](MemoryContext::prepare) since the last change.

@@ -7,7 +7,10 @@ use std::{
     io,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{
+            AtomicBool,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
 };
 
@@ -135,6 +138,8 @@ pub(super) struct PageFile {
     pub file: String,
     /// The number of its pages.
     pub pages: u64,
+    /// Whether another file may have taken its name.
+    pub is_retired: AtomicBool,
 }
 
 impl PageFile {
@@ -145,7 +150,7 @@ impl PageFile {
         if pages == 0 || len % PAGE_BYTES as u64 != 0 {
             return Err(Damage::new(&file, len, NOT_WHOLE).into());
         }
-        Ok(Self { disk, file, pages })
+        Ok(Self { disk, file, pages, is_retired: AtomicBool::new(false) })
     }
 
     /// Reads `len` bytes at an offset and checks every page that they are in.
@@ -156,7 +161,11 @@ impl PageFile {
             let found = "an index of events refers to bytes after the end of the file";
             return Err(Damage::new(&self.file, self.pages * PAGE_BYTES as u64, found).into());
         }
-        let mut bytes = read_pages(&*self.disk, &self.file, page, pages)?;
+        let read = read_pages(&*self.disk, &self.file, page, pages);
+        if self.is_retired.load(SeqCst) {
+            return Err(Damage::new(&self.file, 0, "the file is being built again").into());
+        }
+        let mut bytes = read?;
         for nth in 1..pages {
             bytes.copy_within(nth * PAGE_BYTES..nth * PAGE_BYTES + CONTENT_BYTES, nth * CONTENT_BYTES);
         }

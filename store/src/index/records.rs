@@ -41,6 +41,25 @@ impl<'s, R: Copy> Records<'s, R> {
         Ok(&self.batch[from..self.next])
     }
 
+    /// Returns the next record without taking it.
+    pub(super) fn peek(&mut self) -> io::Result<Option<R>> {
+        self.take(0)?;
+        Ok(self.batch.get(self.next).copied())
+    }
+
+    /// Returns the records that `map` makes of these.
+    pub(super) fn filter_map(mut self, mut map: impl FnMut(R) -> Option<R> + 's) -> Self
+    where
+        R: 's,
+    {
+        Self::new(move |batch| {
+            while batch.is_empty() && self.peek()?.is_some() {
+                batch.extend(self.take(usize::MAX)?.iter().copied().filter_map(&mut map));
+            }
+            Ok(())
+        })
+    }
+
     /// Passes all remaining records to `put`.
     #[inline]
     pub(super) fn try_for_each(mut self, mut put: impl FnMut(R) -> io::Result<()>) -> io::Result<()> {

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use evener_core::id::Position;
 use prefetch_index::prefetch_index;
 
 use super::{
@@ -19,6 +20,10 @@ use super::{
 /// The records of one context in a part, in the order of an index file.
 pub(super) trait Source {
     fn part(&self) -> &dyn Part;
+    /// Returns the position from which its ordinals count.
+    fn start(&self) -> Position {
+        self.part().first()
+    }
     fn appends(&self) -> Records<'_, AppendLocation>;
     fn revisions(&self) -> Records<'_, EventRevision>;
     fn ids(&self) -> Records<'_, IdRecord>;
@@ -62,10 +67,11 @@ impl KeyedName {
 
 impl<'p> SortedContext<'p> {
     /// Sorts a part. `earlier` returns the number of events of each of these streams before this part; their keys are
-    /// in ascending order.
+    /// in ascending order. `revision` overrides that number, given the first event of the stream in this part.
     pub(super) fn new(
         part: &'p MemoryContext,
         earlier: impl FnOnce(&[NameKey]) -> io::Result<Vec<u64>>,
+        revision: impl Fn(Position) -> Option<u64>,
     ) -> io::Result<Self> {
         let known = &part.names;
         let named = (0..).zip(known.names()).map(|(number, name)| {
@@ -83,6 +89,7 @@ impl<'p> SortedContext<'p> {
             let (events, mut stream_events) = (&known.name(name.number()).postings, 0);
             if name.is_stream() {
                 let earlier = earlier.next().expect("each stream has a number");
+                let earlier = revision(Position(part.first().0 + u64::from(events[0]))).unwrap_or(earlier);
                 (earlier..).zip(events).for_each(|(nth, at)| revisions[*at as usize] = EventRevision(nth));
                 stream_events = earlier + events.len() as u64;
             }

@@ -65,10 +65,11 @@ impl<'i> IndexView<'i> {
         to: Position,
     ) -> io::Result<BackwardSearch> {
         let to = to.min(self.head(context));
-        if from >= to {
+        let first = from.max(self.index.first(context));
+        if first >= to {
             return Ok(BackwardSearch { found: None, reached: from, probes: 0 });
         }
-        self.index.in_part(context, Position(to.0 - 1), |part| select::search_backward(part, item, from, to))
+        self.index.in_part(context, Position(to.0 - 1), |part| select::search_backward(part, item, first, to))
     }
 
     /// Returns whether an event has an id that cannot be derived from a source and a given id. Usually none has.
@@ -127,7 +128,7 @@ impl<'i> IndexView<'i> {
             }
             Ok(found)
         })?;
-        found.retain(|(_, position)| *position < head);
+        found.retain(|(_, position)| (self.index.first(context)..head).contains(position));
         Ok(found)
     }
 }

@@ -80,9 +80,9 @@ fn write_context(
     sources: &[&dyn Source],
     level: u8,
 ) -> io::Result<ContextContents> {
-    let first = sources[0].part().first();
-    let shifts: Vec<Ordinal> = sources.iter().map(|source| (source.part().first().0 - first.0) as Ordinal).collect();
-    let events: u64 = sources.iter().map(|source| source.part().head().0 - source.part().first().0).sum();
+    let first = sources[0].start();
+    let shifts: Vec<Ordinal> = sources.iter().map(|source| (source.start().0 - first.0) as Ordinal).collect();
+    let events: u64 = sources.iter().map(|source| source.part().head().0 - source.start().0).sum();
     let moved =
         |source: usize, append: AppendLocation| AppendLocation { first: append.first + shifts[source], ..append };
     let appends = put_joined(out, sources.iter().map(|source| source.appends()), moved)?;

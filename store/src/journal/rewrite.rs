@@ -2,7 +2,7 @@
 
 use std::io;
 
-use evener_core::id::LogIndex;
+use evener_core::{erasure::compaction::Compacted, id::LogIndex};
 use parking_lot::RwLockReadGuard;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -52,12 +52,14 @@ impl Journal {
     }
 
     /// Returns a sealed chunk with the payloads that `blank` returns, for the archive's `object` unless that is empty.
-    /// With `mends`, frames are taken from the copy written by [`repair::write_copy`] where that has them.
+    /// With `mends`, frames are taken from the copy written by [`repair::write_copy`] where that has them. The
+    /// entries that are `compacted` become hollow.
     pub(crate) fn rewrite(
         &self,
         first: LogIndex,
         object: &str,
         mends: bool,
+        compacted: &Compacted,
         mut blank: impl FnMut(&Frame, &Verdict) -> io::Result<Vec<u8>>,
     ) -> io::Result<Rewritten> {
         let (disk, _held) = (&*self.inner.disk, self.hold_chunks());
@@ -87,13 +89,16 @@ impl Journal {
             let lost = || Err(Damage::new(chunk_file(first), offset, "the frame is invalid").into());
             let mut frame = scans.iter_mut().find_map(read).unwrap_or_else(lost)?;
             if frame.kind == FrameKind::Commands {
+                if !frame.ends_chunk() && compacted.covers(frame.index, verdict.context, verdict.positions()) {
+                    frame = Frame::hollow(frame.index, frame.term, frame.payload.len());
+                }
                 frame.payload = blank(&frame, verdict)?.into();
             }
             assert!(fits(&frame), "blanking keeps the length of an entry");
             bytes.clear();
             frame.encode(FrameLocation { chunk: first, offset }, &mut bytes);
             hash.update(&bytes);
-            packer.add(&bytes);
+            packer.add_frame(&frame, &bytes);
             offset = end;
         }
         let (footer, hash) = footer::encode(first, &ends, &terms, &verdicts, hash).map_err(io::Error::other)?;

@@ -4,7 +4,10 @@ use std::io;
 
 use evener_core::{
     command::{Change, Command, LetterMove, Operate},
-    erasure::{StorageChange, blank_edit},
+    erasure::{
+        StorageChange, blank_edit,
+        compaction::{CompactionChange, Quote, Quoted},
+    },
     id::{Position, ProcessorId},
     letter::LetterEdit,
 };
@@ -67,12 +70,25 @@ fn blank_command(command: &mut Command, blanking: &mut impl Blanking) -> io::Res
             edit.data = blank_edit(&edit.data);
             Ok(is_erased)
         }
+        Command::Storage(StorageChange::Compaction(CompactionChange::Quotes(_, quotes))) => {
+            quotes.iter_mut().try_fold(false, |any, quote| Ok(any | blank_quote(quote, blanking)?))
+        }
         Command::Storage(StorageChange::Pad(_)) => {
             blanking.padding();
             Ok(false)
         }
         _ => Ok(false),
     }
+}
+
+fn blank_quote(Quote { processor, position, content }: &mut Quote, blanking: &mut impl Blanking) -> io::Result<bool> {
+    Ok(match content {
+        Quoted::Cause(cause) if cause.is_empty() => false,
+        Quoted::Cause(cause) => blanking.cause(*processor, *position, cause)?.map(|blank| *cause = blank).is_some(),
+        Quoted::Edit(edit) => {
+            blanking.cause(*processor, *position, "")?.map(|_| edit.data = blank_edit(&edit.data)).is_some()
+        }
+    })
 }
 
 fn blank_causes(processor: ProcessorId, letters: &mut [LetterMove], blanking: &mut impl Blanking) -> io::Result<bool> {

@@ -1,11 +1,157 @@
 //! Applies the changes of [`Compaction`](crate::erasure::compaction::Compaction).
 
-use crate::{command::Outcome, erasure::compaction::CompactionChange, id::LogIndex, state::State};
+use alloc::{string::String, sync::Arc, vec::Vec};
+use core::mem;
+
+use super::OUTDATED;
+use crate::{
+    command::Outcome,
+    erasure::compaction::{BasePlace, CompactionChange, Floor, Floors, Quote, Quoted, Step, first_position},
+    id::{ContextId, LogIndex, Position, ProcessorId},
+    letter::{Letters, Payload},
+    reason::Invalid,
+    state::{State, invalid},
+};
 
 impl State {
-    pub(super) fn change_compaction(&mut self, _index: LogIndex, change: &CompactionChange) -> Outcome {
-        match change {
-            CompactionChange::Seal => Outcome::Done,
+    pub(super) fn change_compaction(&mut self, index: LogIndex, change: &CompactionChange) -> Outcome {
+        let compaction = &mut self.safeguards.compaction;
+        match (change, compaction.step) {
+            (CompactionChange::Seal, _) => return Outcome::Done,
+            (CompactionChange::DropStubs(context, false), _) => drop(compaction.contexts.remove(context)),
+            (CompactionChange::DropStubs(context, true), _) => match self.drop_refusal(*context) {
+                Some(refusal) => return refusal,
+                None => drop(self.safeguards.compaction.contexts.insert(*context)),
+            },
+            (CompactionChange::Drop(floors), Step::Idle) if !floors.is_empty() => {
+                return self.drop_stubs(index, floors);
+            }
+            (CompactionChange::Drop(floors), Step::Writing(_)) if floors.is_empty() => {
+                compaction.step = Step::Writing(index);
+            }
+            (CompactionChange::Quotes(of, _) | CompactionChange::Part(of, _), Step::Writing(at)) if *of == at => {
+                return Outcome::Done;
+            }
+            (CompactionChange::Written(of, _), Step::Writing(at)) if *of == at => {
+                compaction.step = Step::Written(BasePlace { at, end: index }, self.recorded);
+            }
+            (CompactionChange::Ready(node, at), _) => drop(compaction.ready.insert(*node, *at)),
+            (CompactionChange::Compact(at, chunks), Step::Written(base, _))
+                if *at == base.at && compaction.ready.values().any(|ready| ready == at) =>
+            {
+                let ready = self.members.keys().map(|node| (*node, compaction.ready.get(node).copied()));
+                compaction.ready = ready.map(|(node, at)| (node, at.unwrap_or_default())).collect();
+                (compaction.compacted, compaction.step) = (compaction.with_base(base), Step::Idle);
+                self.storage.round = index;
+                for chunk in chunks {
+                    self.storage.unexamined.entry(*chunk).or_insert(index);
+                }
+            }
+            _ => return OUTDATED,
+        }
+        self.changed = index;
+        Outcome::Done
+    }
+
+    /// Returns why a context cannot drop its stubs. The positions of a merged context count those of its sources.
+    #[must_use]
+    pub fn drop_refusal(&self, context: ContextId) -> Option<Outcome> {
+        let mut sources = self.contexts.values().flat_map(|known| &known.merges);
+        let needs_stubs = context == ContextId::SYSTEM || sources.any(|source| source.context == context);
+        let refusal = needs_stubs.then(|| invalid(Invalid::NeedsStubs(self.context_name(context))));
+        self.refusal_unless_own(context).or(refusal)
+    }
+
+    /// Returns whether a context drops stubs, or has dropped some.
+    pub(in crate::state) fn loses_stubs(&self, context: ContextId) -> bool {
+        let compaction = &self.safeguards.compaction;
+        compaction.contexts.contains(&context) || compaction.floors.contains_key(&context)
+    }
+
+    /// Returns whether a context may get this floor: it has opted in, and the events below are erased and handled.
+    #[must_use]
+    pub fn may_drop(&self, context: ContextId, floor: &Floor) -> bool {
+        let compaction = &self.safeguards.compaction;
+        compaction.contexts.contains(&context)
+            && (first_position(&compaction.floors, context).next()..=self.head(context)).contains(&floor.position)
+            && floor.last_entry < self.storage.rules.all_before(context)
+            && self.needed_by_processors(context).all(|(_, needed)| needed >= floor.position)
+    }
+
+    fn drop_stubs(&mut self, index: LogIndex, floors: &Floors) -> Outcome {
+        if !floors.iter().all(|(context, floor)| self.may_drop(*context, floor)) {
+            return OUTDATED;
+        }
+        for (id, context) in &mut self.contexts {
+            while context.tail.start() < first_position(floors, *id) && context.tail.forget_oldest().is_some() {}
+        }
+        let compaction = &mut self.safeguards.compaction;
+        compaction.floors.extend(floors);
+        (compaction.dropped_at, compaction.step, self.changed) = (index, Step::Writing(index), index);
+        Outcome::Done
+    }
+
+    /// Empties all causes and edited payloads, and returns them.
+    pub fn take_quotes(&mut self) -> Vec<Quote> {
+        let mut quotes = Vec::new();
+        self.replace_quotes(&mut |quote| {
+            let empty = match &quote.content {
+                Quoted::Cause(_) => Quoted::Cause(String::new()),
+                Quoted::Edit(payload) => Quoted::Edit(Payload { kind: payload.kind, data: Vec::new() }),
+            };
+            quotes.push(quote);
+            empty
+        });
+        quotes
+    }
+
+    /// Undoes [`take_quotes`](Self::take_quotes). Returns whether these are the quotes that it has returned.
+    #[must_use]
+    pub fn put_quotes(&mut self, quotes: Vec<Quote>) -> bool {
+        let (mut quotes, mut fit) = (quotes.into_iter(), true);
+        self.replace_quotes(&mut |empty| {
+            let quote = quotes.next().filter(|it| (it.processor, it.position) == (empty.processor, empty.position));
+            fit &= quote.is_some();
+            quote.unwrap_or(empty).content
+        });
+        fit && quotes.next().is_none()
+    }
+
+    /// Visits all that [`forget_copies`](Self::forget_copies) does.
+    fn replace_quotes(&mut self, replace: &mut Replace<'_>) {
+        for incident in &mut self.incidents {
+            replace_cause(incident.processor, incident.position, &mut incident.cause, replace);
+        }
+        for (id, processor) in &mut self.processors {
+            for letters in processor.replay.iter_mut().flat_map(|replay| replay.dropped.values_mut()) {
+                replace_edits(*id, letters, replace);
+            }
+            for set_aside in processor.set_aside.values_mut() {
+                let position = set_aside.first().position;
+                replace_edits(*id, &mut set_aside.letters, replace);
+                set_aside.causes_mut().for_each(|cause| replace_cause(*id, position, cause, replace));
+            }
+            for stall in processor.segments.values_mut().filter_map(|share| share.stalled.as_mut()) {
+                replace_cause(*id, stall.position, &mut stall.failure.cause, replace);
+            }
+        }
+    }
+}
+
+type Replace<'r> = dyn FnMut(Quote) -> Quoted + 'r;
+
+fn replace_cause(processor: ProcessorId, position: Position, cause: &mut String, replace: &mut Replace<'_>) {
+    if let Quoted::Cause(new) = replace(Quote { processor, position, content: Quoted::Cause(mem::take(cause)) }) {
+        *cause = new;
+    }
+}
+
+fn replace_edits(processor: ProcessorId, letters: &mut Letters, replace: &mut Replace<'_>) {
+    let edits: Vec<_> = letters.edited().filter_map(|at| Some((at, letters.at(at)?.edited?))).collect();
+    for (position, payload) in edits {
+        let content = Quoted::Edit(Arc::unwrap_or_clone(payload));
+        if let Quoted::Edit(new) = replace(Quote { processor, position, content }) {
+            letters.set_edited(position, Some(Arc::new(new)));
         }
     }
 }

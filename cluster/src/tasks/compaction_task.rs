@@ -1,0 +1,203 @@
+//! Runs the cycles of [`compaction`](evener_core::erasure::compaction): the leader drops stubs, writes a base and
+//! compacts the log. Every node checks the base, and trims its index.
+
+use std::{io, time::Duration};
+
+use evener_core::{
+    erasure::{
+        StorageChange,
+        compaction::{BASE_END, BASE_PART, BasePlace, CompactionChange, Floor, Floors, SEALING, Step},
+    },
+    id::{ContextId, LogIndex, Position},
+    state::State,
+    time::Timestamp,
+};
+use evener_store::{
+    base::{Base, PART_BYTES},
+    index::Index,
+    verify::hash,
+};
+use tokio::time::Instant;
+
+use crate::{
+    blocking,
+    cluster::{Cluster, storage::Duty},
+};
+
+/// A base waits for this part of the shortest retention period. So far back a restore can always go.
+const CYCLES_PER_PERIOD: u64 = 2;
+/// The time after its last request in which a backup is assumed to run still.
+const BACKUP_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// Runs until the node stops.
+pub(crate) async fn run(node: Cluster) {
+    let leading = async {
+        let mut seen = None;
+        loop {
+            node.rest(Duty::Compact, lead(&node, &mut seen).await).await;
+        }
+    };
+    let checking = async {
+        loop {
+            node.rest(Duty::CheckBase, check_base(&node).await).await;
+        }
+    };
+    let trimming = async {
+        loop {
+            node.rest(Duty::Trim, trim(&node).await).await;
+        }
+    };
+    tokio::join!(leading, checking, trimming);
+}
+
+/// Takes the next step. `seen` is the latest base, and when this node first saw it.
+async fn lead(node: &Cluster, seen: &mut Option<(BasePlace, Instant)>) -> io::Result<()> {
+    let (step, leads) =
+        (node.with_state(|state, _| state.safeguards.compaction.step), node.leads() && node.is_current());
+    match step {
+        Step::Idle if leads => match next_floors(node).await? {
+            floors if floors.is_empty() => Ok(()),
+            floors => write_base(node, floors).await,
+        },
+        Step::Writing(_) if leads => {
+            // Each attempt ends a chunk, so none is made while it would fail again.
+            write_index(node).await?;
+            write_base(node, Floors::new()).await
+        }
+        Step::Written(base, recorded) => {
+            seen.take_if(|(known, _)| *known != base);
+            let (_, since) = *seen.get_or_insert((base, Instant::now()));
+            if leads && is_due(node, base, recorded, since.elapsed()) {
+                compact(node, base).await;
+            }
+            Ok(())
+        }
+        Step::Idle | Step::Writing(_) => Ok(()),
+    }
+}
+
+/// Returns the floors that can rise.
+async fn next_floors(node: &Cluster) -> io::Result<Floors> {
+    let (erased, last) = node.with_state(|State { safeguards, storage, .. }, last| {
+        (Vec::from_iter(safeguards.compaction.contexts.iter().map(|id| (*id, storage.rules.all_before(*id)))), last)
+    });
+    let mut floors = Floors::new();
+    for (context, before) in erased {
+        // The index follows the state.
+        node.applied_state.view.wait_applied(last).await;
+        let index = node.applied_state.index.clone();
+        let floor = blocking::run(move || floor_before(&index, context, before)).await?;
+        floors.extend(floor.filter(|floor| node.state().may_drop(context, floor)).map(|floor| (context, floor)));
+    }
+    Ok(floors)
+}
+
+/// Returns the floor that drops the events before an entry, if there are any.
+fn floor_before(index: &Index, context: ContextId, entry: LogIndex) -> io::Result<Option<Floor>> {
+    let Some(first) = index.location(context, index.first(context))?.filter(|first| first.index < entry) else {
+        return Ok(None);
+    };
+    let position = index.partition(context, |event| event.index < entry)?;
+    let last = index.location(context, Position(position.0.saturating_sub(1)))?;
+    Ok(last.map(|last| Floor { position, first_entry: first.index, last_entry: last.index, recorded: last.recorded }))
+}
+
+/// Raises floors, and writes the base. If a proposal fails, the next attempt begins another base.
+async fn write_base(node: &Cluster, floors: Floors) -> io::Result<()> {
+    let mut next = node.applied_state.view.next_base();
+    let at = node.propose_in(SEALING, CompactionChange::Drop(floors)).await.ok();
+    let Some(mut base) = next.try_recv().ok().filter(|base| Some(base.at) == at) else { return Ok(()) };
+    let Base { at, term, .. } = base;
+    let propose =
+        async |context, change| node.consensus.status().term == term && node.propose_in(context, change).await.is_ok();
+    let (quotes, mut base) = blocking::run(move || Ok((base.take_quotes(), base))).await?;
+    for change in quotes {
+        if !propose(BASE_PART, change).await {
+            return Ok(());
+        }
+    }
+    write_index(node).await?;
+    let index = node.applied_state.index.clone();
+    let encode = move || {
+        base.revisions = index.revisions_at_floors()?;
+        base.encode()
+    };
+    let bytes = node.applied_state.background.run(encode).await?;
+    for part in bytes.chunks(PART_BYTES) {
+        if !propose(BASE_PART, CompactionChange::Part(at, part.to_vec())).await {
+            return Ok(());
+        }
+        node.pace(part.len() as u64).await;
+    }
+    propose(BASE_END, CompactionChange::Written(at, hash(&bytes))).await;
+    Ok(())
+}
+
+/// Returns whether a base is old enough, and the members are ready. One that has missed the last cycle is not waited
+/// for again.
+fn is_due(node: &Cluster, base: BasePlace, recorded: Timestamp, known_for: Duration) -> bool {
+    // The log's time counts across restarts, but may be stuck.
+    let (age, state) = (node.log_time().since(recorded).max(known_for), node.state());
+    let (compaction, wait) = (&state.safeguards.compaction, node.config.storage.compaction_wait);
+    let period = compaction.contexts.iter().filter_map(|context| state.storage.retention.get(context)).min();
+    let cycle = Duration::from_millis(period.map_or(0, |ms| ms / CYCLES_PER_PERIOD));
+    let is_awaited = |member| compaction.ready.get(member).is_none_or(|at| *at == compaction.compacted.base.at);
+    age >= cycle
+        && compaction.ready.get(&node.me()) == Some(&base.at)
+        && (!state.members.keys().any(is_awaited) || (age >= cycle + wait && known_for >= wait))
+}
+
+async fn compact(node: &Cluster, base: BasePlace) {
+    let affected = node.state().safeguards.compaction.affected(base);
+    let mut chunks = node.journal.chunks();
+    chunks.retain(|chunk| affected.iter().any(|entries| entries.start <= chunk.last && chunk.first < entries.end));
+    let change = CompactionChange::Compact(base.at, chunks.iter().map(|chunk| chunk.first).collect());
+    node.report(StorageChange::Compaction(change)).await;
+}
+
+/// Reads the latest base from this node's own files, and reports that.
+async fn check_base(node: &Cluster) -> io::Result<()> {
+    let due = node.with_state(|State { safeguards, .. }, _| {
+        safeguards.compaction.base().filter(|base| safeguards.compaction.ready.get(&node.me()) != Some(&base.at))
+    });
+    let Some(BasePlace { at, end }) = due.filter(|_| node.is_current()) else { return Ok(()) };
+    let has_backup = node.backup_before_base.lock().is_some_and(|last| last.elapsed() < BACKUP_PAUSE_MAX);
+    if has_backup || node.journal.chunks().iter().any(|chunk| chunk.first <= end && chunk.hash.is_none()) {
+        return Ok(());
+    }
+    let journal = node.journal.clone();
+    let base = node.applied_state.background.run(move || Ok(journal.base(at..at.next())?.map(drop))).await?;
+    base.ok_or_else(|| io::Error::other(format!("the base of entry {at} is incomplete")))?;
+    node.report(StorageChange::Compaction(CompactionChange::Ready(node.me(), at))).await;
+    Ok(())
+}
+
+/// Writes the index up to the latest step to files, so that it can be trimmed, and a start need not read a base.
+async fn write_index(node: &Cluster) -> io::Result<()> {
+    let last = node.with_state(|State { safeguards, .. }, _| {
+        safeguards.compaction.dropped_at.max(safeguards.compaction.compacted.base.end)
+    });
+    let applied = &node.applied_state;
+    if last == LogIndex(0) || applied.index.written_next() > last {
+        return Ok(());
+    }
+    applied.view.wait_applied(last).await;
+    applied.index.end_part(last.next());
+    applied.renew_checkpoints(true).await
+}
+
+async fn trim(node: &Cluster) -> io::Result<()> {
+    write_index(node).await?;
+    let (applied, index) = (&node.applied_state, node.applied_state.index.clone());
+    if !index.needs_trim() {
+        return Ok(());
+    }
+    if index.file_count() == 1 {
+        let last = node.applied().borrow().index;
+        index.end_part(last.next());
+        if index.written_next() <= last {
+            applied.renew_checkpoints(true).await?;
+        }
+    }
+    applied.background.run(move || index.trim()).await
+}

@@ -1,0 +1,109 @@
+//! The formats of compacted logs.
+
+use std::sync::Arc;
+
+use evener_core::{command::Entry, erasure::compaction::SEALING, time::Timestamp};
+
+use super::*;
+use crate::{
+    ChunkDisk, FrameKind,
+    archive::Archive,
+    chunk::{CHUNK_BYTES_DEFAULT, encode_header},
+    chunk_disk::pack,
+    disk::{DiskImage, MemoryDisk},
+    frame::FrameLocation,
+    payload::{encode_entry, is_same_entry},
+    samples,
+    verify::verify_chunk,
+};
+
+const FIRST: LogIndex = LogIndex(0);
+
+/// Compares bytes with a fixture. `EVENER_GOLDEN=1` writes a missing one; a released one never changes.
+#[allow(clippy::disallowed_methods, reason = "fixtures are real files")]
+fn check_fixture(name: &str, bytes: &[u8]) {
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/base").join(name);
+    let line = |line: &[u8]| line.iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}")) + "\n";
+    let hex: String = bytes.chunks(48).map(line).collect();
+    if std::env::var_os("EVENER_GOLDEN").is_some() && !path.exists() {
+        std::fs::write(&path, &hex).unwrap();
+    }
+    assert_eq!(std::fs::read_to_string(path).unwrap(), hex, "{name} needs a new version");
+}
+
+fn disk_with(bytes: &[u8]) -> ChunkDisk {
+    let (disk, file) = (MemoryDisk::with(DiskImage::default(), Arc::new(|_| {})), chunk_file(FIRST));
+    let write = Op::Write { file: file.clone(), offset: 0, bytes: bytes.to_vec().into() };
+    disk.perform(vec![Op::Create { file, preallocate: 0 }, write]).unwrap();
+    ChunkDisk::new(Arc::new(disk), Archive::default())
+}
+
+/// Returns a chunk in which all frames but the last are hollow: plain, and packed.
+fn hollow_chunk(frames: u64) -> (Vec<u8>, Vec<u8>) {
+    let (mut plain, mut ends, mut verdicts) = (encode_header(FIRST, CHUNK_BYTES_DEFAULT).to_vec(), vec![], vec![]);
+    for nth in 0..=frames {
+        let (index, recorded) = (LogIndex(nth), Timestamp(nth + nth / 5 * 200));
+        let mut frame = Frame::hollow(index, Term(1 + nth.min(1)), 200 + nth as usize % 20);
+        let mut verdict =
+            Verdict { index, first: Position(nth), accepted: vec![0], events: 1, recorded, ..Verdict::default() };
+        if nth == frames {
+            frame = Frame { kind: FrameKind::Commands, context: SEALING, payload: "kept".into(), ..frame };
+            verdict = Verdict { index, context: SEALING, recorded, ..Verdict::default() };
+        }
+        frame.encode(FrameLocation { chunk: FIRST, offset: plain.len() as u64 }, &mut plain);
+        ends.push(plain.len() as u32);
+        verdicts.push(verdict);
+    }
+    let mut hash = xxhash_rust::xxh3::Xxh3::new();
+    hash.update(&plain);
+    plain.extend(footer::encode(FIRST, &ends, &[(FIRST, Term(1)), (LogIndex(1), Term(2))], &verdicts, hash).unwrap().0);
+    let packed = pack(&disk_with(&plain), FIRST, CHUNK_BYTES_DEFAULT).unwrap().unwrap();
+    (plain, packed.bytes.into())
+}
+
+#[test]
+fn the_formats_have_their_fixtures() {
+    let revisions = [((ContextId(2), Position(7)), 3)].into();
+    let mut base = Base { at: LogIndex(9), term: Term(2), membership: vec![1], revisions, state: State::default() };
+    base.state.safeguards.compaction = samples::compaction::state();
+    check_fixture("base-1.hex", &base.encode().unwrap());
+    check_fixture("packed-2.hex", &hollow_chunk(6).1);
+    assert!(Base::decode(b"EVNRBASE\x02\0").unwrap_err().to_string().contains("newer build"));
+}
+
+#[test]
+fn hollow_frames_take_under_two_bytes_and_any_range_of_them_can_be_read() {
+    let (plain, packed) = hollow_chunk(5_000);
+    assert!(packed.len() < 2 * 5_000, "{} bytes", packed.len());
+    let disk = disk_with(&packed);
+    assert_eq!(verify_chunk(&disk, FIRST, CHUNK_BYTES_DEFAULT), []);
+    for from in (0..320).chain((0..plain.len()).step_by(9_973)) {
+        let to = plain.len().min(from + from % 700);
+        assert_eq!(disk.read(&chunk_file(FIRST), from as u64, to - from).unwrap(), plain[from..to]);
+    }
+}
+
+#[test]
+fn p8_damage_of_any_byte_of_a_hollow_chunk_is_found() {
+    let (_, packed) = hollow_chunk(6);
+    for at in 0..packed.len() {
+        let mut damaged = packed.clone();
+        damaged[at] ^= 3;
+        assert_ne!(verify_chunk(&disk_with(&damaged), FIRST, CHUNK_BYTES_DEFAULT), [], "byte {at}");
+    }
+}
+
+#[test]
+fn p11_the_quotes_of_a_base_can_be_blanked() {
+    let commands = samples::compaction::changes().into_iter().map(StorageChange::Compaction).map(Command::Storage);
+    let entry = encode_entry(&Entry { proposed: Timestamp(1), context: BASE_PART, commands: commands.collect() });
+    let mut blanked = entry.to_vec();
+    for (text, blank) in [
+        (&b"secret"[..], vec![0; 6]),
+        (b"\"an edited secret\"", evener_core::erasure::blank_edit(b"\"an edited secret\"")),
+    ] {
+        let at = blanked.windows(text.len()).position(|found| found == text).unwrap();
+        blanked[at..at + text.len()].copy_from_slice(&blank);
+    }
+    assert!(is_same_entry(&entry, &blanked));
+}

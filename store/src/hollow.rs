@@ -1,0 +1,146 @@
+//! How a packed chunk stores hollow frames. Their bytes, headers included, are packed as zeros, and are restored from
+//! the footer. That would take most of the remaining space, so its rows are replaced by their numbers in a dictionary.
+//!
+//! ```text
+//! length of the footer (4)
+//! length (4) and bytes of the footer before the rows of frames; the same for those after the rows
+//! number of shapes (4), each: whether it is hollow (4), bytes of the frame (4), length (4) and rest of the row
+//! for each frame, as varints: 4 x its shape + min(milliseconds, 3); the milliseconds if they are at least 3
+//! ```
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, VecDeque},
+    io,
+    sync::Arc,
+};
+
+use evener_core::id::{LogIndex, Term};
+use parking_lot::Mutex;
+
+use crate::{
+    chunk::CHUNK_HEADER_BYTES,
+    disk::Disk,
+    error::Damage,
+    footer::{summarize, take_frame_bytes},
+    frame::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, Frame, FrameLocation},
+    packed::Layout,
+    small::{BodyReader, put_sized},
+    varint,
+};
+
+/// The least time between two frames that needs a number of its own.
+const LONG_MS: u64 = 3;
+/// The chunks whose restored footers are cached, each of up to a few megabytes.
+const CACHED_MAX: usize = 4;
+
+/// A row of a footer without its time: whether the frame is hollow, its length, and the rest of the row.
+type Shape<'f> = (bool, u32, &'f [u8]);
+
+/// Returns the short form of the footer of a chunk, given which frames are hollow; `None` if the footer is invalid.
+pub(crate) fn shorten(header: &[u8], frames_bytes: u64, footer: &[u8], hollow: &[bool]) -> Option<Vec<u8>> {
+    let place = summarize(first_of(header)?, CHUNK_HEADER_BYTES as u64 + frames_bytes, footer).ok()?.rows;
+    let (mut rest, mut rows, mut counts) = (&footer[place.clone()], Vec::new(), BTreeMap::<Shape<'_>, u64>::new());
+    for is_hollow in hollow {
+        let (mut row, bytes) = (rest, take_frame_bytes(&mut rest)?);
+        let ms = varint::decode(&mut row).and_then(|_| varint::decode(&mut row)).ok()?;
+        let shape = (*is_hollow, bytes, &row[..row.len() - rest.len()]);
+        *counts.entry(shape).or_default() += 1;
+        rows.push((shape, ms));
+    }
+    let mut shapes: Vec<_> = counts.into_iter().collect();
+    shapes.sort_by_key(|(_, count)| Reverse(*count));
+    let mut out = (footer.len() as u32).to_le_bytes().to_vec();
+    put_sized(&footer[..place.start], &mut out);
+    put_sized(&footer[place.end..], &mut out);
+    out.extend((shapes.len() as u32).to_le_bytes());
+    for ((is_hollow, bytes, row), _) in &shapes {
+        out.extend([u32::from(*is_hollow), *bytes].map(u32::to_le_bytes).as_flattened());
+        put_sized(row, &mut out);
+    }
+    let numbers: BTreeMap<_, u64> = shapes.into_iter().map(|(shape, _)| shape).zip(0..).collect();
+    for (shape, ms) in rows {
+        varint::encode(numbers[&shape] * (LONG_MS + 1) + ms.min(LONG_MS), &mut out);
+        if ms >= LONG_MS {
+            varint::encode(ms, &mut out);
+        }
+    }
+    rest.is_empty().then_some(out)
+}
+
+fn first_of(header: &[u8]) -> Option<LogIndex> {
+    Some(LogIndex(u64::from_le_bytes(*header.last_chunk()?)))
+}
+
+/// What follows from the short form of a footer.
+pub(crate) struct Restored {
+    pub footer: Vec<u8>,
+    first: LogIndex,
+    terms: Vec<(LogIndex, Term)>,
+    /// The offset, the length and the number of each hollow frame.
+    hollow: Vec<[u32; 3]>,
+}
+
+impl Restored {
+    /// Decodes the header of a chunk and the short form of its footer.
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (header, short) = bytes.split_at_checked(CHUNK_HEADER_BYTES)?;
+        let (first, mut body) = (first_of(header)?, BodyReader(short));
+        let (len, mut footer, end) = (body.u32()? as usize, body.sized()?.to_vec(), body.sized()?);
+        let shapes = (0..body.u32()?).map(|_| Some((body.u32()? == 1, body.u32()?, body.sized()?)));
+        let shapes: Vec<Shape<'_>> = shapes.collect::<Option<_>>()?;
+        let (mut codes, mut hollow, mut offset, mut number) = (body.0, Vec::new(), CHUNK_HEADER_BYTES as u32, 0);
+        while !codes.is_empty() && footer.len() < len {
+            let code = varint::decode(&mut codes).ok()?;
+            let (is_hollow, bytes, row) = *shapes.get((code / (LONG_MS + 1)) as usize)?;
+            (FRAME_HEADER_BYTES..=FRAME_BYTES_MAX).contains(&(bytes as usize)).then_some(())?;
+            let ms = code % (LONG_MS + 1);
+            varint::encode(bytes.into(), &mut footer);
+            varint::encode(if ms == LONG_MS { varint::decode(&mut codes).ok()? } else { ms }, &mut footer);
+            footer.extend_from_slice(row);
+            hollow.extend(is_hollow.then_some([offset, bytes, number]));
+            (offset, number) = (offset.checked_add(bytes)?, number + 1);
+        }
+        footer.extend_from_slice(end);
+        let summary = summarize(first, offset.into(), &footer).ok()?;
+        let is_whole = footer.len() == len && summary.next.0 - first.0 == u64::from(number);
+        is_whole.then_some(Self { footer, first, terms: summary.terms, hollow })
+    }
+
+    /// Writes the headers of hollow frames into the bytes of the chunk that begin at `offset`.
+    pub(crate) fn put_headers(&self, offset: u64, bytes: &mut [u8]) {
+        let (from, to, mut header) = (offset as usize, offset as usize + bytes.len(), Vec::new());
+        let before = self.hollow.partition_point(|[start, ..]| *start as usize + FRAME_HEADER_BYTES <= from);
+        let frames = self.hollow[before..].iter().map(|frame| frame.map(|number| number as usize));
+        for [start, len, number] in frames.take_while(|[start, ..]| *start < to) {
+            let index = LogIndex(self.first.0 + number as u64);
+            let (_, term) = self.terms[self.terms.partition_point(|(first, _)| *first <= index) - 1];
+            let location = FrameLocation { chunk: self.first, offset: start as u64 };
+            header.clear();
+            Frame::hollow(index, term, len - FRAME_HEADER_BYTES).encode_header(location, &mut header);
+            let (low, high) = (start.max(from), to.min(start + FRAME_HEADER_BYTES));
+            bytes[low - from..high - from].copy_from_slice(&header[low - start..high - start]);
+        }
+    }
+}
+
+/// The footers that were restored last, by the hashes of their heads.
+#[derive(Default)]
+pub(crate) struct RestoredCache(Mutex<VecDeque<(u128, Arc<Restored>)>>);
+
+impl RestoredCache {
+    /// Returns what a packed file leaves out; `None` if it has no hollow frames.
+    pub(crate) fn get(&self, disk: &dyn Disk, file: &str, layout: &Layout) -> io::Result<Option<Arc<Restored>>> {
+        let Some((first_block, _)) = layout.blocks.first().filter(|_| layout.has_hollow) else { return Ok(None) };
+        if let Some((_, known)) = self.0.lock().iter().find(|(hash, _)| *hash == layout.hash) {
+            return Ok(Some(known.clone()));
+        }
+        let head = disk.read(file, 0, first_block.start as usize)?;
+        let intact = (xxhash_rust::xxh3::xxh3_128(&head) == layout.hash).then(|| &head[layout.header_at as usize..]);
+        let restored = intact.and_then(Restored::decode).ok_or_else(|| Damage::new(file, 0, "its head is invalid"))?;
+        let (restored, mut cached) = (Arc::new(restored), self.0.lock());
+        cached.push_front((layout.hash, restored.clone()));
+        cached.truncate(CACHED_MAX);
+        Ok(Some(restored))
+    }
+}

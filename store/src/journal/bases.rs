@@ -1,0 +1,44 @@
+//! The [bases](crate::base) of an open log.
+
+use std::{io, ops::Range};
+
+use evener_core::id::LogIndex;
+
+use super::Journal;
+use crate::{
+    base::{self, Base},
+    chunk::chunk_first,
+    error::Damage,
+    log::Chunk,
+};
+
+impl Journal {
+    /// Reads the latest base of one of these entries. It counts only if all chunks up to its end are sealed.
+    pub fn base(&self, of: Range<LogIndex>) -> io::Result<Option<Base>> {
+        let _held = self.hold_chunks();
+        let mut chunks: Vec<_> = self.inner.writer.lock().log.chunks.iter().map_while(Chunk::sealed).collect();
+        chunks.retain(|chunk| chunk.first > of.start);
+        let found = Base::latest(&*self.inner.disk, &chunks, of);
+        match found.as_ref().err().and_then(|error| chunk_first(Damage::of(error)?.file.rsplit('/').next()?)) {
+            Some(damaged) => self.inner.noting_damage(damaged, found),
+            None => found,
+        }
+    }
+
+    /// Returns the latest base if its entry is not applied, and counts all entries up to that one as applied.
+    pub fn skip_to_base(&self) -> io::Result<Option<Base>> {
+        let base = self.base(self.applied_next().unwrap_or_default()..LogIndex(u64::MAX))?;
+        if let Some(base) = &base {
+            let mut writer = self.inner.writer.lock();
+            assert!(writer.verdicts.is_empty(), "the footers have all verdicts up to a base");
+            writer.applied_next = Some(base.at.next());
+        }
+        Ok(base)
+    }
+
+    /// Marks the directory of a node that needs the content of a hollow entry, and returns why that node stops.
+    #[must_use]
+    pub fn lacks_base(&self) -> io::Error {
+        base::set_needed(&*self.inner.disk, true).err().unwrap_or_else(|| io::Error::other(base::BEHIND))
+    }
+}
