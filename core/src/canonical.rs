@@ -279,6 +279,7 @@ impl Canonical for Invalid {
             Self::SourceContext { name, merged } => variant!(out, 32, name, merged),
             Self::MergedTooOften { name, max } => variant!(out, 33, name, max),
             Self::NotListed { processor, sequence, position } => variant!(out, 34, processor, sequence, position),
+            Self::NeedsStubs(name) => variant!(out, 35, name),
         }
     }
 }

@@ -300,6 +300,8 @@ pub enum Invalid {
         /// The position of the event, or one before it.
         position: Position,
     },
+    /// The context of this name would lose its stubs, and be `system` or part of a merged context.
+    NeedsStubs(String),
 }
 
 impl From<LimitExceeded> for RefusalReason {

@@ -11,7 +11,9 @@ use crate::{
     archive::Archive,
     chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES},
     disk::{Disk, Done, Form, Op, Space},
+    hollow::RestoredCache,
     packed::{BLOCK_BYTES, Layout, Packer},
+    scan::{Scan, ScanStep},
     sealed::SealedChunk,
 };
 
@@ -27,6 +29,7 @@ pub struct ChunkDisk {
     disk: Arc<dyn Disk>,
     archive: Archive,
     known: Mutex<Known>,
+    restored: RestoredCache,
     /// Held for reading while a layout is used with its file, and for writing while a file is replaced.
     names: RwLock<()>,
 }
@@ -41,10 +44,16 @@ struct Known {
 pub fn pack(disk: &dyn Disk, first: LogIndex, chunk_bytes: u64) -> io::Result<Option<Packed>> {
     let file = crate::chunk::chunk_file(first);
     let len = disk.len(&file)?.unwrap_or(0);
-    let Some((SealedChunk { end, .. }, _)) = SealedChunk::find(disk, first, len, chunk_bytes)? else { return Ok(None) };
+    let Some((SealedChunk { end, next, .. }, _)) = SealedChunk::find(disk, first, len, chunk_bytes)? else {
+        return Ok(None);
+    };
     let mut packer = Packer::default();
-    for offset in (HEADER_BYTES..end).step_by(BLOCK_BYTES as usize) {
-        packer.add(&disk.read(&file, offset, BLOCK_BYTES.min(end - offset) as usize)?);
+    let mut scan = Scan::new(disk, first, end);
+    while let ScanStep::Frame(frame, bytes) = scan.step()? {
+        packer.add_frame(&frame, &bytes);
+    }
+    if (scan.location.offset, scan.next) != (end, next) {
+        return Err(crate::Damage::new(file, scan.location.offset, "the frame is invalid").into());
     }
     let (header, footer) = (disk.read(&file, 0, CHUNK_HEADER_BYTES)?, disk.read(&file, end, (len - end) as usize)?);
     Ok(Some(packer.finish(&header, &footer, "")))
@@ -54,7 +63,7 @@ impl ChunkDisk {
     /// Wraps a disk whose archived chunks are in `archive`.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, archive: Archive) -> Self {
-        Self { disk, archive, known: Mutex::default(), names: RwLock::default() }
+        Self { disk, archive, known: Mutex::default(), restored: RestoredCache::default(), names: RwLock::default() }
     }
 
     /// Returns the layout of a file; `None` if it is plain or missing. The caller holds `names`.
@@ -137,7 +146,11 @@ impl Disk for ChunkDisk {
         };
         let footer_at = HEADER_BYTES + layout.frames_bytes;
         let mut bytes = of_head(layout.header_at, within(0, HEADER_BYTES))?;
-        let footer = of_head(layout.header_at + HEADER_BYTES, within(footer_at, layout.len))?;
+        let restored = self.restored.get(&*self.disk, file, &layout)?;
+        let footer = match (&restored, within(footer_at, layout.len)) {
+            (Some(restored), part) => restored.footer[part.start as usize..part.end as usize].to_vec(),
+            (None, part) => of_head(layout.header_at + HEADER_BYTES, part)?,
+        };
         match within(HEADER_BYTES, footer_at) {
             frames if frames.is_empty() => {}
             frames if layout.form.is_archived() => {
@@ -145,6 +158,9 @@ impl Disk for ChunkDisk {
                 self.archive.read(&layout, frames, &mut bytes)?;
             }
             frames => self.read_packed(file, &layout, frames, &mut bytes)?,
+        }
+        if let Some(restored) = restored {
+            restored.put_headers(offset, &mut bytes);
         }
         bytes.extend(footer);
         Ok(bytes)

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, io};
 
 use evener_core::{
     criteria::{Criteria, Criterion},
-    erasure::{Copies, Rules, Storage, reported_failure},
+    erasure::{Copies, Rules, Storage, compaction::Compacted, reported_failure},
     event::EventContent,
     id::{ContextId, LogIndex, Position, ProcessorId},
 };
@@ -27,6 +27,7 @@ pub struct Eraser {
     reader: EventReader,
     rules: Rules,
     copies: Copies,
+    compacted: Compacted,
     /// Whether the events that have copies are erased.
     known: BTreeMap<(ContextId, Position), bool>,
     /// Whether it has found anything that is erased, blanked already or not.
@@ -45,12 +46,31 @@ impl Eraser {
     pub fn new(reader: EventReader, storage: &Storage) -> Self {
         let (rules, copies) = (storage.rules.clone(), storage.copies.clone());
         let (known, has_erased, has_padding, has_copies) = Default::default();
-        Self { reader, rules, copies, known, has_erased, has_padding, has_copies, quotes: None }
+        Self {
+            reader,
+            rules,
+            copies,
+            compacted: Compacted::default(),
+            known,
+            has_erased,
+            has_padding,
+            has_copies,
+            quotes: None,
+        }
+    }
+
+    /// Makes it also hollow out these entries.
+    #[must_use]
+    pub fn compacting(self, compacted: Compacted) -> Self {
+        Self { compacted, ..self }
     }
 
     /// Returns a sealed chunk without what is erased, as the archive's `object` unless that is empty.
     pub fn rewrite(&mut self, chunk: LogIndex, object: &str) -> io::Result<Rewritten> {
-        self.reader.journal.clone().rewrite(chunk, object, false, |frame, verdict| self.blank(frame, verdict))
+        self.reader
+            .journal
+            .clone()
+            .rewrite(chunk, object, false, &self.compacted.clone(), |frame, verdict| self.blank(frame, verdict))
     }
 
     /// Returns a damaged chunk with the frames of its copy, of whatever version that is, and without erased events.
@@ -58,7 +78,10 @@ impl Eraser {
         // Deciding on causes needs their events, which may be the damaged ones. The next sweep blanks them.
         self.copies.as_of = LogIndex(0);
         self.copies.contexts.clear();
-        self.reader.journal.clone().rewrite(chunk, "", true, |frame, verdict| self.blank(frame, verdict))
+        self.reader
+            .journal
+            .clone()
+            .rewrite(chunk, "", true, &self.compacted.clone(), |frame, verdict| self.blank(frame, verdict))
     }
 
     /// Reads the applied entries of `[from, to)` until it has found anything that is erased.
@@ -75,6 +98,7 @@ impl Eraser {
     }
 
     fn blank(&mut self, frame: &Frame, verdict: &Verdict) -> io::Result<Vec<u8>> {
+        self.has_padding |= frame.is_hollow();
         blank(&frame.payload, &mut InEntry { eraser: self, verdict })
     }
 

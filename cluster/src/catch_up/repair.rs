@@ -1,6 +1,8 @@
 //! The log of this node, copied from other members before a start: the whole log for a new node, and what is damaged
 //! (P8).
 
+mod to_base;
+
 use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
 use evener_core::{election::guard::Held, id::LogIndex, id::Term, log_match::Placement};

@@ -69,6 +69,9 @@ pub(crate) enum Duty {
     Sweep,
     Complete,
     Expire,
+    Compact,
+    CheckBase,
+    Trim,
 }
 
 impl LocalStorage {
@@ -172,7 +175,10 @@ impl Cluster {
     /// Returns an eraser for the current round, and that round.
     pub(crate) fn eraser(&self) -> (Eraser, LogIndex) {
         let state = self.state();
-        (Eraser::new(self.events.clone(), &state.storage), state.storage.round)
+        (
+            Eraser::new(self.events.clone(), &state.storage).compacting(state.safeguards.compaction.compacted.clone()),
+            state.storage.round,
+        )
     }
 
     /// Replaces a sealed chunk with a version that has this file and hash. The caller holds `copying`.

@@ -1,22 +1,34 @@
 //! Applying a log at rest: the replicated state as of one of its entries, without a node.
 
-use std::ops::Deref;
+use std::{io, ops::Deref};
 
 use evener_core::{
     command::{Entry, Outcome},
+    erasure::compaction::Compacted,
     state::State,
 };
-use evener_store::{Checkpoint, Frame, FrameKind, Verdict, codec::EncodedEvent, payload};
+use evener_store::{Checkpoint, Frame, FrameKind, Verdict, base::Base, codec::EncodedEvent, payload};
 
 use crate::{applied::view::StateView, raft::check_membership};
+
+/// Why a hollow entry cannot be applied.
+pub(crate) const COMPACTED: &str = "the entry was compacted, and no intact base replaces it";
 
 /// The state after the entries applied so far, as every node has it.
 #[derive(Default)]
 pub(crate) struct Replay {
     view: StateView,
+    /// The entries that its base replaces, if it began with one.
+    pub replaced: Option<Compacted>,
 }
 
 impl Replay {
+    /// Returns one that begins after a base, or else with the first entry.
+    pub(crate) fn after(base: Option<Base>) -> io::Result<Self> {
+        let Some(base) = base else { return Ok(Self::default()) };
+        Ok(Self { view: StateView::recover(&base.checkpoint(), check_membership)?, replaced: Some(base.replaced()) })
+    }
+
     /// Applies the next frame.
     ///
     /// # Errors
@@ -35,6 +47,7 @@ impl Replay {
                 check_membership(payload).map_err(|error| error.to_string())?;
                 Ok((Vec::new(), self.view.apply_without_commands(*term, *index, Some(payload.clone()))))
             }
+            FrameKind::Commands if frame.is_hollow() => Err(COMPACTED.into()),
             FrameKind::Commands => {
                 let entry: Entry<EncodedEvent<'_>> = payload::read_entry(payload).map_err(|error| error.to_string())?;
                 Ok(self.view.apply(*term, *index, &entry))
@@ -44,7 +57,7 @@ impl Replay {
 
     /// Returns a copy, which can be applied to without an effect on this one.
     pub(crate) fn fork(&self) -> Self {
-        Self { view: self.view.fork() }
+        Self { view: self.view.fork(), replaced: None }
     }
 
     /// Returns a checkpoint of the state.

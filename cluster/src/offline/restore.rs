@@ -20,6 +20,7 @@ use evener_core::{
 };
 use evener_store::{
     Disk, Done, Frame, FrameKind, Identity, Journal, JournalSettings, OpenError, Verdict,
+    base::Base,
     chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file, chunk_first},
     chunk_disk::pack,
     disk::{Form, Op},
@@ -27,12 +28,12 @@ use evener_store::{
     payload::{Payload, encode_entry, read_entry},
     recovery::adopt_chunks,
     repair::is_sealed,
-    verify::verify_log,
+    verify::verify_log_after,
 };
 
 use uuid::Uuid;
 
-use super::replay::Replay;
+use super::replay::{COMPACTED, Replay};
 use crate::raft::group_of_one;
 
 /// Bytes that are copied or applied at a time.
@@ -101,6 +102,9 @@ pub enum RestoreError {
     /// The cluster was created after the point to restore. Nothing was written.
     #[error("the cluster was created later")]
     BeforeCreation,
+    /// Entries before the point to restore are hollow. Nothing was written.
+    #[error("the log was compacted beyond that point, because a context drops its stubs")]
+    Compacted,
     /// The position is of a context that does not exist or is a merged one. Nothing was written.
     #[error("only these contexts have events of their own: {}", .0.join(", "))]
     Context(Vec<String>),
@@ -130,7 +134,7 @@ pub fn restore(
     let settings = JournalSettings { chunk_bytes, ..JournalSettings::default() };
     adopt_chunks(&**target, settings)?;
     let (journal, _) = Journal::open(target.clone(), settings)?;
-    let log = RestoredLog { journal, replay: Replay::default() };
+    let log = RestoredLog { replay: Replay::after(journal.skip_to_base()?)?, journal };
     log.replay()?;
     if let Some(rest) = cut.rest {
         log.append(vec![rest])?;
@@ -156,8 +160,13 @@ impl Cut {
         if to == RestorePoint::End {
             return Ok(Self::default());
         }
-        let (replay, mut found) = (Replay::default(), None);
-        let report = verify_log(source, chunk_bytes, &mut |location, frame| {
+        let base = Base::find(source, chunk_bytes, |verdict| match to {
+            RestorePoint::End => false,
+            RestorePoint::Position(context, at) => verdict.context == context && verdict.positions().end > at,
+            RestorePoint::Time(time) => verdict.recorded > time,
+        })?;
+        let (replay, mut found) = (Replay::after(base)?, None);
+        let report = verify_log_after(source, chunk_bytes, replay.replaced.clone(), &mut |location, frame| {
             if !may_pass(&replay, frame, to) {
                 return replay.apply(frame).map(Some);
             }
@@ -171,6 +180,9 @@ impl Cut {
             found = Some(Self { end: Some(location), rest: first_commands(frame, keep)? });
             Ok(None)
         })?;
+        if report.damage.first().is_some_and(|damaged| damaged.damage.found == COMPACTED) {
+            return Err(RestoreError::Compacted);
+        }
         if let Some(damaged) = report.damage.into_iter().chain(report.tail).next() {
             return Err(OpenError::Damaged(damaged.damage).into());
         }
@@ -272,7 +284,7 @@ struct RestoredLog {
 impl RestoredLog {
     /// Applies all entries, which also compares the results with the footers.
     fn replay(&self) -> io::Result<()> {
-        let mut from = LogIndex(0);
+        let mut from = self.journal.applied_next().unwrap_or_default();
         loop {
             let frames = self.journal.read(from, LogIndex(u64::MAX), STEP_BYTES)?;
             let Some(last) = frames.last() else { return Ok(()) };

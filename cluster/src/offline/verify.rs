@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use evener_core::id::{LogIndex, Position};
 use evener_store::{
     Checkpoint, Damage, Disk, Frame, Identity, JournalSettings, OpenError, TornWrite,
+    base::Base,
     frame::FrameLocation,
     index::verify_files,
     recovery,
-    verify::{Damaged, LogReport, chunk_bytes, verify_checkpoints, verify_log},
+    verify::{Damaged, LogReport, chunk_bytes, verify_checkpoints, verify_log_after},
 };
 
 use super::replay::Replay;
@@ -52,8 +53,10 @@ pub struct CopyReport {
 ///
 /// The directory cannot be read. Damage is part of the report.
 pub fn verify_copy(disk: &dyn Disk, chunk_bytes: u64) -> Result<CopyReport, OpenError> {
-    let replay = Replay::default();
-    let mut log = verify_log(disk, chunk_bytes, &mut |_, frame: &Frame| replay.apply(frame).map(Some))?;
+    let replay = replay_of(disk, chunk_bytes);
+    let mut log = verify_log_after(disk, chunk_bytes, replay.replaced.clone(), &mut |_, frame: &Frame| {
+        replay.apply(frame).map(Some)
+    })?;
     log.damage.extend(log.tail.take());
     let state = replay.state();
     Ok(CopyReport { log, heads: state.heads(), events: state.events_of_users() })
@@ -76,9 +79,9 @@ pub fn verify_directory(disk: &dyn Disk) -> Result<Option<DirectoryReport>, Open
     let of_chunks = || chunk_bytes(disk).unwrap_or(JournalSettings::default().chunk_bytes);
     let chunk_bytes = identity.as_ref().map_or_else(of_chunks, |identity| identity.chunk_bytes);
 
-    let replay = Replay::default();
+    let replay = replay_of(disk, chunk_bytes);
     let (mut compared, mut end) = (Vec::new(), None);
-    let mut log = verify_log(disk, chunk_bytes, &mut |location, frame: &Frame| {
+    let mut log = verify_log_after(disk, chunk_bytes, replay.replaced.clone(), &mut |location, frame: &Frame| {
         let verdict = replay.apply(frame)?;
         end = Some(FrameLocation { offset: location.offset + frame.bytes() as u64, ..location });
         for (file, checkpoint) in checkpoints.iter().filter(|(_, checkpoint)| checkpoint.index == frame.index) {
@@ -101,6 +104,11 @@ pub fn verify_directory(disk: &dyn Disk) -> Result<Option<DirectoryReport>, Open
     let torn = examine(disk, chunk_bytes, identity.as_ref(), &mut log)?;
     let events = is_applied.then(|| replay.state().events_of_users());
     Ok(Some(DirectoryReport { identity, log, events, checkpoints: compared, torn, end }))
+}
+
+/// Returns a replay that begins after the latest base. If that cannot be read, the verification finds out why.
+fn replay_of(disk: &dyn Disk, chunk_bytes: u64) -> Replay {
+    Base::find(disk, chunk_bytes, |_| false).and_then(Replay::after).unwrap_or_default()
 }
 
 fn other_state(file: &str, checkpoint: &Checkpoint) -> Damage {

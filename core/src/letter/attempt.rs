@@ -58,6 +58,11 @@ impl SetAside {
         self.attempts.push(Attempt::new(failure.attempt, recorded, node, None));
     }
 
+    /// Returns all causes that it stores.
+    pub(crate) fn causes_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        self.attempts.iter_mut().filter_map(|attempt| attempt.cause.as_mut()).chain([&mut self.cause])
+    }
+
     /// Sets the reason why the first letter waits.
     pub(crate) fn set_cause(&mut self, cause: String) {
         let before = mem::replace(&mut self.cause, cause);

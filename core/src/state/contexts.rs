@@ -78,6 +78,11 @@ impl State {
                 Some(_) => wanted.push(of),
             }
         }
+        if let Some(name) =
+            sources.iter().map(String::as_str).chain([name]).find(|it| self.loses_stubs(context::named(it)))
+        {
+            return invalid(Invalid::NeedsStubs(name.into()));
+        }
         if wanted.is_empty() {
             return invalid(Invalid::NothingToMergeInto(name.into()));
         }
@@ -145,6 +150,7 @@ impl State {
     pub(super) fn remove_context(&mut self, index: LogIndex, id: ContextId) {
         self.contexts.remove(&id);
         self.storage.retention.remove(&id);
+        self.safeguards.compaction.contexts.remove(&id);
         self.storage.copies.contexts.retain(|_, context| *context != id);
         self.forget_copies(index, |_| false);
         self.mark_changed(index);

@@ -185,7 +185,10 @@ async fn ask_for_one_version(
         let known = join_all(nodes.iter().map(|(_, answers)| rewrites(*answers, None))).await;
         if !known.iter().flatten().any(|(_, known)| known.chunks.contains_key(&chunk)) {
             break;
-        } else if known.iter().any(|known| known.as_ref().map_or(true, |(_, known)| known.is_pending)) {
+        } else if known
+            .iter()
+            .any(|known| known.as_ref().map_or(true, |(_, known)| known.is_pending || known.is_compacting))
+        {
             return (parts, true);
         }
         // The erasure may have ended just now.

@@ -236,6 +236,10 @@ pub(super) fn restore_as(
             ApiError::new(&codes::UNKNOWN_CONTEXT, format!("in the backup in {}, {error}", source.name()))
                 .hint("name one of them with --context, or use --to-time; nothing was restored")
         }
+        error @ RestoreError::Compacted => {
+            ApiError::new(&codes::USAGE, format!("in the backup in {}, {error}", source.name()))
+                .hint("name a later point, or use an older backup; nothing was restored")
+        }
         RestoreError::BeforeCreation => {
             let message = format!("the cluster of the backup in {} was created later", source.name());
             ApiError::new(&codes::USAGE, message).hint("name a later time; nothing was restored")

@@ -184,7 +184,9 @@ impl Survey {
         };
         for stream in streams {
             let snapshots = snapshots.of_stream(&stream);
-            if snapshots.first(index)?.is_some() && events.of_stream(&stream).first(index)?.is_some() {
+            // The events of the stream may have been dropped.
+            let is_named = matches!(target, Target::Stream(_) | Target::Context) && index.first(context) > Position(0);
+            if snapshots.first(index)?.is_some() && (is_named || events.of_stream(&stream).first(index)?.is_some()) {
                 self.keys.push((context, Key::snapshots(&stream)));
                 self.add_chunks(index, snapshots)?;
             }

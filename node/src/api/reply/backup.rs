@@ -79,6 +79,9 @@ pub struct Cut {
 pub(crate) struct Rewrites {
     /// Whether the files of the node may still have bytes that they erase.
     pub is_pending: bool,
+    /// Whether its chunks may differ from those of others because of a compaction.
+    #[serde(default)]
+    pub is_compacting: bool,
     /// The chunks with blanks or padding, each with the hashes in the footers of its current versions.
     pub chunks: BTreeMap<u64, Vec<String>>,
 }
