@@ -265,7 +265,9 @@ impl NodeServices {
     /// Reads one event.
     pub async fn event(&self, context: ContextId, position: Position) -> Result<Arc<LogEvent>, String> {
         let block = self.block(context, position, 1, 1).await.map_err(|error| error_chain(&error))?;
-        if block.is_empty() {
+        if let Some(stub) = self.cluster.events().dropped(context, position) {
+            return Ok(Arc::new(stub.into()));
+        } else if block.is_empty() {
             return Err(format!("there is no event at position {position}"));
         }
         block.event(0).map_err(|error| error_chain(&error))

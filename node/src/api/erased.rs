@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use evener_core::id::Position;
+use evener_core::{erasure::compaction::DROPPED_TYPE, event::EventContent, id::Position};
 use serde::{Deserialize, Serialize};
 
 use super::{Page, Read, TimeRange};
@@ -53,14 +53,30 @@ impl Erased {
         if self == Self::Skip && page.events.first_erased().is_some() {
             page.events = page.events.without_erased();
         }
+        if page.events.len() == 1
+            && let Some(Ok(only)) = page.events.iter().next()
+        {
+            self.check_dropped(only.position, &only.event)?;
+        }
         let page = times.select(page, read)?;
         self.check(|| page.events.first_erased()).map(|()| page)
     }
 
     /// Returns a decoded page as the reader wants it.
     pub(crate) fn apply(self, mut page: Page) -> Result<Page, ApiError> {
+        page.events.first().map_or(Ok(()), |first| self.check_dropped(first.position, &first.event))?;
         page.events.retain(|stored| self != Self::Skip || !stored.event.is_erased());
         self.check(|| Some(page.events.iter().find(|stored| stored.event.is_erased())?.position)).map(|()| page)
+    }
+
+    /// Explains the stub that stands for all dropped events, which is alone in its page.
+    fn check_dropped(self, position: Position, event: &impl EventContent) -> Result<(), ApiError> {
+        if self != Self::Fail || !event.is_erased() || event.kind() != DROPPED_TYPE {
+            return Ok(());
+        }
+        let why = format!("the events up to position {position} have expired, and their stubs are dropped");
+        let error = ApiError::new(&codes::ERASED, why).hint("read from a later position, or with `erased=skip`");
+        Err(error.conflict(Conflict { position: Some(position.0), ..Conflict::default() }))
     }
 
     fn check(self, first_stub: impl FnOnce() -> Option<Position>) -> Result<(), ApiError> {

@@ -8,6 +8,7 @@
 use std::{fmt, str::FromStr};
 
 use evener_core::{
+    erasure::compaction::DROPPED_TYPE,
     hash::xxh64,
     id::{ContextId, Position},
 };
@@ -115,6 +116,9 @@ impl History {
                 page => page?,
             };
             if let Some(stored) = page.events.first() {
+                if stored.event.is_erased() && stored.event.kind == DROPPED_TYPE {
+                    return Err(ApiError::new(&codes::ERASED, format!("the event at position {from} is dropped")));
+                }
                 // A producer may append a lost event again, with the same id and at the same position, but later.
                 return Ok(Self { end, last: Some(xxh64(stored.event.id.as_bytes(), stored.recorded.0)) });
             }

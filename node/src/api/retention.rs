@@ -21,6 +21,9 @@ pub struct Retain {
     /// Whether to count the expired events without setting the period.
     #[serde(default)]
     pub dry_run: bool,
+    /// Whether the stubs of expired events are dropped too, so that their ids, streams and tags are forgotten.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drop_stubs: bool,
 }
 
 impl Retain {
@@ -50,4 +53,10 @@ pub struct Retention {
     pub expired: u64,
     /// The processors that still need some of those.
     pub waits_for: Vec<String>,
+    /// Whether the stubs of expired events are dropped.
+    #[serde(default)]
+    pub drop_stubs: bool,
+    /// The first position that has an event or a stub.
+    #[serde(default)]
+    pub first: u64,
 }

@@ -16,6 +16,7 @@ mod busiest;
 mod caller;
 
 mod change;
+mod drop_stubs;
 mod erasures;
 mod facts;
 mod handling;

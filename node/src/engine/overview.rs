@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use evener_cluster::SearchPhase;
 use evener_core::{
     health::{self, Assessment, Code, Facts, MemberFacts, Severity},
-    id::{NodeId, Position},
+    id::NodeId,
     time::Timestamp,
     voters::may_lose,
 };
@@ -180,7 +180,10 @@ async fn first_event(engine: &Engine) -> Option<Timestamp> {
     }
     let contexts: Vec<_> = own_contexts(&engine.cluster().state()).collect();
     let search = engine.cluster().search(SearchPhase::Start, move |events| {
-        contexts.into_iter().filter_map(|context| Some(events.get(context, Position(0)).ok()??.recorded)).min()
+        contexts
+            .into_iter()
+            .filter_map(|context| Some(events.get(context, events.first(context)).ok()??.recorded))
+            .min()
     });
     let time = timeout(ANSWER_WAIT / 4, search).await.ok()?.ok()??;
     Some(*known.get_or_init(|| time))

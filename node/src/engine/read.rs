@@ -180,7 +180,7 @@ fn look(
         stream: read.stream.as_deref(),
         backwards: read.backwards,
     };
-    Ok((snapshot, events.read_packed(&query, size.bytes)?))
+    Ok((snapshot, events.read_or_dropped(&query, size.bytes)?))
 }
 
 /// Converts the error of events that cannot be read from disk, with all its causes.

@@ -29,11 +29,13 @@ impl Answer<Retain> for Engine {
         // A dry run is refused for the same contexts.
         let erasable = self.cluster().prepare_erasure(&request.name, Selector::SupersededSnapshots).await;
         erasable.map_err(|error| self.api_error(error))?;
-        let retention = self.retention(context, period).await?;
+        let retention = Retention { drop_stubs: request.drop_stubs, ..self.retention(context, period).await? };
+        self.set_drop_stubs(context, request).await?;
         if !request.dry_run {
             let change = StorageChange::Retain(context, period.map(|period| period.as_millis() as u64));
             self.cluster().change_storage(change).await.map_err(|error| self.api_error(error))?;
-            let data = json!({"context": retention.context, "period": retention.period, "reason": request.reason});
+            let mut data = json!({"context": retention.context, "period": retention.period, "reason": request.reason});
+            data["drop_stubs"] = request.drop_stubs.into();
             self.audit("retention-set", data).await;
         }
         Ok(retention)
@@ -63,9 +65,10 @@ impl Engine {
     async fn retention(&self, context: ContextId, period: Option<Duration>) -> Result<Retention, ApiError> {
         let expiry = self.cluster().expiry(context, period.unwrap_or(Duration::MAX)).await;
         let expiry = expiry.map_err(|error| ApiError::new(&codes::UNREADABLE, error.to_string()))?;
+        let (drop_stubs, first) = (self.drops_stubs(context), self.cluster().events().first(context).0);
         let Retain { name: context, period, .. } = Retain::new(self.cluster().state().context_name(context), period);
         let (erased_before, expired) = (expiry.erased.0, expiry.expired.0.saturating_sub(expiry.erased.0));
-        Ok(Retention { context, period, erased_before, expired, waits_for: expiry.waits_for })
+        Ok(Retention { drop_stubs, first, context, period, erased_before, expired, waits_for: expiry.waits_for })
     }
 }
 

@@ -21,6 +21,9 @@ pub(super) struct RetainArgs {
     name: String,
     /// Retention period, such as 12h or 90d, or `forever`
     period: String,
+    /// Also drop the stubs of expired events, which frees their space and forgets their ids, streams and tags
+    #[arg(long)]
+    drop_stubs: bool,
     /// Do not ask for confirmation: required without a terminal, as in scripts
     #[arg(short, long)]
     yes: bool,
@@ -40,6 +43,7 @@ impl RetainArgs {
         let send = |dry_run| {
             let mut request = Retain::new(&self.name, None);
             (request.period, request.reason, request.dry_run) = (self.period.clone(), self.reason.clone(), dry_run);
+            request.drop_stubs = self.drop_stubs;
             self.server.get("failed to set the retention period", request)
         };
         if !self.yes && !self.dry_run && self.period != Retain::FOREVER {
@@ -51,12 +55,25 @@ impl RetainArgs {
     }
 }
 
-fn effect(Retention { context, period, expired, waits_for, .. }: &Retention, verb: &str) -> String {
+/// Describes what a period that drops stubs loses beside the events.
+fn dropping(retention: &Retention, verb: &str) -> String {
+    if !retention.drop_stubs {
+        return String::new();
+    }
+    let stubs = some(retention.erased_before.saturating_sub(retention.first), "existing stub");
+    format!(
+        "\ntheir stubs and {stubs} {verb} dropped: appends and conditions forget those ids, streams and tags, and \
+         later backups cannot restore any context to a point more than half a period back"
+    )
+}
+
+fn effect(retention @ Retention { context, period, expired, waits_for, .. }: &Retention, verb: &str) -> String {
     if period == Retain::FOREVER {
         return format!("events of context {context} {verb} kept forever");
     }
     let expired = some(*expired, "event");
     format!("events of context {context} {verb} erased after {period}; expired now: {expired}{}", waiting(waits_for))
+        + &dropping(retention, verb)
 }
 
 /// Lists the erasures and the retention periods.
@@ -67,7 +84,14 @@ pub(super) fn list(server: &Server) -> Result<(), ApiError> {
         [it.context.clone(), selected(it), count(it.events), progress(it), when, who, it.reason.clone()]
     };
     let retention = |it: &Retention| {
-        [it.context.clone(), it.period.clone(), count(it.erased_before), count(it.expired), it.waits_for.join(", ")]
+        let dropped = if it.drop_stubs { format!(", stubs dropped before {}", count(it.first)) } else { String::new() };
+        [
+            it.context.clone(),
+            it.period.clone() + &dropped,
+            count(it.erased_before),
+            count(it.expired),
+            it.waits_for.join(", "),
+        ]
     };
     server.format().show(&all, || {
         let columns = ["context", "target", "events", "stage", "when", "by", "reason"];

@@ -21,7 +21,8 @@ pub(in crate::engine) fn first_at(
         let middle = Position(low.0 + (high.0 - low.0) / 2);
         let (from, to, limit, criteria) = (middle, Some(middle.next()), 1, &Criteria::ANY);
         let page = events.read(&Query { context, from, to, limit, criteria, stream: None, backwards: false })?;
-        if page.events.first().is_none_or(|stored| stored.recorded < time) {
+        let dropped = events.dropped(context, middle);
+        if page.events.first().or(dropped.as_ref()).is_none_or(|stored| stored.recorded < time) {
             low = middle.next();
         } else {
             high = middle;

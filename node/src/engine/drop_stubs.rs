@@ -1,0 +1,43 @@
+//! The option of a retention period that drops the stubs of expired events.
+
+use evener_core::{
+    command::Outcome,
+    erasure::{StorageChange, compaction::CompactionChange},
+    id::{ContextId, FeatureLevel},
+};
+
+use super::local::Engine;
+use crate::{api::Retain, codes, error::ApiError};
+
+impl Engine {
+    pub(super) fn drops_stubs(&self, context: ContextId) -> bool {
+        self.cluster().state().safeguards.compaction.contexts.contains(&context)
+    }
+
+    /// Checks the option of a request, and sets it unless that is a dry run.
+    pub(super) async fn set_drop_stubs(&self, context: ContextId, request: &Retain) -> Result<(), ApiError> {
+        if request.drop_stubs {
+            self.check_can_drop(context, request)?;
+        }
+        if request.dry_run || request.drop_stubs == self.drops_stubs(context) {
+            return Ok(());
+        }
+        let change = StorageChange::Compaction(CompactionChange::DropStubs(context, request.drop_stubs));
+        self.cluster().change_storage(change).await.map_err(|error| self.api_error(error))
+    }
+
+    fn check_can_drop(&self, context: ContextId, request: &Retain) -> Result<(), ApiError> {
+        let state = self.cluster().state();
+        if request.period == Retain::FOREVER {
+            let error = ApiError::new(&codes::INVALID_CHANGE, "stubs are dropped only after a retention period");
+            Err(error.hint("give a period such as 90d, or leave out --drop-stubs"))
+        } else if state.level < FeatureLevel::SAFEGUARDS {
+            let why = "a member runs an older version, which cannot drop stubs: upgrade all members first";
+            Err(ApiError::new(&codes::REFUSED_BY_CLUSTER, why))
+        } else if let Some(Outcome::Refused(why)) = state.drop_refusal(context) {
+            Err(ApiError::from(why).hint("leave out --drop-stubs, or delete the merged context first"))
+        } else {
+            Ok(())
+        }
+    }
+}
