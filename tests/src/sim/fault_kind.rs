@@ -117,4 +117,6 @@ pub enum Recovery {
     Erased,
     /// A node has dropped an archived chunk.
     Archived,
+    /// The stub of an expired event was dropped.
+    Dropped,
 }

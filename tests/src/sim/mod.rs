@@ -26,6 +26,7 @@ pub mod sim_cluster;
 
 pub mod behaviour;
 pub mod client;
+mod compaction;
 pub mod fault_injector;
 pub mod handlers;
 pub mod operators;

@@ -80,7 +80,7 @@ impl Monitor {
     /// Returns a disk on which all chunks look plain, whatever fault the bucket has.
     #[must_use]
     pub fn chunks(&self, disk: &FaultyDisk) -> ChunkDisk {
-        let bucket = MemoryBucket { objects: self.bucket.objects.lock().clone().into(), fault: Mutex::default() };
+        let bucket = MemoryBucket { objects: self.bucket.objects.lock().clone().into(), ..MemoryBucket::default() };
         ChunkDisk::new(Arc::new(disk.clone()), Archive::new(Some(Arc::new(bucket)), 0))
     }
 

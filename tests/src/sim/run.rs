@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     application::Application,
     client::{self, RunContext, Writer},
+    compaction::Clicks,
     erasures::{self, Erasures},
     fault_injector::FaultInjector,
     final_check, handlers,
@@ -93,6 +94,9 @@ impl Run {
         let has_workers = self.plan.scenario.is_none() && SimRng::new(self.plan.seed).derive("has workers").once_in(3);
         let workers = has_workers.then(Workers::default);
         load.extend(workers.clone().map(|workers| tokio::spawn(workers.start(self.context.clone(), self.plan.seed))));
+        let compacts = self.plan.scenario.is_none() && SimRng::new(self.plan.seed).derive("compacts").once_in(3);
+        let clicks = compacts.then(|| Clicks::new(&self.context, &self.cluster, self.plan.seed));
+        load.extend(clicks.clone().map(|clicks| tokio::spawn(clicks.run())));
         let faults = timeout(self.plan.safety + FAULT_OVERRUN_MAX, self.injector.run(&self.plan));
         faults.await.map_err(|_| "the cluster made no progress during a staged fault")?;
         if self.injector.effective_faults.kinds().any(|kind| kind.is_fatal()) {
@@ -105,6 +109,9 @@ impl Run {
         cluster.monitor.report(workers.and_then(|workers| workers.check(cluster)));
         if let Some(erasures) = erasures.filter(|_| cluster.monitor.violations().is_empty()) {
             cluster.monitor.report(Box::pin(erasures.check()).await);
+        }
+        if let Some(clicks) = clicks.filter(|_| cluster.monitor.violations().is_empty()) {
+            cluster.monitor.report(Box::pin(clicks.check()).await);
         }
         if let Some(application) = application.filter(|_| cluster.monitor.violations().is_empty()) {
             let members: Vec<_> = cluster.members().into_iter().map(|(_, process)| process.cluster).collect();

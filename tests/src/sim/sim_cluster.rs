@@ -69,6 +69,7 @@ impl SimCluster {
         config.searches.is_inline = true;
         // Short enough that a fault outlasts it.
         config.replace_voter_after = Duration::from_secs(1);
+        config.storage.compaction_wait = Duration::from_millis(500);
         config.join = machines.iter().map(|machine| machine.peer()).collect();
         config.capabilities = handlers::capabilities();
         config.capabilities.extend(exactly_once::capabilities().into_iter().filter(|_| plan.application));
@@ -115,7 +116,7 @@ impl SimCluster {
         if machine.is_leaving() {
             return;
         }
-        if machine.data_loss().is_none() && !why.contains(DISK_ERROR) {
+        if machine.data_loss().is_none() && !why.contains(DISK_ERROR) && !why.contains(evener_store::base::BEHIND) {
             return self.monitor.report([Violation::liveness(exit)]);
         }
         machine.kill();

@@ -1,6 +1,7 @@
 //! Erasures on real nodes: what they remove, who may request them, and retention periods.
 
 mod clients;
+mod compaction;
 mod handlers;
 mod readers;
 

@@ -146,7 +146,7 @@ async fn the_page_on_erasure_works_when_pasted() {
          export EVENER_SERVER=127.0.0.1:4750
          evener wait ready",
     );
-    paste(&[node, blocks("docs/erasure.md")].concat()).await;
+    paste(&[node, blocks("docs/erasure.md"), blocks("docs/compaction.md")].concat()).await;
 }
 
 #[tokio::test]
