@@ -11,8 +11,8 @@ use crate::{
     archive::Archive,
     chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES},
     disk::{Disk, Done, Form, Op, Space},
-    hollow::RestoredCache,
     packed::{BLOCK_BYTES, Layout, Packer},
+    restored_cache::RestoredCache,
     scan::{Scan, ScanStep},
     sealed::SealedChunk,
 };

@@ -8,31 +8,20 @@
 //! for each frame, as varints: 4 x its shape + min(milliseconds, 3); the milliseconds if they are at least 3
 //! ```
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, VecDeque},
-    io,
-    sync::Arc,
-};
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use evener_core::id::{LogIndex, Term};
-use parking_lot::Mutex;
 
 use crate::{
     chunk::CHUNK_HEADER_BYTES,
-    disk::Disk,
-    error::Damage,
     footer::{summarize, take_frame_bytes},
     frame::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, Frame, FrameLocation},
-    packed::Layout,
     small::{BodyReader, put_sized},
     varint,
 };
 
 /// The least time between two frames that needs a number of its own.
 const LONG_MS: u64 = 3;
-/// The chunks whose restored footers are cached, each of up to a few megabytes.
-const CACHED_MAX: usize = 4;
 
 /// A row of a footer without its time: whether the frame is hollow, its length, and the rest of the row.
 type Shape<'f> = (bool, u32, &'f [u8]);
@@ -83,7 +72,7 @@ pub(crate) struct Restored {
 
 impl Restored {
     /// Decodes the header of a chunk and the short form of its footer.
-    fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (header, short) = bytes.split_at_checked(CHUNK_HEADER_BYTES)?;
         let (first, mut body) = (first_of(header)?, BodyReader(short));
         let (len, mut footer, end) = (body.u32()? as usize, body.sized()?.to_vec(), body.sized()?);
@@ -121,26 +110,5 @@ impl Restored {
             let (low, high) = (start.max(from), to.min(start + FRAME_HEADER_BYTES));
             bytes[low - from..high - from].copy_from_slice(&header[low - start..high - start]);
         }
-    }
-}
-
-/// The footers that were restored last, by the hashes of their heads.
-#[derive(Default)]
-pub(crate) struct RestoredCache(Mutex<VecDeque<(u128, Arc<Restored>)>>);
-
-impl RestoredCache {
-    /// Returns what a packed file leaves out; `None` if it has no hollow frames.
-    pub(crate) fn get(&self, disk: &dyn Disk, file: &str, layout: &Layout) -> io::Result<Option<Arc<Restored>>> {
-        let Some((first_block, _)) = layout.blocks.first().filter(|_| layout.has_hollow) else { return Ok(None) };
-        if let Some((_, known)) = self.0.lock().iter().find(|(hash, _)| *hash == layout.hash) {
-            return Ok(Some(known.clone()));
-        }
-        let head = disk.read(file, 0, first_block.start as usize)?;
-        let intact = (xxhash_rust::xxh3::xxh3_128(&head) == layout.hash).then(|| &head[layout.header_at as usize..]);
-        let restored = intact.and_then(Restored::decode).ok_or_else(|| Damage::new(file, 0, "its head is invalid"))?;
-        let (restored, mut cached) = (Arc::new(restored), self.0.lock());
-        cached.push_front((layout.hash, restored.clone()));
-        cached.truncate(CACHED_MAX);
-        Ok(Some(restored))
     }
 }

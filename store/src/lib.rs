@@ -40,6 +40,7 @@ mod packed;
 pub mod patch;
 pub mod recovery;
 pub mod repair;
+mod restored_cache;
 mod scan;
 mod sealed;
 mod settings;

@@ -365,7 +365,7 @@ impl FileContext {
         }
     }
 
-    /// Returns the number of events of a stream before the end of `within`, in this part and all earlier ones; `None` if
+    /// Returns the number of events of a stream before `within.end`, in this part and all earlier ones; `None` if
     /// this part has none in that range.
     pub(super) fn stream_events(&self, stream: &Name<'_>, within: &Range<Position>) -> io::Result<Option<u64>> {
         let (floor, bound) = (within.start, within.end);

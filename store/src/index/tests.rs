@@ -24,7 +24,7 @@ const SIZES: Sizes = Sizes { part_events: 3, merged_files: 3 };
 /// Returns the index of the log as a start builds it, most of it in files, and its disk.
 fn in_files(log: &Log) -> (Index, Arc<dyn Disk>, Journal) {
     let (disk, journal): (Arc<dyn Disk>, _) = (Arc::new(MemoryDisk::new()), log.journal());
-    let index = Index::open_with(disk.clone(), CLUSTER, &journal, SIZES, &Compaction::default()).unwrap();
+    let index = open_small(disk.clone(), CLUSTER, &journal).unwrap();
     index.write_files().unwrap();
     (index, disk, journal)
 }
@@ -138,7 +138,7 @@ proptest! {
     ) {
         let log = Log::new(entries);
         let (journal, nothing) = (log.journal(), Log::default().journal());
-        let index = Index::open_with(Arc::new(MemoryDisk::new()), CLUSTER, &nothing, SIZES, &Compaction::default()).unwrap();
+        let index = open_small(Arc::new(MemoryDisk::new()), CLUSTER, &nothing).unwrap();
         let index = index.with_journal(journal.clone());
         let mut view = index.view();
         for (nth, (at, recorded, entry, outcomes)) in log.entries.iter().enumerate() {
@@ -235,8 +235,7 @@ fn tags_that_never_coincide_cost_many_short_searches() {
 fn files_that_were_written_during_a_long_merge_are_merged_later() {
     let (log, merged) = (one_by_one(27, |_| vec![]), u64::try_from(SIZES.merged_files).unwrap());
     let nothing = Log::default().journal();
-    let index =
-        Index::open_with(Arc::new(MemoryDisk::new()), CLUSTER, &nothing, SIZES, &Compaction::default()).unwrap();
+    let index = open_small(Arc::new(MemoryDisk::new()), CLUSTER, &nothing).unwrap();
     let index = index.with_journal(log.journal());
     for (at, recorded, entry, outcomes) in &log.entries {
         index.apply(*at, *recorded, entry, &encode_entry(entry), outcomes);
@@ -251,8 +250,7 @@ fn files_that_were_written_during_a_long_merge_are_merged_later() {
 fn large_filters_are_freed_by_a_merge_and_searches_that_began_before_it_find_everything() {
     let events = || samples::SampleCommand::Stored(vec![Event { stream: Some("s".into()), ..Event::default() }; 200]);
     let (log, nothing) = (Log::new((0..27).map(|_| (0, vec![events()])).collect()), Log::default().journal());
-    let index =
-        Index::open_with(Arc::new(MemoryDisk::new()), CLUSTER, &nothing, SIZES, &Compaction::default()).unwrap();
+    let index = open_small(Arc::new(MemoryDisk::new()), CLUSTER, &nothing).unwrap();
     let (index, mut before) = (index.with_journal(log.journal()), Arc::default());
     for (at, recorded, entry, outcomes) in &log.entries {
         index.apply(*at, *recorded, entry, &encode_entry(entry), outcomes);
@@ -290,7 +288,7 @@ fn large_filters_are_freed_by_a_merge_and_searches_that_began_before_it_find_eve
 fn files_are_merged_only_if_the_disk_has_space_and_a_failed_write_leaves_no_file() {
     let (log, disk) = (one_by_one(27, |_| vec![]), MemoryDisk::new());
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    let index = Index::open_with(shared.clone(), CLUSTER, &log.journal(), SIZES, &Compaction::default()).unwrap();
+    let index = open_small(shared.clone(), CLUSTER, &log.journal()).unwrap();
     let written = files_on(&shared);
     let used = written.iter().map(|(_, bytes)| bytes).sum::<u64>();
     disk.set_capacity(Some(used + 4 * written[0].1));
@@ -300,9 +298,7 @@ fn files_are_merged_only_if_the_disk_has_space_and_a_failed_write_leaves_no_file
     let nothing = Log::default().journal();
     let disk = MemoryDisk::new();
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    let index = Index::open_with(shared.clone(), CLUSTER, &nothing, SIZES, &Compaction::default())
-        .unwrap()
-        .with_journal(log.journal());
+    let index = open_small(shared.clone(), CLUSTER, &nothing).unwrap().with_journal(log.journal());
     for (at, recorded, entry, outcomes) in &log.entries {
         index.apply(*at, *recorded, entry, &encode_entry(entry), outcomes);
     }
@@ -359,7 +355,7 @@ fn p2_a_history_that_cannot_be_read_is_an_error() {
     let log = one_by_one(20, |_| vec!["a".into()]);
     let disk = Arc::new(FaultyDisk::new(DiskImage::default(), Arc::new(|job| job())));
     let journal = log.journal();
-    let index = Index::open_with(disk.clone(), CLUSTER, &journal, SIZES, &Compaction::default()).unwrap();
+    let index = open_small(disk.clone(), CLUSTER, &journal).unwrap();
     let reader = EventReader::new(journal, index);
     let history = HistorySearch::new(&reader, usize::MAX);
     let item = Criterion { types: vec![], tags: vec!["a".into()] };
@@ -403,7 +399,7 @@ proptest! {
         if lacks_last && let Some((last, _)) = files_on(&disk).pop() {
             disk.perform(vec![Op::Remove { file: last }]).unwrap();
         }
-        let again = Index::open_with(disk, CLUSTER, &journal, SIZES, &Compaction::default()).unwrap();
+        let again = open_small(disk, CLUSTER, &journal).unwrap();
         prop_assert_eq!(&answers(&log, &again, &journal), &expected);
     }
 
@@ -413,12 +409,12 @@ proptest! {
         let (_, disk, _) = in_files(&other);
         let journal = log.journal();
         let cluster = ClusterId(Uuid::from_u128(8));
-        let index = Index::open_with(disk.clone(), cluster, &journal, SIZES, &Compaction::default()).unwrap();
+        let index = open_small(disk.clone(), cluster, &journal).unwrap();
         let expected = answers(&log, &log.index(), &journal);
         prop_assert_eq!(&answers(&log, &index, &journal), &expected);
         let files = files_on(&disk);
         drop(index);
-        let again = Index::open_with(disk.clone(), cluster, &journal, SIZES, &Compaction::default()).unwrap();
+        let again = open_small(disk.clone(), cluster, &journal).unwrap();
         prop_assert_eq!(files_on(&disk), files, "a second start builds nothing");
         prop_assert_eq!(&answers(&log, &again, &journal), &expected);
     }
@@ -428,11 +424,11 @@ proptest! {
 fn p8_an_index_file_of_another_range_is_built_again() {
     let log = one_by_one(12, |nth| vec![nth.to_string()]);
     let (disk, journal): (Arc<dyn Disk>, _) = (Arc::new(MemoryDisk::new()), log.journal());
-    drop(Index::open_with(disk.clone(), CLUSTER, &journal, SIZES, &Compaction::default()).unwrap());
+    drop(open_small(disk.clone(), CLUSTER, &journal).unwrap());
     let (files, expected) = (files_on(&disk), answers(&log, &log.index(), &journal));
     for (from, to) in [(1, 2), (2, 1)] {
         disk.perform(vec![Op::Rename { from: files[from].0.clone(), to: files[to].0.clone() }]).unwrap();
-        let index = Index::open_with(disk.clone(), CLUSTER, &journal, SIZES, &Compaction::default()).unwrap();
+        let index = open_small(disk.clone(), CLUSTER, &journal).unwrap();
         assert_eq!(files_on(&disk), files);
         assert_eq!(answers(&log, &index, &journal), expected);
     }
@@ -476,4 +472,8 @@ fn p10_a_part_with_too_many_names_is_completed_however_few_its_events_are() {
     }
     assert!(index.recent_names() >= PART_NAMES && index.complete_recent_part(usize::MAX));
     assert_eq!(index.recent_names(), 0);
+}
+
+fn open_small(disk: Arc<dyn Disk>, cluster: ClusterId, journal: &Journal) -> io::Result<Index> {
+    Index::open_with(disk, cluster, journal, SIZES, &Compaction::default())
 }

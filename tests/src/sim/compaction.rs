@@ -105,7 +105,7 @@ impl Clicks {
         }
     }
 
-    /// Checks that a node has all events from its first position on, and that their revisions count up and never change.
+    /// Checks that a node has all events from its first position on, with consecutive revisions that never change.
     fn check_log(&self, node: &Cluster, log: &[LogEvent]) -> Option<Violation> {
         let (mut known, mut streams, id) = (self.known.lock(), BTreeMap::new(), context::of(CLICKS));
         if !log.iter().map(|it| it.position.0).eq(node.events().first(id).0..node.events().head(id).0) {
