@@ -271,6 +271,14 @@ impl CacheState {
     }
 
     fn insert(&mut self, key: Key, shared: &Arc<BlockEvents>) {
+        // Each expiry raises the version, and blocks of earlier ones are never read again.
+        let earlier = (key.0, 0, Position(0))..(key.0, key.1, Position(0));
+        for (_, slot) in self.blocks.extract_if(earlier, |_, slot| matches!(slot, Slot::Fetched(..))) {
+            if let Slot::Fetched(stale, used) = slot {
+                self.bytes -= stale.bytes;
+                self.uses.remove(&used);
+            }
+        }
         self.clock += 1;
         self.bytes += shared.bytes;
         self.blocks.insert(key, Slot::Fetched(Arc::clone(shared), self.clock));
