@@ -276,11 +276,9 @@ impl Parts {
     ) -> Result<(AppliedState, Journal, Recovered), StartError> {
         let (Self { config, disk, .. }, node) = (self, self.starting_node(identity));
         if origin == Origin::New && identity.node != FOUNDER {
-            node.copy_log().await?;
-            node.copy_to_base().await?;
+            node.with_base(node.copy_log()).await?;
         } else if origin == Origin::Known {
-            node.catch_up().await?;
-            node.copy_to_base().await?;
+            node.with_base(node.catch_up()).await?;
         }
         let mut repaired = Vec::new();
         loop {

@@ -155,10 +155,11 @@ async fn compact(node: &Cluster, base: BasePlace) {
     node.report(StorageChange::Compaction(change)).await;
 }
 
-/// Reads the latest base from this node's own files, and reports that.
+/// Reads a new base from this node's own files, and reports that.
 async fn check_base(node: &Cluster) -> io::Result<()> {
     let due = node.with_state(|State { safeguards, .. }, _| {
-        safeguards.compaction.base().filter(|base| safeguards.compaction.ready.get(&node.me()) != Some(&base.at))
+        let Step::Written(base, _) = safeguards.compaction.step else { return None };
+        (safeguards.compaction.ready.get(&node.me()) != Some(&base.at)).then_some(base)
     });
     let Some(BasePlace { at, end }) = due.filter(|_| node.is_current()) else { return Ok(()) };
     let has_backup = node.backup_before_base.lock().is_some_and(|last| last.elapsed() < BACKUP_PAUSE_MAX);

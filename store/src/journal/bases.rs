@@ -2,13 +2,14 @@
 
 use std::{io, ops::Range};
 
-use evener_core::id::LogIndex;
+use evener_core::{erasure::compaction::BASE_END, id::LogIndex};
 
 use super::Journal;
 use crate::{
     base::{self, Base},
     chunk::chunk_first,
     error::Damage,
+    footer::has_context,
     log::Chunk,
 };
 
@@ -29,11 +30,25 @@ impl Journal {
     pub fn skip_to_base(&self) -> io::Result<Option<Base>> {
         let base = self.base(self.applied_next().unwrap_or_default()..LogIndex(u64::MAX))?;
         if let Some(base) = &base {
+            // The node applies the rest of the base even without a leader, and can then pass it on.
+            self.save_committed(self.end_of_base(base.at)?);
             let mut writer = self.inner.writer.lock();
             assert!(writer.verdicts.is_empty(), "the footers have all verdicts up to a base");
             writer.applied_next = Some(base.at.next());
         }
         Ok(base)
+    }
+
+    /// Returns the last entry of the complete base of an entry.
+    fn end_of_base(&self, at: LogIndex) -> io::Result<LogIndex> {
+        let mut last = at;
+        while let Some(chunk) = self.sealed_chunk_of(last.next()) {
+            last = LogIndex(chunk.next.0 - 1);
+            if has_context(&chunk.read_summary(&*self.inner.disk)?.1, BASE_END) {
+                break;
+            }
+        }
+        Ok(last)
     }
 
     /// Marks the directory of a node that needs the content of a hollow entry, and returns why that node stops.

@@ -22,12 +22,24 @@ const NEEDED_WAIT: Duration = Duration::from_secs(5);
 const ATTEMPTS: u64 = 10;
 
 impl StartingNode<'_> {
+    /// Runs the usual copy of a start, and then makes sure that the log has a base if it needs one. The members are
+    /// asked meanwhile, so that a log without any is not opened later.
+    pub(crate) async fn with_base(&self, copy: impl Future<Output = Result<(), StartError>>) -> Result<(), StartError> {
+        let members = self.members();
+        let (copied, ends) = tokio::join!(copy, join_all(members.iter().map(|at| self.base_end(at, CATCH_UP_WAIT))));
+        copied?;
+        if ends.iter().any(Option::is_some) || base::is_needed(&**self.disk).unwrap_or(true) {
+            self.copy_to_base().await?;
+        }
+        Ok(())
+    }
+
     /// Copies what this node lacks up to the latest base of any member. Waits for a member only if the directory is
     /// marked as needing a base.
-    pub(crate) async fn copy_to_base(&self) -> Result<(), StartError> {
+    async fn copy_to_base(&self) -> Result<(), StartError> {
         let (disk, action) = (&**self.disk, || OpenError::io("mark the directory as needing a base"));
         let (members, mut logged) = (self.members(), String::new());
-        for attempt in (1..).take_while(|_| !members.is_empty()) {
+        'asking: for attempt in (1..).take_while(|_| !members.is_empty()) {
             let is_needed = base::is_needed(disk).map_err(action())?;
             let wait = if is_needed { NEEDED_WAIT } else { CATCH_UP_WAIT };
             let ends = join_all(members.iter().map(|at| self.base_end(at, wait))).await;
@@ -35,7 +47,9 @@ impl StartingNode<'_> {
             for (at, end) in members.iter().zip(&ends) {
                 let Some(end) = end.filter(|end| Some(end) == latest) else { continue };
                 match self.copy_sealed(at, end).await {
-                    Ok(()) => return Ok(base::set_needed(disk, false).map_err(action())?),
+                    // The member may have compacted its log again meanwhile.
+                    Ok(true) if attempt < ATTEMPTS => continue 'asking,
+                    Ok(_) => return Ok(base::set_needed(disk, false).map_err(action())?),
                     Err(Failure::Permanent(error)) => return Err(error),
                     Err(Failure::Temporary(failure)) => why = format!("failed to copy it from {at}: {failure}"),
                 }
@@ -63,13 +77,13 @@ impl StartingNode<'_> {
         decode_message(&answer.ok()?.ok()?).ok()?
     }
 
-    /// Copies the chunks up to entry `end` that are not sealed here.
-    async fn copy_sealed(&self, at: &str, end: LogIndex) -> Result<(), Failure> {
+    /// Copies the chunks up to entry `end` that are not sealed here. Returns whether there were any.
+    async fn copy_sealed(&self, at: &str, end: LogIndex) -> Result<bool, Failure> {
         let (disk, chunk_bytes) = (self.disk.clone(), self.identity.chunk_bytes);
         let first = blocking::run(move || base::first_unsealed(&*disk, chunk_bytes)).await;
         let mut next = Some(first.map_err(OpenError::io("read the log"))?).filter(|first| *first <= end);
         if next.is_none() || self.is_older_copy().await? {
-            return Ok(());
+            return Ok(false);
         }
         tracing::info!(at, "this node lacks entries that the others compact; copying their chunks");
         let (disk, source) = (self.disk.clone(), self.source(at));
@@ -86,7 +100,7 @@ impl StartingNode<'_> {
             }
             next = theirs.next;
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Returns whether the directory was rolled back. Copying would hide that, and its vote is stale.

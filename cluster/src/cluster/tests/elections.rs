@@ -32,6 +32,8 @@ async fn a_killed_leader_is_replaced_and_rejoins_after_its_restart() {
 async fn a_broken_connection_attempt_does_not_delay_an_election() {
     for (seed, broken) in [(4, 1), (5, 2), (8, 1), (9, 2)] {
         let mut cluster = TestCluster::bootstrapped(seed, 3).await;
+        // A voter that has reached the last node before it was ready pauses before it connects again.
+        pass(Duration::from_millis(500)).await;
         let lost = cluster.leader().unwrap();
         let voters: Vec<u64> = (1..=3).filter(|nth| *nth != lost).collect();
         cluster.broken_connections.0.lock().insert(voters[0], broken);
