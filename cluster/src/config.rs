@@ -87,6 +87,8 @@ pub struct Storage {
     pub grace: Duration,
     /// An id of the data directory that a copy of its files does not have.
     pub directory: Option<u64>,
+    /// How long a compaction waits for a member that is not ready.
+    pub compaction_wait: Duration,
 }
 
 impl Default for Storage {
@@ -99,6 +101,7 @@ impl Default for Storage {
             bytes_per_second: 64 << 20,
             grace: Duration::from_secs(15),
             directory: None,
+            compaction_wait: Duration::from_secs(60),
         }
     }
 }

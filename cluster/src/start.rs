@@ -57,9 +57,9 @@ use crate::{
     queues::searches::Searches,
     raft::{Consensus, Guard, check_membership, vote_of},
     tasks::{
-        archive_task, clock_watch, disk_task, erasure_task, fence_task, guard_task, heartbeat_task, leader_duties,
-        leadership_task, members_task, object_repair_task, peer_events, peer_service::PeerService, repair_task,
-        retention_task, scrub_task, security_task, session_task, sweep_task,
+        archive_task, clock_watch, compaction_task, disk_task, erasure_task, fence_task, guard_task, heartbeat_task,
+        leader_duties, leadership_task, members_task, object_repair_task, peer_events, peer_service::PeerService,
+        repair_task, retention_task, scrub_task, security_task, session_task, sweep_task,
     },
 };
 
@@ -247,6 +247,7 @@ impl Cluster {
         self.spawn(fence_task::run);
         self.spawn(object_repair_task::run);
         self.spawn(sweep_task::run);
+        self.spawn(compaction_task::run);
         self.spawn(leader_duties::count_leases);
         self.spawn(leader_duties::reconcile);
         self.spawn(|node| node.links.clone().watch());
@@ -279,9 +280,9 @@ impl Parts {
         let (Self { config, disk, .. }, node) = (self, self.starting_node(identity));
         heads::renew_at_rest(config, disk, identity.chunk_bytes).await;
         if origin == Origin::New && identity.node != FOUNDER {
-            node.copy_log().await?;
+            node.with_base(node.copy_log()).await?;
         } else if origin == Origin::Known {
-            node.catch_up().await?;
+            node.with_base(node.catch_up()).await?;
         }
         let mut repaired = Vec::new();
         loop {
@@ -403,6 +404,7 @@ impl Parts {
             clock,
             unrepaired: Mutex::default(),
             begun: Instant::now(),
+            backup_before_base: Mutex::default(),
             ahead: Mutex::default(),
             wall,
             stop,

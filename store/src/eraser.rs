@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, io};
 
 use evener_core::{
     criteria::{Criteria, Criterion},
-    erasure::{ChunkCopies, Copies, Rules, Storage, reported_failure, snapshot_of},
+    erasure::{ChunkCopies, ChunkRecord, Copies, Rules, Storage, compaction::Compacted, reported_failure, snapshot_of},
     event::EventContent,
     id::{ContextId, LogIndex, Position, ProcessorId},
 };
@@ -28,6 +28,7 @@ pub struct Eraser {
     reader: EventReader,
     rules: Rules,
     copies: Copies,
+    compacted: Compacted,
     /// Whether the events that have copies are erased.
     known: BTreeMap<(ContextId, Position), bool>,
     /// Whether it has found anything that is erased, blanked already or not.
@@ -43,13 +44,29 @@ impl Eraser {
     #[must_use]
     pub fn new(reader: EventReader, storage: &Storage) -> Self {
         let (rules, copies) = (storage.rules.clone(), storage.copies.clone());
-        let (known, has_erased, has_padding, left) = Default::default();
-        Self { reader, rules, copies, known, has_erased, has_padding, left }
+        let (compacted, known, has_erased, has_padding, left) = Default::default();
+        Self { reader, rules, copies, compacted, known, has_erased, has_padding, left }
+    }
+
+    /// Makes it also hollow out these entries.
+    #[must_use]
+    pub fn compacting(self, compacted: Compacted) -> Self {
+        Self { compacted, ..self }
+    }
+
+    /// Returns the record of the chunk that it has rewritten to this hash, without an object.
+    #[must_use]
+    pub fn record(&self, round: LogIndex, hash: u128) -> ChunkRecord {
+        let (has_blanks, has_copies) = (self.has_erased || self.has_padding, self.left != ChunkCopies::default());
+        ChunkRecord { round, hash, has_blanks, has_copies, quotes: self.left.quotes.ends(), object: None }
     }
 
     /// Returns a sealed chunk without what is erased, as the archive's `object` unless that is empty.
     pub fn rewrite(&mut self, chunk: LogIndex, object: &str) -> io::Result<Rewritten> {
-        self.reader.journal.clone().rewrite(chunk, object, false, |frame, verdict| self.blank(frame, verdict))
+        self.reader
+            .journal
+            .clone()
+            .rewrite(chunk, object, false, &self.compacted.clone(), |frame, verdict| self.blank(frame, verdict))
     }
 
     /// Returns a damaged chunk with the frames of its copy, of whatever version that is, and without erased events.
@@ -57,7 +74,10 @@ impl Eraser {
         // Deciding on causes needs their events, which may be the damaged ones. The next sweep blanks them.
         self.copies.as_of = LogIndex(0);
         self.copies.contexts.clear();
-        self.reader.journal.clone().rewrite(chunk, "", true, |frame, verdict| self.blank(frame, verdict))
+        self.reader
+            .journal
+            .clone()
+            .rewrite(chunk, "", true, &self.compacted.clone(), |frame, verdict| self.blank(frame, verdict))
     }
 
     /// Reads the applied entries of `[from, to)` until it has found anything that is erased.
@@ -74,6 +94,7 @@ impl Eraser {
     }
 
     fn blank(&mut self, frame: &Frame, verdict: &Verdict) -> io::Result<Vec<u8>> {
+        self.has_padding |= frame.is_hollow();
         blank(&frame.payload, &mut InEntry { eraser: self, verdict })
     }
 

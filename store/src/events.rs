@@ -10,6 +10,7 @@
 
 mod archived;
 mod blocks;
+mod dropped;
 mod last_entries;
 mod log_event;
 mod long_entry;
@@ -312,6 +313,9 @@ impl EventReader {
             return Ok(None);
         }
         let locations = self.index.run(context, position, 1)?;
+        if position < self.first(context) {
+            return Ok(None);
+        }
         let mut page = Packer::default();
         self.pack(&locations, &mut page, PAGE_BYTES_MAX)?;
         page.assign_revisions(&self.index, context)?;
@@ -319,7 +323,8 @@ impl EventReader {
     }
 
     /// Returns consecutive events from position `from`: none at the head, otherwise at least one and at most
-    /// `events_max` in `bytes_max`. They are fetched once for all readers.
+    /// `events_max` in `bytes_max`. They are fetched once for all readers. If `from` is dropped, the block is empty and
+    /// ends at the first position.
     ///
     /// # Errors
     ///
@@ -331,6 +336,9 @@ impl EventReader {
         events_max: usize,
         bytes_max: usize,
     ) -> Result<Block, ReadError> {
+        if let Some(empty) = self.dropped_block(context, from) {
+            return Ok(empty);
+        }
         let shared = self
             .blocks
             .get_or_fetch((context, self.index.version(context)), from, |max| self.fetch_block(context, from, max))?;

@@ -32,6 +32,7 @@ pub mod chunk_disk;
 pub mod derived;
 pub mod garbled_tail;
 pub mod heads;
+mod hollow;
 pub mod journal;
 mod log;
 pub mod log_match;
@@ -41,6 +42,7 @@ mod packed;
 pub mod patch;
 pub mod recovery;
 pub mod repair;
+mod restored_cache;
 mod scan;
 mod sealed;
 mod settings;
@@ -54,6 +56,7 @@ pub mod payload;
 #[cfg(test)]
 mod samples;
 
+pub mod base;
 pub mod eraser;
 pub mod events;
 pub mod history;

@@ -10,7 +10,7 @@ use evener_core::{
 
 use crate::{
     checkpoint::SavedCheckpoint,
-    chunk::{chunk_file, is_full},
+    chunk::chunk_file,
     disk::{Disk, Op},
     error::OpenError,
     frame::Frame,
@@ -59,9 +59,13 @@ pub fn committed(disk: &dyn Disk, chunk_bytes: u64) -> Result<Option<LogIndex>, 
     Ok(committed)
 }
 
-/// Returns whether two frames hold the same entry, of which either may be blanked.
+/// Returns whether two frames hold the same entry, of which either may be blanked or hollow.
 #[must_use]
 pub fn is_same_frame(one: &Frame, other: &Frame) -> bool {
+    if one.is_hollow() || other.is_hollow() {
+        let shape = |frame: &Frame| (frame.index, frame.term, frame.kind, frame.bytes(), frame.ends_chunk());
+        return shape(one) == shape(other);
+    }
     *one == Frame { payload: one.payload.clone(), ..other.clone() } && is_same_entry(&one.payload, &other.payload)
 }
 
@@ -78,7 +82,7 @@ fn compare_copy(
     let Some(len) = disk.len(&chunk_file(chunk))? else { return Ok(found) };
     let mut own = Scan::new(disk, chunk, len).yielding();
     let mut copy = Scan::of_file(disk, copy_file(chunk), chunk, disk.len(&copy_file(chunk))?.unwrap_or(0));
-    while !is_full(copy.location.offset, chunk_bytes) {
+    while !copy.is_full(chunk_bytes) {
         let (offset, index) = (copy.location.offset, copy.next);
         match (frame_at(&mut own, offset, index)?.filter(&is_own), frame_at(&mut copy, offset, index)?) {
             (own, None) => return Ok(Comparison { is_longer: own.is_some(), ..found }),

@@ -1,5 +1,10 @@
 //! Random events, entries and criteria for tests, with few names, so that many of them match.
 
+pub(crate) mod compaction;
+mod custody;
+mod orders;
+mod retention;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,7 +12,9 @@ use evener_core::{
     append::{Append, Appended},
     command::{Command, Emit, Entry, Handled, Outcome},
     criteria::{Criteria, Criterion},
-    erasure::{ChunkRecord, Copies, Erase, Erasure, Key, Object, Rules, Stage, Storage, StorageChange, Target},
+    erasure::{
+        ChunkRecord, Copies, Erase, Erasure, Key, Object, Rules, Safeguards, Stage, Storage, StorageChange, Target,
+    },
     event::{DataKind, Event},
     id::{ContextId, Epoch, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId, Term},
     time::Timestamp,
@@ -278,7 +285,25 @@ pub(crate) fn storage_changes() -> Vec<StorageChange> {
         StorageChange::Archive("s3://b/p".into()),
         StorageChange::Pad("\0\0".into()),
     ];
-    erasures().map(StorageChange::Erase).into_iter().chain(others).collect()
+    erasures()
+        .map(StorageChange::Erase)
+        .into_iter()
+        .chain(others)
+        .chain(retention::changes().into_iter().map(StorageChange::Retention))
+        .chain(orders::changes())
+        .chain(custody::changes().into_iter().map(StorageChange::Custody))
+        .chain(compaction::changes().into_iter().map(StorageChange::Compaction))
+        .collect()
+}
+
+/// Returns safeguards with every field set.
+pub(crate) fn safeguards() -> Safeguards {
+    Safeguards {
+        retention: retention::state(),
+        orders: orders::state(),
+        custody: custody::state(),
+        compaction: compaction::state(),
+    }
 }
 
 /// Returns a state of storage with every field set.

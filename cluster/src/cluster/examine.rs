@@ -4,7 +4,7 @@ use std::{io, time::Duration};
 
 use evener_core::{
     erasure::{
-        ChunkCopies, ChunkRecord, StorageChange,
+        StorageChange,
         custody::{CustodyChange, Examination, ObjectId, Unrecorded},
     },
     id::{FeatureLevel, LogIndex},
@@ -77,7 +77,9 @@ impl Cluster {
     async fn end_chunk(&self, first: LogIndex) {
         let is_open = |it: &ChunkInfo| it.first == first && it.hash.is_none() && !is_full(it.bytes, self.chunk_bytes());
         while let Some(chunk) = self.journal.chunks().pop().filter(|chunk| self.leads_storage() && is_open(chunk)) {
-            // SEAL
+            if self.check_level(FeatureLevel::SAFEGUARDS).is_ok() {
+                return drop(self.seal_chunk().await);
+            }
             // Older members end a chunk only when it is full.
             let bytes = PAD_BYTES.min(self.chunk_bytes() - chunk.bytes);
             if !self.report(StorageChange::Pad("\0".repeat(bytes as usize))).await {
@@ -102,9 +104,7 @@ impl Cluster {
         let rewrite = move || eraser.rewrite(chunk, &name).map(|rewritten| (rewritten, eraser));
         let (rewritten, found) = self.applied_state.background.run(rewrite).await?;
 
-        let (hash, has_blanks) = (rewritten.hash, found.has_erased || found.has_padding);
-        let (has_copies, quotes) = (found.left != ChunkCopies::default(), found.left.quotes.ends());
-        let mut record = Some(ChunkRecord { round, hash, has_blanks, has_copies, quotes, object: None });
+        let (hash, mut record) = (rewritten.hash, Some(found.record(round, rewritten.hash)));
         let is_archived = self.state().storage.record(chunk).is_some_and(|it| it.hash == hash && it.object.is_some());
         record.take_if(|_| is_archived && !self.has_damaged_object(chunk));
         if let Some(record) = record.as_mut().filter(|_| uploads) {

@@ -13,10 +13,7 @@ use evener_core::{
 use evener_store::{chunk::chunk_file_bytes_max, chunk_disk::Packed, repair, verify};
 use tokio::time::timeout;
 
-use super::{
-    Cluster,
-    storage::{object_name, parse_object_name, request},
-};
+use super::{Cluster, storage::request};
 use crate::blocking;
 
 /// The bytes of an object that are downloaded at a time.
@@ -39,8 +36,8 @@ pub(crate) struct Inventory {
 }
 
 impl Cluster {
-    pub(crate) fn name_of_object(&self, ObjectId { chunk, round, upload }: ObjectId) -> String {
-        object_name(self.id(), chunk, round, upload)
+    pub(crate) fn name_of_object(&self, id: ObjectId) -> String {
+        id.name(self.id())
     }
 
     /// Returns the recorded object of a chunk.
@@ -70,7 +67,7 @@ impl Cluster {
         let before: Vec<_> = self.state().storage.objects().map(|(id, object)| (id, object.bytes)).collect();
         let names = request(|reply| bucket.list(&directory, reply)).await?.into_iter();
         let listed: BTreeMap<_, _> =
-            names.filter_map(|(name, bytes)| Some((parse_object_name(self.id(), &name)?, bytes))).collect();
+            names.filter_map(|(name, bytes)| Some((ObjectId::parse(self.id(), &name)?, bytes))).collect();
         // Every upload of this log that the listing shows was announced before it.
         self.barrier().await.map_err(io::Error::other)?;
         let state = self.state();

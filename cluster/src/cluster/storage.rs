@@ -16,7 +16,7 @@ use evener_core::{
         ChunkRecord, Object, StorageChange,
         custody::{CustodyChange, Dispute, ObjectId},
     },
-    id::{ClusterId, ContextId, FeatureLevel, LogIndex, Position, Term},
+    id::{ContextId, FeatureLevel, LogIndex, Position, Term},
 };
 use evener_store::{
     archive::{Archive, Bucket, Reply},
@@ -88,6 +88,9 @@ pub(crate) enum Duty {
     Sweep,
     Complete,
     Expire,
+    Compact,
+    CheckBase,
+    Trim,
 }
 
 impl LocalStorage {
@@ -126,19 +129,6 @@ pub(crate) async fn request<T: Send + 'static>(send: impl FnOnce(Reply<T>)) -> i
     let (reply, result) = oneshot::channel();
     send(Box::new(move |result| drop(reply.send(result))));
     result.await.map_err(io::Error::other)?
-}
-
-/// Returns the name of an upload of a chunk in a round.
-pub(crate) fn object_name(cluster: ClusterId, chunk: LogIndex, round: LogIndex, upload: u64) -> String {
-    format!("{cluster}/{:020}-{round}-{upload:016x}.chunk", chunk.0)
-}
-
-/// Returns the arguments of [`object_name`] for a name.
-pub(crate) fn parse_object_name(cluster: ClusterId, name: &str) -> Option<ObjectId> {
-    let mut parts = name.rsplit('/').next()?.strip_suffix(".chunk")?.split('-');
-    let (chunk, round) = (LogIndex(parts.next()?.parse().ok()?), LogIndex(parts.next()?.parse().ok()?));
-    let upload = u64::from_str_radix(parts.next()?, 16).ok()?;
-    (object_name(cluster, chunk, round, upload) == name).then_some(ObjectId { chunk, round, upload })
 }
 
 impl Cluster {
@@ -188,7 +178,7 @@ impl Cluster {
 
     /// Downloads and verifies the head of an object.
     pub(crate) async fn fetch_head(&self, chunk: LogIndex, round: LogIndex, object: &Object) -> io::Result<Bytes> {
-        let (bucket, name) = (self.bucket()?, object_name(self.id(), chunk, round, object.upload));
+        let (bucket, name) = (self.bucket()?, self.name_of_object(ObjectId { chunk, round, upload: object.upload }));
         let head = timeout(HEAD_TIMEOUT, request(|reply| bucket.get(&name, 0..object.head_bytes, reply))).await;
         Err(io::Error::other(match head {
             Ok(Ok(head)) if verify::hash(&head) == object.head_hash => return Ok(head),
@@ -201,7 +191,10 @@ impl Cluster {
     /// Returns an eraser for the current round, and that round.
     pub(crate) fn eraser(&self) -> (Eraser, LogIndex) {
         let state = self.state();
-        (Eraser::new(self.events.clone(), &state.storage), state.storage.round)
+        (
+            Eraser::new(self.events.clone(), &state.storage).compacting(state.safeguards.compaction.compacted.clone()),
+            state.storage.round,
+        )
     }
 
     /// Replaces a sealed chunk with a version that has this file and hash. The caller holds `copying`.

@@ -3,6 +3,7 @@
 mod batches;
 mod checkpoints;
 mod clocks;
+mod compaction;
 mod conditions;
 mod damage;
 mod disk_reserve;
@@ -20,6 +21,7 @@ mod power_cuts;
 mod random_damage;
 mod repair;
 mod retention;
+mod sealing;
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 

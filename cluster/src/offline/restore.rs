@@ -25,6 +25,7 @@ use evener_core::{
 };
 use evener_store::{
     Disk, Done, Frame, FrameKind, Identity, Journal, JournalSettings, OpenError, Verdict,
+    base::Base,
     chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file, chunk_first},
     chunk_disk::pack,
     disk::{Form, Op},
@@ -32,14 +33,15 @@ use evener_store::{
     index::Index,
     payload::{Payload, encode_entry, read_entry},
     recovery::adopt_chunks,
-    verify::verify_log,
+    repair::is_sealed,
+    verify::{LogReport, verify_log_after},
 };
 
 use uuid::Uuid;
 
 pub use self::plan::{Losses, Plan};
 use self::upload::Uploads;
-use super::replay::Replay;
+use super::replay::{COMPACTED, Replay};
 use crate::raft::group_of_one;
 
 /// Bytes that are copied or applied at a time.
@@ -108,6 +110,9 @@ pub enum RestoreError {
     /// The cluster was created after the point to restore. Nothing was written.
     #[error("the cluster was created later")]
     BeforeCreation,
+    /// Entries before the point to restore are hollow. Nothing was written.
+    #[error("the log was compacted beyond that point, because a context drops its stubs")]
+    Compacted,
     /// The position is of a context that does not exist or is a merged one. Nothing was written.
     #[error("only these contexts have events of their own: {}", .0.join(", "))]
     Context(Vec<String>),
@@ -148,9 +153,11 @@ fn complete(
     let settings = JournalSettings { chunk_bytes, ..JournalSettings::default() };
     adopt_chunks(&**target, settings)?;
     let (journal, _) = Journal::open(target.clone(), settings)?;
+    let replay = Replay::after(journal.skip_to_base()?)?;
     // Otherwise the first start would download the archive to build it.
-    let index = uploads.is_some().then(|| Index::open(target.clone(), new.cluster, &journal)).transpose()?;
-    let log = RestoredLog { journal, replay: Replay::default(), index };
+    let index =
+        uploads.is_some().then(|| Index::open_for(target, new.cluster, &journal, &replay.state())).transpose()?;
+    let log = RestoredLog { journal, replay, index };
     log.replay()?;
     if let Some(rest) = cut.rest {
         log.append(vec![rest])?;
@@ -172,20 +179,27 @@ struct Cut {
     end: Option<FrameLocation>,
     /// The first commands of that frame, if they are restored.
     rest: Option<Frame>,
+    /// The latest base before it.
+    base: Option<Base>,
 }
 
 impl Cut {
     /// Finds the longest part of the log that ends at or before the point.
     fn find(source: &dyn Disk, chunk_bytes: u64, to: RestorePoint) -> Result<Self, RestoreError> {
-        if to == RestorePoint::End {
-            return Ok(Self::default());
-        }
         let start = match to {
             RestorePoint::Time(time) => super::time_reset::search_start(source, chunk_bytes, time)?,
             RestorePoint::End | RestorePoint::Position(..) => LogIndex(0),
         };
-        let (replay, mut found) = (Replay::default(), None);
-        let report = verify_log(source, chunk_bytes, &mut |location, frame| {
+        let base = Base::find(source, chunk_bytes, |verdict| match to {
+            RestorePoint::End => false,
+            RestorePoint::Position(context, at) => verdict.context == context && verdict.positions().end > at,
+            RestorePoint::Time(time) => verdict.index >= start && verdict.recorded > time,
+        })?;
+        if to == RestorePoint::End {
+            return Ok(Self { base, ..Self::default() });
+        }
+        let (replay, mut found) = (Replay::after(base.clone())?, None);
+        let report = verify_log_after(source, chunk_bytes, replay.replaced.clone(), &mut |location, frame| {
             if frame.index < start || !may_pass(&replay, frame, to) {
                 return replay.apply(frame).map(Some);
             }
@@ -196,27 +210,34 @@ impl Cut {
             };
             // Its events are refused or were stored before.
             let Some(keep) = keep else { return replay.apply(frame).map(Some) };
-            found = Some(Self { end: Some(location), rest: first_commands(frame, keep)? });
+            found = Some(Self { end: Some(location), rest: first_commands(frame, keep)?, base: None });
             Ok(None)
         })?;
-        if let Some(damaged) = report.damage.into_iter().chain(report.tail).next() {
-            return Err(OpenError::Damaged(damaged.damage).into());
-        }
+        check_applied(report)?;
         let state = replay.state();
         let context = if let RestorePoint::Position(context, _) = to { context } else { ContextId::DEFAULT };
         let own = || state.contexts.iter().filter(|(_, known)| known.merges.is_empty());
         let (head, recorded) = (state.head(context), state.recorded);
         match found {
             Some(_) if state.cluster == ClusterId::default() => Err(RestoreError::BeforeCreation),
-            Some(cut) => Ok(cut),
+            Some(cut) => Ok(Self { base, ..cut }),
             None if own().all(|(id, _)| *id != context) => {
                 Err(RestoreError::Context(own().map(|(_, known)| known.name.clone()).collect()))
             }
             None if [RestorePoint::Position(context, head), RestorePoint::Time(recorded)].contains(&to) => {
-                Ok(Self::default())
+                Ok(Self { base, ..Self::default() })
             }
             None => Err(RestoreError::AfterEnd { head, recorded }),
         }
+    }
+}
+
+/// Returns why not all entries of a log could be applied.
+fn check_applied(report: LogReport) -> Result<(), RestoreError> {
+    match report.damage.into_iter().chain(report.tail).next() {
+        Some(damaged) if damaged.damage.found == COMPACTED => Err(RestoreError::Compacted),
+        Some(damaged) => Err(OpenError::Damaged(damaged.damage).into()),
+        None => Ok(()),
     }
 }
 
@@ -286,7 +307,8 @@ fn copy(
             continue;
         }
         // As by the journal, a chunk that accepts more frames has space for them.
-        let preallocate = if len < chunk_bytes { chunk_bytes } else { 0 };
+        let is_whole = end.is_none_or(|end| end.chunk > first) && is_sealed(source, first, chunk_bytes)?;
+        let preallocate = if len < chunk_bytes && !is_whole { chunk_bytes } else { 0 };
         target.perform(vec![Op::Create { file: file.clone(), preallocate }])?;
         for offset in (0..len).step_by(STEP_BYTES) {
             let bytes = source.read(&file, offset, (len - offset).min(STEP_BYTES as u64) as usize)?.into();
@@ -307,7 +329,7 @@ struct RestoredLog {
 impl RestoredLog {
     /// Applies all entries, which also compares the results with the footers.
     fn replay(&self) -> io::Result<()> {
-        let mut from = LogIndex(0);
+        let mut from = self.journal.applied_next().unwrap_or_default();
         loop {
             let frames = self.journal.read(from, LogIndex(u64::MAX), STEP_BYTES)?;
             let Some(last) = frames.last() else { return Ok(()) };
@@ -317,10 +339,13 @@ impl RestoredLog {
     }
 
     fn apply(&self, frames: &[Frame]) -> io::Result<()> {
-        let verdicts = frames.iter().map(|frame| self.replay.apply(frame)).collect::<Result<Vec<Verdict>, _>>();
-        let verdicts = verdicts.map_err(io::Error::other)?;
-        if let Some(index) = &self.index {
-            upload::add_to_index(index, frames, &verdicts)?;
+        let mut verdicts = Vec::<Verdict>::with_capacity(frames.len());
+        for frame in frames {
+            let verdict = self.replay.apply(frame).map_err(io::Error::other)?;
+            if let Some(index) = &self.index {
+                upload::add_to_index(index, &self.replay.state(), frame, &verdict)?;
+            }
+            verdicts.push(verdict);
         }
         self.journal.applied(verdicts);
         self.journal.stopped().map_or(Ok(()), |why| Err(io::Error::other(why)))

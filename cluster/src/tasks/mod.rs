@@ -3,6 +3,7 @@
 pub(crate) mod age_task;
 pub(crate) mod archive_task;
 pub(crate) mod clock_watch;
+pub(crate) mod compaction_task;
 pub(crate) mod disk_task;
 pub(crate) mod erasure_task;
 pub(crate) mod fence_task;

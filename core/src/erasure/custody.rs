@@ -10,13 +10,15 @@
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
+    format,
+    string::String,
     vec::Vec,
 };
 
 use serde::{Deserialize, Serialize};
 
 use super::{ChunkCopies, ChunkRecord};
-use crate::id::{LogIndex, NodeId, Term};
+use crate::id::{ClusterId, LogIndex, NodeId, Term};
 
 /// The most fences that the state lists.
 pub const FENCES_KEPT: usize = 64;
@@ -33,6 +35,23 @@ pub struct ObjectId {
     pub round: LogIndex,
     /// Tells it from other uploads of the same chunk and round.
     pub upload: u64,
+}
+
+impl ObjectId {
+    /// Returns its name in the archive of a cluster.
+    #[must_use]
+    pub fn name(self, cluster: ClusterId) -> String {
+        format!("{cluster}/{:020}-{}-{:016x}.chunk", self.chunk.0, self.round, self.upload)
+    }
+
+    /// Returns the id that has this name.
+    #[must_use]
+    pub fn parse(cluster: ClusterId, name: &str) -> Option<Self> {
+        let mut parts = name.rsplit('/').next()?.strip_suffix(".chunk")?.split('-');
+        let (chunk, round) = (LogIndex(parts.next()?.parse().ok()?), LogIndex(parts.next()?.parse().ok()?));
+        let id = Self { chunk, round, upload: u64::from_str_radix(parts.next()?, 16).ok()? };
+        (id.name(cluster) == name).then_some(id)
+    }
 }
 
 /// What the log knows of an object that no record names.

@@ -30,11 +30,13 @@ impl Answer<Retain> for Engine {
         // A dry run is refused for the same contexts.
         let erasable = self.cluster().prepare_erasure(&request.name, Selector::SupersededSnapshots).await;
         erasable.map_err(|error| self.api_error(error))?;
-        let retention = self.retention(context, period).await?;
+        let retention = Retention { drop_stubs: request.drop_stubs, ..self.retention(context, period).await? };
+        self.set_drop_stubs(context, request).await?;
         if !request.dry_run {
             let change = StorageChange::Retain(context, period.map(|period| period.as_millis() as u64));
             self.cluster().change_storage(change).await.map_err(|error| self.api_error(error))?;
-            let data = json!({"context": retention.context, "period": retention.period, "reason": request.reason});
+            let mut data = json!({"context": retention.context, "period": retention.period, "reason": request.reason});
+            data["drop_stubs"] = request.drop_stubs.into();
             self.audit("retention-set", data).await;
         }
         Ok(retention)
@@ -66,12 +68,15 @@ impl Engine {
         let unreadable = |error: std::io::Error| ApiError::new(&codes::UNREADABLE, error.to_string());
         let expiry = self.cluster().expiry(id, period.unwrap_or(Duration::MAX)).await.map_err(unreadable)?;
         let expired_snapshots = self.cluster().expired_snapshots(id, &expiry).await.map_err(unreadable)?;
+        let (drop_stubs, first) = (self.drops_stubs(id), self.cluster().events().first(id).0);
         let state = self.cluster().state();
         let Retain { name: context, period, .. } = Retain::new(state.context_name(id), period);
         let merged = state.contexts.iter().filter(|(other, _)| **other != id && state.has_events_of(**other, id));
         Ok(Retention {
             context,
             period,
+            drop_stubs,
+            first,
             erased_before: expiry.erased.0,
             expired: expiry.expired.0.saturating_sub(expiry.erased.0),
             waits_for: expiry.waits_for,

@@ -63,6 +63,7 @@ const GOLDEN: &[(u16, &str)] = &[
     (17, include_str!("golden/17.hex")),
     (18, include_str!("golden/18.hex")),
     (19, include_str!("golden/19.hex")),
+    (20, include_str!("golden/20.hex")),
 ];
 
 const RAISE: &str = "the layout of the replicated state, or the effect of commands on it, has changed: raise VERSION \
@@ -347,6 +348,7 @@ fn draining(state: &mut State) {
     state.drains_early = true;
     state.access = access();
     state.storage = crate::samples::storage();
+    state.safeguards = crate::samples::safeguards();
     let processor = state.processors.get_mut(&ProcessorId(3)).unwrap();
     let sequence = SequenceKey { component: ComponentId(0), name: "r".into() };
     processor.recalled.insert(sequence, Loan { node: NodeId(2), epoch: Epoch(5) });
@@ -476,8 +478,15 @@ fn the_golden_checkpoint_of_this_version_round_trips() {
 }
 
 #[test]
+fn the_golden_checkpoint_of_version_19_is_converted() {
+    let (read, _) = SavedCheckpoint::read(&disk_with(bytes_of(include_str!("golden/19.hex"))));
+    let state = codec::decode_image::<State>(&read[0].checkpoint.image).unwrap();
+    assert_eq!(state, State { safeguards: Default::default(), ..rich() });
+}
+
+#[test]
 fn golden_checkpoints_of_other_versions_are_skipped() {
-    let older = GOLDEN.iter().filter(|(version, _)| *version != VERSION);
+    let older = GOLDEN.iter().filter(|(version, _)| *version < super::CONVERTED.version);
     // The one of version 1 that a data directory of that time has is read with the whole directory.
     for (version, golden) in older {
         let (read, failed) = SavedCheckpoint::read(&disk_with(bytes_of(golden)));

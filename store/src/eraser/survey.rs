@@ -187,10 +187,13 @@ impl Survey {
         };
         for stream in streams {
             let snapshots = snapshots.of_stream(&stream);
+            // The events of the stream may have been dropped.
+            let is_named = matches!(target, Target::Stream(_) | Target::Context) && index.first(context) > Position(0);
             if snapshots.first(index)?.is_some()
-                && let Some(first) = events.of_stream(&stream).first(index)?
+                && let Some(first) =
+                    events.of_stream(&stream).first(index)?.map(|it| it.position).or(is_named.then_some(Position(0)))
             {
-                self.keys.extend(saved.keys_of_stream(&stream, first.position)?);
+                self.keys.extend(saved.keys_of_stream(&stream, first)?);
                 self.add_chunks(index, snapshots)?;
             }
         }

@@ -3,8 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use evener_core::{
-    erasure::Rules,
-    id::{ContextId, LogIndex},
+    erasure::{Rules, retention::TimeResets},
+    id::{ContextId, LogIndex, Position},
+    time::Timestamp,
 };
 use parking_lot::RwLock;
 
@@ -18,6 +19,7 @@ pub(super) struct Hidden {
     end: AtomicU64,
     pub changes: AtomicU64,
     pub starts: Starts,
+    resets: RwLock<TimeResets>,
 }
 
 impl Index {
@@ -27,6 +29,16 @@ impl Index {
         *hidden.rules.write() = rules;
         hidden.end.store(end.0, SeqCst);
         hidden.changes.fetch_add(1, SeqCst);
+    }
+
+    /// Sets where the log's time was set back.
+    pub fn set_time_resets(&self, resets: TimeResets) {
+        *self.0.hidden.resets.write() = resets;
+    }
+
+    /// Returns the time by which erasures compare an event: see [`TimeResets::ordered`].
+    pub(crate) fn time_of(&self, context: ContextId, position: Position, recorded: Timestamp) -> Timestamp {
+        self.0.hidden.resets.read().ordered(context, position, recorded)
     }
 
     /// Returns the stub of an encoded event in an entry of a context, if it is erased. It does not reveal the length of

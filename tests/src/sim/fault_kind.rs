@@ -146,4 +146,6 @@ pub enum Recovery {
     Archived,
     /// A damaged object is intact again, or replaced.
     ObjectRepair,
+    /// The stub of an expired event was dropped.
+    Dropped,
 }

@@ -147,7 +147,7 @@ async fn the_page_on_erasure_works_when_pasted() {
          evener wait ready",
     );
     paste(&[node.clone(), blocks("docs/erasure.md")].concat()).await;
-    paste(&[node, blocks("docs/retention.md")].concat()).await;
+    paste(&[node, blocks("docs/retention.md"), blocks("docs/compaction.md")].concat()).await;
 }
 
 #[tokio::test]

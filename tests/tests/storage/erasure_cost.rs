@@ -19,7 +19,11 @@ async fn p11_failures_and_refused_appends_elsewhere_cause_no_download() {
     let mut cluster = impatient(&s3);
     cluster.add_node("n1", &ARCHIVING).await;
     cluster.run_ok(&["context", "create", "other"]).await;
-    let quoting = r#"while read -r line; do case $line in *canary*) echo "set-aside canary-5e1f07";; *) echo "set-aside no";; esac; done"#;
+    let quoting = r#"while read -r line; do
+        case $line in *canary*) cause=canary-5e1f07;; *) cause=other;; esac
+        n=${line#*'"delivery":'}
+        printf '{"delivery":%s,"error":"%s","verdict":"set-aside"}\n' "${n%%[,\}]*}" "$cause"
+    done"#;
     cluster
         .run_ok(&[
             "processor",

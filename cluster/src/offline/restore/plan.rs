@@ -13,23 +13,29 @@ use evener_core::{
     state::State,
 };
 use evener_store::{
-    Disk, Frame, OpenError, Verdict,
+    Disk, Frame, Verdict,
     archive::Bucket,
+    base::for_each_until,
     chunk::chunk_file,
     codec::EncodedEvent,
     disk::{Form, Space},
     overlay::Overlay,
     payload::read_entry,
     repair::is_sealed,
-    verify::verify_log,
+    verify::verify_log_after,
 };
 
-use super::{Cut, NewCluster, RestoreError, RestorePoint, Restored, complete, copy, describe, upload::Uploads};
+use super::{
+    Cut, NewCluster, RestoreError, RestorePoint, Restored, check_applied, complete, copy, describe, upload::Uploads,
+};
 use crate::{liveness::disk_reserve::default_reserve, offline::replay::Replay};
 
 /// Estimates of the bytes in the index for each event, and in a footer for each entry.
 const INDEX_BYTES_PER_EVENT: u64 = 24;
 const FOOTER_BYTES_PER_ENTRY: u64 = 8;
+
+/// The most bytes that a packed chunk has of a hollow entry.
+const HOLLOW_ENTRY_BYTES: u64 = 3;
 
 /// A restore that has not begun.
 pub struct Plan {
@@ -91,13 +97,20 @@ impl Plan {
     ///
     /// The copy is damaged, or does not have the point to restore.
     pub fn new(source: Arc<dyn Disk>, chunk_bytes: u64, to: RestorePoint) -> Result<Self, RestoreError> {
-        let cut = Cut::find(&*source, chunk_bytes, to)?;
-        let (whole, mut at_cut, mut sizes) = (Replay::default(), None, Sizes::default());
-        let report = verify_log(&*source, chunk_bytes, &mut |location, frame| {
+        let mut cut = Cut::find(&*source, chunk_bytes, to)?;
+        let (whole, mut at_cut, mut sizes) = (Replay::after(cut.base.take())?, None, Sizes::default());
+        if let Some(replaced) = &whole.replaced {
+            for_each_until(&*source, chunk_bytes, replaced.base.at, |chunk, frame, verdict| {
+                if frame.index == chunk {
+                    sizes.begin(&*source, chunk, true);
+                }
+                sizes.add(frame, verdict);
+            })?;
+        }
+        let report = verify_log_after(&*source, chunk_bytes, whole.replaced.clone(), &mut |location, frame| {
             if at_cut.is_none() && frame.index == location.chunk {
-                let is_packed = source.form(&chunk_file(frame.index)).is_ok_and(|form| form != Form::Plain);
                 let is_sealed = is_sealed(&*source, frame.index, chunk_bytes).map_err(|error| error.to_string())?;
-                sizes.chunks.insert(frame.index, ChunkSize { bytes: 0, is_packed, is_sealed });
+                sizes.begin(&*source, frame.index, is_sealed);
             }
             if cut.end == Some(location) {
                 let fork = at_cut.insert(whole.fork());
@@ -111,9 +124,7 @@ impl Plan {
             }
             Ok(Some(verdict))
         })?;
-        if let Some(damaged) = report.damage.into_iter().chain(report.tail).next() {
-            return Err(OpenError::Damaged(damaged.damage).into());
-        }
+        check_applied(report)?;
         let at_cut = at_cut.unwrap_or_else(|| whole.fork());
         let (then, end) = (at_cut.state(), whole.state());
         let of_users = end.contexts.iter().filter(|(id, _)| **id != ContextId::SYSTEM);
@@ -169,13 +180,21 @@ impl Plan {
 }
 
 impl Sizes {
+    fn begin(&mut self, source: &dyn Disk, chunk: LogIndex, is_sealed: bool) {
+        let is_packed = source.form(&chunk_file(chunk)).is_ok_and(|form| form != Form::Plain);
+        self.chunks.insert(chunk, ChunkSize { bytes: 0, is_packed, is_sealed });
+    }
+
     fn add(&mut self, frame: &Frame, verdict: &Verdict) {
         let (first, chunk) = self.chunks.iter_mut().next_back().expect("a chunk's first frame has added it");
+        self.last = frame.index;
+        if frame.is_hollow() && chunk.is_packed {
+            return chunk.bytes += HOLLOW_ENTRY_BYTES;
+        }
         let words = if chunk.is_packed { frame.payload.as_chunks::<8>().0 } else { &[] };
         chunk.bytes += (frame.bytes() - 8 * words.iter().filter(|word| **word == [0; 8]).count()) as u64;
         self.derived += FOOTER_BYTES_PER_ENTRY + INDEX_BYTES_PER_EVENT * u64::from(verdict.events);
-        self.last = frame.index;
-        if verdict.events == 0 {
+        if verdict.events == 0 || frame.is_hollow() {
             return;
         }
         self.indexed = *first;

@@ -6,8 +6,9 @@ use std::{collections::BTreeSet, io, time::Duration};
 use bytes::Bytes;
 use evener_core::{
     command::{Command, Entry},
-    erasure::{ChunkRecord, Object, StorageChange},
+    erasure::{ChunkRecord, Object, StorageChange, custody::ObjectId},
     id::{ContextId, FeatureLevel, LogIndex},
+    state::State,
 };
 use evener_store::{
     Disk, EventReader, Frame, FrameKind, Verdict,
@@ -76,8 +77,9 @@ impl<'u> Uploads<'u> {
     fn upload(&mut self, log: &RestoredLog, reader: &EventReader, chunk: LogIndex) -> io::Result<(ChunkRecord, Bytes)> {
         let state = log.replay.state();
         let (round, upload) = (state.storage.round, self.new.incarnation.0.as_u64_pair().1);
-        let name = format!("{}/{:020}-{round}-{upload:016x}.chunk", self.new.cluster, chunk.0);
-        let mut eraser = Eraser::new(reader.clone(), &state.storage);
+        let name = ObjectId { chunk, round, upload }.name(self.new.cluster);
+        let mut eraser =
+            Eraser::new(reader.clone(), &state.storage).compacting(state.safeguards.compaction.compacted.clone());
         let rewritten = eraser.rewrite(chunk, &name)?;
         let Packed { bytes, head_bytes } = rewritten.packed;
         self.begun.push(name.clone());
@@ -88,8 +90,7 @@ impl<'u> Uploads<'u> {
         let head = bytes.slice(..head_bytes);
         let (bytes, head_bytes) = (bytes.len() as u64, head_bytes as u64);
         let object = Some(Object { upload, bytes, head_bytes, head_hash: verify::hash(&head) });
-        let (has_blanks, has_copies) = (eraser.has_erased || eraser.has_padding, eraser.has_copies);
-        Ok((ChunkRecord { round, hash: rewritten.hash, has_blanks, has_copies, quotes: eraser.quotes, object }, head))
+        Ok((ChunkRecord { object, ..eraser.record(round, rewritten.hash) }, head))
     }
 
     /// Uploads an object, and compares all of it with what the bucket returns.
@@ -123,14 +124,15 @@ impl RestoredLog {
     }
 }
 
-/// Adds the events of applied frames to an index, and writes its full parts.
-pub(super) fn add_to_index(index: &Index, frames: &[Frame], verdicts: &[Verdict]) -> io::Result<()> {
-    for (frame, verdict) in frames.iter().zip(verdicts).filter(|(_, verdict)| verdict.events > 0) {
-        let Verdict { recorded, first, accepted, .. } = verdict;
-        index.apply_accepted(frame.index, *recorded, *first, accepted, &frame.payload).map_err(io::Error::other)?;
-        if index.complete_recent_part(PART_EVENTS) {
-            index.write_files()?;
-        }
+/// Adds the frame that has led to this state to an index, and writes its full parts.
+pub(super) fn add_to_index(index: &Index, state: &State, frame: &Frame, verdict: &Verdict) -> io::Result<()> {
+    if state.changed == frame.index {
+        index.set_compaction(state.safeguards.compaction.clone());
+    }
+    let Verdict { recorded, first, accepted, events: 1.., .. } = verdict else { return Ok(()) };
+    index.apply_accepted(frame.index, *recorded, *first, accepted, &frame.payload).map_err(io::Error::other)?;
+    if index.complete_recent_part(PART_EVENTS) {
+        index.write_files()?;
     }
     Ok(())
 }

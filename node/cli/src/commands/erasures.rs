@@ -18,9 +18,16 @@ pub(super) fn list(server: &Server) -> Result<(), ApiError> {
         [it.context.clone(), selected(it), count(it.events), progress(it), when, who, it.reason.clone()]
     };
     let retention = |it: &Retention| {
+        let dropped = if it.drop_stubs { format!(", stubs dropped before {}", count(it.first)) } else { String::new() };
         let hold = it.hold.iter().map(|hold| format!("an operator ({hold})"));
         let waits_for: Vec<_> = hold.chain(it.waits_for.clone()).collect();
-        [it.context.clone(), it.period.clone(), count(it.erased_before), count(it.expired), waits_for.join(", ")]
+        [
+            it.context.clone(),
+            it.period.clone() + &dropped,
+            count(it.erased_before),
+            count(it.expired),
+            waits_for.join(", "),
+        ]
     };
     server.format().show(&all, || {
         let columns = ["context", "target", "events", "stage", "when", "by", "reason"];

@@ -23,6 +23,9 @@ pub(super) struct RetainArgs {
     name: String,
     /// Retention period, such as 12h or 90d, or `forever`
     period: String,
+    /// Also drop the stubs of expired events, which frees their space and forgets their ids, streams and tags
+    #[arg(long)]
+    drop_stubs: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -81,18 +84,33 @@ impl Common {
 impl RetainArgs {
     /// Runs the command.
     pub(super) fn run(self) -> Result<(), ApiError> {
-        let Self { name, period, common } = self;
+        let Self { name, period, drop_stubs, common } = self;
         let send = |dry_run| {
             let mut request = Retain::new(&name, None);
             (request.period, request.reason, request.dry_run) = (period.clone(), common.reason.clone(), dry_run);
+            request.drop_stubs = drop_stubs;
             common.send("failed to set the retention period", request)
         };
+        let effect =
+            |it: &Retention, dry_run| retained(it, dry_run) + &dropping(it, if dry_run { "would be" } else { "are" });
         if common.asks() && period != Retain::FOREVER {
-            confirm("retain", &retained(&send(true)?, true))?;
+            confirm("retain", &effect(&send(true)?, true))?;
         }
         let retention = send(common.dry_run)?;
-        common.server.format().show_done(&retention, || retained(&retention, common.dry_run) + "\n")
+        common.server.format().show_done(&retention, || effect(&retention, common.dry_run) + "\n")
     }
+}
+
+/// Describes what a period that drops stubs loses beside the events.
+fn dropping(retention: &Retention, verb: &str) -> String {
+    if !retention.drop_stubs {
+        return String::new();
+    }
+    let stubs = some(retention.erased_before.saturating_sub(retention.first), "existing stub");
+    format!(
+        "\ntheir stubs and {stubs} {verb} dropped: appends and conditions forget those ids, streams and tags, and \
+         later backups cannot restore any context to a point more than half a period back"
+    )
 }
 
 impl ConfirmArgs {

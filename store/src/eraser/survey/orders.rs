@@ -73,7 +73,12 @@ impl Basis {
             Selector::Position(_) => return Ok(None),
             // A mark with an origin has this bound already, and imported events have later times.
             Selector::Before(time) if as_of.is_none_or(|mark| mark.origin.is_none()) => {
-                all.until(index.partition(context, |event| event.recorded < *time)?.min(existed)).range
+                all.until(
+                    index
+                        .partition(context, |it| index.time_of(context, it.position, it.recorded) < *time)?
+                        .min(existed),
+                )
+                .range
             }
             Selector::BeforeSnapshot(stream, name) => {
                 let snapshots = Snapshots { reader, rules: &self.rules, of: context };
@@ -112,7 +117,10 @@ impl Basis {
         let (latest, digest) = selected.digest(reader, local).map_or((0, 0), |digest| (local.len() as u32, digest));
         let (cluster, entry, end) = (self.cluster, self.next, selected.range.end);
         let origin = Origin { cluster, entry, end, selector: selector.digest(self.context), latest, digest };
-        let time = selected.last_in_range(&reader.index)?.map(|last| last.recorded).unwrap_or_default();
+        let time = selected
+            .last_in_range(&reader.index)?
+            .map(|last| reader.index.time_of(selected.context, last.position, last.recorded))
+            .unwrap_or_default();
         Ok(Mark { time, events, origin: Some(origin) })
     }
 
@@ -124,8 +132,9 @@ impl Basis {
         selector: &Selector,
         mark: &Mark,
     ) -> io::Result<Position> {
-        let (index, may_include) =
-            (&reader.index, |event: EventLocation| mark.may_include(event.index, event.recorded));
+        let (index, may_include) = (&reader.index, |event: EventLocation| {
+            mark.may_include(event.index, reader.index.time_of(all.context, event.position, event.recorded))
+        });
         let head = |it: &Restored| (it.cluster, it.heads.get(&all.context).copied().unwrap_or_default());
         let end = match mark.shared(self.cluster, &self.restores.iter().map(head).collect::<Vec<_>>()) {
             Shared::Exactly(end) => end,

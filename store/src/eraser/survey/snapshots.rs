@@ -17,6 +17,7 @@ use evener_core::{
     },
     event::EventContent,
     id::{ContextId, LogIndex, Position},
+    time::Timestamp,
 };
 use uuid::Uuid;
 
@@ -128,8 +129,9 @@ impl Snapshots<'_> {
             self.groups(&self.all().of_stream(stream))?.remove(&(stream.into(), name.into())).unwrap_or_default();
         let Some((used, position)) = self.in_use(stream, &group, end)? else { return Ok(None) };
         let last = self.reader.index.location(self.of, position)?;
-        let is_earlier =
-            |last: &EventLocation| last.index < used.location.index && last.recorded <= used.location.recorded;
+        let is_earlier = |last: &EventLocation| {
+            last.index < used.location.index && !self.is_after(last.position, last.recorded, used)
+        };
         Ok(last.filter(is_earlier).map(|_| position))
     }
 
@@ -141,12 +143,19 @@ impl Snapshots<'_> {
         for (saved, taken_at) in candidates.into_iter().rev().filter(|(_, taken_at)| taken_at.position < end) {
             if let Some(last) = self.reader.get(self.of, taken_at.position).map_err(io_error)?
                 && last.event.stream.as_deref() == Some(stream)
-                && taken_at.is(&last.event, last.revision, last.recorded > saved.location.recorded)
+                && taken_at.is(&last.event, last.revision, self.is_after(last.position, last.recorded, saved))
             {
                 return Ok(Some((saved, last.position)));
             }
         }
         Ok(None)
+    }
+
+    /// Returns whether an event was recorded after a snapshot, as reads decide that.
+    fn is_after(&self, position: Position, recorded: Timestamp, Saved { location, .. }: &Saved) -> bool {
+        let index = &self.reader.index;
+        index.time_of(self.of, position, recorded)
+            > index.time_of(snapshot_context(), location.position, location.recorded)
     }
 
     fn all(&self) -> Selection {

@@ -81,8 +81,7 @@ fn nodes(machines: &[Arc<Machine>]) -> Vec<Cluster> {
 
 fn missing(cluster: &SimCluster, node: &Cluster) -> usize {
     let objects = cluster.monitor.bucket.objects.lock();
-    let is_there = |upload: u64| objects.keys().any(|name| name.contains(&format!("{upload:016x}")));
-    node.state().storage.objects().filter(|(id, _)| !is_there(id.upload)).count()
+    node.state().storage.objects().filter(|(id, _)| !objects.contains_key(&id.name(node.id()))).count()
 }
 
 async fn erase_all(clones: Vec<Arc<Machine>>) {

@@ -23,7 +23,7 @@ impl FaultInjector {
             Some((chunk.last, leader.state().storage.object(chunk.first)?.0))
         };
         let (last, id) = timeout(WAIT, poll(Duration::from_millis(10), newest)).await.ok()?;
-        let name = format!("{}/{:020}-{}-{:016x}.chunk", leader.id(), id.chunk.0, id.round, id.upload);
+        let name = id.name(leader.id());
         let intact = cluster.monitor.bucket.objects.lock().remove(&name)?;
         let (mut flipped, at) = (intact.to_vec(), self.rng.between(0, intact.len() as u64 - 1) as usize);
         flipped[at] ^= 1;
