@@ -57,6 +57,7 @@ class Cluster:
         self.binary = str(args.binary.resolve())
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="evener-archive-")))
         self.servers: list[str] = []
+        self.processes: list[subprocess.Popen[bytes]] = []
         self.first_peer, bucket = free_address(), free_address()
         self.flags = ["--allow-exec", "--chunk-bytes", f"{args.budget_mib * 256}KiB"]
         self.env = {"PATH": os.environ["PATH"], "HOME": str(self.folder), "AWS_ENDPOINT": f"http://{bucket}"}
@@ -71,7 +72,7 @@ class Cluster:
     def spawn(self, *command: str) -> None:
         with (self.folder / "log").open("a") as log:
             process = subprocess.Popen(command, cwd=self.folder, env=self.env, stdout=log, stderr=log)
-        self.stack.enter_context(process)
+        self.processes.append(self.stack.enter_context(process))
         self.stack.callback(process.kill)
 
     def run(self, *args: str, node: int = 0) -> str:

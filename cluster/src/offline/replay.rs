@@ -24,7 +24,7 @@ pub(crate) struct Replay {
 
 impl From<StateView> for Replay {
     fn from(view: StateView) -> Self {
-        Self { view }
+        Self { view, replaced: None }
     }
 }
 

@@ -31,6 +31,12 @@ fn golden_bytes_of_every_outcome_and_change() {
     }
 }
 
+/// It is not among the samples, because the golden checkpoint that is converted has exactly those.
+#[test]
+fn golden_number_of_a_context_that_needs_its_stubs() {
+    assert_eq!(bytes(&crate::reason::Invalid::NeedsStubs("c".into()))[0], 35);
+}
+
 #[test]
 fn values_that_differ_have_different_bytes() {
     let mut seen = BTreeMap::new();

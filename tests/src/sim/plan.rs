@@ -153,8 +153,8 @@ mod tests {
     fn simple_faults_occur_in_about_half_of_the_seeds_staged_ones_in_fewer_and_fatal_ones_in_none() {
         let plans: Vec<_> = (0..400).map(|seed| Plan::new(Case::new(seed, 60))).collect();
         assert!(plans.iter().all(|plan| !plan.kinds.is_empty()));
-        for (kinds, expected) in [(FaultKind::SIMPLE, 150..=250), (FaultKind::STAGED, 15..=170)] {
-            for kind in kinds {
+        for (kinds, expected) in [(&FaultKind::SIMPLE[..], 150..=250), (&FaultKind::STAGED[..], 15..=170)] {
+            for &kind in kinds {
                 let on = plans.iter().filter(|plan| plan.kinds.contains(&kind)).count();
                 assert!(if kind.is_fatal() { on == 0 } else { expected.contains(&on) }, "{kind:?} is in {on} of 400");
             }

@@ -11,7 +11,7 @@ use crate::{
 /// Returns a cluster whose nodes report backlogs, and delete objects, as early as they can.
 pub(crate) fn impatient(s3: &S3Server) -> TestCluster {
     let mut cluster = s3.cluster();
-    let settings = [("EVENER_STORE_ARCHIVE_GRACE", "5s"), ("EVENER_HEALTH_STORAGE_LAG_MAX", "2s")];
+    let settings = [("EVENER_STORE__ARCHIVE_GRACE", "5s"), ("EVENER_HEALTH__STORAGE_LAG_MAX", "2s")];
     cluster.env.extend(settings.map(|(name, value)| (name.into(), value.into())));
     cluster
 }
