@@ -9,7 +9,8 @@ use evener_core::{
     criteria::{Criteria, Criterion},
     erasure::{ChunkCopies, ChunkRecord, Copies, Rules, Storage, compaction::Compacted, reported_failure, snapshot_of},
     event::EventContent,
-    id::{ContextId, LogIndex, Position, ProcessorId},
+    id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
+    state::State,
 };
 
 pub use self::survey::{Basis, Snapshots, Survey, count_from};
@@ -29,6 +30,8 @@ pub struct Eraser {
     rules: Rules,
     copies: Copies,
     compacted: Compacted,
+    /// Members of all versions must blank the same bytes.
+    level: FeatureLevel,
     /// Whether the events that have copies are erased.
     known: BTreeMap<(ContextId, Position), bool>,
     /// Whether it has found anything that is erased, blanked already or not.
@@ -44,14 +47,15 @@ impl Eraser {
     #[must_use]
     pub fn new(reader: EventReader, storage: &Storage) -> Self {
         let (rules, copies) = (storage.rules.clone(), storage.copies.clone());
-        let (compacted, known, has_erased, has_padding, left) = Default::default();
-        Self { reader, rules, copies, compacted, known, has_erased, has_padding, left }
+        let (compacted, level, known, has_erased, has_padding, left) = Default::default();
+        Self { reader, rules, copies, compacted, level, known, has_erased, has_padding, left }
     }
 
-    /// Makes it also hollow out these entries.
+    /// Creates one for the current round, which also hollows out what is compacted.
     #[must_use]
-    pub fn compacting(self, compacted: Compacted) -> Self {
-        Self { compacted, ..self }
+    pub fn of(reader: EventReader, state: &State) -> Self {
+        let compacted = state.safeguards.compaction.compacted.clone();
+        Self { compacted, level: state.level, ..Self::new(reader, &state.storage) }
     }
 
     /// Returns the record of the chunk that it has rewritten to this hash, without an object.
@@ -167,7 +171,8 @@ impl Blanking for InEntry<'_> {
     fn event(&mut self, command: usize, event: &EncodedEvent<'_>) -> io::Result<bool> {
         let (&Verdict { index, context, ref accepted, .. }, rules) = (self.verdict, &self.eraser.rules);
         let is_refused = accepted.binary_search(&(command as u32)).is_err();
-        let owners = || [context].into_iter().chain(snapshot_of(context, event));
+        let has_owner = is_refused && self.eraser.level >= FeatureLevel::SAFEGUARDS;
+        let owners = || [context].into_iter().chain(has_owner.then(|| snapshot_of(context, event)).flatten());
         let is_erased = rules.erases(context, index, event)
             || if is_refused { owners().any(|it| rules.erases_refused(it, index)) } else { self.is_superseded(event)? };
         if is_erased && self.eraser.copies.contested.contains(&event.id()) {

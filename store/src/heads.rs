@@ -16,8 +16,9 @@ use crate::{
     derived::index_files,
     disk::{Disk, Form},
     footer::{self, Footer},
+    hollow::Restored,
     index::entries_in,
-    packed::{Layout, object_in},
+    packed::{FIXED_BYTES, Layout, head_bytes, object_in},
     recovery::chunk_files,
 };
 
@@ -100,10 +101,11 @@ impl<'b> Search<'b> {
         }
         let is_choice = others.len() > 1 && self.reads_objects;
         for (round, other, len) in others.into_iter().rev() {
-            // The heads of one chunk differ in length only by their names.
-            let head_bytes = (own.bytes.len() - name.len() + other.len()) as u64;
-            if head_bytes < len
-                && let bytes = wait_for_reply(self.wait, |reply| self.bucket.get(other, 0..head_bytes, reply))?
+            let get = |bytes: u64| wait_for_reply(self.wait, |reply| self.bucket.get(other, 0..bytes, reply));
+            if len > FIXED_BYTES as u64
+                && let Some(head_bytes) = head_bytes(&get(FIXED_BYTES as u64)?).map(u64::from)
+                && (1..len).contains(&head_bytes)
+                && let bytes = get(head_bytes)?
                 && let Some(head) = Head::parse(chunk, bytes)
                 && (&head.layout.object, head.object_bytes()) == (other, len)
                 && head.is_version_of(&own)
@@ -131,7 +133,9 @@ impl<'b> Search<'b> {
 impl Head {
     fn parse(chunk: LogIndex, bytes: Bytes) -> Option<Self> {
         let layout = Layout::parse(&bytes, bytes.len() as u64)?;
-        let footer = &bytes[layout.header_at as usize + CHUNK_HEADER_BYTES..];
+        let stored = &bytes[layout.header_at as usize..];
+        let restored = if layout.has_hollow { Some(Restored::decode(stored)?) } else { None };
+        let footer = restored.as_ref().map_or(&stored[CHUNK_HEADER_BYTES..], |restored| &restored.footer[..]);
         let footer = footer::decode(chunk, CHUNK_HEADER_BYTES as u64 + layout.frames_bytes, footer).ok()?;
         Some(Self { bytes, layout, footer })
     }

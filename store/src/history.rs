@@ -110,8 +110,8 @@ impl History for HistorySearch<'_> {
         self.read(self.view.stream_head(context, stream))?
     }
 
-    fn last_match(&self, context: ContextId, item: &Criterion, from: Position) -> Option<(Position, String)> {
-        let (from, mut to) = (from.max(self.reader.index.start(context)), self.head(context));
+    fn last_match(&self, context: ContextId, item: &Criterion, marker: Position) -> Option<(Position, String)> {
+        let (from, mut to) = (marker.max(self.reader.index.start(context)), self.head(context));
         while from < to && !self.is_exhausted() {
             let step = self.read(self.view.search_backward(context, item, from, to))?;
             self.probes_left.set(self.probes_left.get().saturating_sub(step.probes));
@@ -127,7 +127,7 @@ impl History for HistorySearch<'_> {
         }
         // The reader has not seen some dropped events, which may have matched. Marker 0 asks only for those that exist.
         let first = self.reader.first(context);
-        (Position(1)..first).contains(&from).then(|| (Position(first.0 - 1), DROPPED_TYPE.into()))
+        (marker > Position(0) && from < first).then(|| (Position(first.0 - 1), DROPPED_TYPE.into()))
     }
 
     fn event_id(&self, context: ContextId, id: Uuid) -> Option<(Position, u64)> {

@@ -31,7 +31,7 @@ use crate::{
 
 const MAGIC_AND_VERSION: &[u8; 12] = b"EVNRPACK\x01\0\0\0";
 const WITH_HOLLOW: &[u8; 12] = b"EVNRPACK\x02\0\0\0";
-const FIXED_BYTES: usize = 20;
+pub(crate) const FIXED_BYTES: usize = 20;
 
 /// The bytes of frames in a block: what a read of one event has to unpack.
 pub(crate) const BLOCK_BYTES: u64 = 64 << 10;
@@ -136,9 +136,14 @@ pub(crate) struct Layout {
     pub blocks: Vec<(Range<u64>, u64)>,
 }
 
+/// Returns the length of the head that begins with these bytes.
+pub(crate) fn head_bytes(fixed: &[u8]) -> Option<u32> {
+    BodyReader(fixed.strip_prefix(MAGIC_AND_VERSION).or_else(|| fixed.strip_prefix(WITH_HOLLOW))?).u32()
+}
+
 /// Returns the name of the object in a file's head, without reading or checking the rest of the head.
 pub(crate) fn object_in(disk: &dyn Disk, file: &str) -> Option<String> {
-    let start = disk.read_stored(file, 0, FIXED_BYTES + 8).ok().filter(|it| it.starts_with(MAGIC_AND_VERSION))?;
+    let start = disk.read_stored(file, 0, FIXED_BYTES + 8).ok().filter(|it| head_bytes(it).is_some())?;
     let len = u16::try_from(u32::from_le_bytes(*start.last_chunk()?)).ok()?;
     String::from_utf8(disk.read_stored(file, start.len() as u64, len.into()).ok()?).ok()
 }
@@ -148,9 +153,7 @@ impl Layout {
     /// to be a damaged one.
     pub(crate) fn read(disk: &dyn Disk, file: &str, len: u64) -> io::Result<Option<Self>> {
         let fixed = disk.read(file, 0, len.min(FIXED_BYTES as u64) as usize)?;
-        let rest = fixed.strip_prefix(MAGIC_AND_VERSION).or_else(|| fixed.strip_prefix(WITH_HOLLOW));
-        let head_bytes = rest.and_then(|rest| BodyReader(rest).u32());
-        let Some(head_bytes) = head_bytes.filter(|bytes| u64::from(*bytes) <= len) else { return Ok(None) };
+        let Some(head_bytes) = head_bytes(&fixed).filter(|bytes| u64::from(*bytes) <= len) else { return Ok(None) };
         Ok(Self::parse(&disk.read(file, 0, head_bytes as usize)?, len))
     }
 

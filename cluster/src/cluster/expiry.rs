@@ -79,7 +79,7 @@ impl Cluster {
             assert!(end <= erased || (end <= proven && !is_held), "P9: only events of a proven age expire");
             // Up to the next event, so that the snapshots and repetitions that follow the last one expire with it.
             let entry = index.location(context, end)?.map_or(last.next(), |next| next.index.min(last.next()));
-            let last_recorded = youngest.map(|it| it.recorded);
+            let last_recorded = youngest.map(recorded);
             Ok(Expiry { erased, expired, last_recorded, erasable: (end, entry), waits_for, hold })
         })
         .await

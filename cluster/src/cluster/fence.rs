@@ -32,7 +32,7 @@ const FENCE: &str = "fence";
 pub struct Adoption {
     /// Why the cluster deletes nothing there.
     pub dispute: Option<String>,
-    /// The objects of another copy of the cluster, which stay.
+    /// The objects of another copy of the cluster that this one does not need. They stay.
     pub foreign: Vec<String>,
     /// The objects of this cluster that are missing.
     pub missing: Vec<String>,
@@ -148,7 +148,12 @@ impl Cluster {
         }
         let state = self.state();
         let is_known = |id: &ObjectId| state.safeguards.custody.unrecorded.get(id) == Some(&Unrecorded::Foreign);
-        let foreign: Vec<_> = found.listed.into_keys().filter(|id| is_known(id) || !state.knows_object(*id)).collect();
+        let mut foreign: Vec<_> =
+            found.listed.into_keys().filter(|id| is_known(id) || !state.knows_object(*id)).collect();
+        // After a rollback, such an object may be the only copy of a chunk until that is uploaded again.
+        let mut lost = state.safeguards.custody.damaged.clone();
+        lost.extend(found.missing.iter().map(|id| id.chunk));
+        foreign.retain(|id| !lost.contains(&id.chunk));
         drop(state);
         let (foreign, missing) = (names(&foreign), names(&found.missing));
         Ok(Adoption { dispute, foreign, missing, obsolete: names(&obsolete) })
@@ -161,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_fence_of_version_1_is_read_unless_it_is_garbled() {
-        let golden = "evener fence 1 000000000000000000000000000000ab GOLD\n";
+        let golden = "evener fence 1 000000000000000000000000000000ab 5a3e1ddb96902122\n";
         assert_eq!((encode(0xab), decode(golden.as_bytes())), (golden.into(), Some(0xab)));
         assert_eq!(decode(golden.replacen("0ab", "0ac", 1).as_bytes()), None);
     }

@@ -191,10 +191,7 @@ impl Cluster {
     /// Returns an eraser for the current round, and that round.
     pub(crate) fn eraser(&self) -> (Eraser, LogIndex) {
         let state = self.state();
-        (
-            Eraser::new(self.events.clone(), &state.storage).compacting(state.safeguards.compaction.compacted.clone()),
-            state.storage.round,
-        )
+        (Eraser::of(self.events.clone(), &state), state.storage.round)
     }
 
     /// Replaces a sealed chunk with a version that has this file and hash. The caller holds `copying`.

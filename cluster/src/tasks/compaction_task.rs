@@ -10,7 +10,6 @@ use evener_core::{
     },
     id::{ContextId, LogIndex, Position},
     state::State,
-    time::Timestamp,
 };
 use evener_store::{
     base::{Base, PART_BYTES},
@@ -64,10 +63,10 @@ async fn lead(node: &Cluster, seen: &mut Option<(BasePlace, Instant)>) -> io::Re
             write_index(node).await?;
             write_base(node, Floors::new()).await
         }
-        Step::Written(base, recorded) => {
+        Step::Written(base, _) => {
             seen.take_if(|(known, _)| *known != base);
             let (_, since) = *seen.get_or_insert((base, Instant::now()));
-            if leads && is_due(node, base, recorded, since.elapsed()) {
+            if leads && is_due(node, base, since.elapsed()) {
                 compact(node, base).await;
             }
             Ok(())
@@ -135,9 +134,10 @@ async fn write_base(node: &Cluster, floors: Floors) -> io::Result<()> {
 
 /// Returns whether a base is old enough, and the members are ready. One that has missed the last cycle is not waited
 /// for again.
-fn is_due(node: &Cluster, base: BasePlace, recorded: Timestamp, known_for: Duration) -> bool {
-    // The log's time counts across restarts, but may be stuck.
-    let (age, state) = (node.log_time().since(recorded).max(known_for), node.state());
+fn is_due(node: &Cluster, base: BasePlace, known_for: Duration) -> bool {
+    // Measured ages count across restarts, and no wall clock shortens them.
+    let state = node.state();
+    let age = state.safeguards.retention.ages.of(base.end).max(known_for);
     let (compaction, wait) = (&state.safeguards.compaction, node.config.storage.compaction_wait);
     let period = compaction.contexts.iter().filter_map(|context| state.storage.retention.get(context)).min();
     let cycle = Duration::from_millis(period.map_or(0, |ms| ms / CYCLES_PER_PERIOD));

@@ -20,6 +20,9 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(2_500);
 /// How often the leader compares all objects with the log.
 const INVENTORY_INTERVAL: Duration = Duration::from_secs(3_600);
 
+/// The least that is left of a grace period after the bucket has failed.
+const GRACE_AFTER_FAILURE: Duration = Duration::from_secs(15);
+
 /// Runs until the node stops.
 pub(crate) async fn run(node: Cluster) {
     let mut writer = Writer::default();
@@ -33,8 +36,9 @@ pub(crate) async fn run(node: Cluster) {
         }
         let result = if is_used && node.leads_storage() { writer.step(&node).await } else { Ok(()) };
         if result.is_err() {
-            // Another copy may not have reached the bucket either, so the grace period begins again.
-            writer.waiting.values_mut().for_each(|since| *since = Instant::now());
+            // Another copy may not have reached the bucket either, so it gets time to object afterwards.
+            let earliest = Instant::now() + node.config.storage.grace.min(GRACE_AFTER_FAILURE);
+            writer.waiting.values_mut().for_each(|end| *end = earliest.max(*end));
         }
         if is_used && node.is_current() {
             report_directory(&node).await;
@@ -69,7 +73,7 @@ struct Writer {
     unannounced: Option<ObjectId>,
     /// Objects that may be deleted and were in the last listing, which includes those that have arrived late.
     strays: Vec<ObjectId>,
-    /// The objects to delete, each with the beginning of its grace period.
+    /// The objects to delete, each with the end of its grace period.
     waiting: BTreeMap<ObjectId, Instant>,
 }
 
@@ -80,7 +84,7 @@ fn is_over(since: Option<Instant>, time: Duration) -> bool {
 impl Writer {
     async fn step(&mut self, node: &Cluster) -> io::Result<()> {
         let grace = node.config.storage.grace;
-        let ripe: Vec<_> = self.waiting.iter().filter(|(_, at)| at.elapsed() >= grace).map(|(id, _)| *id).collect();
+        let ripe: Vec<_> = self.waiting.iter().filter(|(_, end)| **end <= Instant::now()).map(|(id, _)| *id).collect();
         let is_disputed = node.storage.dispute.lock().is_some();
         let is_urgent =
             !is_disputed && (self.fenced.is_none() || !ripe.is_empty() || !self.next_batch(node).is_empty());
@@ -107,7 +111,7 @@ impl Writer {
         let begins = self.fenced.is_none() && dispute.is_none_or(|dispute| dispute.allows_uploads(false));
         if (begins || !batch.is_empty()) && node.set_fence(&markers, self.term).await?.is_some() {
             (self.fenced, *node.storage.writes_in.lock()) = (Some(Instant::now()), Some(self.term));
-            self.waiting.extend(batch.into_iter().map(|id| (id, Instant::now())));
+            self.waiting.extend(batch.into_iter().map(|id| (id, Instant::now() + grace)));
             self.strays.clear();
         }
         self.watched = Some(Instant::now());
@@ -166,8 +170,13 @@ impl Writer {
         // A long list must not keep this leader from seeing, or objecting to, another one.
         let deadline = Instant::now() + WATCH_INTERVAL;
         for id in ripe {
-            assert!(self.waiting[&id].elapsed() >= node.config.storage.grace, "another copy has had time to object");
-            result = node.delete_object(id).await.map(|is_deleted| deleted.extend(is_deleted.then_some(id)));
+            assert!(self.waiting[&id] <= Instant::now(), "another copy has had time to object");
+            // This records any damage that its successor has got since the upload, which forbids the deletion.
+            let deletion = async {
+                node.verify_object(id.chunk).await?;
+                node.delete_object(id).await
+            };
+            result = deletion.await.map(|is_deleted| deleted.extend(is_deleted.then_some(id)));
             if result.is_ok() {
                 self.waiting.remove(&id);
                 self.strays.retain(|stray| *stray != id);

@@ -6,10 +6,13 @@ use evener_core::{
     erasure::custody::{CustodyChange, ObjectId},
     id::LogIndex,
 };
-use evener_store::{archive::Unavailable, verify};
+use evener_store::{archive::Unavailable, chunk::chunk_file_bytes_max, verify};
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, storage::Duty};
+use crate::cluster::{
+    Cluster,
+    storage::{Duty, request},
+};
 
 /// How often each node checks that it can read the archive.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
@@ -33,8 +36,12 @@ pub(crate) async fn run(node: Cluster) {
         }
     };
     let mending = async {
-        let mut retries = Retries::new();
+        let (mut retries, mut overruled) = (Retries::new(), 0);
         loop {
+            // An operator has ended the dispute that may have kept this node from uploading.
+            if std::mem::replace(&mut overruled, node.state().safeguards.custody.overruled) != overruled {
+                retries.clear();
+            }
             node.rest(Duty::Mend, mend_all(&node, &mut retries).await).await;
         }
     };
@@ -85,10 +92,32 @@ async fn mend_all(node: &Cluster, retries: &mut Retries) -> io::Result<()> {
 
 async fn mend(node: &Cluster, chunk: LogIndex, uploads: bool) -> io::Result<()> {
     let Some((id, object)) = node.object(chunk).filter(|_| node.has_damaged_object(chunk)) else { return Ok(()) };
-    if node.download_head(id, &object).await?.is_some() || (uploads && put_again(node, id, object.head_hash).await?) {
+    let is_intact = node.download_head(id, &object).await?.is_some();
+    if !is_intact && uploads {
+        take_earlier_version(node, chunk).await?;
+    }
+    if is_intact || (uploads && put_again(node, id, object.head_hash).await?) {
         node.report_custody(CustodyChange::Intact(id)).await;
     } else if uploads {
         node.examine(chunk, true).await?;
+    }
+    Ok(())
+}
+
+/// Gives a node with only the head of a chunk its frames, if the bucket still has an object that was replaced.
+async fn take_earlier_version(node: &Cluster, chunk: LogIndex) -> io::Result<()> {
+    let earlier: Vec<_> = node.state().obsolete_objects().map(|(id, _)| id).filter(|id| id.chunk == chunk).collect();
+    for id in earlier.into_iter().rev() {
+        if node.journal.is_archived(chunk)
+            && let Some(&bytes) = node.inventory().await?.listed.get(&id)
+            && (1..=chunk_file_bytes_max(node.chunk_bytes())).contains(&bytes)
+        {
+            let (bucket, name) = (node.bucket()?, node.name_of_object(id));
+            let file = request(|reply| bucket.get(&name, 0..bytes, reply)).await?;
+            if let Err(error) = node.receive_chunk(chunk, 0, &file, true).await {
+                tracing::warn!(object = name, %error, "failed to use an earlier version of a damaged object");
+            }
+        }
     }
     Ok(())
 }

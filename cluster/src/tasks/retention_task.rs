@@ -62,7 +62,8 @@ async fn expire(node: &Cluster) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns whether the previous expiry of a context is long enough ago, and its chunks are examined.
+/// Returns whether the previous expiry of a context is long enough ago, and its local chunks are examined. Archived
+/// ones may have to wait for the bucket or an operator.
 fn is_expiry_due(node: &Cluster, context: ContextId, period: Duration) -> bool {
     let (now, interval) = (node.log_time(), (period / EXPIRIES_PER_PERIOD).min(EXPIRY_INTERVAL_MAX));
     let state = node.state();
@@ -71,6 +72,15 @@ fn is_expiry_due(node: &Cluster, context: ContextId, period: Duration) -> bool {
     expiries.rfind(|it| it.request.context == name).is_none_or(|previous| {
         // The log's time may have been reset since.
         let apart = now.since(previous.recorded).max(previous.recorded.since(now));
-        apart >= interval && matches!(previous.stage, Stage::Rewriting(_) | Stage::Complete(_))
+        let is_examined = match previous.stage {
+            Stage::Hiding => false,
+            Stage::Examining(round) => state
+                .storage
+                .unexamined
+                .iter()
+                .all(|(chunk, first)| *first > round || state.storage.object(*chunk).is_some()),
+            Stage::Rewriting(_) | Stage::Complete(_) => true,
+        };
+        apart >= interval && is_examined
     })
 }

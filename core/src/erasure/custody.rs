@@ -105,7 +105,7 @@ pub enum Dispute {
 }
 
 impl Dispute {
-    /// Returns whether uploads continue. They harm no other log, so one that `was_writing` keeps its disks from filling.
+    /// Returns whether uploads continue. They harm no other log, so one that `was_writing` continues.
     #[must_use]
     pub const fn allows_uploads(self, was_writing: bool) -> bool {
         match self {

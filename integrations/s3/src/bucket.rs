@@ -106,8 +106,9 @@ impl Bucket for S3Bucket {
 /// Creates an object with a conditional write.
 async fn create(store: &dyn ObjectStore, path: &Path, bytes: Bytes) -> io::Result<()> {
     let exists = || io::Error::new(io::ErrorKind::AlreadyExists, format!("{path} exists already"));
-    // Some servers ignore the condition. With this check, they replace an object only in a race.
-    if attributes_of(store, path).await?.is_some() {
+    // Some servers ignore the condition. With this check, they replace an object only in a race. It may fail:
+    // without the right to list the whole bucket, Amazon answers 403 for a missing object.
+    if matches!(attributes_of(store, path).await, Ok(Some(_))) {
         return Err(exists());
     }
     let (key, id) = (Attribute::Metadata("evener-request".into()), RandomState::new().hash_one(path).to_string());

@@ -275,7 +275,7 @@ settings! {
         "Memory for events that were read from the archive; at least 16MiB is used",
         "enough for four replays with read-ahead";
     "store.archive_grace" archive_grace: Duration = "15s", "archive-grace",
-        "Wait this long before deleting an object of the archive, so that a copy of the cluster can object; at least 5s",
+        "Wait this long before deleting an archived object, so that a copy of the cluster can object; at least 5s",
         "a running copy notices within 4s, and every erasure of archived events takes this much longer";
     "store.rewrite_bytes_per_second" rewrite_bytes_per_second: Size = "64MiB", "rewrite-bytes-per-second",
         "Rewrite or upload at most this much of the log per second, for erasures and the archive; 0 sets no limit",

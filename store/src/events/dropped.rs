@@ -43,7 +43,7 @@ impl EventReader {
 
     fn read_from(&self, first: Position, query: &Query<'_>, bytes_max: usize) -> Result<Page<PackedEvents>, ReadError> {
         let end = query.to.map_or(first, |to| to.min(first));
-        if query.from >= end || query.limit == 0 || self.is_whole_stream(query)? {
+        if query.from.max(self.index.start(query.context)) >= end || query.limit == 0 || self.is_whole_stream(query)? {
             return self.read_packed(query, bytes_max);
         }
         let head = self.head(query.context);

@@ -111,7 +111,7 @@ impl Erasures {
         };
         let rng = &mut SimRng::new(self.seed);
         let faults = break_bucket(self.run.clone(), self.vault.clone(), rng.derive("vault"));
-        tokio::join!(self.work(rng, has_burst), backing_up, faults);
+        tokio::join!(Box::pin(self.work(rng, has_burst)), Box::pin(backing_up), faults);
     }
 
     /// Returns whether the backup is complete.

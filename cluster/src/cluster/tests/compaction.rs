@@ -1,5 +1,7 @@
 //! Logs in which a context drops its stubs.
 
+mod with_erasures;
+
 use evener_core::{
     append::{Condition, Expect, Expected},
     command::{Change, Operate, Outcome},

@@ -166,6 +166,8 @@ async fn p8_a_small_file_that_is_stale_or_swapped_loses_nothing() {
     append(&cluster, 100).await;
     let small = ["vote", "watermark", "checkpoint", "checkpoint.previous"];
     for (file, other, runs) in (0..16).map(|nth| (small[nth % 4], small[(nth + nth / 8) % 4], nth / 4 % 2 == 0)) {
+        // A node that has just joined again has only the checkpoint that it copied.
+        cluster.nodes[&2].applied_state.checkpoint().await.unwrap();
         let older = cluster.files(2).into_iter().find(|(name, _)| name == other).unwrap().1;
         // So that each of them changes.
         let leader = cluster.nodes[&1].leadership.borrow().leader;

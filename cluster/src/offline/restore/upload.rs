@@ -78,8 +78,7 @@ impl<'u> Uploads<'u> {
         let state = log.replay.state();
         let (round, upload) = (state.storage.round, self.new.incarnation.0.as_u64_pair().1);
         let name = ObjectId { chunk, round, upload }.name(self.new.cluster);
-        let mut eraser =
-            Eraser::new(reader.clone(), &state.storage).compacting(state.safeguards.compaction.compacted.clone());
+        let mut eraser = Eraser::of(reader.clone(), &state);
         let rewritten = eraser.rewrite(chunk, &name)?;
         let Packed { bytes, head_bytes } = rewritten.packed;
         self.begun.push(name.clone());

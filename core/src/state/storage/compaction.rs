@@ -51,11 +51,14 @@ impl State {
         Outcome::Done
     }
 
-    /// Returns why a context cannot drop its stubs. The positions of a merged context count those of its sources.
+    /// Returns why a context cannot drop its stubs. The positions of a merged context count those of its sources,
+    /// and the revisions of a context that was created again are found by counting the stubs of the deleted one.
     #[must_use]
     pub fn drop_refusal(&self, context: ContextId) -> Option<Outcome> {
         let mut sources = self.contexts.values().flat_map(|known| &known.merges);
-        let needs_stubs = context == ContextId::SYSTEM || sources.any(|source| source.context == context);
+        let has_predecessor = self.start(context) > first_position(&self.safeguards.compaction.floors, context);
+        let needs_stubs =
+            context == ContextId::SYSTEM || has_predecessor || sources.any(|source| source.context == context);
         let refusal = needs_stubs.then(|| invalid(Invalid::NeedsStubs(self.context_name(context))));
         self.refusal_unless_own(context).or(refusal)
     }

@@ -136,7 +136,9 @@ impl Basis {
             mark.may_include(event.index, reader.index.time_of(all.context, event.position, event.recorded))
         });
         let head = |it: &Restored| (it.cluster, it.heads.get(&all.context).copied().unwrap_or_default());
-        let end = match mark.shared(self.cluster, &self.restores.iter().map(head).collect::<Vec<_>>()) {
+        let known = mark.shared(self.cluster, &self.restores.iter().map(head).collect::<Vec<_>>());
+        let is_exact = matches!(known, Shared::Exactly(_));
+        let end = match known {
             Shared::Exactly(end) => end,
             Shared::AtMost(end) if all.until(end).last_in_range(index)?.is_some_and(may_include) => end,
             Shared::AtMost(end) => end.min(index.partition(all.context, may_include)?),
@@ -149,6 +151,8 @@ impl Basis {
         let latest = all.last_of_first(index, mark.events, known.clamp(1, RECOGNIZED_EVENTS_MAX))?;
         let counted_end = latest.last().map_or(all.range.start, |last| last.position.next());
         Ok(match mark.events.checked_sub(shared.count(index)?) {
+            // The mark has not counted events whose stubs were dropped after this backup.
+            None if is_exact => shared.range.end,
             None => counted_end,
             Some(lost) if (1..=known as u64).contains(&lost) && all.digest(reader, &latest)? == digest => counted_end,
             Some(_) => shared.range.end,

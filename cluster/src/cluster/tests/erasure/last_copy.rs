@@ -171,3 +171,53 @@ async fn p8_p11_a_lost_object_is_taken_from_a_copy_that_is_older_than_an_erasure
     cluster.until("it is dropped again", |_| node.journal.is_archived(chunk.first)).await;
     assert_eq!((&objects()[&name], cluster.payloads().await), (&erased, 60));
 }
+
+#[tokio::test(start_paused = true)]
+async fn p8_an_object_outlasts_and_repairs_a_successor_that_is_damaged_during_the_grace_period() {
+    let mut cluster = TestCluster::configured(6, 1, archiving).await;
+    cluster.append_all(1..71).await;
+    cluster.erase_stream(0).await;
+    pass(Duration::from_secs(8)).await;
+    let node = &cluster.nodes[&1];
+    let replaced = node.state().obsolete_objects().next().unwrap().0;
+    let name = node.name_of_object(node.object(replaced.chunk).unwrap().0);
+    let mut bytes = objects()[&name].to_vec();
+    *bytes.last_mut().unwrap() ^= 1;
+    set_object(&name, Some(bytes));
+    cluster.until("the erasure is complete", TestCluster::are_erasures_complete).await;
+    assert_eq!(cluster.payloads().await, 60);
+}
+
+#[tokio::test(start_paused = true)]
+async fn p1_a_node_that_was_rolled_back_lists_no_object_for_deletion_that_it_needs() {
+    let mut cluster = TestCluster::configured(7, 1, archiving).await;
+    cluster.append_all(1..71).await;
+    let earlier = cluster.disks[&1].image();
+    cluster.erase_stream(0).await;
+    cluster.until("the erasure is complete", TestCluster::are_erasures_complete).await;
+    cluster.kill(1).await;
+    let mut cluster = TestCluster::copy(earlier, archiving).await;
+    for is_repaired in [false, true] {
+        pass(LONG).await;
+        let adopted = cluster.nodes[&1].adopt_archive(false).await.unwrap();
+        assert_eq!(adopted.missing.is_empty(), is_repaired);
+        adopted.foreign.iter().for_each(|name| set_object(name, None));
+    }
+    assert!(cluster.payloads().await >= 60);
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_keep_expiring_although_an_object_is_lost() {
+    let mut cluster = TestCluster::configured(8, 1, archiving).await;
+    cluster.append_all(1..71).await;
+    set_object(objects().keys().next().unwrap(), None);
+    cluster.kill(1).await;
+    cluster.revive(1).await;
+    let node = &cluster.nodes[&1];
+    node.change_storage(StorageChange::Retain(ContextId::DEFAULT, Some(1_000))).await.unwrap();
+    pass(LONG).await;
+    let last = cluster.append(1, 71).await.unwrap();
+    cluster
+        .until("it has expired", |_| node.events().get(ContextId::DEFAULT, last).unwrap().unwrap().event.is_erased())
+        .await;
+}
