@@ -21,6 +21,14 @@ class Admin:
         """`evener actors`: list the actors of all nodes."""
         return cast('list[NodeActors]', self._send("GET", "/actors", {}, timeout))
 
+    def storage_adopt(self, *, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> AdoptedArchive:
+        """`evener storage adopt`: give a disputed archive to this cluster."""
+        return cast('AdoptedArchive', self._send("POST", "/archive/adopt", {"dry_run": dry_run, "reason": reason}, timeout))
+
+    def storage_repair(self, *, chunk: int | None = None, data: str | None = None, dry_run: bool | None = None, has_more_parts: bool | None = None, offset: int | None = None, reason: str | None = None, timeout: float | None = None) -> list[DamagedObject]:
+        """`evener storage repair`: repair objects of the archive from a backup."""
+        return cast('list[DamagedObject]', self._send("POST", "/archive/repair", {"chunk": chunk, "data": data, "dry_run": dry_run, "has_more_parts": has_more_parts, "offset": offset, "reason": reason}, timeout))
+
     def token_whoami(self, *, timeout: float | None = None) -> CallerRoles:
         """`evener token whoami`: show the caller's name and roles."""
         return cast('CallerRoles', self._send("GET", "/caller", {}, timeout))
@@ -40,6 +48,10 @@ class Admin:
     def cluster_set_limit(self, *, dry_run: bool | None = None, limit: str, operation: str | UUID | None = None, reason: str | None = None, value: int, timeout: float | None = None) -> Operation:
         """`evener cluster set-limit`: change a limit of the cluster."""
         return cast('Operation', self._send("POST", "/cluster/limits", {"dry_run": dry_run, "limit": limit, "operation": operation, "reason": reason, "value": value}, timeout))
+
+    def cluster_reset_time(self, *, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> TimeReset:
+        """`evener cluster reset-time`: set the log's time back to the clocks."""
+        return cast('TimeReset', self._send("POST", "/cluster/reset-time", {"dry_run": dry_run, "reason": reason}, timeout))
 
     def cluster_transfer(self, *, dry_run: bool | None = None, node: str | None = None, operation: str | UUID | None = None, reason: str | None = None, timeout: float | None = None) -> Operation:
         """`evener cluster transfer`: transfer leadership to another member."""
@@ -61,17 +73,17 @@ class Admin:
         """`evener context merge`: merge contexts into one, for processors that handle the events of several."""
         return cast('Operation', self._send("POST", "/contexts/{name}/merge", {"name": name, "dry_run": dry_run, "operation": operation, "reason": reason, "remove": remove, "sources": sources}, timeout))
 
-    def context_retain(self, name: str, *, dry_run: bool | None = None, period: str, reason: str | None = None, timeout: float | None = None) -> Retention:
+    def context_retain(self, name: str, *, drop_stubs: bool | None = None, dry_run: bool | None = None, period: str, reason: str | None = None, timeout: float | None = None) -> Retention:
         """`evener context retain`: set the period after which the events of a context are erased."""
-        return cast('Retention', self._send("POST", "/contexts/{name}/retention", {"name": name, "dry_run": dry_run, "period": period, "reason": reason}, timeout))
+        return cast('Retention', self._send("POST", "/contexts/{name}/retention", {"name": name, "drop_stubs": drop_stubs, "dry_run": dry_run, "period": period, "reason": reason}, timeout))
 
     def erasures(self, *, timeout: float | None = None) -> Erasures:
         """`evener erasures`: list erasures and retention periods."""
         return cast('Erasures', self._send("GET", "/erasures", {}, timeout))
 
-    def erase(self, *, before: str | None = None, context: str | None = None, delete_context: bool | None = None, dry_run: bool | None = None, event: str | UUID | None = None, operation: str | UUID | None = None, position: int | None = None, reason: str | None = None, stream: str | None = None, superseded_snapshots: bool | None = None, tag: str | None = None, timeout: float | None = None) -> Erasure:
+    def erase(self, *, as_of: str | None = None, before: str | None = None, context: str | None = None, delete_context: bool | None = None, dry_run: bool | None = None, event: str | UUID | None = None, keep_snapshot: str | None = None, operation: str | UUID | None = None, position: int | None = None, reason: str | None = None, stream: str | None = None, superseded_snapshots: bool | None = None, tag: str | None = None, timeout: float | None = None) -> Erasure:
         """`evener erase`: erase the payloads and extensions of events."""
-        return cast('Erasure', self._send("POST", "/erasures", {"before": before, "context": context, "delete_context": delete_context, "dry_run": dry_run, "event": event, "operation": operation, "position": position, "reason": reason, "stream": stream, "superseded_snapshots": superseded_snapshots, "tag": tag}, timeout))
+        return cast('Erasure', self._send("POST", "/erasures", {"as_of": as_of, "before": before, "context": context, "delete_context": delete_context, "dry_run": dry_run, "event": event, "keep_snapshot": keep_snapshot, "operation": operation, "position": position, "reason": reason, "stream": stream, "superseded_snapshots": superseded_snapshots, "tag": tag}, timeout))
 
     def doctor(self, *, timeout: float | None = None) -> Health:
         """`evener doctor`: show the verdict on the cluster, with its findings."""
@@ -189,6 +201,10 @@ class Admin:
         """`evener why`: explain what a processor's segments wait for."""
         return cast('list[Explanation]', self._send("GET", "/processors/{name}/why", {"name": name, "segment": segment}, timeout))
 
+    def context_confirm_expiry(self, *, context: str | None = None, dry_run: bool | None = None, reason: str | None = None, time: str | None = None, timeout: float | None = None) -> ConfirmedExpiry:
+        """`evener context confirm-expiry`: confirm that events are as old as their recorded times say, so that they expire."""
+        return cast('ConfirmedExpiry', self._send("POST", "/retention/confirm", {"context": context, "dry_run": dry_run, "reason": reason, "time": time}, timeout))
+
     def bundle(self, *, timeout: float | None = None) -> dict[str, dict[str, str]]:
         """`evener bundle`: list the settings of all nodes, without secrets."""
         return cast('dict[str, dict[str, str]]', self._send("GET", "/settings", {}, timeout))
@@ -224,6 +240,14 @@ class AsyncAdmin:
         """`evener actors`: list the actors of all nodes."""
         return cast('list[NodeActors]', await self._send("GET", "/actors", {}, timeout))
 
+    async def storage_adopt(self, *, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> AdoptedArchive:
+        """`evener storage adopt`: give a disputed archive to this cluster."""
+        return cast('AdoptedArchive', await self._send("POST", "/archive/adopt", {"dry_run": dry_run, "reason": reason}, timeout))
+
+    async def storage_repair(self, *, chunk: int | None = None, data: str | None = None, dry_run: bool | None = None, has_more_parts: bool | None = None, offset: int | None = None, reason: str | None = None, timeout: float | None = None) -> list[DamagedObject]:
+        """`evener storage repair`: repair objects of the archive from a backup."""
+        return cast('list[DamagedObject]', await self._send("POST", "/archive/repair", {"chunk": chunk, "data": data, "dry_run": dry_run, "has_more_parts": has_more_parts, "offset": offset, "reason": reason}, timeout))
+
     async def token_whoami(self, *, timeout: float | None = None) -> CallerRoles:
         """`evener token whoami`: show the caller's name and roles."""
         return cast('CallerRoles', await self._send("GET", "/caller", {}, timeout))
@@ -243,6 +267,10 @@ class AsyncAdmin:
     async def cluster_set_limit(self, *, dry_run: bool | None = None, limit: str, operation: str | UUID | None = None, reason: str | None = None, value: int, timeout: float | None = None) -> Operation:
         """`evener cluster set-limit`: change a limit of the cluster."""
         return cast('Operation', await self._send("POST", "/cluster/limits", {"dry_run": dry_run, "limit": limit, "operation": operation, "reason": reason, "value": value}, timeout))
+
+    async def cluster_reset_time(self, *, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> TimeReset:
+        """`evener cluster reset-time`: set the log's time back to the clocks."""
+        return cast('TimeReset', await self._send("POST", "/cluster/reset-time", {"dry_run": dry_run, "reason": reason}, timeout))
 
     async def cluster_transfer(self, *, dry_run: bool | None = None, node: str | None = None, operation: str | UUID | None = None, reason: str | None = None, timeout: float | None = None) -> Operation:
         """`evener cluster transfer`: transfer leadership to another member."""
@@ -264,17 +292,17 @@ class AsyncAdmin:
         """`evener context merge`: merge contexts into one, for processors that handle the events of several."""
         return cast('Operation', await self._send("POST", "/contexts/{name}/merge", {"name": name, "dry_run": dry_run, "operation": operation, "reason": reason, "remove": remove, "sources": sources}, timeout))
 
-    async def context_retain(self, name: str, *, dry_run: bool | None = None, period: str, reason: str | None = None, timeout: float | None = None) -> Retention:
+    async def context_retain(self, name: str, *, drop_stubs: bool | None = None, dry_run: bool | None = None, period: str, reason: str | None = None, timeout: float | None = None) -> Retention:
         """`evener context retain`: set the period after which the events of a context are erased."""
-        return cast('Retention', await self._send("POST", "/contexts/{name}/retention", {"name": name, "dry_run": dry_run, "period": period, "reason": reason}, timeout))
+        return cast('Retention', await self._send("POST", "/contexts/{name}/retention", {"name": name, "drop_stubs": drop_stubs, "dry_run": dry_run, "period": period, "reason": reason}, timeout))
 
     async def erasures(self, *, timeout: float | None = None) -> Erasures:
         """`evener erasures`: list erasures and retention periods."""
         return cast('Erasures', await self._send("GET", "/erasures", {}, timeout))
 
-    async def erase(self, *, before: str | None = None, context: str | None = None, delete_context: bool | None = None, dry_run: bool | None = None, event: str | UUID | None = None, operation: str | UUID | None = None, position: int | None = None, reason: str | None = None, stream: str | None = None, superseded_snapshots: bool | None = None, tag: str | None = None, timeout: float | None = None) -> Erasure:
+    async def erase(self, *, as_of: str | None = None, before: str | None = None, context: str | None = None, delete_context: bool | None = None, dry_run: bool | None = None, event: str | UUID | None = None, keep_snapshot: str | None = None, operation: str | UUID | None = None, position: int | None = None, reason: str | None = None, stream: str | None = None, superseded_snapshots: bool | None = None, tag: str | None = None, timeout: float | None = None) -> Erasure:
         """`evener erase`: erase the payloads and extensions of events."""
-        return cast('Erasure', await self._send("POST", "/erasures", {"before": before, "context": context, "delete_context": delete_context, "dry_run": dry_run, "event": event, "operation": operation, "position": position, "reason": reason, "stream": stream, "superseded_snapshots": superseded_snapshots, "tag": tag}, timeout))
+        return cast('Erasure', await self._send("POST", "/erasures", {"as_of": as_of, "before": before, "context": context, "delete_context": delete_context, "dry_run": dry_run, "event": event, "keep_snapshot": keep_snapshot, "operation": operation, "position": position, "reason": reason, "stream": stream, "superseded_snapshots": superseded_snapshots, "tag": tag}, timeout))
 
     async def doctor(self, *, timeout: float | None = None) -> Health:
         """`evener doctor`: show the verdict on the cluster, with its findings."""
@@ -392,6 +420,10 @@ class AsyncAdmin:
         """`evener why`: explain what a processor's segments wait for."""
         return cast('list[Explanation]', await self._send("GET", "/processors/{name}/why", {"name": name, "segment": segment}, timeout))
 
+    async def context_confirm_expiry(self, *, context: str | None = None, dry_run: bool | None = None, reason: str | None = None, time: str | None = None, timeout: float | None = None) -> ConfirmedExpiry:
+        """`evener context confirm-expiry`: confirm that events are as old as their recorded times say, so that they expire."""
+        return cast('ConfirmedExpiry', await self._send("POST", "/retention/confirm", {"context": context, "dry_run": dry_run, "reason": reason, "time": time}, timeout))
+
     async def bundle(self, *, timeout: float | None = None) -> dict[str, dict[str, str]]:
         """`evener bundle`: list the settings of all nodes, without secrets."""
         return cast('dict[str, dict[str, str]]', await self._send("GET", "/settings", {}, timeout))
@@ -436,6 +468,21 @@ class ActorStatus(TypedDict):
     restarts: int
     #: When it entered this phase, in milliseconds since the Unix epoch.
     since: int
+
+
+class AdoptedArchive(TypedDict):
+    """The consequences of [`AdoptArchive`]. Objects are named relative to `archive`."""
+
+    #: The URL of the archive.
+    archive: str
+    #: Why the cluster has stopped deleting there.
+    dispute: NotRequired[str | None]
+    #: The objects that the other copy has uploaded. This cluster never deletes them, not even for an erasure.
+    foreign: list[str]
+    #: The objects of this cluster that are missing.
+    missing: list[str]
+    #: The objects that this cluster deletes next. The other copy may need them.
+    obsolete: list[str]
 
 
 class Attempt(TypedDict):
@@ -521,6 +568,15 @@ class ComponentName(TypedDict):
     number: int
 
 
+class ConfirmedExpiry(TypedDict):
+    """What a confirmation lets expire."""
+
+    #: The contexts, as they were before the confirmation.
+    retention: list[Retention]
+    #: The confirmed time.
+    time: str
+
+
 class Context(TypedDict):
     """A context: a separate event store."""
 
@@ -539,6 +595,15 @@ class CriteriaItem(TypedDict):
 
     tags: NotRequired[list[str]]
     types: NotRequired[list[str]]
+
+
+class DamagedObject(TypedDict):
+    """An object of the archive that is missing or has wrong bytes."""
+
+    #: The first entry of its chunk.
+    chunk: int
+    #: Its name below the archive's URL.
+    object: str
 
 
 class DeadLetter(TypedDict):
@@ -597,16 +662,24 @@ class EditedPayload(TypedDict):
 class Erasure(TypedDict):
     """An erasure and its progress."""
 
+    #: What existed when it was ordered. A request with this value erases nothing that came later.
+    as_of: NotRequired[str | None]
     #: The chunks of the log that are left to examine.
     chunks_left: NotRequired[int]
     #: When it was complete, in RFC 3339.
     completed: NotRequired[str | None]
     #: The context.
     context: str
+    #: Whether a context to delete stays, because it was created or has got events after `as_of`.
+    context_kept: NotRequired[bool]
     #: The internal id of the event at that position.
     event: NotRequired[str | None]
     #: The number of selected events, including those that were erased before.
     events: int
+    #: The name of the snapshot that is kept.
+    keep_snapshot: NotRequired[str | None]
+    #: In a dry run, what else would be lost or missing.
+    losses: NotRequired[list[str]]
     #: Its id.
     operation: str
     #: The name of the requester's token.
@@ -615,9 +688,11 @@ class Erasure(TypedDict):
     reason: str
     #: When it was recorded, in RFC 3339.
     recorded: NotRequired[str | None]
+    #: The number of matching events that were left alone, because they came after `as_of`.
+    spared: NotRequired[int]
     #: `hiding`; `examining` once nothing shows the events; `rewriting`; `complete` once no member has their bytes; or `dry-run`.
     stage: str
-    #: What has selected the events: `stream`, `tag`, `position`, `before`, `superseded-snapshots`, `context` or `retention`.
+    #: What has selected the events: `stream`, `tag`, `position`, `before`, `before-snapshot`, `superseded-snapshots`, `context` or `retention`.
     target: str
     #: The stream, the tag, the position or the time.
     value: NotRequired[str | None]
@@ -767,10 +842,16 @@ class NodeStorage(TypedDict):
 
     #: The node's setting `store.archive`.
     archive: NotRequired[str | None]
+    #: On the leader: the longest time for which a sealed chunk has waited for its upload.
+    archive_backlog_seconds: NotRequired[int | None]
+    #: On the leader: why nothing is deleted in the archive until an operator adopts it.
+    archive_dispute: NotRequired[str | None]
     #: Why it cannot read or write the archive.
     archive_failure: NotRequired[str | None]
     #: The bytes of the objects in the archive.
     archived_bytes: int
+    #: The objects of the archive that are missing or have wrong bytes.
+    damaged_objects: NotRequired[int]
     #: Why it cannot do its part of an erasure, or drop archived chunks.
     erasure_failure: NotRequired[str | None]
     #: The bytes of the index, which is never archived.
@@ -1040,10 +1121,22 @@ class Retention(TypedDict):
 
     #: The context.
     context: str
+    #: Whether the stubs of expired events are dropped.
+    drop_stubs: NotRequired[bool]
     #: All events before this position are erased.
     erased_before: int
     #: The number of later events whose period has ended.
     expired: int
+    #: The number of snapshots that are erased with them.
+    expired_snapshots: NotRequired[int]
+    #: The first position that has an event or a stub.
+    first: NotRequired[int]
+    #: What else keeps them: `restored` or `unconfirmed` until the expiry is confirmed, or `clocks-disagree`.
+    hold: NotRequired[str | None]
+    #: When the last of them was recorded.
+    last_expired: NotRequired[str | None]
+    #: The merged contexts that lose them too.
+    merged_into: NotRequired[list[str]]
     #: The period, such as `90d`, or `forever`.
     period: str
     #: The processors that still need some of those.
@@ -1212,7 +1305,7 @@ class StatusReport(TypedDict):
     head: int
     #: The name of the leader, if known.
     leader: NotRequired[str | None]
-    #: The milliseconds by which the log's time, which never goes back, is ahead of the majority's clock.
+    #: The milliseconds by which the log's time is ahead of the majority's clock.
     log_ahead_ms: NotRequired[int]
     #: Its name.
     node: str
@@ -1234,6 +1327,9 @@ class StatusReport(TypedDict):
     uptime_s: int
     #: The version of the program.
     version: str
+
+
+TimeReset = TypedDict('TimeReset', {'ahead': 'bool', 'events': 'int', 'from': 'str', 'to': 'str'})
 
 
 class Token(TypedDict):

@@ -11,6 +11,16 @@ export class Admin {
     return this.send({ method: "GET", path: "/actors", known: [] }, {}, options);
   }
 
+  /** `evener storage adopt`: give a disputed archive to this cluster. */
+  storageAdopt(options: StorageAdoptOptions = {}): Promise<AdoptedArchive> {
+    return this.send({ method: "POST", path: "/archive/adopt", known: ["dry_run", "reason"] }, {}, options);
+  }
+
+  /** `evener storage repair`: repair objects of the archive from a backup. */
+  storageRepair(options: StorageRepairOptions = {}): Promise<Array<DamagedObject>> {
+    return this.send({ method: "POST", path: "/archive/repair", known: ["chunk", "data", "dry_run", "has_more_parts", "offset", "reason"] }, {}, options);
+  }
+
   /** `evener token whoami`: show the caller's name and roles. */
   tokenWhoami(options: TokenWhoamiOptions = {}): Promise<CallerRoles> {
     return this.send({ method: "GET", path: "/caller", known: [] }, {}, options);
@@ -34,6 +44,11 @@ export class Admin {
   /** `evener cluster set-limit`: change a limit of the cluster. */
   clusterSetLimit(options: ClusterSetLimitOptions): Promise<Operation> {
     return this.send({ method: "POST", path: "/cluster/limits", known: ["dry_run", "limit", "operation", "reason", "value"] }, {}, options);
+  }
+
+  /** `evener cluster reset-time`: set the log's time back to the clocks. */
+  clusterResetTime(options: ClusterResetTimeOptions = {}): Promise<TimeReset> {
+    return this.send({ method: "POST", path: "/cluster/reset-time", known: ["dry_run", "reason"] }, {}, options);
   }
 
   /** `evener cluster transfer`: transfer leadership to another member. */
@@ -63,7 +78,7 @@ export class Admin {
 
   /** `evener context retain`: set the period after which the events of a context are erased. */
   contextRetain(name: string, options: ContextRetainOptions): Promise<Retention> {
-    return this.send({ method: "POST", path: "/contexts/{name}/retention", known: ["dry_run", "period", "reason"] }, {name}, options);
+    return this.send({ method: "POST", path: "/contexts/{name}/retention", known: ["drop_stubs", "dry_run", "period", "reason"] }, {name}, options);
   }
 
   /** `evener erasures`: list erasures and retention periods. */
@@ -73,7 +88,7 @@ export class Admin {
 
   /** `evener erase`: erase the payloads and extensions of events. */
   erase(options: EraseOptions = {}): Promise<Erasure> {
-    return this.send({ method: "POST", path: "/erasures", known: ["before", "context", "delete_context", "dry_run", "event", "operation", "position", "reason", "stream", "superseded_snapshots", "tag"] }, {}, options);
+    return this.send({ method: "POST", path: "/erasures", known: ["as_of", "before", "context", "delete_context", "dry_run", "event", "keep_snapshot", "operation", "position", "reason", "stream", "superseded_snapshots", "tag"] }, {}, options);
   }
 
   /** `evener doctor`: show the verdict on the cluster, with its findings. */
@@ -221,6 +236,11 @@ export class Admin {
     return this.send({ method: "GET", path: "/processors/{name}/why", known: ["segment"] }, {name}, options);
   }
 
+  /** `evener context confirm-expiry`: confirm that events are as old as their recorded times say, so that they expire. */
+  contextConfirmExpiry(options: ContextConfirmExpiryOptions = {}): Promise<ConfirmedExpiry> {
+    return this.send({ method: "POST", path: "/retention/confirm", known: ["context", "dry_run", "reason", "time"] }, {}, options);
+  }
+
   /** `evener bundle`: list the settings of all nodes, without secrets. */
   bundle(options: BundleOptions = {}): Promise<Record<string, Record<string, string>>> {
     return this.send({ method: "GET", path: "/settings", known: [] }, {}, options);
@@ -275,6 +295,20 @@ export interface ActorStatus {
 export interface ActorsOptions {
   /** How long the call may take, in milliseconds. */
   timeout?: number;
+}
+
+/** The consequences of [`AdoptArchive`]. Objects are named relative to `archive`. */
+export interface AdoptedArchive {
+  /** The URL of the archive. */
+  archive: string;
+  /** Why the cluster has stopped deleting there. */
+  dispute?: string | null;
+  /** The objects that the other copy has uploaded. This cluster never deletes them, not even for an erasure. */
+  foreign: Array<string>;
+  /** The objects of this cluster that are missing. */
+  missing: Array<string>;
+  /** The objects that this cluster deletes next. The other copy may need them. */
+  obsolete: Array<string>;
 }
 
 /** A failed attempt to handle an event. */
@@ -381,6 +415,15 @@ export interface ClusterReport {
   zones?: Record<string, string>;
 }
 
+export interface ClusterResetTimeOptions {
+  /** Whether to compare the times without changing anything. */
+  dry_run?: boolean;
+  /** The reason, for the audit event. */
+  reason?: string | null;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
 export interface ClusterSetLimitOptions {
   dry_run?: boolean;
   limit: string;
@@ -413,6 +456,14 @@ export interface ComponentName {
   number: number;
 }
 
+/** What a confirmation lets expire. */
+export interface ConfirmedExpiry {
+  /** The contexts, as they were before the confirmation. */
+  retention: Array<Retention>;
+  /** The confirmed time. */
+  time: string;
+}
+
 /** A context: a separate event store. */
 export interface Context {
   /** The position of its next event, which is the number of its events. */
@@ -423,6 +474,19 @@ export interface Context {
   name: string;
   /** The names of the processors that handle its events. */
   processors: Array<string>;
+}
+
+export interface ContextConfirmExpiryOptions {
+  /** The context; by default all that have a retention period. */
+  context?: string | null;
+  /** Whether to count the expired events without confirming their expiry. */
+  dry_run?: boolean;
+  /** The reason, for the audit event. */
+  reason?: string | null;
+  /** The `time` of a dry run. No later time is confirmed, even if the clocks have jumped since. */
+  time?: string | null;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
 }
 
 export interface ContextCreateOptions {
@@ -457,6 +521,8 @@ export interface ContextMergeOptions {
 }
 
 export interface ContextRetainOptions {
+  /** Whether the stubs of expired events are dropped too, so that their ids, streams and tags are forgotten. */
+  drop_stubs?: boolean;
   /** Whether to count the expired events without setting the period. */
   dry_run?: boolean;
   /** The time after which its events are erased, such as `90d`, or `forever`. */
@@ -470,6 +536,14 @@ export interface ContextRetainOptions {
 export interface CriteriaItem {
   tags?: Array<string>;
   types?: Array<string>;
+}
+
+/** An object of the archive that is missing or has wrong bytes. */
+export interface DamagedObject {
+  /** The first entry of its chunk. */
+  chunk: number;
+  /** Its name below the archive's URL. */
+  object: string;
 }
 
 /** A sequence set aside. */
@@ -591,6 +665,8 @@ export interface EditedPayload {
 }
 
 export interface EraseOptions {
+  /** The `as_of` of a dry run, or of the erasure that this one repeats. Events that did not exist then are spared. */
+  as_of?: string | null;
   /** Selects the events that were recorded before this time, in RFC 3339. */
   before?: string | null;
   /** The context; `default` if absent. */
@@ -601,6 +677,8 @@ export interface EraseOptions {
   dry_run?: boolean;
   /** With `position`: the `event` of the erasure that this one repeats. No other event is erased. */
   event?: string | null;
+  /** With `stream`: selects only the events that its snapshot of this name includes, and keeps that snapshot. */
+  keep_snapshot?: string | null;
   /** The id. A repetition with the same id erases nothing more, and returns the current stage. */
   operation?: string | null;
   /** Selects the event at this position. */
@@ -609,7 +687,7 @@ export interface EraseOptions {
   reason?: string | null;
   /** Selects the events of this stream. */
   stream?: string | null;
-  /** Selects no events, but the snapshots for which a later one has the same stream and name. */
+  /** Selects no events, but the snapshots of each stream and name other than the one that reads begin with. */
   superseded_snapshots?: boolean;
   /** Selects the events with this tag. */
   tag?: string | null;
@@ -619,16 +697,24 @@ export interface EraseOptions {
 
 /** An erasure and its progress. */
 export interface Erasure {
+  /** What existed when it was ordered. A request with this value erases nothing that came later. */
+  as_of?: string | null;
   /** The chunks of the log that are left to examine. */
   chunks_left?: number;
   /** When it was complete, in RFC 3339. */
   completed?: string | null;
   /** The context. */
   context: string;
+  /** Whether a context to delete stays, because it was created or has got events after `as_of`. */
+  context_kept?: boolean;
   /** The internal id of the event at that position. */
   event?: string | null;
   /** The number of selected events, including those that were erased before. */
   events: number;
+  /** The name of the snapshot that is kept. */
+  keep_snapshot?: string | null;
+  /** In a dry run, what else would be lost or missing. */
+  losses?: Array<string>;
   /** Its id. */
   operation: string;
   /** The name of the requester's token. */
@@ -637,9 +723,11 @@ export interface Erasure {
   reason: string;
   /** When it was recorded, in RFC 3339. */
   recorded?: string | null;
+  /** The number of matching events that were left alone, because they came after `as_of`. */
+  spared?: number;
   /** `hiding`; `examining` once nothing shows the events; `rewriting`; `complete` once no member has their bytes; or `dry-run`. */
   stage: string;
-  /** What has selected the events: `stream`, `tag`, `position`, `before`, `superseded-snapshots`, `context` or `retention`. */
+  /** What has selected the events: `stream`, `tag`, `position`, `before`, `before-snapshot`, `superseded-snapshots`, `context` or `retention`. */
   target: string;
   /** The stream, the tag, the position or the time. */
   value?: string | null;
@@ -784,10 +872,16 @@ export interface NodeActors {
 export interface NodeStorage {
   /** The node's setting `store.archive`. */
   archive?: string | null;
+  /** On the leader: the longest time for which a sealed chunk has waited for its upload. */
+  archive_backlog_seconds?: number | null;
+  /** On the leader: why nothing is deleted in the archive until an operator adopts it. */
+  archive_dispute?: string | null;
   /** Why it cannot read or write the archive. */
   archive_failure?: string | null;
   /** The bytes of the objects in the archive. */
   archived_bytes: number;
+  /** The objects of the archive that are missing or have wrong bytes. */
+  damaged_objects?: number;
   /** Why it cannot do its part of an erasure, or drop archived chunks. */
   erasure_failure?: string | null;
   /** The bytes of the index, which is never archived. */
@@ -1307,10 +1401,22 @@ export interface ResetAtTime {
 export interface Retention {
   /** The context. */
   context: string;
+  /** Whether the stubs of expired events are dropped. */
+  drop_stubs?: boolean;
   /** All events before this position are erased. */
   erased_before: number;
   /** The number of later events whose period has ended. */
   expired: number;
+  /** The number of snapshots that are erased with them. */
+  expired_snapshots?: number;
+  /** The first position that has an event or a stub. */
+  first?: number;
+  /** What else keeps them: `restored` or `unconfirmed` until the expiry is confirmed, or `clocks-disagree`. */
+  hold?: string | null;
+  /** When the last of them was recorded. */
+  last_expired?: string | null;
+  /** The merged contexts that lose them too. */
+  merged_into?: Array<string>;
   /** The period, such as `90d`, or `forever`. */
   period: string;
   /** The processors that still need some of those. */
@@ -1472,7 +1578,7 @@ export interface StatusReport {
   head: number;
   /** The name of the leader, if known. */
   leader?: string | null;
-  /** The milliseconds by which the log's time, which never goes back, is ahead of the majority's clock. */
+  /** The milliseconds by which the log's time is ahead of the majority's clock. */
   log_ahead_ms?: number;
   /** Its name. */
   node: string;
@@ -1494,6 +1600,44 @@ export interface StatusReport {
   uptime_s: number;
   /** The version of the program. */
   version: string;
+}
+
+export interface StorageAdoptOptions {
+  /** Whether to report the consequences without changing anything. */
+  dry_run?: boolean;
+  /** The reason, for the audit event. */
+  reason?: string | null;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
+export interface StorageRepairOptions {
+  /** The first entry of the chunk that `data` belongs to. Without it, the damaged objects are listed. */
+  chunk?: number | null;
+  /** The bytes, in Base64. */
+  data?: string | null;
+  /** Whether to list the objects without starting any repair. */
+  dry_run?: boolean;
+  /** Whether further parts follow. */
+  has_more_parts?: boolean;
+  /** The offset of `data` in the chunk's file. All parts go to one node, in order. */
+  offset?: number;
+  /** The reason, for the audit trail. */
+  reason?: string | null;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
+/** A reset of the log's time. */
+export interface TimeReset {
+  /** Whether the log's time was ahead. Otherwise nothing is changed. */
+  ahead: boolean;
+  /** The number of events with a later time. Selections by time take them as recorded at `to`. */
+  events: number;
+  /** The log's time before the reset. */
+  from: string;
+  /** The time of the majority's clocks. */
+  to: string;
 }
 
 /** An access token, without its secret. */
