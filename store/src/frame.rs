@@ -122,6 +122,10 @@ impl Frame {
         matches!(self.context, SEALING | BASE_END) && self.count == 0
     }
 
+    fn version(&self) -> u8 {
+        if self.ends_chunk() || self.is_hollow() { VERSION } else { 1 }
+    }
+
     /// Returns what remains of an entry that a base replaces: a payload of this many zeros.
     #[must_use]
     pub fn hollow(index: LogIndex, term: Term, payload_bytes: usize) -> Self {
@@ -156,7 +160,7 @@ impl Frame {
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(&[0; 4]);
         out.push(self.kind as u8);
-        out.push(if self.ends_chunk() || self.is_hollow() { VERSION } else { 1 });
+        out.push(self.version());
         out.extend_from_slice(&[0; 2]);
         out.extend_from_slice(&self.context.0.to_le_bytes());
         out.extend_from_slice(&self.index.0.to_le_bytes());
@@ -180,14 +184,15 @@ impl Frame {
         if frame[10..12] != [0; 2] {
             return Err(FrameError::Flags(u16::from_le_bytes([frame[10], frame[11]])));
         }
-        Ok(Self {
+        let decoded = Self {
             kind: FrameKind::of(frame[8])?,
             context: ContextId(u32_at(frame, 12)),
             index: LogIndex(u64_at(frame, 16)),
             term: Term(u64_at(frame, 24)),
             count: u32_at(frame, 32),
             payload: bytes.slice(FRAME_HEADER_BYTES..length),
-        })
+        };
+        if decoded.version() == frame[9] { Ok(decoded) } else { Err(FrameError::Version(frame[9])) }
     }
 
     /// Returns the length of the frame at the start of `bytes`, checked before memory is allocated for it.
@@ -291,6 +296,7 @@ mod tests {
             assert_eq!(Frame::decode(LOCATION, &bytes.into()), Err(expect));
         };
         check(8, 4, FrameError::Kind(4));
+        check(9, 2, FrameError::Version(2));
         check(9, 3, FrameError::Version(3));
         check(11, 1, FrameError::Flags(256));
     }

@@ -471,7 +471,7 @@ class ActorStatus(TypedDict):
 
 
 class AdoptedArchive(TypedDict):
-    """The consequences of [`AdoptArchive`]. Objects are named relative to `archive`."""
+    """The consequences of adopting an archive. Objects are named relative to `archive`."""
 
     #: The URL of the archive.
     archive: str

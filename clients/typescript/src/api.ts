@@ -297,7 +297,7 @@ export interface ActorsOptions {
   timeout?: number;
 }
 
-/** The consequences of [`AdoptArchive`]. Objects are named relative to `archive`. */
+/** The consequences of adopting an archive. Objects are named relative to `archive`. */
 export interface AdoptedArchive {
   /** The URL of the archive. */
   archive: string;

@@ -6,6 +6,7 @@
 //! so has the same state; there is no second source of it.
 
 mod plan;
+mod rebase;
 mod upload;
 
 use std::{
@@ -39,8 +40,11 @@ use evener_store::{
 
 use uuid::Uuid;
 
-pub use self::plan::{Losses, Plan};
 use self::upload::Uploads;
+pub use self::{
+    plan::{Losses, Plan},
+    rebase::rebase,
+};
 use super::replay::{COMPACTED, Replay};
 use crate::raft::group_of_one;
 
@@ -354,6 +358,20 @@ impl RestoredLog {
     fn append(&self, frames: Vec<Frame>) -> io::Result<()> {
         wait(|done| self.journal.append(frames.clone(), done))?;
         self.apply(&frames)
+    }
+
+    /// Appends and commits an entry.
+    fn commit(&self, commands: Vec<Command>) -> io::Result<()> {
+        self.commit_in(ContextId::DEFAULT, commands)
+    }
+
+    fn commit_in(&self, context: ContextId, commands: Vec<Command>) -> io::Result<()> {
+        let (last, term) = self.journal.last().expect("the cluster was created");
+        let (index, proposed) = (last.next(), self.replay.state().recorded);
+        let payload = encode_entry(&Entry { proposed, context, commands });
+        self.append(vec![Frame { index, term, kind: FrameKind::Commands, context, count: 0, payload }])?;
+        self.journal.save_committed(index);
+        Ok(())
     }
 
     fn describe(&self) -> io::Result<Restored> {

@@ -15,7 +15,7 @@ pub struct AdoptArchive {
     pub dry_run: bool,
 }
 
-/// The consequences of [`AdoptArchive`]. Objects are named relative to `archive`.
+/// The consequences of adopting an archive. Objects are named relative to `archive`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(server, derive(schemars::JsonSchema))]
 #[non_exhaustive]

@@ -75,7 +75,8 @@ pub fn restore_node(
     new: NewCluster,
     options: &RestoreOptions,
 ) -> Result<Restore, ApiError> {
-    Ok(restore_as(open_node(source, &options.archive)?, options, Timestamp(0), new, Target::Disk(target))?.restore)
+    let mut node = super::stopped_node::StoppedNode::open(source, &options.archive)?;
+    Ok(restore_as(open_node(&mut node, &options.archive)?, options, Timestamp(0), new, Target::Disk(target))?.restore)
 }
 
 fn check_and_restore(

@@ -8,9 +8,8 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use evener_cluster::{
-    restore::{self, Losses, NewCluster, Plan, RestoreError, RestorePoint, Restored, RestoredProcessor},
-    verify::verify_directory,
+use evener_cluster::restore::{
+    self, Losses, NewCluster, Plan, RestoreError, RestorePoint, Restored, RestoredProcessor,
 };
 use evener_core::{
     id::{ClusterId, FeatureLevel, Incarnation},
@@ -34,7 +33,7 @@ use super::{
     kept::several_backups,
     manifest::{FileEntry, MANIFEST, Manifest, hex},
     not_read, open_backup,
-    stopped_node::with_later_heads,
+    stopped_node::StoppedNode,
     without_archive,
 };
 use crate::{
@@ -162,12 +161,16 @@ pub fn restore_with(
 pub fn restore_with_options(backup: &Path, data: &Path, options: &RestoreOptions) -> Result<RestoreOutcome, ApiError> {
     check_empty(data)?;
     options.check_archive()?;
+    let mut node;
     let (source, manifest) = match open_backup(backup)? {
         Some((source, manifest)) => {
             check_backup(&source, &manifest)?;
             (source, manifest)
         }
-        None => open_node(Arc::new(FileDisk::open_read_only(backup).map_err(not_read)?), &options.archive)?,
+        None => {
+            node = StoppedNode::open(Arc::new(FileDisk::open_read_only(backup).map_err(not_read)?), &options.archive)?;
+            open_node(&mut node, &options.archive)?
+        }
     };
     let taken = taken_by(backup, &manifest);
     restore_as((source, manifest), options, taken, options.new_cluster(), Target::Directory(data))
@@ -244,10 +247,10 @@ fn taken_by(backup: &Path, manifest: &Manifest) -> Timestamp {
 
 /// Opens the data directory of a stopped node as a backup with all of its log: what is left if a majority of the nodes
 /// is lost.
-pub(super) fn open_node(files: Arc<dyn Disk>, archive: &Archive) -> Result<OpenBackup, ApiError> {
-    let (name, (disk, _)) = (files.name(), with_later_heads(files, archive));
+pub(super) fn open_node(node: &mut StoppedNode, archive: &Archive) -> Result<OpenBackup, ApiError> {
+    let (name, disk) = (node.files.name(), node.files.clone());
     let (directory, log) = (Path::new(&name), ChunkDisk::new(disk.clone(), archive.clone()));
-    let report = waiting((), || verify_directory(&log)).map_err(not_read)?.ok_or_else(|| no_backup(directory))?;
+    let report = node.report.take().ok_or_else(|| no_backup(directory))?;
     // The log alone is restored.
     if let Some(damaged) = report.log.damage.iter().find(|damaged| damaged.damage.file.starts_with(CHUNK_DIR)) {
         if is_of_archive(&damaged.damage.found) {

@@ -2,13 +2,8 @@
 
 use std::{path::Path, sync::Arc};
 
-use evener_cluster::verify::{CopyReport, DirectoryReport, verify_copy, verify_directory};
-use evener_store::{
-    ChunkDisk, Disk, FileDisk,
-    archive::{Archive, waiting},
-    chunk::chunk_file,
-    verify::hash_file,
-};
+use evener_cluster::verify::{CopyReport, DirectoryReport, verify_copy};
+use evener_store::{Disk, FileDisk, archive::Archive, chunk::chunk_file, verify::hash_file};
 
 use super::{
     Report,
@@ -16,7 +11,7 @@ use super::{
     kept::several_backups,
     manifest::{MANIFEST, Manifest, hex},
     not_read, open_backup,
-    stopped_node::with_later_heads,
+    stopped_node::StoppedNode,
     without_archive,
 };
 use crate::{
@@ -44,8 +39,8 @@ pub fn verify_with(directory: &Path, archive: Archive) -> Result<Report, ApiErro
         Some((disk, manifest)) => verify_backup(disk, &manifest),
         None => {
             let files = Arc::new(FileDisk::open_read_only(directory).map_err(not_read)?);
-            let (files, replaced) = with_later_heads(files, &archive);
-            let mut report = waiting((), || verify_node(&ChunkDisk::new(files, archive)))?;
+            let StoppedNode { report, replaced, .. } = StoppedNode::open(files.clone(), &archive)?;
+            let mut report = report_of_node(&*files, report)?;
             report.notes.extend((replaced > 0).then(|| {
                 format!(
                     "{replaced} of the archived chunks were read in later versions, which lack what was erased since"
@@ -56,8 +51,8 @@ pub fn verify_with(directory: &Path, archive: Archive) -> Result<Report, ApiErro
     }
 }
 
-fn verify_node(disk: &dyn Disk) -> Result<Report, ApiError> {
-    let Some(found) = verify_directory(disk).map_err(not_read)? else {
+fn report_of_node(disk: &dyn Disk, found: Option<DirectoryReport>) -> Result<Report, ApiError> {
+    let Some(found) = found else {
         if let Some(error) = several_backups(Path::new(&disk.name())) {
             return Err(error);
         }

@@ -17,7 +17,7 @@ use evener_cluster::SearchPhase;
 use evener_core::{
     append,
     command::Outcome,
-    erasure::reported_failure,
+    erasure::{failure_criteria, reported_failure},
     event::{DataKind, Event},
     id::{ClusterId, ComponentId, ContextId, LogIndex},
     incident::Incident,
@@ -26,8 +26,8 @@ use evener_core::{
 };
 use serde_json::{Value, json};
 
-use super::local::Engine;
-use crate::{cloudevent, codes};
+use super::{local::Engine, read::snapshot::first};
+use crate::{api::Read, cloudevent, codes};
 
 /// The delay before an append that failed is repeated.
 pub(super) const RETRY_WAIT: Duration = Duration::from_secs(1);
@@ -56,6 +56,9 @@ pub(crate) async fn report(engine: Engine) {
 
 /// Appends the events of later entries than `reported`. Returns whether all are stored.
 async fn append_after(engine: &Engine, reported: &mut LogIndex) -> bool {
+    if *reported == LogIndex(0) && !engine.cluster().state().incidents.is_empty() {
+        *reported = known_to_be_reported(engine).await.unwrap_or_default();
+    }
     let (events, until) = {
         let state = engine.cluster().state();
         let latest = state.last_report();
@@ -83,6 +86,17 @@ async fn append_after(engine: &Engine, reported: &mut LogIndex) -> bool {
     }
     *reported = until;
     true
+}
+
+/// Returns the entry before that of the last reported failure. Reports are appended in order, and repeating the earlier
+/// ones would read each of them, perhaps from the archive.
+async fn known_to_be_reported(engine: &Engine) -> Option<LogIndex> {
+    let last = Read { context: ContextId::SYSTEM, criteria: failure_criteria(), backwards: true, ..Read::default() };
+    let found =
+        engine.cluster().search(SearchPhase::Continue, move |events| first(events, &last)).await.ok()?.ok()??;
+    // Earlier releases let clients import the reports of other clusters.
+    let id = found.event.given_id.filter(|_| found.event.source.ends_with(&engine.cluster().id().to_string()))?;
+    id.split('/').next()?.parse::<u64>().ok()?.checked_sub(1).map(LogIndex)
 }
 
 /// Returns whether this reports the failure of an event that is erased by now. The erasure finds only stored reports.

@@ -347,12 +347,10 @@ fn invalid(wrong: &Invalid) -> String {
              create another merged context"
         ),
         Invalid::NothingToMergeInto(name) => format!("the merged context {name} needs at least one other context"),
-        Invalid::NeedsStubs(name) => {
-            format!(
-                "the context {name} cannot both drop stubs and be `system`, part of a merged context, or the \
-                 successor of a deleted context with that name"
-            )
-        }
+        Invalid::NeedsStubs(name) => format!(
+            "the context {name} cannot both drop stubs and be `system`, part of a merged context, or the \
+             successor of a deleted context with that name"
+        ),
         Invalid::SourceContext { name, merged } => {
             format!("the merged context {merged} has or had the context {name} as a source: delete {merged} first")
         }

@@ -188,6 +188,9 @@ impl Sizes {
     fn add(&mut self, frame: &Frame, verdict: &Verdict) {
         let (first, chunk) = self.chunks.iter_mut().next_back().expect("a chunk's first frame has added it");
         self.last = frame.index;
+        if frame.is_hollow() {
+            *self.stubs.entry(verdict.context).or_default() += u64::from(verdict.events);
+        }
         if frame.is_hollow() && chunk.is_packed {
             return chunk.bytes += HOLLOW_ENTRY_BYTES;
         }

@@ -5,20 +5,19 @@ use std::{collections::BTreeSet, io, time::Duration};
 
 use bytes::Bytes;
 use evener_core::{
-    command::{Command, Entry},
+    command::Command,
     erasure::{ChunkRecord, Object, StorageChange, custody::ObjectId},
-    id::{ContextId, FeatureLevel, LogIndex},
+    id::{FeatureLevel, LogIndex},
     state::State,
 };
 use evener_store::{
-    Disk, EventReader, Frame, FrameKind, Verdict,
+    Disk, EventReader, Frame, Verdict,
     archive::{Bucket, wait_for_reply},
     chunk::{CHUNK_DIR, chunk_file},
     chunk_disk::Packed,
     disk::Op,
     eraser::Eraser,
     index::{Index, PART_EVENTS},
-    payload::encode_entry,
     verify,
 };
 
@@ -108,18 +107,6 @@ impl<'u> Uploads<'u> {
     pub(super) fn discard(&self) {
         let delete = |name: &String| wait_for_reply(Duration::MAX, |reply| self.bucket.delete(name, reply));
         drop(self.begun.iter().try_for_each(delete));
-    }
-}
-
-impl RestoredLog {
-    /// Appends and commits an entry of the new cluster.
-    fn commit(&self, commands: Vec<Command>) -> io::Result<()> {
-        let (last, term) = self.journal.last().expect("the cluster was created");
-        let (index, context, proposed) = (last.next(), ContextId::DEFAULT, self.replay.state().recorded);
-        let payload = encode_entry(&Entry { proposed, context, commands });
-        self.append(vec![Frame { index, term, kind: FrameKind::Commands, context, count: 0, payload }])?;
-        self.journal.save_committed(index);
-        Ok(())
     }
 }
 

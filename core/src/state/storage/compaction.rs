@@ -7,7 +7,7 @@ use super::OUTDATED;
 use crate::{
     command::Outcome,
     erasure::compaction::{BasePlace, CompactionChange, Floor, Floors, Quote, Quoted, Step, first_position},
-    id::{ContextId, LogIndex, Position, ProcessorId},
+    id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
     letter::{Letters, Payload},
     reason::Invalid,
     state::{State, invalid},
@@ -83,13 +83,34 @@ impl State {
         if !floors.iter().all(|(context, floor)| self.may_drop(*context, floor)) {
             return OUTDATED;
         }
+        self.raise_floors(index, floors);
+        Outcome::Done
+    }
+
+    /// Makes this the state of a base for an older copy of a log, whose events below these floors were dropped since.
+    /// Returns `false` if a merged context needs them.
+    #[must_use]
+    pub fn drop_hollow(&mut self, index: LogIndex, floors: &Floors) -> bool {
+        if floors.keys().any(|id| self.contexts.contains_key(id) && self.drop_refusal(*id).is_some()) {
+            return false;
+        }
+        // This cycle replaces any unfinished one, and compacts its entries too.
+        let widened = floors.iter().map(|(context, floor)| {
+            let earlier = self.safeguards.compaction.floors.get(context).unwrap_or(floor);
+            (*context, Floor { first_entry: floor.first_entry.min(earlier.first_entry), ..*floor })
+        });
+        self.raise_floors(index, &widened.collect());
+        self.level = self.level.max(FeatureLevel::SAFEGUARDS);
+        true
+    }
+
+    fn raise_floors(&mut self, index: LogIndex, floors: &Floors) {
         for (id, context) in &mut self.contexts {
             while context.tail.start() < first_position(floors, *id) && context.tail.forget_oldest().is_some() {}
         }
         let compaction = &mut self.safeguards.compaction;
         compaction.floors.extend(floors);
         (compaction.dropped_at, compaction.step, self.changed) = (index, Step::Writing(index), index);
-        Outcome::Done
     }
 
     /// Empties all causes and edited payloads, and returns them.

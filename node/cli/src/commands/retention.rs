@@ -111,8 +111,7 @@ fn dropping(retention: &Retention, verb: &str) -> String {
         "\ntheir stubs and {stubs} {verb} dropped: appends and conditions forget those ids, streams and tags\n\
          reads by tag or type from position 0 then fail unless they skip erased events, which Axon and UmaDB cannot\n\
          snapshots at dropped events cannot be loaded\n\
-         later backups cannot restore any context to a point more than half a period back\n\
-         with an archive, disk snapshots that are older than that cannot be restored"
+         later backups cannot restore any context to a point more than half a period back"
     )
 }
 

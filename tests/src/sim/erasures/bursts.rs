@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 impl Erasures {
     /// Appends the audit events on every node. After each start that is delayed by `lag`, as by a long backlog.
     pub(super) fn start_audit(&self, lag: Duration) {
-        for machine in self.run.machines.iter().cloned() {
+        for machine in self.run.machines.clone() {
             tokio::spawn(async move {
                 loop {
                     let process = poll(PAUSE, || machine.process()).await;

@@ -4,7 +4,7 @@ use evener_core::{context, id::ClusterId};
 use evener_store::{disk::Space, heads::Search};
 
 use super::*;
-use crate::offline::restore::Plan;
+use crate::offline::restore::{Plan, rebase};
 
 async fn erase(node: &Cluster, name: &str, selector: Selector) -> Erase {
     let id = Uuid::from_u64_pair(9, node.status().applied.0);
@@ -20,8 +20,8 @@ fn at_rest(image: DiskImage) -> Arc<dyn Disk> {
 }
 
 /// Restores a directory into the archive, and starts it.
-async fn restored(image: DiskImage) -> TestCluster {
-    let mut plan = Plan::new(at_rest(image), CHUNK_BYTES, RestorePoint::End).unwrap();
+async fn restored(source: Arc<dyn Disk>) -> TestCluster {
+    let mut plan = Plan::new(source, CHUNK_BYTES, RestorePoint::End).unwrap();
     plan.archive_to(BUCKET.with(Arc::clone), 0, Space { free: u64::MAX, total: u64::MAX });
     let (files, id) = (MemoryDisk::new(), Uuid::from_u128(77));
     let target: Arc<dyn Disk> = Arc::new(ChunkDisk::new(Arc::new(files.clone()), Archive::default()));
@@ -67,7 +67,7 @@ async fn p11_a_repetition_takes_its_events_from_a_backup_that_has_more_stubs() {
     pass(Duration::from_secs(1)).await;
     node.append(&in_stream(9_000, "s0")).await.unwrap();
     pass(Duration::from_secs(1)).await;
-    let copy = restored(cluster.disks[&1].image()).await;
+    let copy = restored(at_rest(cluster.disks[&1].image())).await;
     assert_eq!(contents(&copy.nodes[&1]), contents(node));
 
     cluster.compact_before(time, first).await;
@@ -88,4 +88,35 @@ async fn a_disk_snapshot_finds_the_later_versions_of_objects_with_hollow_entries
     let later = BUCKET.with(|bucket| Search::of_unreadable(&**bucket).run(&*snapshot)).unwrap();
     let chunk = node.chunks().into_iter().rfind(|chunk| chunk.first <= entry).unwrap().first;
     assert!(later.iter().any(|head| head.chunk == chunk), "{later:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn p1_a_disk_snapshot_is_restored_although_its_objects_were_compacted_since() {
+    let cluster = TestCluster::dropping(4, 1, archiving).await;
+    cluster.cycles(3).await;
+    pass(Duration::from_secs(45)).await;
+    let node = &cluster.nodes[&1];
+    let (time, first) = (node.log_time(), node.events().head(CLICKS));
+    pass(Duration::from_secs(1)).await;
+    node.append(&in_stream(9_000, "s0")).await.unwrap();
+    pass(Duration::from_secs(1)).await;
+    let image = cluster.disks[&1].image();
+    cluster.compact_before(time, first).await;
+    pass(Duration::from_secs(45)).await;
+
+    let files = MemoryDisk::with(image.clone(), Arc::new(|_| {}));
+    for head in BUCKET.with(|bucket| Search::of_unreadable(&**bucket).run(&*at_rest(image))).unwrap() {
+        let (file, len) = (chunk_file(head.chunk), head.bytes.len() as u64);
+        files
+            .perform(vec![Op::Write { file: file.clone(), offset: 0, bytes: head.bytes }, Op::Truncate { file, len }])
+            .unwrap();
+    }
+    assert!(verify_directory(&*at_rest(files.image())).unwrap().unwrap().lacks_base());
+    let archive = Archive::new(Some(BUCKET.with(Arc::clone) as _), 0);
+    let rebased = rebase(&(Arc::new(files) as _), &node.identity, &archive, Arc::new(MemoryDisk::new())).unwrap();
+    let mut copy = restored(Arc::new(ChunkDisk::new(rebased, archive))).await;
+    assert_eq!(contents(&copy.nodes[&1]), contents(node));
+    copy.join(2).await.unwrap();
+    copy.cycles(2).await;
+    copy.check_contents().await;
 }

@@ -1,0 +1,111 @@
+//! Gives a disk snapshot a base of its own, if its archived entries were compacted after it was taken.
+//!
+//! The base that replaces those entries lies beyond the snapshot's end. But a node drops a chunk only after its
+//! checkpoint and its index cover it, and these two have all that a base needs.
+
+use std::{io, sync::Arc};
+
+use evener_core::{
+    command::Command,
+    erasure::{
+        StorageChange,
+        compaction::{BASE_END, BASE_PART, CompactionChange, Floor, Floors, HOLLOW, SEALING},
+    },
+    id::{ContextId, LogIndex},
+};
+use evener_store::{
+    ChunkDisk, Disk, Identity, JournalSettings,
+    archive::Archive,
+    base::{Base, PART_BYTES, first_unsealed, for_each_until},
+    chunk::{CHUNK_DIR, chunk_file, chunk_first},
+    derived::index_files,
+    disk::Op,
+    index::Index,
+    overlay::Overlay,
+    verify::hash,
+};
+
+use super::{RestoreError, RestoredLog, wait};
+use crate::{applied::recovery::AppliedState, offline::replay::Replay, raft::check_membership};
+
+/// The small files that opening a journal reads, and may write.
+const COPIED: [&str; 5] = ["identity", "vote", "watermark", "checkpoint", "checkpoint.previous"];
+
+/// Returns the `files` of a node with a base at the end of the log. Whatever changes is on the empty disk `scratch`.
+///
+/// # Errors
+///
+/// The checkpoint or the index does not cover the hollow entries, or a disk fails.
+pub fn rebase(
+    files: &Arc<dyn Disk>,
+    identity: &Identity,
+    archive: &Archive,
+    scratch: Arc<dyn Disk>,
+) -> Result<Arc<dyn Disk>, RestoreError> {
+    let &Identity { cluster, chunk_bytes, .. } = identity;
+    let unsealed = first_unsealed(&ChunkDisk::new(files.clone(), archive.clone()), chunk_bytes)?;
+    let files = writable(files, unsealed, scratch)?;
+    let disk = Arc::new(ChunkDisk::new(files.clone(), archive.clone()));
+    let settings = JournalSettings { chunk_bytes, ..JournalSettings::default() };
+    let (AppliedState { view, index, .. }, journal, _) =
+        AppliedState::open(disk.clone(), settings, Default::default(), cluster, check_membership)?;
+    let mut log = RestoredLog { journal, replay: Replay::from(view.fork()), index: Some(index.clone()) };
+    log.replay()?;
+    commit(&log, SEALING, CompactionChange::Seal)?;
+
+    let (last, state) = (log.replay.checkpoint(), log.replay.state().clone());
+    let (at, term, membership) = (last.index, last.term, last.membership.into());
+    let mut base = Base { at, term, membership, state, ..Base::default() };
+    if !base.state.drop_hollow(at, &hollow_floors(&*disk, chunk_bytes, &index, at)?) {
+        return Err(RestoreError::Compacted);
+    }
+    index.end_part(at.next());
+    index.write_complete_parts()?;
+    index.set_compaction(base.state.safeguards.compaction.clone());
+    base.revisions = index.revisions_at_floors()?;
+
+    log.replay = Replay::after(Some(base.clone()))?;
+    let (quotes, bytes) = (base.take_quotes(), base.encode()?);
+    let parts = bytes.chunks(PART_BYTES).map(|part| CompactionChange::Part(at, part.to_vec()));
+    quotes.into_iter().chain(parts).try_for_each(|change| commit(&log, BASE_PART, change))?;
+    commit(&log, BASE_END, CompactionChange::Written(at, hash(&bytes)))?;
+    // A base is found by its footer, which is written before any later entry.
+    log.commit(Vec::new())?;
+    wait(|done| log.journal.append(Vec::new(), done))?;
+    Ok(files)
+}
+
+fn commit(log: &RestoredLog, context: ContextId, change: CompactionChange) -> io::Result<()> {
+    log.commit_in(context, vec![Command::Storage(StorageChange::Compaction(change))])
+}
+
+/// Copies the files that may change to `scratch`, and returns that with the others.
+fn writable(files: &Arc<dyn Disk>, unsealed: LogIndex, scratch: Arc<dyn Disk>) -> io::Result<Arc<dyn Disk>> {
+    let chunks = files.list(CHUNK_DIR)?.into_iter().filter_map(|name| chunk_first(&name));
+    let (sealed, open): (Vec<_>, Vec<_>) = chunks.partition(|first| *first < unsealed);
+    for file in open.into_iter().map(chunk_file).chain(COPIED.map(String::from)) {
+        let Some(len) = files.len(&file)? else { continue };
+        let write = Op::Write { file: file.clone(), offset: 0, bytes: files.read(&file, 0, len as usize)?.into() };
+        scratch.perform(vec![Op::Create { file, preallocate: 0 }, write])?;
+    }
+    let borrowed = sealed.into_iter().map(chunk_file).chain(index_files(&**files)?);
+    Ok(Arc::new(Overlay::new(scratch, borrowed.map(|file| (file, files.clone())))))
+}
+
+/// Returns the floors that cover all hollow entries. That of [`HOLLOW`] only marks the first, which may have no events.
+fn hollow_floors(disk: &dyn Disk, chunk_bytes: u64, index: &Index, at: LogIndex) -> io::Result<Floors> {
+    let mut floors = Floors::new();
+    for_each_until(disk, chunk_bytes, at, |_, frame, verdict| {
+        let (position, recorded, entry) = (verdict.positions().end, verdict.recorded, frame.index);
+        if frame.is_hollow() {
+            floors.entry(HOLLOW).or_insert(Floor { first_entry: entry, ..Floor::default() });
+        }
+        if frame.is_hollow() && verdict.events > 0 && position > index.first(verdict.context) {
+            floors.insert(verdict.context, Floor { position, first_entry: entry, last_entry: entry, recorded });
+        }
+    })?;
+    for (context, floor) in floors.iter_mut().filter(|(context, _)| **context != HOLLOW) {
+        floor.first_entry = index.location(*context, index.first(*context))?.map_or(floor.first_entry, |it| it.index);
+    }
+    Ok(floors)
+}
