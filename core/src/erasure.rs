@@ -270,6 +270,14 @@ impl Storage {
         self.chunks.get(&chunk).map(|(_, record)| record)
     }
 
+    /// Returns the chunks in which the rules of the current round erase nothing.
+    #[must_use]
+    pub fn untouched(&self) -> BTreeSet<LogIndex> {
+        // A contested event is erased without being blanked.
+        let plain = self.chunks.iter().filter(|(_, (_, it))| !it.has_blanks && self.copies.contested.is_empty());
+        plain.map(|(chunk, _)| *chunk).filter(|chunk| !self.unexamined.contains_key(chunk)).collect()
+    }
+
     /// Returns the object of a chunk, if it is archived.
     #[must_use]
     pub fn object(&self, chunk: LogIndex) -> Option<(custody::ObjectId, &Object)> {

@@ -3,7 +3,10 @@
 mod quotes;
 mod survey;
 
-use std::{collections::BTreeMap, io};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+};
 
 use evener_core::{
     criteria::{Criteria, Criterion},
@@ -32,6 +35,8 @@ pub struct Eraser {
     compacted: Compacted,
     /// Members of all versions must blank the same bytes.
     level: FeatureLevel,
+    /// Chunks that are known to have no erased event, so that the events quoted from them need not be read.
+    untouched: BTreeSet<LogIndex>,
     /// Whether the events that have copies are erased.
     known: BTreeMap<(ContextId, Position), bool>,
     /// Whether it has found anything that is erased, blanked already or not.
@@ -47,15 +52,20 @@ impl Eraser {
     #[must_use]
     pub fn new(reader: EventReader, storage: &Storage) -> Self {
         let (rules, copies) = (storage.rules.clone(), storage.copies.clone());
-        let (compacted, level, known, has_erased, has_padding, left) = Default::default();
-        Self { reader, rules, copies, compacted, level, known, has_erased, has_padding, left }
+        let (compacted, level, untouched, known, has_erased, has_padding, left) = Default::default();
+        Self { reader, rules, copies, compacted, level, untouched, known, has_erased, has_padding, left }
     }
 
     /// Creates one for the current round, which also hollows out what is compacted.
     #[must_use]
     pub fn of(reader: EventReader, state: &State) -> Self {
         let compacted = state.safeguards.compaction.compacted.clone();
-        Self { compacted, level: state.level, ..Self::new(reader, &state.storage) }
+        Self {
+            compacted,
+            level: state.level,
+            untouched: state.storage.untouched(),
+            ..Self::new(reader, &state.storage)
+        }
     }
 
     /// Returns the record of the chunk that it has rewritten to this hash, without an object.
@@ -109,7 +119,8 @@ impl Eraser {
         }
         let Some(location) = self.reader.index.location(context, position)? else { return Ok(false) };
         let mut erases = location.index < self.rules.all_before(context) && !self.reader.index.is_merged(context);
-        if !erases && location.index < self.rules.end() {
+        let chunk = self.reader.journal.sealed_chunk_of(location.index);
+        if !erases && location.index < self.rules.end() && chunk.is_none_or(|it| !self.untouched.contains(&it.first)) {
             let read = self.reader.fetch_stored(&[location], 0, |location, own, _, event| {
                 erases = self.rules.erases(own, location.index, &borrow_event(event)?);
                 Ok(true)

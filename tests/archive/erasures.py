@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Measures single-stream erasures on an archived log, and on one ten times as long, with one node and MinIO.
 
-Both logs have the same erased streams, in the same number of chunks. Needs `minio` on PATH, Linux, and a binary with the
-feature `s3`.
+Both logs have the same erased streams, in the same number of chunks. Needs `minio` on PATH, Linux, and a binary with
+the feature `s3`.
 """
 
 import argparse

@@ -128,7 +128,7 @@ impl Journal {
         Ok(with_verdicts)
     }
 
-    pub(super) fn sealed_chunk_of(&self, index: LogIndex) -> Option<SealedChunk> {
+    pub(crate) fn sealed_chunk_of(&self, index: LogIndex) -> Option<SealedChunk> {
         self.inner.writer.lock().log.chunk_of(index).and_then(Chunk::sealed)
     }
 }
