@@ -58,9 +58,12 @@ async fn p11_failures_and_refused_appends_elsewhere_cause_no_download() {
     cluster.stop("n1").await;
     cluster.start("n1").await;
 
+    // Three chunks have the events, their cause and its system event. Each is read once, and its replacement is
+    // verified twice: after the upload, and before the old object is deleted. A chunk has at most two rounds.
+    let needed = 3 * 3 * (2 * archived / 40);
     s3.downloaded.store(0, Relaxed);
     cluster.run_ok(&[&ERASE[..], &["--wait"]].concat()).await;
-    assert!(s3.downloaded.load(Relaxed) < archived / 4, "{:?} of {archived} bytes", s3.downloaded);
+    assert!(s3.downloaded.load(Relaxed) < needed, "{:?} of {archived} bytes", s3.downloaded);
     assert!(!s3.objects(ARCHIVE).await.values().any(|bytes| has_canary(bytes)));
     assert!(with_canary(cluster.folder().join("n1")).is_empty());
 }
