@@ -27,7 +27,10 @@ impl Aggregate for Notes {
 
 /// Starts a node in this process, with its data in the folder of a cluster.
 pub(super) async fn embedded(files: &TestCluster, processors: Vec<Processor>) -> Node {
-    let builder = Node::from_args([format!("--data={}/own", files.folder().display()), SMALL_CHUNKS.join("=")]);
+    let data = format!("--data={}/own", files.folder().display());
+    // Tests run at the same time, so none may use the default ports.
+    let ports = ["--listen=127.0.0.1:0".to_owned(), "--peer-listen=127.0.0.1:0".to_owned()];
+    let builder = Node::from_args([data, SMALL_CHUNKS.join("=")].into_iter().chain(ports));
     let builder = processors.into_iter().fold(builder.unwrap(), |builder, processor| builder.processor(processor));
     builder.start().await.unwrap()
 }
