@@ -86,7 +86,10 @@ pub struct Worker<T> {
     /// Sequences reported as set aside, or as queued behind, in a report that the log has not processed yet.
     unprocessed: BTreeMap<SequenceKey, u64>,
     tries: BTreeMap<SequenceKey, Try>,
-    /// The hashes of all sequences in the two maps above, and perhaps of some that have left them: an event with
+    /// The report of a stall that the log has not processed yet. It may move the claim, and the next owner would then
+    /// repeat what was handled meanwhile.
+    unprocessed_stall: Option<u64>,
+    /// The hashes of all sequences in `unprocessed` and `tries`, and perhaps of some that have left them: an event with
     /// another hash needs no look into the maps.
     unusual: BTreeSet<u64>,
     flood: Flood,
@@ -133,6 +136,7 @@ impl<T: EventNames + Clone> Worker<T> {
             set_aside: SetAsideSequences::default(),
             unprocessed: BTreeMap::new(),
             tries: BTreeMap::new(),
+            unprocessed_stall: None,
             unusual: BTreeSet::new(),
             flood: Flood::new(Moment(0)),
             run_events_max: settings.batch_events_max,
@@ -161,6 +165,7 @@ impl<T: EventNames + Clone> Worker<T> {
             Input::SetAside { settled, sequences } => {
                 self.unprocessed.retain(|_, report| *report > settled);
                 self.tries.retain(|_, tried| !matches!(tried, Try::Reported(report) if *report <= settled));
+                self.unprocessed_stall.take_if(|report| *report <= settled);
                 self.set_aside = sequences;
                 let sequences = self.unprocessed.keys().chain(self.tries.keys());
                 self.unusual = sequences.map(|sequence| sequence.hash()).collect();
@@ -247,6 +252,7 @@ impl<T: EventNames + Clone> Worker<T> {
             Phase::Flooded(until, _) if now < *until => return effects.push(Effect::WakeAt(*until)),
             Phase::Flooded(..) => self.phase = Phase::Idle,
             Phase::Stalled(_, _, until, _) if now < *until => return effects.push(Effect::WakeAt(*until)),
+            Phase::Stalled(..) if self.unprocessed_stall.is_some() => return,
             Phase::Stalled(work, attempts, ..) => {
                 let (works, attempt) = (Vec::from([work.clone()]), attempts + 1);
                 self.phase = Phase::Running(works.clone(), attempt);
@@ -409,6 +415,7 @@ impl<T: EventNames + Clone> Worker<T> {
         let failure = self.failure(attempt, Fault { after, ..fault });
         let (position, until, cause) = (work.position, now.after(failure.wait()), failure.cause.clone());
         self.letters.push(LetterMove::Stall { segment, epoch, position, failure, unable });
+        self.unprocessed_stall = Some(self.reports + 1);
         if self.draining.takes_events() {
             self.phase = Phase::Stalled(work, attempt, until, cause);
         }

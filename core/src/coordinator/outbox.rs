@@ -112,8 +112,7 @@ impl Outbox {
         }
     }
 
-    /// Adds letters behind those that wait. Of the letters about the segment's own stall only the latest counts:
-    /// a handler that is called again and again while nothing can be sent adds nothing.
+    /// Adds letters behind those that wait. Of the letters about the segment's own stall only the latest counts.
     pub(super) fn add_letters(&mut self, letters: impl IntoIterator<Item = LetterMove>) {
         for letter in letters {
             if is_about_stall(&letter) {

@@ -344,10 +344,7 @@ proptest! {
     ) {
         let mut cluster = TestCluster::new(3, on_error, Limits::DEFAULT, Faults { unable, ..Faults::default() });
         for step in steps {
-            // The result of a try is processed before the event is tried again.
-            if !matches!(step, Disturbance::PassTime) || cluster.enabled().is_empty() {
-                disturb(&mut cluster, step);
-            }
+            disturb(&mut cluster, step);
         }
         cluster.change(Change::Pause("p".into(), false));
         cluster.settle(cluster.now + 600_000);

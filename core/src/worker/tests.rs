@@ -85,6 +85,11 @@ fn report(effects: &[Effect<TestEvent>]) -> Report {
     report.expect("it reports")
 }
 
+/// Informs the worker that the log has processed the report among these effects.
+fn settle(worker: &mut Worker<TestEvent>, now: Moment, effects: &[Effect<TestEvent>]) -> Vec<Effect<TestEvent>> {
+    worker.step(now, Input::SetAside { settled: report(effects).number, sequences: [].into() })
+}
+
 /// Describes the letters of a report.
 fn describe(report: &Report) -> Vec<String> {
     let letters = report.letters.iter().map(|letter| match letter {
@@ -202,7 +207,7 @@ fn a_stalled_segment_keeps_its_event_and_the_number_of_attempts() {
     worker.step(T0, Input::Feed(vec![work(0, "a"), work(1, "b")]));
     let effects = worker.step(T0, ran(0, fault()));
     assert_eq!((describe(&report(&effects)), runs(&effects)), (vec![String::from("stall 0 1 1000")], vec![]));
-    assert_eq!(runs(&worker.step(Moment(T0.0 + 999), Input::Woken)), []);
+    assert_eq!(runs(&settle(&mut worker, Moment(T0.0 + 999), &effects)), []);
     let due = Moment(T0.0 + 1_000);
     assert_eq!(runs(&worker.step(due, Input::Woken)), [(vec![0], 2)]);
     // An operator pauses the processor and the run ends before the event was begun: nothing was tried.
@@ -211,7 +216,7 @@ fn a_stalled_segment_keeps_its_event_and_the_number_of_attempts() {
     assert_eq!(runs(&worker.step(due, Input::SetPaused(false))), [(vec![0], 2)]);
     let effects = worker.step(due, ran(0, fault()));
     assert_eq!(describe(&report(&effects)), ["stall 0 2 2000"]);
-    let effects = worker.step(Moment(due.0 + 2_000), Input::Woken);
+    let effects = settle(&mut worker, Moment(due.0 + 2_000), &effects);
     assert_eq!(runs(&effects), [(vec![0], 3)]);
     let effects = worker.step(Moment(due.0 + 2_000), ran(1, None));
     assert_eq!((describe(&report(&effects)), runs(&effects)), (vec![String::from("resume 0")], vec![(vec![1], 1)]));
@@ -232,7 +237,7 @@ fn p6_an_event_whose_handler_cannot_be_called_becomes_no_letter() {
             );
             now = now.after(Duration::from_millis(wait));
             let seen = if on_error == OnError::Stop { attempt + 1 } else { 1 };
-            assert_eq!(runs(&worker.step(now, Input::Woken)), [(vec![0], seen)], "{on_error:?}");
+            assert_eq!(runs(&settle(&mut worker, now, &effects)), [(vec![0], seen)], "{on_error:?}");
         }
         let effects = worker.step(now, ran(1, None));
         assert_eq!((describe(&report(&effects)), runs(&effects)), (vec!["resume 0".into()], vec![(vec![1], 1)]));
@@ -243,9 +248,21 @@ fn p6_an_event_whose_handler_cannot_be_called_becomes_no_letter() {
 fn a_handler_that_is_available_again_gets_the_waiting_event_at_once() {
     let mut worker = worker(OnError::SetAside);
     worker.step(T0, Input::Feed(vec![work(0, "a")]));
-    worker.step(T0, ran(0, unable()));
-    assert_eq!(runs(&worker.step(T0, Input::Woken)), []);
+    let effects = worker.step(T0, ran(0, unable()));
+    assert_eq!(runs(&settle(&mut worker, T0, &effects)), []);
     assert_eq!(runs(&worker.step(T0, Input::Available)), [(vec![0], 1)]);
+}
+
+#[test]
+fn an_event_is_not_tried_again_while_the_report_of_its_stall_may_move_the_claim() {
+    for (failure, later, input) in [(unable(), T0, Input::Available), (fault(), T0.after(WAIT), Input::Woken)] {
+        let mut worker = worker(OnError::Stop);
+        worker.step(T0, Input::Feed(vec![work(0, "a")]));
+        let effects = worker.step(T0, ran(0, failure));
+        assert_eq!(runs(&worker.step(later, input)), []);
+        assert_eq!(runs(&worker.step(later, Input::SetAside { settled: 0, sequences: [].into() })), []);
+        assert_eq!(runs(&settle(&mut worker, later, &effects)), [(vec![0], 2)]);
+    }
 }
 
 #[test]
@@ -527,7 +544,7 @@ fn events_that_were_handled_beside_one_that_failed_are_done() {
     // An event that cannot be handled blocks the segment: those after it are handled again.
     let effects = worker.step(T0, beside(unable(), vec![None]));
     assert_eq!(report(&effects).done, 0);
-    assert_eq!(runs(&worker.step(T0.after(WAIT), Input::Woken)), [(vec![3], 1)]);
+    assert_eq!(runs(&settle(&mut worker, T0.after(WAIT), &effects)), [(vec![3], 1)]);
     assert_eq!(runs(&worker.step(T0.after(WAIT), ran(1, None))), [(vec![4], 1)]);
 }
 

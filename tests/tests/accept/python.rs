@@ -62,8 +62,6 @@ async fn the_program_in_the_readme_of_the_python_client_handles_events() {
     while let Some(line) = lines.next_line().await.unwrap() {
         rest.push(line);
     }
-    // These waited for the worker, and their segments may have moved while it handled them.
-    rest.retain(|line| !line.starts_with("account-"));
     assert_eq!(rest.len(), 30, "each event is handled once: {rest:?}");
     assert!(rest.contains(&"s9 57".to_owned()), "9 + 19 + 29, in order: {rest:?}");
     pause().await;

@@ -156,8 +156,6 @@ async fn programs_in_javascript_append_on_conditions_and_handle_events() {
     while let Some(line) = lines.next_line().await.unwrap() {
         rest.push(line);
     }
-    // These waited for the worker, and their segments may have moved while it handled them.
-    rest.retain(|line| !line.starts_with("account-"));
     assert_eq!(rest.len(), 20, "each event is handled once: {rest:?}");
     assert!(rest.contains(&"s9 28".to_owned()), "9 + 19, in order: {rest:?}");
 }

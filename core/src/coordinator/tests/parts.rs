@@ -105,17 +105,17 @@ fn p10_many_segments_with_long_causes_drain_once_the_log_continues() {
 }
 
 #[test]
-fn p10_retries_while_no_progress_can_be_sent_add_no_letters() {
+fn p10_a_stalled_event_is_not_retried_while_no_progress_can_be_sent() {
     let faults = Faults { fail: [(0, 1_000)].into(), ..Faults::default() };
     let mut cluster = TestCluster::new(1, OnError::Stop, Limits::DEFAULT, faults);
     cluster.append("s0");
     for _ in 0..20 {
         retry_without_progress(&mut cluster);
     }
-    assert!(cluster.calls.len() > 100, "{}", cluster.calls.len());
+    assert_eq!(cluster.calls.len(), 1);
     let node = cluster.calls[0].node;
     cluster.take(Step::ApplyProgress(node));
-    take_only(&mut cluster, |step| matches!(step, Step::Tick(_) | Step::Mail(_)));
+    retry_without_progress(&mut cluster);
     let (_, progress, _) = cluster.nodes[&node].progress.as_ref().expect("the next progress is sent");
-    assert_eq!(progress.letters.len(), 1, "only the latest attempt counts");
+    assert_eq!((cluster.calls.len(), progress.letters.len()), (2, 1));
 }
