@@ -7,7 +7,12 @@
 
 mod faults;
 
-use std::{collections::BTreeMap, io, ops::Range, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    ops::Range,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 
@@ -211,15 +216,12 @@ impl DiskImage {
             }
             !here
         });
-        let dir_changes = &self.dir_changes;
-        let named = |id: &u64, names: &BTreeMap<String, u64>| names.values().any(|file| file == id);
-        let awaited = |id: &u64| {
-            dir_changes.iter().any(
-                |change| matches!(change, DirChange::Link { file, .. } | DirChange::Rename { file, .. } if file == id),
-            )
-        };
-        let (live, durable) = (&self.live, &self.durable);
-        self.files.retain(|id, _| named(id, live) || named(id, durable) || awaited(id));
+        let awaited = self.dir_changes.iter().filter_map(|change| match change {
+            DirChange::Link { file, .. } | DirChange::Rename { file, .. } => Some(file),
+            DirChange::Unlink { .. } => None,
+        });
+        let named: BTreeSet<_> = self.live.values().chain(self.durable.values()).chain(awaited).collect();
+        self.files.retain(|id, _| named.contains(id));
     }
 }
 
