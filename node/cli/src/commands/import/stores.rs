@@ -38,6 +38,7 @@ fn is_kurrent(record: &Record) -> bool {
     record.has("eventId") && record.has("eventType") && place(record).is_some()
 }
 
+/// Converts the messages `Event` and `SerializedObject` of Axon's API, whose fields have their JSON names here.
 fn axon(record: &Record, payload: &Record) -> Result<Record, Problem> {
     let names = [
         ("id", "messageIdentifier"),
