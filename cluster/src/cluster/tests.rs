@@ -18,6 +18,7 @@ mod member_status;
 mod membership;
 mod older_copies;
 mod power_cuts;
+mod probes;
 mod random_damage;
 mod repair;
 mod retention;

@@ -12,10 +12,14 @@ use parking_lot::Mutex;
 pub(super) struct AcknowledgedEntries(Mutex<BTreeMap<NodeId, Acknowledged>>);
 
 /// The acknowledged entries of one follower.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Acknowledged {
     term: Term,
     holds: Option<LogIndex>,
+    /// The index in its latest answer, which is lower while the leader looks for the end of its log.
+    answered: Option<LogIndex>,
+    /// Whether the answer before had the same index.
+    is_repeated: bool,
     lost: bool,
 }
 
@@ -24,10 +28,17 @@ impl AcknowledgedEntries {
     pub(super) fn record_held(&self, node: NodeId, term: Term, index: Option<LogIndex>) {
         let mut all = self.0.lock();
         let Some(acknowledged) = Acknowledged::of(&mut all, node, term) else { return };
+        acknowledged.is_repeated = std::mem::replace(&mut acknowledged.answered, index) == index;
         if acknowledged.holds <= index {
             // A follower that lost entries and holds all of them again has its directory back.
-            *acknowledged = Acknowledged { term, holds: index, lost: false };
+            (acknowledged.holds, acknowledged.lost) = (index, false);
         }
+    }
+
+    /// Returns whether a follower waits for this entry: its last two answers confirm the one before it. A single answer
+    /// may be a step in the search for the end of its log.
+    pub(super) fn is_awaited(&self, index: LogIndex) -> bool {
+        self.0.lock().values().any(|it| it.is_repeated && it.answered.map_or(0, |last| last.0 + 1) == index.0)
     }
 
     /// Records that a follower reports to the leader of this term to lack the entry at this index. Returns whether it
@@ -64,9 +75,9 @@ impl Acknowledged {
     /// Returns the record of a node in a term. Between terms a log may legitimately get shorter, so a late answer of an
     /// older term proves nothing: it has no record.
     fn of(all: &mut BTreeMap<NodeId, Self>, node: NodeId, term: Term) -> Option<&mut Self> {
-        let acknowledged = all.entry(node).or_insert(Self { term, holds: None, lost: false });
+        let acknowledged = all.entry(node).or_insert(Self { term, ..Self::default() });
         if acknowledged.term < term {
-            *acknowledged = Self { term, holds: None, lost: false };
+            *acknowledged = Self { term, ..Self::default() };
         }
         (acknowledged.term == term).then_some(acknowledged)
     }

@@ -237,7 +237,7 @@ impl Consensus {
         assert!(applied_state.view.last().map(|(_, index)| index) <= last, "the state is never ahead of the log");
         let machine = Machine::new(applied_state);
         let network = Network::new(peers, guard);
-        let mut log = Log::new(journal.clone());
+        let mut log = Log::new(journal.clone(), network.acknowledged.clone());
         let (polled, sync_times) = (journal.clone(), log.sync_times.clone());
         let polling = Arc::new(Polling::new(settings.poll_time, move |time| polled.set_poll_time(time)));
         log.raise_vote().await.map_err(|error| format!("failed to start consensus: {error}"))?;

@@ -25,6 +25,7 @@ use tokio::{
 };
 
 use super::{
+    acknowledged::AcknowledgedEntries,
     layout::Layout,
     sync_times::SyncTimes,
     types::{Entry, LogId, Membership, Payload, Types, Vote, log_id},
@@ -46,14 +47,15 @@ const ARCHIVE_RETRY: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(super) struct Log {
     journal: Journal,
-    /// Where the last read for a follower has ended.
+    acknowledged: Arc<AcknowledgedEntries>,
+    /// Where the last read of archived entries for a follower has ended.
     sent_next: Option<u64>,
     pub sync_times: Arc<SyncTimes>,
 }
 
 impl Log {
-    pub(super) fn new(journal: Journal) -> Self {
-        Self { journal, sent_next: None, sync_times: Arc::default() }
+    pub(super) fn new(journal: Journal, acknowledged: Arc<AcknowledgedEntries>) -> Self {
+        Self { journal, acknowledged, sent_next: None, sync_times: Arc::default() }
     }
 
     /// Raises the vote to the term of the last entry. It is lower if the entries were copied as files, or if the file
@@ -183,10 +185,10 @@ impl RaftLogReader<Types> for Log {
         if !self.journal.is_archived(LogIndex(start)) {
             return self.read(start, end, READ_BYTES_MAX).await;
         }
-        if self.sent_next.replace(start) != Some(start) {
+        if self.sent_next.take() != Some(start) && !self.acknowledged.is_awaited(LogIndex(start)) {
             return Ok(Vec::new());
         }
-        // A question is also repeated if the follower was down. The download continues after a timeout.
+        // The download continues after a timeout.
         let read = timeout(ARCHIVE_RETRY, self.read(start, end, READ_BYTES_MAX)).await.unwrap_or(Ok(Vec::new()));
         read.inspect(|entries| self.sent_next = Some(start + entries.len() as u64))
     }

@@ -27,8 +27,8 @@ async fn a_new_node_does_not_download_the_archive_and_reads_all_of_it() {
     s3.downloaded.store(0, Relaxed);
     cluster.add_node("n2", &ARCHIVING).await;
     until_archived(&cluster).await;
-    // The leader may read one more upload back, and one request of entries while the new node does not answer yet.
-    assert!(s3.downloaded.load(Relaxed) < archived as usize / 4, "{:?} bytes", s3.downloaded);
+    // The leader may read one more upload back.
+    assert!(s3.downloaded.load(Relaxed) < 150_000, "{:?} bytes", s3.downloaded);
     let events = others(&cluster, "n2").await;
     assert!(events.len() == 400 && events == others(&cluster, "n1").await);
     cluster.run_ok(&["cluster", "verify"]).await;

@@ -1,0 +1,49 @@
+//! What a leader downloads while it looks for the end of a follower's log.
+
+use evener_store::archive::MemoryBucket;
+
+use super::*;
+
+thread_local! {
+    static BUCKET: Arc<MemoryBucket> = Arc::default();
+}
+
+fn archiving(config: &mut Config) {
+    config.journal.recent_bytes_max = 0;
+    (config.storage.bucket, config.storage.local_bytes) = (Some(BUCKET.with(Arc::clone) as _), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_downloads_nothing_for_a_follower_that_does_not_answer() {
+    let mut cluster = TestCluster::configured(1, 3, archiving).await;
+    cluster.kill(3).await;
+    for id in 0..200 {
+        cluster.append(1, id).await.unwrap();
+    }
+    let most = LogIndex(cluster.nodes[&1].status().applied.0 - 40);
+    cluster.until("most is archived", |it| it.nodes.values().all(|node| node.journal.is_archived(most))).await;
+    pass(Duration::from_secs(3)).await;
+    let downloaded = || BUCKET.with(|bucket| *bucket.bytes_read.lock());
+    let (before, leader) = (downloaded(), cluster.leader().unwrap());
+    // The next leader knows nothing about the third node.
+    cluster.nodes[&leader].transfer(NodeId(3 - leader)).await.unwrap();
+    pass(Duration::from_secs(10)).await;
+    assert_eq!(downloaded() - before, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_was_cut_off_gets_archived_entries() {
+    let cluster = TestCluster::configured(2, 3, archiving).await;
+    let leader = cluster.leader().unwrap();
+    let follower = leader % 3 + 1;
+    for other in (1..=3).filter(|other| *other != follower) {
+        cluster.net.cut(&format!("n{follower}"), &format!("n{other}"));
+    }
+    for id in 0..200 {
+        cluster.append(leader, id).await.unwrap();
+    }
+    let most = LogIndex(cluster.nodes[&leader].status().applied.0 - 40);
+    cluster.until("most is archived", |it| it.nodes[&leader].journal.is_archived(most)).await;
+    cluster.net.heal();
+    cluster.until("it has caught up", |it| it.nodes[&follower].status().applied > most).await;
+}
