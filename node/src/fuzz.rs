@@ -15,7 +15,7 @@ use crate::{
     wire::{Call, append, binding, decode},
 };
 
-/// Returns all decoders of input from HTTP, other members, handler programs and operators.
+/// Returns all decoders of input from HTTP, gRPC, backups, other members, handler programs and operators.
 #[must_use]
 pub fn decoders() -> Vec<Decoder> {
     vec![
@@ -28,6 +28,8 @@ pub fn decoders() -> Vec<Decoder> {
         Decoder::new("handler-answer", handler_answer, handler_answers),
         Decoder::new("settings", settings, settings_samples),
         Decoder::new("member-status", member_status, member_statuses),
+        crate::wire::protobuf::fuzz::REQUEST,
+        crate::backup::fuzz::MANIFEST,
         security::fuzz::CERTIFICATE,
         security::fuzz::ENROLMENT,
     ]

@@ -13,12 +13,15 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
+    base::Base,
     checkpoint::{Checkpoint, SavedCheckpoint},
     chunk, codec,
     disk::{Disk, MemoryDisk, Op},
     footer,
     frame::{Frame, FrameKind, FrameLocation},
+    hollow::Restored,
     identity::Identity,
+    packed::{self, Layout, Packer},
     payload::{self, EncodedCommand},
     verdict::{ACCEPTED_MAX, Verdict},
     vote::VoteRecord,
@@ -41,6 +44,8 @@ pub fn decoders() -> Vec<Decoder> {
         Decoder::new("identity", |bytes| _ = Identity::read(&disk("identity", bytes)), identities),
         Decoder::new("vote", |bytes| _ = VoteRecord::read(&disk("vote", bytes)), votes),
         Decoder::new("watermark", |bytes| _ = Watermark::read(&disk("watermark", bytes)), watermarks),
+        Decoder::new("packed-chunk", packed_chunk, packed_chunks),
+        Decoder { memory: 4 * ACCEPTED_MAX, ..Decoder::new("base", |bytes| _ = Base::decode(bytes), bases) },
     ]
 }
 
@@ -50,14 +55,17 @@ pub fn commands() -> Vec<Command> {
     let lines = include_str!("payload/golden.txt").lines().filter(|line| !line.starts_with("entry "));
     let commands = lines.map(|line| {
         let (kind, body) = line.split_once(' ').expect("a kind and a body");
-        let body: Vec<u8> = (0..body.len() / 2)
-            .map(|at| u8::from_str_radix(&body[2 * at..2 * at + 2], 16).expect("the golden file is in hex"))
-            .collect();
-        EncodedCommand::from_parts(kind.parse().expect("a kind is a number"), body.into())
+        EncodedCommand::from_parts(kind.parse().expect("a kind is a number"), from_hex(body).into())
             .decode()
             .expect("the golden file can be read")
     });
     commands.collect()
+}
+
+fn from_hex(text: &str) -> Vec<u8> {
+    let digits = text.replace('\n', "");
+    let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).expect("golden files are in hex");
+    (0..digits.len()).step_by(2).map(byte).collect()
 }
 
 const LOCATION: FrameLocation = FrameLocation { chunk: LogIndex(0), offset: 32 };
@@ -235,6 +243,38 @@ fn watermarks() -> Vec<Vec<u8>> {
     let watermark =
         Watermark { base: Some(LogIndex(0)), end: Some((LOCATION, LogIndex(9))), committed: Some(LogIndex(4)) };
     [watermark, Watermark::default()].iter().map(|watermark| file(watermark.write_and_sync())).collect()
+}
+
+fn packed_chunk(bytes: &[u8]) {
+    let mut bytes = bytes.to_vec();
+    let head_bytes = packed::head_bytes(&bytes).map_or(0, |head_bytes| bytes.len().min(head_bytes as usize));
+    if let Some((fixed, body)) = bytes[..head_bytes].split_at_mut_checked(packed::FIXED_BYTES) {
+        fixed[packed::FIXED_BYTES - 4..].copy_from_slice(&crc32c::crc32c(body).to_le_bytes());
+    }
+    let Some(layout) = Layout::parse(&bytes[..head_bytes], bytes.len() as u64) else { return };
+    for blocks in (0..layout.blocks.len()).map(|nth| nth..nth + 1) {
+        let place = layout.place(&blocks);
+        if let Some(block) = bytes.get(place.start as usize..place.end as usize) {
+            _ = (layout.is_intact(&blocks, block), layout.unpack(&blocks, block));
+        }
+    }
+    if let Some(restored) = Restored::decode(&bytes[layout.header_at as usize..head_bytes]) {
+        restored.put_headers(40, &mut [0; 4_096]);
+    }
+}
+
+fn packed_chunks() -> Vec<Vec<u8>> {
+    let packed = |object| {
+        let mut packer = Packer::default();
+        packer.add(&[frames().swap_remove(0), vec![0; 70_000], vec![7; 9]].concat());
+        packer.finish(&chunk_headers()[0], &footers()[0], object)
+    };
+    let (whole, archived) = (packed(""), packed("object"));
+    vec![whole.bytes.into(), archived.bytes[..archived.head_bytes].into(), from_hex(include_str!("base/packed-2.hex"))]
+}
+
+fn bases() -> Vec<Vec<u8>> {
+    vec![from_hex(include_str!("base/base-1.hex"))]
 }
 
 /// Returns the bytes that these operations write to a file.

@@ -10,7 +10,9 @@ pub mod run;
 /// Returns every decoder of every crate.
 #[must_use]
 pub fn decoders() -> Vec<Decoder> {
-    [evener_store::fuzz::decoders(), evener_cluster::fuzz::decoders(), evener::fuzz::decoders()].concat()
+    let own = [evener_store::fuzz::decoders(), evener_cluster::fuzz::decoders(), evener::fuzz::decoders()];
+    let others = [evener_cli::fuzz::decoders(), evener_axon::fuzz::decoders(), evener_brokers::fuzz::decoders()];
+    [own, others].concat().concat()
 }
 
 /// Returns the decoder with this name.

@@ -15,6 +15,9 @@ mod channel;
 mod mapping;
 
 mod copy;
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub mod fuzz;
 mod store;
 
 mod ack;

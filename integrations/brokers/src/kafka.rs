@@ -6,6 +6,8 @@
 
 mod connection;
 mod consumer;
+#[cfg(feature = "testing")]
+pub mod fuzz;
 mod producer;
 mod records;
 mod requests;

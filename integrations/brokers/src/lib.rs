@@ -33,5 +33,8 @@ pub use binding::Mode;
 pub use broker::Broker;
 pub use inbound::Inbound;
 pub use inbox::REJECTED_TYPE;
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub use kafka::fuzz;
 pub use outbound::Outbound;
 pub use security::{Sasl, Security};

@@ -3,6 +3,9 @@
 
 #[doc(hidden)]
 pub use commands::command;
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub use commands::fuzz;
 pub use commands::main;
 #[doc(hidden)]
 pub use harness::ReservedPort;

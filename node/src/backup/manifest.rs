@@ -130,7 +130,7 @@ impl Manifest {
         }
     }
 
-    fn decode(bytes: &[u8], disk: &dyn Disk) -> Result<Self, ApiError> {
+    pub(super) fn decode(bytes: &[u8], disk: &dyn Disk) -> Result<Self, ApiError> {
         #[derive(Deserialize)]
         struct Versioned {
             version: u32,

@@ -8,6 +8,8 @@ mod compare;
 mod create;
 mod directory;
 mod files;
+#[cfg(any(test, feature = "testing"))]
+pub(crate) mod fuzz;
 pub mod in_bucket;
 mod kept;
 mod manifest;

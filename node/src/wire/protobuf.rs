@@ -4,6 +4,8 @@ pub(crate) mod borrowed;
 pub(crate) mod checkpoint;
 pub(crate) mod codec;
 pub(crate) mod error;
+#[cfg(any(test, feature = "testing"))]
+pub(crate) mod fuzz;
 pub(crate) mod requests;
 pub(crate) mod values;
 

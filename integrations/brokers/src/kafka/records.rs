@@ -11,7 +11,7 @@ use crate::{binding::Message, inbox::Received};
 
 pub(super) const CONTENT_TYPE: &str = "content-type";
 /// The size of a batch after decompression.
-const BATCH_BYTES_MAX: usize = 64 << 20;
+pub(super) const BATCH_BYTES_MAX: usize = 64 << 20;
 /// Once this much is decompressed, further batches are left to the next fetch.
 const DECODED_BYTES: usize = 8 << 20;
 

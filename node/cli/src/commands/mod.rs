@@ -59,6 +59,9 @@ mod man;
 #[cfg(test)]
 mod tests;
 
+#[cfg(feature = "testing")]
+pub use import::fuzz;
+
 use std::process::ExitCode;
 
 use clap::{FromArgMatches, Parser, Subcommand};

@@ -54,10 +54,7 @@ pub(super) enum Item {
 impl Reader {
     pub(super) fn start(file: File, is_pipe: bool, options: Options) -> io::Result<Self> {
         let (sender, blocks) = mpsc::channel(AHEAD_MAX);
-        let run = move || {
-            let feed = Feed { file, sender, block: RefCell::default() };
-            feed.push(Item::End(read(&feed, &options))).and_then(|()| feed.flush())
-        };
+        let run = move || read_all(file, &options, &|block| sender.blocking_send(block).is_ok());
         // Never joined: it may block on input until the process exits.
         std::thread::Builder::new().name("import-input".into()).spawn(run)?;
         Ok(Self { blocks, is_pipe })
@@ -73,14 +70,20 @@ impl Reader {
     }
 }
 
+/// Reads a file to its end, or until `send` returns false.
+pub(super) fn read_all(mut file: impl Read, options: &Options, send: &dyn Fn(Block) -> bool) -> io::Result<()> {
+    let feed = Feed { file: RefCell::new(&mut file), send, block: RefCell::default() };
+    feed.push(Item::End(read(&feed, options))).and_then(|()| feed.flush())
+}
+
 /// Both ends of the thread. Reading may block, so it first sends the events that are complete.
-struct Feed {
-    file: File,
-    sender: mpsc::Sender<Block>,
+struct Feed<'a> {
+    file: RefCell<&'a mut dyn Read>,
+    send: &'a dyn Fn(Block) -> bool,
     block: RefCell<Block>,
 }
 
-impl Feed {
+impl Feed<'_> {
     fn push(&self, item: Item) -> io::Result<()> {
         let mut block = self.block.borrow_mut();
         if let Item::Event(_, event) = &item {
@@ -98,19 +101,19 @@ impl Feed {
 
     fn flush(&self) -> io::Result<()> {
         let block = self.block.replace_with(|block| Block { read: block.read, ..Block::default() });
-        let is_sent = block.items.is_empty() || self.sender.blocking_send(block).is_ok();
+        let is_sent = block.items.is_empty() || (self.send)(block);
         if is_sent { Ok(()) } else { Err(ErrorKind::BrokenPipe.into()) }
     }
 }
 
-impl Read for &Feed {
+impl Read for &Feed<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         self.flush()?;
-        (&self.file).read(out).inspect(|bytes| self.block.borrow_mut().read += *bytes as u64)
+        self.file.borrow_mut().read(out).inspect(|bytes| self.block.borrow_mut().read += *bytes as u64)
     }
 }
 
-fn read(feed: &Feed, options: &Options) -> Result<(), Problem> {
+fn read(feed: &Feed<'_>, options: &Options) -> Result<(), Problem> {
     let (mut input, mut mapping) = (Input::open(feed)?, Mapping::new(options));
     while input.skip(BOM)? {}
     let is_table = options.separator.is_some() || options.header.is_some();
@@ -135,15 +138,15 @@ fn read(feed: &Feed, options: &Options) -> Result<(), Problem> {
 }
 
 /// The objects of a JSON file.
-struct Objects<'a> {
-    feed: &'a Feed,
+struct Objects<'a, 'f> {
+    feed: &'a Feed<'f>,
     mapping: Mapping<'a>,
     /// The number of the last event of recent streams in KurrentDB.
     numbers: HashMap<String, u64>,
     internal: u64,
 }
 
-impl Objects<'_> {
+impl Objects<'_, '_> {
     fn take(&mut self, line: u64, json: &str, is_outer: bool) -> Result<(), Problem> {
         if let Some(event) = self.mapping.of_cloudevent(json) {
             return self.feed.event(line, Ok(event));
