@@ -12,7 +12,7 @@ use crate::{
     command::{Outcome, RefusalReason},
     context,
     erasure::{ChunkRecord, Erase, Erasure, Stage, StorageChange, Target},
-    id::{ContextId, LogIndex, NodeId, Position},
+    id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
     limits::{LimitExceeded, LimitName, Measured},
     processor::Processor,
     reason::{Invalid, NotFound},
@@ -131,15 +131,20 @@ impl State {
                 self.storage.deleted.insert(id, self.head(id));
                 self.remove_context(index, id);
             }
-            // Each expiry covers the earlier ones of its context, which would otherwise fill the list.
-            Target::Expired(_) => self.storage.erasures.retain(|known| {
-                let is_expiry = matches!(known.request.target, Target::Expired(_));
-                !is_expiry || known.request.context != request.context || known.stage == Stage::Hiding
-            }),
+            Target::Expired(_) => self.unlist_expiries(&request.context),
             _ => {}
         }
         let (request, recorded) = (request.clone(), self.recorded);
         self.storage.erasures.push(Erasure { request, index, recorded, stage: Stage::Hiding });
+    }
+
+    /// Removes the expiries that a new one covers, which would otherwise fill the list. The oldest unfinished one
+    /// stays, because its age is that of the backlog.
+    fn unlist_expiries(&mut self, context: &str) {
+        let is_expiry = |it: &Erasure| matches!(it.request.target, Target::Expired(_)) && it.request.context == context;
+        let oldest = self.storage.erasures.iter().find(|it| is_expiry(it) && !matches!(it.stage, Stage::Complete(_)));
+        let oldest = oldest.map(|it| it.index).filter(|_| self.level >= FeatureLevel::SAFEGUARDS);
+        self.storage.erasures.retain(|it| !is_expiry(it) || it.stage == Stage::Hiding || Some(it.index) == oldest);
     }
 
     fn begin_round(&mut self, index: LogIndex, through: LogIndex, as_of: LogIndex, chunks: &[LogIndex]) {

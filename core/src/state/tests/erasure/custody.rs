@@ -68,6 +68,31 @@ fn p11_the_result_of_an_earlier_round_ends_only_that_round() {
 }
 
 #[test]
+fn p10_the_oldest_unfinished_expiry_stays_listed_so_that_a_backlog_has_its_age() {
+    for (level, keeps_oldest) in [(FeatureLevel::SAFEGUARDS, true), (FeatureLevel::ERASURE, false)] {
+        let log = &mut guarded();
+        log.state.level = level;
+        change(log, StorageChange::Retain(ContextId::DEFAULT, Some(1)));
+        let expire = |log: &mut Log| {
+            let (id, target) = (Uuid::from_u128(log.index.into()), Target::Expired(LogIndex(log.index)));
+            let erase = Erase { id, context: "default".into(), target, events: 0, principal: None, reason: "r".into() };
+            change(log, StorageChange::Erase(erase));
+            let (previous, now) = (log.state.storage.round, LogIndex(log.index));
+            change(log, StorageChange::BeginRound { previous, through: now, as_of: now, chunks: vec![CHUNK] });
+            now
+        };
+        let listed = |log: &Log| log.state.storage.erasures.iter().map(|it| it.index).collect::<Vec<_>>();
+        let [oldest, .., latest] = [(); 4].map(|()| expire(log));
+        assert_eq!(listed(log), if keeps_oldest { vec![oldest, latest] } else { vec![latest] });
+
+        examined(log, log.state.storage.round, None);
+        change(log, StorageChange::Complete(LogIndex(log.index)));
+        let next = expire(log);
+        assert_eq!(listed(log), [next]);
+    }
+}
+
+#[test]
 fn p10_fences_and_deleted_objects_are_bounded() {
     let log = &mut guarded();
     for nonce in 0..=DELETED_KEPT as u128 + 1 {
