@@ -122,6 +122,8 @@ async fn create(store: &dyn ObjectStore, path: &Path, bytes: Bytes) -> io::Resul
     match attributes_of(store, path).await {
         Ok(Some(found)) if found.get(&key).is_some_and(|found| **found == *id) => Ok(()),
         Ok(Some(_)) => Err(exists()),
+        // Not every server refuses the condition with 501. If a 400 has another cause, a plain upload reports that.
+        _ if error.kind() == io::ErrorKind::InvalidInput => Err(io::Error::new(io::ErrorKind::Unsupported, error)),
         Ok(None) | Err(_) => Err(error),
     }
 }
@@ -143,6 +145,7 @@ async fn in_time<T>(bytes: u64, request: impl Future<Output = object_store::Resu
             object_store::Error::NotFound { .. } => io::ErrorKind::NotFound,
             object_store::Error::NotImplemented { .. } => io::ErrorKind::Unsupported,
             _ if error.to_string().contains("501 Not Implemented") => io::ErrorKind::Unsupported,
+            _ if error.to_string().contains("400 Bad Request") => io::ErrorKind::InvalidInput,
             _ => io::ErrorKind::Other,
         };
         io::Error::new(kind, describe(&error))

@@ -74,6 +74,7 @@ async fn only_the_object_of_another_request_counts_as_existing() {
         check(&[409, 200], Ok(())),
         check(&[409], Err(ErrorKind::Other)),
         check(&[501], Err(ErrorKind::Unsupported)),
+        check(&[400], Err(ErrorKind::Unsupported)),
     );
 }
 
