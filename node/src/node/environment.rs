@@ -113,11 +113,13 @@ pub(super) fn config(
     config
 }
 
-/// Returns when the folder of the chunks was created. That survives a restart, a renaming and a new mount
-/// point, but not copying the files. Some file systems do not record it.
+/// Returns when the folder of the chunks was created, or its inode number if that time is unknown, as it may be on NFS
+/// or with musl. Both survive a restart, a renaming and a new mount point, but not copying the files.
 pub(super) fn directory_id(data: &std::path::Path) -> Option<u64> {
-    let created = std::fs::metadata(data.join(evener_store::chunk::CHUNK_DIR)).ok()?.created().ok()?;
-    Some(created.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos() as u64)
+    let folder = std::fs::metadata(data.join(evener_store::chunk::CHUNK_DIR)).ok()?;
+    let created = folder.created().ok().and_then(|created| created.duration_since(std::time::UNIX_EPOCH).ok());
+    let created = created.map(|created| created.as_nanos() as u64).filter(|created| *created > 0);
+    Some(created.unwrap_or_else(|| std::os::unix::fs::MetadataExt::ino(&folder)))
 }
 
 /// Returns the actors' configuration for these settings and connected programs.
@@ -187,6 +189,18 @@ mod tests {
         assert_eq!((set.raft, set.lease, set.disk_reserve), (own.raft, own.lease, own.disk_reserve));
         assert_eq!((set.journal, set.scrub_bytes_per_second), (own.journal, own.scrub_bytes_per_second));
         assert_eq!(set.copy_bytes_per_second, own.copy_bytes_per_second);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn p1_directories_have_different_ids_on_a_file_system_without_creation_times() {
+        let id = |folder: &str| {
+            let data = tempfile::tempdir().unwrap();
+            std::os::unix::fs::symlink(folder, data.path().join(evener_store::chunk::CHUNK_DIR)).unwrap();
+            directory_id(data.path()).unwrap()
+        };
+        assert_ne!(id("/proc"), id("/proc/sys"));
+        assert_eq!(id("/proc"), id("/proc"));
     }
 
     #[test]
