@@ -138,12 +138,20 @@ impl Cluster {
         let (bucket, name) = (self.bucket()?, self.name_of_object(id));
         let mut bytes = Vec::with_capacity(object.bytes as usize);
         for start in (0..object.bytes).step_by(DOWNLOAD_BYTES as usize) {
-            match request(|reply| bucket.get(&name, start..object.bytes.min(start + DOWNLOAD_BYTES), reply)).await {
+            let get = || request(|reply| bucket.get(&name, start..object.bytes.min(start + DOWNLOAD_BYTES), reply));
+            match get().await {
                 Ok(part) => bytes.extend_from_slice(&part),
                 Err(error) => {
                     // A bucket that is missing loses no object, and a range beyond the end has no kind of its own.
                     self.reach_bucket().await?;
                     if error.kind() == io::ErrorKind::NotFound || self.inventory().await?.missing.contains(&id) {
+                        return Ok(None);
+                    }
+                    // A server with checksums of its own refuses to send a damaged object, while it sends others.
+                    if error.kind() != io::ErrorKind::TimedOut
+                        && self.markers().await?.nonce.is_some()
+                        && get().await.is_err_and(|again| again.kind() == error.kind())
+                    {
                         return Ok(None);
                     }
                     return Err(io::Error::other(format!("failed to download {name}: {error}")));
@@ -201,7 +209,8 @@ impl Cluster {
     /// An earlier part is missing, the file is not this chunk, or the disk fails.
     pub async fn receive_chunk(&self, chunk: LogIndex, offset: u64, part: &[u8], is_last: bool) -> io::Result<()> {
         let _one = self.storage.copying.lock().await;
-        if !self.has_damaged_object(chunk) || !self.journal.is_archived(chunk) {
+        let lacks_frames = self.journal.is_archived(chunk) || self.journal.damaged_chunks().contains(&chunk);
+        if !self.has_damaged_object(chunk) || !lacks_frames {
             return Ok(());
         }
         let (of, mut file) = mem::take(&mut *self.storage.received.lock());

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, io, sync::atomic::Ordering::Relaxed};
 
 use evener_core::{
-    erasure::{ChunkRecord, Object, Stage, Storage, StorageChange},
+    erasure::{ChunkRecord, Object, Stage, Storage, StorageChange, custody::ObjectId},
     id::LogIndex,
 };
 use evener_store::{ChunkInfo, disk::Form, recovery::remove_unfinished, verify::verify_checkpoints};
@@ -156,7 +156,14 @@ impl Sweeper<'_> {
 
     /// Replaces a head with that of the recorded object.
     async fn keep_head(&self, chunk: LogIndex, record: &ChunkRecord, object: &Object) -> io::Result<()> {
-        let head = self.node.fetch_head(chunk, record.round, object).await?;
+        let head = match self.node.fetch_head(chunk, record.round, object).await {
+            // Reads skip the head of an object, so nothing else would start its repair.
+            Err(error) if !self.node.has_damaged_object(chunk) => {
+                let id = ObjectId { chunk, round: record.round, upload: object.upload };
+                self.node.verified_head(id, object).await?.ok_or(error)?
+            }
+            head => head?,
+        };
         let _one = self.node.storage.copying.lock().await;
         if !self.node.journal.is_archived(chunk) {
             return Err(io::Error::other(format!("chunk {chunk} was repaired meanwhile")));

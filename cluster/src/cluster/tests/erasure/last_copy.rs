@@ -1,7 +1,13 @@
 //! The last copy of a chunk survives copies of the cluster, and damage in the bucket.
 
+use std::{io, ops::Range};
+
 use bytes::Bytes;
-use evener_store::chunk::chunk_file;
+use evener_store::{
+    archive::{Bucket, Reply},
+    chunk::chunk_file,
+    disk::Op,
+};
 
 use super::*;
 
@@ -20,8 +26,36 @@ fn set_object(name: &str, bytes: Option<Vec<u8>>) {
     });
 }
 
+/// A server that lists an object with wrong bytes but refuses to send it, as MinIO does. Such an object has only zeros.
+struct CheckingBucket(Arc<MemoryBucket>);
+
+impl Bucket for CheckingBucket {
+    fn location(&self) -> String {
+        self.0.location()
+    }
+
+    fn get(&self, name: &str, range: Range<u64>, reply: Reply<Bytes>) {
+        if self.0.objects.lock().get(name).is_some_and(|bytes| bytes.iter().all(|byte| *byte == 0)) {
+            return reply(Err(io::Error::other("the body has ended early")));
+        }
+        self.0.get(name, range, reply);
+    }
+
+    fn put(&self, name: &str, bytes: Bytes, reply: Reply<()>) {
+        self.0.put(name, bytes, reply);
+    }
+
+    fn list(&self, directory: &str, reply: Reply<Vec<(String, u64)>>) {
+        self.0.list(directory, reply);
+    }
+
+    fn delete(&self, name: &str, reply: Reply<()>) {
+        self.0.delete(name, reply);
+    }
+}
+
 impl TestCluster {
-    pub(super) async fn append_all(&self, ids: std::ops::Range<u128>) {
+    pub(super) async fn append_all(&self, ids: Range<u128>) {
         for id in ids {
             self.append(1, id).await.unwrap();
         }
@@ -144,6 +178,68 @@ async fn p8_an_object_is_verified_before_the_drop_and_uploaded_again() {
     cluster.append_all(91..401).await;
     cluster.until("all drop them", |it| it.nodes.values().all(|node| node.journal.is_archived(last))).await;
     assert_eq!(cluster.payloads().await, 400);
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_an_object_that_the_server_refuses_is_uploaded_again_unless_it_refuses_all() {
+    let mut cluster = TestCluster::configured(9, 1, |config| {
+        small_chunks(config);
+        config.storage.bucket = Some(Arc::new(CheckingBucket(BUCKET.with(Arc::clone))));
+        config.storage.local_bytes = 48 << 10;
+    })
+    .await;
+    cluster.append_all(1..91).await;
+    let (node, before) = (cluster.nodes[&1].clone(), BUCKET.with(|bucket| bucket.objects.lock().clone()));
+    let last = node.state().storage.objects().last().unwrap().0.chunk;
+    before.iter().for_each(|(name, bytes)| set_object(name, Some(vec![0; bytes.len()])));
+    node.verify_object(last).await.unwrap_err();
+    assert_eq!(node.storage_status().damaged_objects, 0);
+
+    let markers = before.iter().filter(|(name, _)| !name.ends_with(".chunk"));
+    markers.for_each(|(name, bytes)| set_object(name, Some(bytes.to_vec())));
+    cluster.append_all(91..401).await;
+    cluster.until("it is dropped", |_| node.journal.is_archived(last)).await;
+    assert_eq!(cluster.payloads().await, 400);
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_p11_an_erasure_completes_although_a_head_is_damaged_before_a_member_has_fetched_it() {
+    let mut cluster = TestCluster::configured(10, 3, archiving).await;
+    cluster.append_all(1..71).await;
+    cluster.kill(3).await;
+    let before = objects();
+    cluster.erase_stream(0).await;
+    pass(LONG).await;
+    let (name, bytes) = objects().into_iter().find(|(name, _)| !before.contains_key(name)).unwrap();
+    let mut flipped = bytes.to_vec();
+    flipped[30] ^= 1;
+    set_object(&name, Some(flipped));
+    cluster.revive(3).await;
+    cluster.until("the erasure is complete", TestCluster::are_erasures_complete).await;
+    assert_eq!(cluster.payloads().await, 60);
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_a_backup_repairs_a_chunk_that_is_damaged_both_on_the_disk_and_in_the_archive() {
+    let mut cluster = TestCluster::configured(11, 1, |config| {
+        archiving(config);
+        config.storage.local_bytes = u64::MAX;
+    })
+    .await;
+    cluster.append_all(1..71).await;
+    let node = cluster.nodes[&1].clone();
+    let (chunk, file) = (node.chunks()[1], chunk_file(node.chunks()[1].first));
+    let saved = node.disk.read(&file, 0, chunk.bytes as usize).unwrap();
+    let name = node.name_of_object(node.object(chunk.first).unwrap().0);
+    let intact = objects()[&name].clone();
+    set_object(&name, None);
+    cluster.disks[&1].perform(vec![Op::Write { file, offset: 700, bytes: vec![!saved[700]].into() }]).unwrap();
+    node.verify_chunk_queued(Some(chunk.first), 0, chunk.last).await.unwrap().unwrap();
+    pass(LONG).await;
+
+    node.receive_chunk(chunk.first, 0, &saved, true).await.unwrap();
+    cluster.until("it is uploaded", |_| objects().get(&name) == Some(&intact)).await;
+    assert_eq!(cluster.payloads().await, 70);
 }
 
 #[tokio::test(start_paused = true)]
