@@ -8,6 +8,9 @@ use core::fmt;
 
 use crate::{hash, id::ContextId, name};
 
+/// The contexts that every cluster has from the beginning. They cannot be deleted.
+pub const FIXED: [ContextId; 2] = [ContextId::DEFAULT, ContextId::SYSTEM];
+
 /// The numbers that names have begin here; those below are fixed.
 const NAMED: u32 = 1 << 31;
 

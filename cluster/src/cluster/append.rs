@@ -5,8 +5,9 @@ use std::{borrow::Cow, sync::Arc};
 use evener_core::{
     append::{self, Appended, Checked, Refusal, Request, Stamp},
     command::{Outcome, RefusalReason},
+    context,
     event::{Event, EventContent},
-    id::{ContextId, FeatureLevel, LogIndex},
+    id::{ContextId, FeatureLevel, LogIndex, Position},
     limits::Limits,
     reason::{Invalid, NotFound},
 };
@@ -130,8 +131,23 @@ impl Cluster {
         self.level_for(context)?.ok_or_else(|| RefusalReason::NotFound(NotFound::Context(context)).into())
     }
 
-    /// Checks an append against the state applied here. A check that reads far back continues on a search thread.
+    /// Checks an append against the state applied here.
     async fn check(&self, request: &Request<impl EventContent>, deadline: Instant) -> Result<Checked, Error> {
+        let checked = self.check_here(request, deadline).await;
+        let Some(position) = first_found(&checked).filter(|_| !context::FIXED.contains(&request.context)) else {
+            return checked;
+        };
+        // The ids may be those of a deleted context of this name, and then nothing has stored these events.
+        Box::pin(async move {
+            self.barrier().await?;
+            let is_deleted = position < self.state().start(request.context);
+            if is_deleted { self.check_here(request, deadline).await } else { checked }
+        })
+        .await
+    }
+
+    /// Checks an append without catching up. A check that reads far back continues on a search thread.
+    async fn check_here(&self, request: &Request<impl EventContent>, deadline: Instant) -> Result<Checked, Error> {
         let limits = self.applied_state.view.state().limits;
         if let Some(checked) = self.check_briefly(request, &limits) {
             return Ok(checked);
@@ -220,6 +236,18 @@ fn check_in(
         // A refusal stays a refusal, whatever the rest of the history holds.
         checked => Some(checked),
     })
+}
+
+/// Returns the position of an event that a check has found under one of the append's ids.
+fn first_found(checked: &Result<Checked, Error>) -> Option<Position> {
+    let refusal = match checked {
+        Ok(Checked::Passed(_)) => return None,
+        Ok(Checked::Answered(appended)) => return appended.repeated.then_some(appended.first),
+        Ok(Checked::Refused(refusal)) => refusal,
+        Err(error) => error.refusal.as_deref()?,
+    };
+    let Refusal::Duplicate { stored, other } = refusal else { return None };
+    stored.first().or(other.first()).map(|(_, position)| *position)
 }
 
 /// Moves the markers of the conditions to the position up to which they were checked: no earlier event matches, so

@@ -6,7 +6,7 @@ use super::{Context, State, invalid, not_found};
 use crate::{
     access::{AccessToken, Sha256},
     command::{Outcome, RefusalReason},
-    context,
+    context::{self, FIXED},
     id::{ContextId, FeatureLevel, LogIndex, Position},
     limits::LimitName,
     merge::Source,
@@ -14,8 +14,6 @@ use crate::{
     tail::Tail,
 };
 
-/// The contexts that every cluster has from the beginning.
-const FIXED: [ContextId; 2] = [ContextId::DEFAULT, ContextId::SYSTEM];
 /// The most ranges of other contexts that a merged context has. Each source that is removed and added again has one
 /// more.
 pub(super) const MERGED_RANGES_MAX: usize = 1_024;
