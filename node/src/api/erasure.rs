@@ -139,7 +139,7 @@ pub struct Erasure {
     pub keep_snapshot: Option<String>,
     /// What existed when it was ordered. A request with this value erases nothing that came later.
     pub as_of: Option<String>,
-    /// The number of matching events that were left alone, because they came after `as_of`.
+    /// The number of matching events that were left alone, because they came after `as_of` or the kept snapshot.
     #[serde(default)]
     pub spared: u64,
     /// Whether a context to delete stays, because it was created or has got events after `as_of`.

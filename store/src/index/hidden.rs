@@ -31,6 +31,11 @@ impl Index {
         hidden.changes.fetch_add(1, SeqCst);
     }
 
+    /// Returns the rules that reads apply.
+    pub(crate) fn erased(&self) -> Rules {
+        self.0.hidden.rules.read().clone()
+    }
+
     /// Sets where the log's time was set back.
     pub fn set_time_resets(&self, resets: TimeResets) {
         *self.0.hidden.resets.write() = resets;

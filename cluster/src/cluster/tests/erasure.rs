@@ -2,6 +2,7 @@
 
 mod cost;
 mod last_copy;
+mod orders;
 
 use evener_core::{
     erasure::{Erase, Key, RULES_MAX, Stage, StorageChange},

@@ -6,7 +6,6 @@ use evener_core::{
     checkpoint::Restored,
     criteria::Criteria,
     erasure::{
-        Rules,
         orders::{Mark, Order, Origin, Selector, Shared},
         snapshot_context,
     },
@@ -31,7 +30,6 @@ pub struct Basis {
     context: ContextId,
     cluster: ClusterId,
     restores: Vec<Restored>,
-    rules: Rules,
     /// The entry that follows the state.
     next: LogIndex,
     /// The last entry that appended to the context, or that created it.
@@ -48,7 +46,6 @@ impl Basis {
             context,
             cluster: state.cluster,
             restores: state.restores.clone(),
-            rules: state.storage.rules.clone(),
             next: last.next(),
             appended: state.contexts.get(&context).map_or(last, |known| known.appended),
             has_predecessor: state.safeguards.orders.deletions.contains_key(&context),
@@ -81,7 +78,7 @@ impl Basis {
                 .range
             }
             Selector::BeforeSnapshot(stream, name) => {
-                let snapshots = Snapshots { reader, rules: &self.rules, of: context };
+                let snapshots = Snapshots { reader, rules: &index.erased(), of: context };
                 let Some(last) = snapshots.last_included(stream, name, existed)? else { return Ok(None) };
                 all.until(last.next()).range
             }
@@ -95,7 +92,11 @@ impl Basis {
             }
             // Events that were imported again have lost their times, and any later one may be among them.
             Selector::Before(_) => as_of.map_or(0, |mark| mark.events.saturating_sub(events).min(head.0 - range.end.0)),
-            _ => 0,
+            // This log may have only an earlier snapshot.
+            Selector::BeforeSnapshot(..) => Selection { range: range.end..head, ..all }
+                .count(index)?
+                .min(as_of.map_or(0, |mark| mark.events.saturating_sub(events))),
+            Selector::Position(_) | Selector::SupersededSnapshots => 0,
         };
         let (before, ids) = selected.rule_bounds(reader, &selector)?;
         let is_marked = |mark: Mark| spared == 0 && (events > 0 || self.existed_empty(&mark, head));
@@ -109,7 +110,10 @@ impl Basis {
     fn mark(&self, reader: &EventReader, selected: &Selection, selector: &Selector, events: u64) -> io::Result<Mark> {
         let mut latest = Vec::new();
         // The next context of a name may import the very events of the deleted one.
-        if matches!(selector, Selector::Stream(_) | Selector::Tag(_) | Selector::Before(_)) {
+        if matches!(
+            selector,
+            Selector::Stream(_) | Selector::Tag(_) | Selector::Before(_) | Selector::BeforeSnapshot(..)
+        ) {
             latest = selected.last_of_first(&reader.index, events, RECOGNIZED_EVENTS_MAX)?;
         }
         // Neither the archive nor damage may keep events from being hidden.

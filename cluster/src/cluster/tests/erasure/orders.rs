@@ -1,0 +1,78 @@
+//! An erasure takes what was meant, and an acknowledgement means stored.
+
+use evener_core::{
+    command::{Change, Operate},
+    context,
+    erasure::{
+        orders::{Mark, TakenAt},
+        snapshot_context, snapshot_tag,
+    },
+    id::Revision,
+};
+
+use super::*;
+
+async fn create_context(node: &Cluster, name: &str, nth: u128) {
+    let (operation, change) = (Uuid::from_u128(nth), Change::CreateContext(name.into()));
+    node.propose(Command::Operate(Operate { operation, principal: None, reason: None, change })).await.unwrap();
+}
+
+async fn erase(node: &Cluster, context: &str, selector: Selector) {
+    node.change_storage(StorageChange::Erase(node.prepare_erasure(context, selector).await.unwrap())).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn p1_a_node_that_missed_the_deletion_of_a_context_does_not_acknowledge_its_events() {
+    let cluster = TestCluster::bootstrapped(1, 3).await;
+    let (leader, behind) = (&cluster.nodes[&1], &cluster.nodes[&3]);
+    let request = Request { context: context::of("tenant"), ..event(1) };
+    create_context(leader, "tenant", 1).await;
+    leader.append(&request).await.unwrap();
+    cluster.settle().await;
+    assert!(behind.append(&request).await.unwrap().repeated);
+
+    cluster.set_cut_off("n3", true);
+    erase(leader, "tenant", Selector::Context).await;
+    create_context(leader, "tenant", 2).await;
+    assert!(behind.append(&request).await.is_err());
+    // Imports and copies leave out the events that such a refusal lists as stored.
+    let longer = Request { events: [event(1).events, event(2).events].concat(), ..request.clone() };
+    assert_eq!(behind.append(&longer).await.unwrap_err().refusal, None);
+    cluster.set_cut_off("n3", false);
+    let appended = loop {
+        match behind.append(&request).await {
+            Ok(appended) => break appended,
+            Err(_) => pass(Duration::from_millis(10)).await,
+        }
+    };
+    assert_eq!(appended.first, Position(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn closing_the_books_again_recognizes_imported_events_and_reports_those_it_spares() {
+    let cluster = TestCluster::bootstrapped(2, 1).await;
+    let node = &cluster.nodes[&1];
+    create_context(node, "snapshots", 1).await;
+    for nth in 0..4 {
+        cluster.append(1, 7 * (nth + 1)).await.unwrap();
+    }
+    for at in [0, 2] {
+        let last = node.events().get(ContextId::DEFAULT, Position(at)).unwrap().unwrap().event;
+        let extensions = TakenAt::extensions(Position(at), Revision(at), &last).into();
+        let (id, tags) = (Uuid::from_u128(100 + u128::from(at)), vec![snapshot_tag(ContextId::DEFAULT)]);
+        let events = vec![Event { id, kind: "sum".into(), tags, extensions, ..last }];
+        node.append(&Request { context: snapshot_context(), request: id, events, ..Request::default() }).await.unwrap();
+    }
+    let prepare = async |as_of| {
+        let selector = Selector::BeforeSnapshot("s0".into(), "sum".into());
+        let request = node.prepare_erasure_as_of("default", selector, as_of).await.unwrap();
+        let order = request.target.order().unwrap();
+        (order.mark, (request.events, order.spared))
+    };
+    // Events that are imported again are later than the mark.
+    let earlier = Some(Mark { time: Timestamp(0), ..prepare(None).await.0 });
+    assert_eq!(prepare(earlier).await.1, (3, 0));
+    // An erased snapshot does not count, even before the round of its erasure.
+    erase(node, "snapshots", Selector::Position(Position(1))).await;
+    assert_eq!(prepare(earlier).await.1, (1, 2));
+}
