@@ -18,7 +18,8 @@ use crate::{
     model::snapshot::{self, Snapshot},
 };
 
-/// The snapshots that one read examines at most.
+/// The snapshots that one read examines at most. Erased ones count only by their bytes: an earlier snapshot may be all
+/// that remains of a stream's beginning.
 const SEARCHED_SNAPSHOTS_MAX: usize = 256;
 /// The bytes of snapshots after which a read examines no further one.
 const SEARCHED_BYTES_MAX: usize = 16 << 20;
@@ -99,10 +100,11 @@ pub(crate) async fn search<E, F: Future<Output = Result<Option<Stored>, E>>>(
     let (context, end) = (read.context, read.to.unwrap_or(Position(u64::MAX)));
     // A better snapshot ends in `from..end`, and was not saved before `since`.
     let (mut from, mut since) = (Position(0), Timestamp(0));
-    let (mut before, mut bytes) = (None, 0);
-    for _ in 0..SEARCHED_SNAPSHOTS_MAX {
+    let (mut before, mut bytes, mut examined) = (None, 0, 0);
+    while examined < SEARCHED_SNAPSHOTS_MAX {
         let Some(saved) = first(saved_before(context, stream, name, before)).await? else { break };
         (before, bytes) = (Some(saved.position), bytes + saved.event.size());
+        examined += usize::from(!saved.event.is_erased());
         let last = match snapshot::last_included(&saved.event) {
             Some((position, _)) if (from..end).contains(&position) => first(event_at(context, position)).await?,
             _ => None,
