@@ -143,6 +143,12 @@ impl Rules {
         self.0.values().map(|rules| rules.end).max().unwrap_or_default()
     }
 
+    /// Returns the entry from which on no event of a context is erased.
+    #[must_use]
+    pub fn end_of(&self, context: ContextId) -> LogIndex {
+        self.0.get(&context).map_or(LogIndex(0), |rules| rules.end)
+    }
+
     /// Returns the entry before which all events of a context are erased.
     #[must_use]
     pub fn all_before(&self, context: ContextId) -> LogIndex {

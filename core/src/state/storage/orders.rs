@@ -26,6 +26,15 @@ impl State {
         erasures.len() >= ERASURES_PENDING_MAX && erasures.len() - self.settled_erasures() >= ERASURES_PENDING_MAX
     }
 
+    /// Returns whether erasures may have taken events of a context or of its sources.
+    #[must_use]
+    pub fn may_have_erased(&self, own: ContextId) -> bool {
+        let (rules, deletions) = (self.storage.rules_for_reads(), &self.safeguards.orders.deletions);
+        // The rule of a deleted context concerns none of the next one's events.
+        let begin = |id| deletions.get(id).map_or(LogIndex(0), |(entry, _)| entry.next());
+        self.contexts.keys().any(|id| self.has_events_of(own, *id) && rules.end_of(*id) > begin(id))
+    }
+
     /// Returns whether an order has to be prepared again.
     pub(super) fn is_order_outdated(&self, context: ContextId, order: &Order) -> bool {
         let orders = &self.safeguards.orders;

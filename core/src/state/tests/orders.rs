@@ -84,6 +84,18 @@ fn a_delayed_deletion_takes_neither_later_events_nor_the_next_context_of_its_nam
 }
 
 #[test]
+fn a_context_has_the_erasures_of_its_sources_but_not_those_of_its_predecessor() {
+    let log = &mut with_tenant(FeatureLevel::SAFEGUARDS);
+    erase(log, &prepare(log, Selector::Context));
+    log.change(Change::CreateContext("tenant".into()));
+    log.change(Change::MergeContexts("all".into(), vec!["tenant".into()]));
+    let erased = |log: &Log| ["tenant", "all", "default"].map(|name| log.state.may_have_erased(context::of(name)));
+    assert_eq!(erased(log), [false; 3]);
+    erase(log, &prepare(log, Selector::Stream("s".into())));
+    assert_eq!(erased(log), [true, true, false]);
+}
+
+#[test]
 fn tokens_lose_a_deleted_context_and_gain_no_other() {
     let log = &mut with_tenant(FeatureLevel::SAFEGUARDS);
     log.change(Change::DeleteContext("tenant".into()));

@@ -17,7 +17,7 @@ pub(super) fn of(state: &State, change: &Change) -> Vec<String> {
     let loss = match change {
         Change::DeleteContext(name) => return of_context(state, context::of(name)),
         Change::MergeContexts(name, sources) => return of_merge(state, name, sources),
-        Change::Create(definition) => of_creation(state, definition),
+        Change::Create(definition) => return of_creation(state, definition),
         Change::Delete(name) => state.processor(name).map(|processor| of_processor(state, processor)),
         Change::Promote(name, _) => state
             .processor(split(name).0)
@@ -88,14 +88,17 @@ fn of_merge(state: &State, name: &str, wanted: &[String]) -> Vec<String> {
     removed.chain(added).collect()
 }
 
-fn of_creation(state: &State, definition: &Definition) -> Option<String> {
+fn of_creation(state: &State, definition: &Definition) -> Vec<String> {
     let start = match definition.start {
-        _ if state.defined(&definition.name).is_some() => return None,
+        _ if state.defined(&definition.name).is_some() => return Vec::new(),
         Start::Beginning => Position(0),
         Start::Head => state.head(definition.context),
         Start::At(position) => position,
     };
-    (start > state.start(definition.context)).then(|| format!("it would miss the events before position {start}"))
+    let earlier =
+        (start > state.start(definition.context)).then(|| format!("it would miss the events before position {start}"));
+    let has_erased = start < state.head(definition.context) && state.may_have_erased(definition.context);
+    earlier.into_iter().chain(has_erased.then(|| "it would miss the payloads of any erased events".into())).collect()
 }
 
 fn of_processor(state: &State, processor: &Processor) -> String {

@@ -15,7 +15,7 @@ use evener_store::{
     events::{Query, ReadError},
 };
 
-use super::{Done, perform, position_at};
+use super::{Done, losses::some, perform, position_at};
 use crate::{
     api::{Change, PageSize, TimeRange},
     codes,
@@ -111,6 +111,10 @@ pub(in crate::engine) fn reset_waits_for(state: &State, id: ProcessorId) -> Opti
 struct Touched {
     /// Events that are handled again.
     again: u64,
+    /// Those of them that are erased.
+    erased: u64,
+    /// The first position that has an event, if the replay would begin among dropped ones.
+    dropped_before: Option<Position>,
     /// Events that will not be handled.
     skipped: u64,
     /// Whether there are more, which were not counted.
@@ -129,6 +133,12 @@ impl Touched {
             (0, skipped) => format!("skip {}", events(skipped)),
             (again, skipped) => format!("handle {} again and skip {skipped}", events(again)),
         };
+        if self.erased > 0 {
+            effect += &format!(", but miss the payload of {}", some(self.erased, "erased event"));
+        }
+        if let Some(first) = self.dropped_before {
+            effect += &format!(", and miss the dropped events before position {first}");
+        }
         if self.edited > 0 {
             let plural = if self.edited == 1 { "" } else { "s" };
             effect += &format!(", and forget {} edited payload{plural}", self.edited);
@@ -141,7 +151,8 @@ impl Touched {
 async fn touched(engine: &Engine, name: &str, to: ResetTo) -> Result<Touched, ApiError> {
     let before = processor(engine, name)?;
     let mut after = before.clone();
-    let (head, edited) = {
+    let first = engine.cluster().events().first(before.definition.context);
+    let (head, edited, dropped_before) = {
         let state = engine.cluster().state();
         let head = state.head(before.definition.context);
         let from = match to {
@@ -151,7 +162,9 @@ async fn touched(engine: &Engine, name: &str, to: ResetTo) -> Result<Touched, Ap
             ResetTo::ReplayEnd | ResetTo::TokensBeyondHead => None,
         };
         let sequences = state.processor(name).into_iter().flat_map(|processor| processor.set_aside.values());
-        (head, from.map_or(0, |from| sequences.map(|set_aside| set_aside.letters.edited_from(from)).sum()))
+        let edited = from.map_or(0, |from| sequences.map(|set_aside| set_aside.letters.edited_from(from)).sum());
+        let has_dropped = from.is_some_and(|from| from.max(state.start(before.definition.context)) < first);
+        (head, edited, has_dropped.then_some(first))
     };
     for share in after.segments.values_mut() {
         match to {
@@ -164,7 +177,7 @@ async fn touched(engine: &Engine, name: &str, to: ResetTo) -> Result<Touched, Ap
     }
     let search = engine.cluster().search(SearchPhase::Start, move |events| count(events, &before, &after, head));
     let touched = search.await.map_err(|error| engine.api_error(error))?.map_err(unread)?;
-    Ok(Touched { edited, ..touched })
+    Ok(Touched { edited, dropped_before, ..touched })
 }
 
 fn count(events: &EventReader, before: &Processor, after: &Processor, head: Position) -> Result<Touched, ReadError> {
@@ -193,7 +206,10 @@ fn count(events: &EventReader, before: &Processor, after: &Processor, head: Posi
                 }),
             };
             match (wants(before), wants(after)) {
-                (false, true) => touched.again += 1,
+                (false, true) => {
+                    touched.again += 1;
+                    touched.erased += u64::from(stored.event.is_erased());
+                }
                 (true, false) => touched.skipped += 1,
                 _ => {}
             }
@@ -216,7 +232,7 @@ mod tests {
 
     #[test]
     fn a_dry_run_counts_in_words() {
-        let words = |again, skipped, more| Touched { again, skipped, more, edited: 0 }.describe();
+        let words = |again, skipped, more| Touched { again, skipped, more, ..Touched::default() }.describe();
         assert_eq!(words(0, 0, false), "it would handle no event again; nothing was changed");
         assert_eq!(words(1, 0, false), "it would handle 1 event again; nothing was changed");
         assert_eq!(words(7, 2, true), "it would handle at least 7 events again and skip 2; nothing was changed");

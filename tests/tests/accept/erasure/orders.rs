@@ -122,6 +122,10 @@ async fn a_dry_run_names_all_losses_and_bounds_the_erasure() {
     refuses(&cluster, "erase --stream s --as-of 2026-01-31 --dry-run", "unchanged value").await;
     erase(&cluster, &format!("--stream s --as-of {as_of}")).await;
     assert_eq!(stubs(&cluster, "").await, [0, 1, 2]);
+
+    run(&cluster, "processor create late --remote --segments 1 --start 5").await;
+    says(&cluster, "processor reset late --to 1 --dry-run", &["4 events again", "payload of 2 erased events"]).await;
+    says(&cluster, "processor create q --remote --start beginning --dry-run", &["any erased events"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -172,6 +176,20 @@ async fn the_snapshot_in_use_outlasts_the_others_and_its_events() {
     for gone in ["default-10-", "sum-2-", "sum-4-", "sum-9-", "sum-12-"] {
         assert_in_no_file(&cluster, "n1", gone);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_finds_the_kept_snapshot_behind_many_erased_ones() {
+    let cluster = empty_node().await;
+    fill(&cluster, 0..2, "default").await;
+    let node = Node::connect(&cluster.urls()).unwrap();
+    node.snapshot("s").save("sum", Position(0), &"kept").await.unwrap();
+    erase(&cluster, "--stream s --keep-snapshot sum").await;
+    for nth in 0..256 {
+        node.snapshot("s").save("sum", Position(1), &nth).await.unwrap();
+    }
+    erase(&cluster, "--position 1").await;
+    says(&cluster, "read --stream s --snapshot sum --erased skip", &["kept"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
