@@ -170,8 +170,7 @@ fn outcome(erasure: &Erasure) -> String {
         None => "stored after the erasure was ordered",
     };
     let spared = format!("spared: {} {why}", some(erasure.spared, "matching event"));
-    let kept = "the context is not deleted, and tokens keep their access to it: it was created or has got events after \
-        the erasure was ordered";
+    let kept = "the context is not deleted: it was created or has got events after the erasure was ordered";
     let notes = erasure.losses.iter().map(String::as_str);
     let notes =
         notes.chain((erasure.spared > 0).then_some(spared.as_str())).chain(erasure.context_kept.then_some(kept));
