@@ -123,6 +123,11 @@ async fn a_dry_run_names_all_losses_and_bounds_the_erasure() {
     erase(&cluster, &format!("--stream s --as-of {as_of}")).await;
     assert_eq!(stubs(&cluster, "").await, [0, 1, 2]);
 
+    let audit = "read --context system --type evener.events-erased.v1 -o json";
+    until("it is audited", async || run(&cluster, audit).await.contains("as_of")).await;
+    let audited = file(&cluster, "audit.json", &run(&cluster, audit).await);
+    says(&cluster, &format!("erase --repeat {audited} --dry-run"), &["already erased 3 events"]).await;
+
     run(&cluster, "processor create late --remote --segments 1 --start 5").await;
     says(&cluster, "processor reset late --to 1 --dry-run", &["4 events again", "payload of 2 erased events"]).await;
     says(&cluster, "processor create q --remote --start beginning --dry-run", &["any erased events"]).await;

@@ -90,10 +90,6 @@ fn requests_in(file: &Path) -> Result<Vec<Erase>, ApiError> {
         return Err(wrong(&"it is empty"));
     }
     for value in serde_json::Deserializer::from_slice(without_bom(text.as_bytes())).into_iter::<Value>() {
-        if value.as_ref().is_ok_and(|value| value["data_erased"] == true) {
-            eprintln!("left out: an erasure whose audit event is erased");
-            continue;
-        }
         erasures.extend(value.and_then(listed).map_err(|error| wrong(&error))?);
     }
     for expiry in erasures.iter().filter(|erasure| erasure.target == "retention") {
@@ -105,8 +101,15 @@ fn requests_in(file: &Path) -> Result<Vec<Erase>, ApiError> {
     requested.map(|it| it.request().ok_or_else(|| invalid(it))).collect()
 }
 
-/// Returns the erasures of an audit event or of a list.
+/// Returns the erasures of an audit event, of an array of those, or of a list.
 fn listed(mut value: Value) -> serde_json::Result<Vec<Erasure>> {
+    if let Value::Array(events) = value {
+        return Ok(events.into_iter().map(listed).collect::<Result<Vec<_>, _>>()?.concat());
+    }
+    if value["data_erased"] == true {
+        eprintln!("left out: an erasure whose audit event is erased");
+        return Ok(Vec::new());
+    }
     if let Some(data) = value.get_mut("data") {
         let mut erasure: Erasure = serde_json::from_value(data.take())?;
         erasure.recorded = erasure.recorded.or_else(|| value["time"].as_str().map(str::to_owned));
