@@ -87,6 +87,8 @@ pub struct Storage {
     pub grace: Duration,
     /// An id of the data directory that a copy of its files does not have.
     pub directory: Option<u64>,
+    /// When the data directory was created, if the file system records that.
+    pub created: Option<evener_core::time::Timestamp>,
     /// How long a compaction waits for a member that is not ready.
     pub compaction_wait: Duration,
 }
@@ -101,6 +103,7 @@ impl Default for Storage {
             bytes_per_second: 64 << 20,
             grace: Duration::from_secs(15),
             directory: None,
+            created: None,
             compaction_wait: Duration::from_secs(60),
         }
     }

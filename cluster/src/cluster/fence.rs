@@ -78,12 +78,18 @@ impl Cluster {
     }
 
     pub(crate) fn dispute(&self, markers: &Markers, unannounced: Option<ObjectId>) -> Option<Dispute> {
-        self.state().safeguards.custody.dispute((self.me(), self.config.storage.directory), markers, unannounced)
+        let (state, storage) = (self.state(), &self.config.storage);
+        let recorded = |index| Some(self.journal.verdict(index).ok()??.recorded);
+        if storage.created.is_some_and(|created| state.may_be_older_copy(created, recorded)) {
+            return Some(Dispute::MaybeCopied);
+        }
+        state.safeguards.custody.dispute((self.me(), storage.directory), markers, unannounced)
     }
 
     pub(crate) fn describe_dispute(&self, dispute: Dispute) -> String {
         match dispute {
             Dispute::Copied => "this data directory is a copy of the one that has written to it".into(),
+            Dispute::MaybeCopied => "this data directory is newer than its last upload, so it may be a copy".into(),
             Dispute::Superseded(_) => "another copy of this cluster has written to it since this one did".into(),
             Dispute::Occupied => "another copy of this cluster was writing to it when this one began to".into(),
             Dispute::Unannounced(id) => {

@@ -94,6 +94,8 @@ pub struct Markers {
 pub enum Dispute {
     /// The node's data directory is a copy of the one that the log knows.
     Copied,
+    /// The node's data directory may be a copy of one of an earlier release.
+    MaybeCopied,
     /// Another log has set the fence with this number.
     Superseded(u64),
     /// Another log was writing when this one set its fence.
@@ -109,7 +111,7 @@ impl Dispute {
     #[must_use]
     pub const fn allows_uploads(self, was_writing: bool) -> bool {
         match self {
-            Self::Copied | Self::Occupied => false,
+            Self::Copied | Self::MaybeCopied | Self::Occupied => false,
             Self::Superseded(_) | Self::Unannounced(_) => was_writing,
             Self::Objected => true,
         }

@@ -117,9 +117,13 @@ pub(super) fn config(
 /// or with musl. Both survive a restart, a renaming and a new mount point, but not copying the files.
 pub(super) fn directory_id(data: &std::path::Path) -> Option<u64> {
     let folder = std::fs::metadata(data.join(evener_store::chunk::CHUNK_DIR)).ok()?;
-    let created = folder.created().ok().and_then(|created| created.duration_since(std::time::UNIX_EPOCH).ok());
-    let created = created.map(|created| created.as_nanos() as u64).filter(|created| *created > 0);
-    Some(created.unwrap_or_else(|| std::os::unix::fs::MetadataExt::ino(&folder)))
+    Some(created(data).map_or_else(|| std::os::unix::fs::MetadataExt::ino(&folder), |time| time.as_nanos() as u64))
+}
+
+/// Returns when the folder of the chunks was created, since the Unix epoch.
+pub(super) fn created(data: &std::path::Path) -> Option<std::time::Duration> {
+    let created = std::fs::metadata(data.join(evener_store::chunk::CHUNK_DIR)).ok()?.created().ok()?;
+    created.duration_since(std::time::UNIX_EPOCH).ok().filter(|time| !time.is_zero())
 }
 
 /// Returns the actors' configuration for these settings and connected programs.

@@ -104,6 +104,8 @@ pub(super) async fn start(
     });
     let mut config = config(&settings, &operating, standalone, http, environment.seed, programs);
     (config.storage.bucket, config.storage.directory) = (bucket, directory_id(&settings.data).filter(|_| owns_threads));
+    let created = environment::created(&settings.data).filter(|_| owns_threads);
+    config.storage.created = created.map(|time| evener_core::time::Timestamp(0).after(time));
     let random_id = config.random_id;
 
     let (cluster, duties) = start_cluster(config, &environment, setup, cluster_threads).await?;

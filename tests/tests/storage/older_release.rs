@@ -100,6 +100,9 @@ async fn check_directory(has_checkpoint: bool) {
         cluster.log_in(&fixture("n1/tls/ca.pem"), &fixture(token));
         assert_eq!(cluster.run(&["read", "--context", "clicks"]).await.status.success(), is_valid, "{token}");
     }
+    // This is a copy, and the original could not object to a deletion.
+    until(&cluster, &["doctor"], |verdict| verdict.to_string().contains("may be a copy")).await;
+    cluster.run_ok(&["storage", "adopt", "--reason", "the original is gone", "--yes"]).await;
     check_and_continue(&s3, &mut cluster, "unconfirmed").await;
 }
 

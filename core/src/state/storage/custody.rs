@@ -12,6 +12,7 @@ use crate::{
     },
     id::{FeatureLevel, LogIndex},
     state::State,
+    time::Timestamp,
 };
 
 impl State {
@@ -136,6 +137,19 @@ impl State {
     pub fn chunk_copies(&self) -> BTreeMap<LogIndex, ChunkCopies> {
         let (known, records) = (&self.safeguards.custody.copies, self.storage.chunks.iter());
         records.map(|(chunk, (_, it))| (*chunk, known.get(chunk).cloned().unwrap_or_else(|| it.into()))).collect()
+    }
+
+    /// Returns whether a data directory that was `created` then may be a copy of one of an earlier release, whose
+    /// original cannot object: it is newer than the last upload of its log, which has never set a fence. `recorded`
+    /// returns the time of an entry.
+    #[must_use]
+    pub fn may_be_older_copy(&self, created: Timestamp, recorded: impl FnOnce(LogIndex) -> Option<Timestamp>) -> bool {
+        let custody = &self.safeguards.custody;
+        if !custody.fences.is_empty() || custody.overruled > 0 {
+            return false;
+        }
+        let uploads = self.storage.chunks.values().filter(|(_, record)| record.object.is_some());
+        uploads.map(|(index, _)| *index).max().is_some_and(|last| recorded(last) < Some(created))
     }
 
     /// Returns whether the log knows an object.

@@ -108,3 +108,20 @@ fn p10_fences_and_deleted_objects_are_bounded() {
     let disputes = [0, 7].map(|nonce| custody.dispute((NodeId(1), None), &markers(nonce), None));
     assert_eq!(disputes, [None, Some(Dispute::Superseded(1))]);
 }
+
+#[test]
+fn p1_a_directory_that_is_newer_than_the_uploads_of_an_earlier_release_may_be_a_copy() {
+    for proof in [CustodyChange::Adopt(1), CustodyChange::Fence(Fence { number: 1, nonce: 1 }, Term(1))] {
+        let log = &mut guarded();
+        let copies = |log: &Log| {
+            let recorded = |_| Some(crate::time::Timestamp(10));
+            [9, 11].map(|created| log.state.may_be_older_copy(crate::time::Timestamp(created), recorded))
+        };
+        assert_eq!(copies(log), [false, false], "nothing is archived");
+        let upload = announce(log, LogIndex(0), 1);
+        record(log, upload);
+        assert_eq!(copies(log), [false, true]);
+        apply(log, proof);
+        assert_eq!(copies(log), [false, false]);
+    }
+}
