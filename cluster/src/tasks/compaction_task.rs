@@ -16,7 +16,6 @@ use evener_store::{
     index::Index,
     verify::hash,
 };
-use tokio::time::Instant;
 
 use crate::{
     blocking,
@@ -24,16 +23,15 @@ use crate::{
 };
 
 /// A base waits for this part of the shortest retention period. So far back a restore can always go.
-const CYCLES_PER_PERIOD: u64 = 2;
+const CYCLES_PER_PERIOD: u32 = 2;
 /// The time after its last request in which a backup is assumed to run still.
 const BACKUP_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Runs until the node stops.
 pub(crate) async fn run(node: Cluster) {
     let leading = async {
-        let mut seen = None;
         loop {
-            node.rest(Duty::Compact, lead(&node, &mut seen).await).await;
+            node.rest(Duty::Compact, lead(&node).await).await;
         }
     };
     let checking = async {
@@ -49,8 +47,8 @@ pub(crate) async fn run(node: Cluster) {
     tokio::join!(leading, checking, trimming);
 }
 
-/// Takes the next step. `seen` is the latest base, and when this node first saw it.
-async fn lead(node: &Cluster, seen: &mut Option<(BasePlace, Instant)>) -> io::Result<()> {
+/// Takes the next step.
+async fn lead(node: &Cluster) -> io::Result<()> {
     let (step, leads) =
         (node.with_state(|state, _| state.safeguards.compaction.step), node.leads() && node.is_current());
     match step {
@@ -63,15 +61,11 @@ async fn lead(node: &Cluster, seen: &mut Option<(BasePlace, Instant)>) -> io::Re
             write_index(node).await?;
             write_base(node, Floors::new()).await
         }
-        Step::Written(base, _) => {
-            seen.take_if(|(known, _)| *known != base);
-            let (_, since) = *seen.get_or_insert((base, Instant::now()));
-            if leads && is_due(node, base, since.elapsed()) {
-                compact(node, base).await;
-            }
+        Step::Written(base, _) if leads && is_due(node, base) => {
+            compact(node, base).await;
             Ok(())
         }
-        Step::Idle | Step::Writing(_) => Ok(()),
+        Step::Idle | Step::Writing(_) | Step::Written(..) => Ok(()),
     }
 }
 
@@ -134,13 +128,13 @@ async fn write_base(node: &Cluster, floors: Floors) -> io::Result<()> {
 
 /// Returns whether a base is old enough, and the members are ready. One that has missed the last cycle is not waited
 /// for again.
-fn is_due(node: &Cluster, base: BasePlace, known_for: Duration) -> bool {
-    // Measured ages count across restarts, and no wall clock shortens them.
+fn is_due(node: &Cluster, base: BasePlace) -> bool {
+    // Measured ages count across restarts, and no jump of a clock raises them.
+    let known_for = node.clock.ages.lock().of(base.end);
     let state = node.state();
+    let Some(cycle) = state.compaction_period().map(|period| period / CYCLES_PER_PERIOD) else { return false };
     let age = state.safeguards.retention.ages.of(base.end).max(known_for);
     let (compaction, wait) = (&state.safeguards.compaction, node.config.storage.compaction_wait);
-    let period = compaction.contexts.iter().filter_map(|context| state.storage.retention.get(context)).min();
-    let cycle = Duration::from_millis(period.map_or(0, |ms| ms / CYCLES_PER_PERIOD));
     let is_awaited = |member| compaction.ready.get(member).is_none_or(|at| *at == compaction.compacted.base.at);
     age >= cycle
         && compaction.ready.get(&node.me()) == Some(&base.at)

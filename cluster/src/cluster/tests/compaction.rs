@@ -1,5 +1,6 @@
 //! Logs in which a context drops its stubs.
 
+mod pace;
 mod with_erasures;
 
 use evener_core::{

@@ -1,7 +1,7 @@
 //! Applies the changes of [`Compaction`](crate::erasure::compaction::Compaction).
 
 use alloc::{string::String, sync::Arc, vec::Vec};
-use core::mem;
+use core::{mem, time::Duration};
 
 use super::OUTDATED;
 use crate::{
@@ -15,6 +15,7 @@ use crate::{
 
 impl State {
     pub(super) fn change_compaction(&mut self, index: LogIndex, change: &CompactionChange) -> Outcome {
+        let may_compact = self.compaction_period().is_some();
         let compaction = &mut self.safeguards.compaction;
         match (change, compaction.step) {
             (CompactionChange::Seal, _) => return Outcome::Done,
@@ -37,7 +38,7 @@ impl State {
             }
             (CompactionChange::Ready(node, at), _) => drop(compaction.ready.insert(*node, *at)),
             (CompactionChange::Compact(at, chunks), Step::Written(base, _))
-                if *at == base.at && compaction.ready.values().any(|ready| ready == at) =>
+                if may_compact && *at == base.at && compaction.ready.values().any(|ready| ready == at) =>
             {
                 let ready = self.members.keys().map(|node| (*node, compaction.ready.get(node).copied()));
                 compaction.ready = ready.map(|(node, at)| (node, at.unwrap_or_default())).collect();
@@ -69,11 +70,27 @@ impl State {
         compaction.contexts.contains(&context) || compaction.floors.contains_key(&context)
     }
 
-    /// Returns whether a context may get this floor: it has opted in, and the events below are erased and handled.
+    /// Returns the retention period that sets the pace of compaction: the shortest of the contexts that drop stubs, or
+    /// zero if they have none. Without any such context, nothing is compacted.
+    #[must_use]
+    pub fn compaction_period(&self) -> Option<Duration> {
+        let mut contexts = self.safeguards.compaction.contexts.iter().filter(|id| self.drops_stubs(**id)).peekable();
+        contexts.peek()?;
+        Some(Duration::from_millis(
+            contexts.filter_map(|id| self.storage.retention.get(id).copied()).min().unwrap_or(0),
+        ))
+    }
+
+    /// Returns whether a context has opted in, and no paused restore holds it.
+    fn drops_stubs(&self, context: ContextId) -> bool {
+        self.safeguards.compaction.contexts.contains(&context) && !self.safeguards.retention.held.contains(&context)
+    }
+
+    /// Returns whether a context may get this floor: it drops stubs, and the events below are erased and handled.
     #[must_use]
     pub fn may_drop(&self, context: ContextId, floor: &Floor) -> bool {
         let compaction = &self.safeguards.compaction;
-        compaction.contexts.contains(&context)
+        self.drops_stubs(context)
             && (first_position(&compaction.floors, context).next()..=self.head(context)).contains(&floor.position)
             && floor.last_entry < self.storage.rules.all_before(context)
             && self.needed_by_processors(context).all(|(_, needed)| needed >= floor.position)

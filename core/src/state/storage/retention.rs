@@ -6,7 +6,10 @@ use core::time::Duration;
 use super::OUTDATED;
 use crate::{
     command::Outcome,
-    erasure::retention::{Mark, READERS_MAX, Reader, RetentionChange, TimeReset, TimeResets},
+    erasure::{
+        compaction::Step,
+        retention::{Mark, READERS_MAX, Reader, RetentionChange, TimeReset, TimeResets},
+    },
     id::{ContextId, LogIndex, Position},
     merge::Source,
     state::State,
@@ -54,7 +57,7 @@ impl State {
         Outcome::Done
     }
 
-    /// Returns the shortest retention period that the measured age of some event has yet to reach.
+    /// Returns the shortest retention period for which an event or a base has yet to be measured.
     #[must_use]
     pub fn running_period(&self) -> Option<Duration> {
         let running = self.storage.retention.iter().filter_map(|(context, ms)| {
@@ -62,7 +65,8 @@ impl State {
             let has_events = known.tail.head().0 > 0 && known.appended >= self.storage.rules.all_before(*context);
             (has_events && self.safeguards.retention.ages.of(known.appended) <= period).then_some(period)
         });
-        running.min()
+        let has_base = matches!(self.safeguards.compaction.step, Step::Written(..));
+        running.chain(self.compaction_period().filter(|period| has_base && !period.is_zero())).min()
     }
 
     /// Returns the resets of the log's time, also with the positions of contexts that were merged afterwards.
