@@ -14,7 +14,7 @@ use std::{sync::Arc, time::Duration};
 use evener_core::{
     clocks::{self, CLOCK_OFF_MAX, LOG_AHEAD_MAX},
     erasure::retention::Ages,
-    id::LogIndex,
+    id::{LogIndex, Term},
     time::Timestamp,
 };
 use parking_lot::Mutex;
@@ -84,6 +84,13 @@ impl LogClock {
             *comparison = Comparison::AwaitedSince(Instant::now());
         }
         matches!(*comparison, Comparison::AwaitedSince(since) if since.elapsed() < COMPARISON_WAIT)
+    }
+
+    /// Returns whether the leader of this term should not stamp an entry yet: the log's time is ahead, and an entry
+    /// of an earlier term that it has yet to apply may have reset it.
+    pub(crate) fn may_undo_reset(&self, term: Term) -> bool {
+        let applied = self.view.applied().borrow().term;
+        applied < term && self.log_ahead() > LOG_AHEAD_MAX
     }
 
     /// Takes the offset of a voter that disagrees, when no third clock decides. A node that has started a leap ahead of
@@ -164,10 +171,7 @@ impl Clock for LogClock {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::{
-        command::Entry,
-        id::{ContextId, Term},
-    };
+    use evener_core::{command::Entry, id::ContextId};
 
     use super::*;
     use crate::net::sim_wire::SimClock;

@@ -265,7 +265,8 @@ impl Proposer {
                         sleep(DISK_WAIT).await;
                         continue;
                     }
-                    if self.clock.awaits_comparison(|| self.consensus.status().voters.len()) {
+                    let (term, voters) = (self.leadership.borrow().term, || self.consensus.status().voters.len());
+                    if self.clock.awaits_comparison(voters) || self.clock.may_undo_reset(term) {
                         sleep(RETRY_WAIT).await;
                         continue;
                     }

@@ -51,8 +51,8 @@ impl Stopwatch {
         // The state is read before the clock, so that no entry counts as older than it is.
         let (measured, last) = node.with_state(|state, last| (state.safeguards.retention.measured, last));
         let (now, before) = (Instant::now(), self.total);
-        // A clock that has left the majority's may run at a wrong rate.
-        if node.agreed_offset().is_none_or(|offset| offset.unsigned_abs() <= AGREEMENT_MS_MAX) {
+        // A clock that no majority agrees with may run at a wrong rate.
+        if node.agreed_offset().is_some_and(|offset| offset.unsigned_abs() <= AGREEMENT_MS_MAX) {
             self.total += (now - self.read).min(STEP_MAX);
         }
         self.read = now;

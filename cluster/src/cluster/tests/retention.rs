@@ -125,6 +125,41 @@ async fn p9_nothing_expires_while_the_clocks_disagree_or_a_restore_holds_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn p9_time_counts_only_while_a_majority_vouches_for_the_clock() {
+    let cluster = TestCluster::with_period(3, 20 * SECOND).await;
+    cluster.clocks[&2].set_offset(YEAR_MS);
+    cluster.clocks[&3].set_offset(-YEAR_MS);
+    pass(30 * SECOND).await;
+    cluster.clocks.values().for_each(|clock| clock.set_offset(0));
+    assert_eq!(cluster.expired_after(10).await, (0, None));
+    assert_eq!(cluster.expired_after(15).await, (1, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_expire_without_a_node_whose_disk_is_full_during_an_election() {
+    for (full, leaders) in [(1, &[2][..]), (3, &[2]), (3, &[2, 1])] {
+        let cluster = TestCluster::with_period(3, 5 * SECOND).await;
+        cluster.expired_after(20).await;
+        cluster.disks[&full].set_capacity(Some(0));
+        for leader in leaders {
+            let _ = cluster.nodes[&2].transfer(NodeId(*leader)).await;
+        }
+        pass(5 * SECOND).await;
+        for id in 2..=40 {
+            let mut request = event(id);
+            request.events[0].data = vec![7; CHUNK_BYTES_MIN as usize / 4];
+            cluster.nodes[&2].append(&request).await.unwrap();
+        }
+        pass(40 * SECOND).await;
+        let node = &cluster.nodes[&2];
+        assert!(!node.state().sessions.contains_key(&NodeId(full)), "the segments of n{full} would hold retention");
+        assert_eq!(node.expiry(ContextId::DEFAULT, 5 * SECOND).await.unwrap().erased, Position(40));
+        cluster.disks[&full].set_capacity(None);
+        cluster.until("it is back", |it| it.nodes[&full].is_current()).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn p9_a_wrong_clock_erases_nothing_before_or_at_the_end_of_an_upgrade() {
     let mut cluster = TestCluster::configured(1, 1, |config| config.level = FeatureLevel::ERASURE).await;
     cluster.append(1, 1).await.unwrap();
@@ -179,5 +214,19 @@ async fn a_reset_of_the_logs_time_outlasts_appends_in_flight_sealing_and_restart
             assert_eq!(node.prepare_erasure("default", Selector::Before(between)).await.unwrap().events, 200);
         }
         cluster.reboot_with_clocks(&[0; 3]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_of_the_logs_time_outlasts_an_immediate_crash() {
+    for count in [1, 3] {
+        let mut cluster = TestCluster::with_period(count as u64, MONTHS).await;
+        cluster.reboot_with_clocks(&vec![YEAR_MS; count]).await;
+        cluster.reboot_with_clocks(&vec![0; count]).await;
+        pass(2 * SECOND).await;
+        cluster.nodes[&1].reset_time(cluster.right_time()).await.unwrap();
+        cluster.reboot_with_clocks(&vec![0; count]).await;
+        pass(2 * SECOND).await;
+        assert!(cluster.nodes[&1].log_time() <= cluster.right_time().after(SECOND), "with {count} nodes");
     }
 }
