@@ -75,8 +75,8 @@ pub enum Step {
     Idle,
     /// The leader writes the state after this entry into the log.
     Writing(LogIndex),
-    /// The base has been complete since this time.
-    Written(BasePlace, Timestamp),
+    /// The base is complete. At that moment, the shortest period of the contexts had this many milliseconds.
+    Written(BasePlace, u64),
 }
 
 /// Where a base is in the log.

@@ -19,7 +19,7 @@ pub(crate) fn state() -> Compaction {
         contexts: [ContextId(2)].into(),
         floors: floors(7),
         dropped_at: LogIndex(20),
-        step: Step::Written(base(21), Timestamp(8)),
+        step: Step::Written(base(21), 8),
         compacted: Compacted { from: LogIndex(3), base: base(10), floors: floors(6) },
         ready: [(NodeId(1), LogIndex(10))].into(),
     }

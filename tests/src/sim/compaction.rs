@@ -66,7 +66,7 @@ impl Clicks {
     pub(super) async fn run(self) {
         let rng = &mut SimRng::new(self.seed);
         operators::propose(&self.run, rng, Change::CreateContext(CLICKS.into()), u64::MAX).await;
-        self.retain(rng, Some(RETENTION_MS), true).await;
+        self.retain(rng, Some(RETENTION_MS)).await;
         while !self.run.stop.is_cancelled() {
             let events = (0..rng.pick(&[1, 1, 5])).map(|_| click(rng)).collect();
             let request = &Request { context: context::of(CLICKS), events, ..Request::default() };
@@ -78,18 +78,15 @@ impl Clicks {
             }
             sleep(rng.time(Duration::ZERO, Duration::from_millis(150))).await;
         }
-        self.retain(rng, None, false).await;
+        self.retain(rng, None).await;
         let step = async |node: Cluster| node.barrier().await.map(|_| node.state().safeguards.compaction.step);
         while self.ask(rng, step).await != Step::Idle {
-            // The last cycle ends only while the context drops its stubs.
-            self.retain(rng, None, true).await;
-            sleep(Duration::from_secs(1)).await;
-            self.retain(rng, None, false).await;
+            sleep(Duration::from_millis(200)).await;
         }
     }
 
-    async fn retain(&self, rng: &mut SimRng, period: Option<u64>, drops_stubs: bool) {
-        let drops = CompactionChange::DropStubs(context::of(CLICKS), drops_stubs);
+    async fn retain(&self, rng: &mut SimRng, period: Option<u64>) {
+        let drops = CompactionChange::DropStubs(context::of(CLICKS), period.is_some());
         for change in &[StorageChange::Retain(context::of(CLICKS), period), StorageChange::Compaction(drops)] {
             self.ask(rng, move |node| async move { node.change_storage(change.clone()).await }).await;
         }

@@ -15,7 +15,7 @@ use crate::{
 
 impl State {
     pub(super) fn change_compaction(&mut self, index: LogIndex, change: &CompactionChange) -> Outcome {
-        let may_compact = self.compaction_period().is_some();
+        let (period_ms, may_compact) = (self.shortest_period_ms(), self.compaction_period().is_some());
         let compaction = &mut self.safeguards.compaction;
         match (change, compaction.step) {
             (CompactionChange::Seal, _) => return Outcome::Done,
@@ -34,7 +34,7 @@ impl State {
                 return Outcome::Done;
             }
             (CompactionChange::Written(of, _), Step::Writing(at)) if *of == at => {
-                compaction.step = Step::Written(BasePlace { at, end: index }, self.recorded);
+                compaction.step = Step::Written(BasePlace { at, end: index }, period_ms.unwrap_or(0));
             }
             (CompactionChange::Ready(node, at), _) => drop(compaction.ready.insert(*node, *at)),
             (CompactionChange::Compact(at, chunks), Step::Written(base, _))
@@ -70,27 +70,28 @@ impl State {
         compaction.contexts.contains(&context) || compaction.floors.contains_key(&context)
     }
 
-    /// Returns the retention period that sets the pace of compaction: the shortest of the contexts that drop stubs, or
-    /// zero if they have none. Without any such context, nothing is compacted.
+    /// Returns the retention period that sets how long a complete base waits; `None` if there is no such base, or a
+    /// paused restore holds it. The base keeps its pace if the last context stops dropping its stubs.
     #[must_use]
     pub fn compaction_period(&self) -> Option<Duration> {
-        let mut contexts = self.safeguards.compaction.contexts.iter().filter(|id| self.drops_stubs(**id)).peekable();
-        contexts.peek()?;
-        Some(Duration::from_millis(
-            contexts.filter_map(|id| self.storage.retention.get(id).copied()).min().unwrap_or(0),
-        ))
+        let compaction = &self.safeguards.compaction;
+        let Step::Written(_, earlier_ms) = compaction.step else { return None };
+        let is_held = !compaction.contexts.is_disjoint(&self.safeguards.retention.held);
+        (!is_held).then(|| Duration::from_millis(self.shortest_period_ms().unwrap_or(earlier_ms)))
     }
 
-    /// Returns whether a context has opted in, and no paused restore holds it.
-    fn drops_stubs(&self, context: ContextId) -> bool {
-        self.safeguards.compaction.contexts.contains(&context) && !self.safeguards.retention.held.contains(&context)
+    /// Returns the shortest retention period of the contexts that drop stubs.
+    fn shortest_period_ms(&self) -> Option<u64> {
+        self.safeguards.compaction.contexts.iter().filter_map(|id| self.storage.retention.get(id).copied()).min()
     }
 
-    /// Returns whether a context may get this floor: it drops stubs, and the events below are erased and handled.
+    /// Returns whether a context may get this floor: it has opted in and is not held, and the events below are erased
+    /// and handled.
     #[must_use]
     pub fn may_drop(&self, context: ContextId, floor: &Floor) -> bool {
         let compaction = &self.safeguards.compaction;
-        self.drops_stubs(context)
+        compaction.contexts.contains(&context)
+            && !self.safeguards.retention.held.contains(&context)
             && (first_position(&compaction.floors, context).next()..=self.head(context)).contains(&floor.position)
             && floor.last_entry < self.storage.rules.all_before(context)
             && self.needed_by_processors(context).all(|(_, needed)| needed >= floor.position)

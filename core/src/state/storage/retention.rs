@@ -6,10 +6,7 @@ use core::time::Duration;
 use super::OUTDATED;
 use crate::{
     command::Outcome,
-    erasure::{
-        compaction::Step,
-        retention::{Mark, READERS_MAX, Reader, RetentionChange, TimeReset, TimeResets},
-    },
+    erasure::retention::{Mark, READERS_MAX, Reader, RetentionChange, TimeReset, TimeResets},
     id::{ContextId, LogIndex, Position},
     merge::Source,
     state::State,
@@ -65,8 +62,7 @@ impl State {
             let has_events = known.tail.head().0 > 0 && known.appended >= self.storage.rules.all_before(*context);
             (has_events && self.safeguards.retention.ages.of(known.appended) <= period).then_some(period)
         });
-        let has_base = matches!(self.safeguards.compaction.step, Step::Written(..));
-        running.chain(self.compaction_period().filter(|period| has_base && !period.is_zero())).min()
+        running.chain(self.compaction_period().filter(|period| !period.is_zero())).min()
     }
 
     /// Returns the resets of the log's time, also with the positions of contexts that were merged afterwards.

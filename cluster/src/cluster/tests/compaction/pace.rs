@@ -54,12 +54,12 @@ async fn p9_a_jump_of_the_monotonic_clock_compacts_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_compacted_once_no_context_drops_its_stubs() {
+async fn a_base_keeps_its_pace_when_the_last_context_opts_out() {
     let cluster = TestCluster::with_new_base().await;
     cluster.change(StorageChange::Compaction(CompactionChange::DropStubs(CLICKS, false))).await;
-    pass(PERIOD).await;
+    cluster.change(StorageChange::Retain(CLICKS, None)).await;
+    pass(PERIOD * 2 / 5).await;
     assert!(cluster.has_waiting_base());
-    cluster.change(StorageChange::Compaction(CompactionChange::DropStubs(CLICKS, true))).await;
     cluster.until("the log is compacted", |it| !it.has_waiting_base()).await;
 }
 
