@@ -1,7 +1,7 @@
 //! Applies the changes of [`Compaction`](crate::erasure::compaction::Compaction).
 
 use alloc::{string::String, sync::Arc, vec::Vec};
-use core::mem;
+use core::{mem, time::Duration};
 
 use super::OUTDATED;
 use crate::{
@@ -15,6 +15,7 @@ use crate::{
 
 impl State {
     pub(super) fn change_compaction(&mut self, index: LogIndex, change: &CompactionChange) -> Outcome {
+        let (period_ms, may_compact) = (self.shortest_period_ms(), self.compaction_period().is_some());
         let compaction = &mut self.safeguards.compaction;
         match (change, compaction.step) {
             (CompactionChange::Seal, _) => return Outcome::Done,
@@ -33,11 +34,11 @@ impl State {
                 return Outcome::Done;
             }
             (CompactionChange::Written(of, _), Step::Writing(at)) if *of == at => {
-                compaction.step = Step::Written(BasePlace { at, end: index }, self.recorded);
+                compaction.step = Step::Written(BasePlace { at, end: index }, period_ms.unwrap_or(0));
             }
             (CompactionChange::Ready(node, at), _) => drop(compaction.ready.insert(*node, *at)),
             (CompactionChange::Compact(at, chunks), Step::Written(base, _))
-                if *at == base.at && compaction.ready.values().any(|ready| ready == at) =>
+                if may_compact && *at == base.at && compaction.ready.values().any(|ready| ready == at) =>
             {
                 let ready = self.members.keys().map(|node| (*node, compaction.ready.get(node).copied()));
                 compaction.ready = ready.map(|(node, at)| (node, at.unwrap_or_default())).collect();
@@ -69,11 +70,28 @@ impl State {
         compaction.contexts.contains(&context) || compaction.floors.contains_key(&context)
     }
 
-    /// Returns whether a context may get this floor: it has opted in, and the events below are erased and handled.
+    /// Returns the retention period that sets how long a complete base waits; `None` if there is no such base, or a
+    /// paused restore holds it. The base keeps its pace if the last context stops dropping its stubs.
+    #[must_use]
+    pub fn compaction_period(&self) -> Option<Duration> {
+        let compaction = &self.safeguards.compaction;
+        let Step::Written(_, earlier_ms) = compaction.step else { return None };
+        let is_held = !compaction.contexts.is_disjoint(&self.safeguards.retention.held);
+        (!is_held).then(|| Duration::from_millis(self.shortest_period_ms().unwrap_or(earlier_ms)))
+    }
+
+    /// Returns the shortest retention period of the contexts that drop stubs.
+    fn shortest_period_ms(&self) -> Option<u64> {
+        self.safeguards.compaction.contexts.iter().filter_map(|id| self.storage.retention.get(id).copied()).min()
+    }
+
+    /// Returns whether a context may get this floor: it has opted in and is not held, and the events below are erased
+    /// and handled.
     #[must_use]
     pub fn may_drop(&self, context: ContextId, floor: &Floor) -> bool {
         let compaction = &self.safeguards.compaction;
         compaction.contexts.contains(&context)
+            && !self.safeguards.retention.held.contains(&context)
             && (first_position(&compaction.floors, context).next()..=self.head(context)).contains(&floor.position)
             && floor.last_entry < self.storage.rules.all_before(context)
             && self.needed_by_processors(context).all(|(_, needed)| needed >= floor.position)

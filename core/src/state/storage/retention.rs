@@ -54,7 +54,7 @@ impl State {
         Outcome::Done
     }
 
-    /// Returns the shortest retention period that the measured age of some event has yet to reach.
+    /// Returns the shortest retention period for which an event or a base has yet to be measured.
     #[must_use]
     pub fn running_period(&self) -> Option<Duration> {
         let running = self.storage.retention.iter().filter_map(|(context, ms)| {
@@ -62,7 +62,7 @@ impl State {
             let has_events = known.tail.head().0 > 0 && known.appended >= self.storage.rules.all_before(*context);
             (has_events && self.safeguards.retention.ages.of(known.appended) <= period).then_some(period)
         });
-        running.min()
+        running.chain(self.compaction_period().filter(|period| !period.is_zero())).min()
     }
 
     /// Returns the resets of the log's time, also with the positions of contexts that were merged afterwards.
