@@ -43,12 +43,13 @@ pub fn rebase(
     scratch: Arc<dyn Disk>,
 ) -> Result<Arc<dyn Disk>, RestoreError> {
     let &Identity { cluster, chunk_bytes, .. } = identity;
-    let unsealed = first_unsealed(&ChunkDisk::new(files.clone(), archive.clone()), chunk_bytes)?;
-    let files = writable(files, unsealed, scratch)?;
+    // The journal seals chunks in the background, so only the original files are a log at rest.
+    let original = ChunkDisk::new(files.clone(), archive.clone());
+    let files = writable(files, first_unsealed(&original, chunk_bytes)?, scratch)?;
     let disk = Arc::new(ChunkDisk::new(files.clone(), archive.clone()));
     let settings = JournalSettings { chunk_bytes, ..JournalSettings::default() };
     let (AppliedState { view, index, .. }, journal, _) =
-        AppliedState::open(disk.clone(), settings, Default::default(), cluster, check_membership)?;
+        AppliedState::open(disk, settings, Default::default(), cluster, check_membership)?;
     let mut log = RestoredLog { journal, replay: Replay::from(view.fork()), index: Some(index.clone()) };
     log.replay()?;
     commit(&log, SEALING, CompactionChange::Seal)?;
@@ -56,7 +57,7 @@ pub fn rebase(
     let (last, state) = (log.replay.checkpoint(), log.replay.state().clone());
     let (at, term, membership) = (last.index, last.term, last.membership.into());
     let mut base = Base { at, term, membership, state, ..Base::default() };
-    if !base.state.drop_hollow(at, &hollow_floors(&*disk, chunk_bytes, &index, at)?) {
+    if !base.state.drop_hollow(at, &hollow_floors(&original, chunk_bytes, &index, at)?) {
         return Err(RestoreError::Compacted);
     }
     index.end_part(at.next());
