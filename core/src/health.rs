@@ -185,11 +185,12 @@ pub struct Assessment {
 
 fn erasures(facts: &Facts) -> impl Iterator<Item = Finding> {
     let unswept = facts.unswept.iter().map(|name| {
-        let message = "The node is down, and its files have erased events. Start it, or remove it and wipe its disk.";
+        let message = "The node is down or cannot write, and its files have erased events. Start it or free space on \
+                       it, or remove it and wipe its disk.";
         Finding::new(Code::Erasure, &format!("node/{name}"), message, "evener erasures")
     });
     unswept.chain(facts.retaining.iter().map(|name| {
-        let message = "Expired events are kept until it has handled them. Let it catch up, or delete it.";
+        let message = "Expired events are kept until it has handled them. Let it catch up; deleting it erases them.";
         Finding::new(Code::Retention, &format!("processor/{name}"), message, format!("evener why {}", quoted(name)))
     }))
 }

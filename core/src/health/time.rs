@@ -33,8 +33,8 @@ fn of_hold(context: &str, hold: Hold) -> Finding {
         ),
         Hold::Unconfirmed => (
             "By the clock, events are past their period, but the cluster has not measured that much time: it was down, \
-             restored or upgraded, the period is new, or a clock is or was wrong. Confirm their expiry only if the \
-             clock and their recorded times are right.",
+             restored or upgraded, the period is new, or a clock is or was wrong. Confirm their expiry only if \
+             --dry-run shows the right time and the right events.",
             confirm,
         ),
     };

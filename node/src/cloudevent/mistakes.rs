@@ -26,6 +26,8 @@ pub fn meant(name: &str) -> Option<&'static str> {
     match name {
         "payload" | "body" => Some("data"),
         "contenttype" => Some("datacontenttype"),
+        // Exported snapshots have these.
+        "ofposition" | "ofrevision" => None,
         _ => misspelt(name),
     }
 }
@@ -52,6 +54,11 @@ pub fn likely_mistakes(events: &[Event]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_extensions_of_a_snapshot_are_no_mistake() {
+        assert_eq!(["ofposition", "ofrevision"].map(|name| likely_mistake(name, "7")), [None, None]);
+    }
 
     #[test]
     fn p10_an_append_gets_few_warnings() {

@@ -35,7 +35,9 @@ impl Engine {
             let why = "a member runs an older version, which cannot drop stubs: upgrade all members first";
             Err(ApiError::new(&codes::REFUSED_BY_CLUSTER, why))
         } else if let Some(Outcome::Refused(why)) = state.drop_refusal(context) {
-            Err(ApiError::from(why).hint("leave out --drop-stubs, or delete the merged context first"))
+            let merged = state.contexts.values().find(|it| it.merges.iter().any(|source| source.context == context));
+            let or_delete = merged.map(|it| format!(", or delete the merged context {} first", it.name));
+            Err(ApiError::from(why).hint(format!("leave out --drop-stubs{}", or_delete.unwrap_or_default())))
         } else {
             Ok(())
         }

@@ -55,7 +55,9 @@ impl Answer<ListSettings> for Engine {
 }
 
 async fn overview(engine: &Engine) -> Overview {
-    let (reports, monitor) = (reports(engine).await, engine.monitor());
+    // A member that has given up its session, as with a full disk, still tells why.
+    let (mut reports, monitor) = (reports(engine).await, engine.monitor());
+    reports.extend(engine.status_of(|state, node| !state.sessions.contains_key(&node)).await);
     let of_applications = applications::processors(engine).await;
     let mut processors = lag::processors(engine, &engine.reported_by_owners(None).await).await;
     let (first_event, now, log) =

@@ -3,8 +3,9 @@
 
 use std::{fs, path::PathBuf, process::Command};
 
-use evener_tests::test_cluster::{TestCluster, pause};
+use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::{EVENER, RECORD};
 
@@ -107,4 +108,30 @@ async fn three_equal_file_systems_fill_up_and_the_cluster_continues() {
     }
     assert_eq!(cluster.status().await.head, stored as u64 + 1, "nothing is lost");
     cluster.run_ok(&["wait", "caught-up", "p"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root on Linux, to mount a tmpfs"]
+async fn every_node_reports_the_full_disk_of_a_follower_without_a_session() {
+    let mut cluster = TestCluster::new(EVENER);
+    let _mounts = Mounts::new(&cluster);
+    for name in NODES {
+        cluster.add_node(name, &["--chunk-bytes", "1MiB"]).await;
+    }
+    cluster.run_ok(&["wait", "voters", "3"]).await;
+    fs::write(cluster.folder().join("n3/ballast"), vec![1; 64 << 20]).unwrap_err();
+    for nth in 0..12 {
+        while append(&cluster, "n1", nth).await.0 != 200 {
+            pause().await;
+        }
+    }
+    let begun = Instant::now();
+    loop {
+        let overview = cluster.get("n1", "/overview").await;
+        if overview.contains("has no session") && overview.contains("disk-full") {
+            return;
+        }
+        assert!(begun.elapsed() < TIMEOUT, "{overview}");
+        pause().await;
+    }
 }

@@ -52,12 +52,13 @@ pub(super) enum Command {
     Retain(RetainArgs),
     ConfirmExpiry(ConfirmArgs),
     /// Delete a context that has no events, or erase them with it
+    #[command(group(clap::ArgGroup::new("purpose").args(["reason", "dry_run"]).multiple(true)))]
     Delete {
         /// Name of the context
         #[arg(value_parser = name())]
         name: String,
         /// Erase its events permanently, as `evener erase` does
-        #[arg(long, requires = "reason")]
+        #[arg(long, requires = "purpose")]
         erase_events: bool,
         /// Erase them without asking for confirmation
         #[arg(short, long, requires = "erase_events")]

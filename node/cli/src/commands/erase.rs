@@ -12,6 +12,7 @@ use evener::{
     error::ApiError,
     printable::printable,
 };
+use evener_core::erasure::orders::Mark;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -165,9 +166,14 @@ fn outcome(erasure: &Erasure) -> String {
         "complete" => format!("erased {}; no member has the bytes\n", losses(erasure)),
         _ => format!("erased {}; `evener erasures` shows when the bytes are gone\n", losses(erasure)),
     };
-    let why = match erasure.keep_snapshot {
-        Some(_) => "that the snapshot does not include",
-        None => "stored after the erasure was ordered",
+    let ordered = erasure.as_of.as_deref().and_then(Mark::parse).map_or(0, |mark| mark.events);
+    let why = match (&erasure.keep_snapshot, ordered.saturating_sub(erasure.events)) {
+        (Some(_), _) => "that the snapshot does not include".into(),
+        (None, 0) => "stored after the erasure was ordered".into(),
+        (None, missing) => format!(
+            "that the erasure does not recognize; {} of its own may be among them: if so, order a new erasure",
+            some(missing, "event")
+        ),
     };
     let spared = format!("spared: {} {why}", some(erasure.spared, "matching event"));
     let kept = "the context is not deleted: it was created or has got events after the erasure was ordered";

@@ -108,12 +108,12 @@ fn continues(processor: &RestoredProcessor) -> String {
 fn details(RestoreDetails { disk_bytes, archived_bytes, missing, .. }: &RestoreDetails) -> String {
     let erased = missing.erased_events.iter().map(|(name, events)| format!("{} in '{name}'", some(*events, "event")));
     let lists = [
-        ("erased, so only stubs are restored", &erased.collect::<Vec<_>>()),
+        ("erased or dropped, so their payloads are not restored", &erased.collect::<Vec<_>>()),
         ("later contexts that are left out", &missing.later_contexts),
         ("later processors that are left out", &missing.later_processors),
         ("later erasures to repeat", &missing.later_erasures),
         ("tokens that are not restored", &missing.tokens),
-        ("contexts whose restored events may expire, unless you restore with --paused", &missing.expiring_contexts),
+        ("contexts with a retention period, which --paused holds", &missing.expiring_contexts),
     ];
     let lines = lists.iter().filter(|(_, names)| !names.is_empty());
     let lines: Vec<_> = lines.map(|(what, names)| format!("  {what}: {}\n", names.join(", "))).collect();

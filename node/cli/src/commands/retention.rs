@@ -106,9 +106,10 @@ fn dropping(retention: &Retention, verb: &str) -> String {
     if !retention.drop_stubs {
         return String::new();
     }
-    let stubs = some(retention.erased_before.saturating_sub(retention.first), "existing stub");
+    let stubs = some(retention.erased_before.saturating_sub(retention.first), "earlier stub");
     format!(
-        "\ntheir stubs and {stubs} {verb} dropped: appends and conditions forget those ids, streams and tags\n\
+        "\ntheir stubs and {stubs} {verb} dropped, and those of erased events once they expire\n\
+         appends and conditions then forget those ids, streams and tags\n\
          reads by tag or type from position 0 then fail unless they skip erased events, which Axon and UmaDB cannot\n\
          snapshots at dropped events cannot be loaded\n\
          later backups cannot restore any context to a point more than half a period back"
@@ -173,7 +174,7 @@ fn retained(retention: &Retention, is_trial: bool) -> String {
         Some("clocks-disagree") => "; held until the voters' clocks agree".into(),
         Some(_) => format!("; held until you run `evener context confirm-expiry {context}`"),
     };
-    let warning = "; snapshots expire too, and an aggregate that has lost an event loads only from a later snapshot";
+    let warning = "\nsnapshots expire too, and an aggregate that has lost an event loads only from a later snapshot";
     let (losses, warning) = (losses(retention), if is_trial { warning } else { "" });
     format!("events of context {context} {verb} erased after {period}; expired now: {losses}{hold}{warning}")
 }

@@ -12,6 +12,9 @@ use evener_core::{
 
 use crate::{codes, error::ApiError};
 
+/// The consequence of giving up events in a context with a retention period.
+pub(super) const EXPIRY: &str = "retention would stop waiting for these events, and erase those that have expired";
+
 /// Returns what would be lost or missing after a change.
 pub(super) fn of(state: &State, change: &Change) -> Vec<String> {
     let loss = match change {
@@ -50,7 +53,23 @@ pub(super) fn of(state: &State, change: &Change) -> Vec<String> {
         }
         _ => None,
     };
-    loss.into_iter().collect()
+    let releases = match change {
+        Change::Delete(name) => state.processor(name).filter(|it| it.letters > 0 || behind(state, it) > 0),
+        Change::Letters(name, _, LetterChange::Drop | LetterChange::Skip) => state.processor(name),
+        _ => None,
+    };
+    let expiry = releases.filter(|processor| is_retained(state, processor)).map(|_| EXPIRY.into());
+    loss.into_iter().chain(expiry).collect()
+}
+
+/// Returns whether a retention period waits for a processor.
+pub(super) fn is_retained(state: &State, processor: &Processor) -> bool {
+    let mut contexts = state.storage.retention.keys();
+    !processor.role.is_released() && contexts.any(|it| state.has_events_of(processor.definition.context, *it))
+}
+
+fn behind(state: &State, processor: &Processor) -> u64 {
+    state.head(processor.definition.context).0.saturating_sub(processor.low().unwrap_or_default().0)
 }
 
 /// Returns what is lost with a context, beside its events and snapshots.
@@ -102,7 +121,7 @@ fn of_creation(state: &State, definition: &Definition) -> Vec<String> {
 }
 
 fn of_processor(state: &State, processor: &Processor) -> String {
-    let behind = state.head(processor.definition.context).0.saturating_sub(processor.low().unwrap_or_default().0);
+    let behind = behind(state, processor);
     let aside = (processor.letters > 0).then(|| format!(" and {} set aside", some(processor.letters, "event")));
     let behind = (behind > 0).then(|| format!(", and up to {} would stay unhandled", some(behind, "event")));
     format!("its progress{} would be discarded{}", aside.unwrap_or_default(), behind.unwrap_or_default())

@@ -15,7 +15,11 @@ use evener_store::{
     events::{Query, ReadError},
 };
 
-use super::{Done, losses::some, perform, position_at};
+use super::{
+    Done,
+    losses::{EXPIRY, is_retained, some},
+    perform, position_at,
+};
 use crate::{
     api::{Change, PageSize, TimeRange},
     codes,
@@ -92,7 +96,10 @@ pub(super) async fn reset(
     let touched = touched(engine, &name, to).await?;
     let skips = touched.skipped > 0 && to != ResetTo::ReplayEnd;
     let note = if touched.again > 0 { Some(marks) } else { skips.then_some(SKIPPED) };
-    Ok(Done { changed: Some(touched.again + touched.skipped), why: Some(touched.describe()), ..done }.noting(note))
+    let state = engine.cluster().state();
+    let expires = skips && state.processor(&name).is_some_and(|processor| is_retained(&state, processor));
+    let done = Done { changed: Some(touched.again + touched.skipped), why: Some(touched.describe()), ..done };
+    Ok(done.noting(expires.then_some(EXPIRY)).noting(note))
 }
 
 /// Describes what the pending resets of a processor wait for; `None` if it has none.

@@ -53,7 +53,13 @@ pub(super) async fn of(engine: &Engine, request: &Erase) -> Result<Vec<String>, 
 }
 
 fn of_snapshots(snapshots: &Snapshots<'_>, order: &Order) -> Vec<String> {
-    let line = |(name, count)| format!("{} named {name} would be erased", some(count, "snapshot"));
+    let line = |(name, (count, records))| {
+        let erased = format!("{} named {name} would be erased", some(count, "snapshot"));
+        match records {
+            0 => erased,
+            _ => format!("{erased}, including the only record of the erased events of {}", some(records, "stream")),
+        }
+    };
     match snapshots.taken_by(order) {
         Ok(counts) => counts.into_iter().map(line).collect(),
         // An operator must be able to confirm an erasure while the archive is unavailable.

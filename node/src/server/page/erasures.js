@@ -89,9 +89,9 @@ const erasureTable = (rows) => table(rows, (it) => it.operation, [
 /** @param {Retention[]} rows */
 const retentionTable = (rows) => table(rows, (it) => it.context, [
   ['Context', (it) => it.context, 'name'],
-  ['Period', (it) => it.period],
-  ['Erased before', (it) => number(it.erased_before), 'number'],
-  ['Expired', (it) => number(it.expired), 'number'],
+  ['Period', (it) => joined(it.period, it.drop_stubs ? `stubs dropped before ${number(it.first)}` : null)],
+  ['Erased before position', (it) => number(it.erased_before), 'number'],
+  ['Expired, not yet erased', (it) => number(it.expired), 'number'],
   ['Waits for', (it) => joined(it.hold && `an operator (${it.hold})`, ...it.waits_for), 'text'],
 ]);
 

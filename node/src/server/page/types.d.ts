@@ -95,7 +95,7 @@ export interface Erasure {
   spared: number; context_kept: boolean; losses?: string[];
 }
 export interface Retention {
-  hold: string | null; expired_snapshots: number;
+  hold: string | null; expired_snapshots: number; drop_stubs: boolean; first: number;
   context: string; period: string; erased_before: number; expired: number; waits_for: string[];
 }
 export interface Handling {

@@ -47,9 +47,10 @@ struct Saved {
 type Groups = BTreeMap<(String, String), Vec<Saved>>;
 
 impl Snapshots<'_> {
-    /// Returns the number of snapshots of each name that an order would erase.
-    pub fn taken_by(&self, order: &Order) -> io::Result<BTreeMap<String, u64>> {
-        let (index, mut counts) = (&self.reader.index, BTreeMap::new());
+    /// Returns the number of snapshots of each name that an order would erase, and the number of streams that would
+    /// lose the only record of their erased events.
+    pub fn taken_by(&self, order: &Order) -> io::Result<BTreeMap<String, (u64, u64)>> {
+        let (index, mut counts) = (&self.reader.index, BTreeMap::<_, (u64, u64)>::new());
         let events = Selection::ordered(self.of, order, index.head(self.of));
         for ((stream, name), group) in self.groups_of(order)? {
             let count = match order.selector {
@@ -63,9 +64,12 @@ impl Snapshots<'_> {
                     None => group.iter().filter(|saved| saved.location.index < order.before).count(),
                 },
             };
-            *counts.entry(name).or_default() += count as u64;
+            let is_last = count == group.len() && self.only_record(&stream, &group, Position(u64::MAX))?.is_some();
+            let (snapshots, records) = counts.entry(name).or_default();
+            *snapshots += count as u64;
+            *records += u64::from(is_last);
         }
-        counts.retain(|_, count| *count > 0);
+        counts.retain(|_, (count, _)| *count > 0);
         Ok(counts)
     }
 

@@ -87,6 +87,7 @@ async fn a_repetition_after_a_restore_spares_what_came_after_the_order() {
             assert_eq!(stubs(&restored, &format!("--context {context}")).await, erased, "{context}: {said}");
             erased.iter().for_each(|id| assert_in_no_file(&restored, "n1", &format!("{CANARY}-{context}-{id}-")));
         }
+        assert_eq!(said.contains("1 event of its own may be among them"), recognized == [0], "{said}");
         assert!(said.contains("spared: 20 matching events") && said.contains("the context is not deleted"), "{said}");
         let contexts = run(&restored, "context list").await;
         assert!(contexts.contains("young") && !contexts.contains("left"), "{contexts}");
@@ -181,6 +182,21 @@ async fn the_snapshot_in_use_outlasts_the_others_and_its_events() {
     for gone in ["default-10-", "sum-2-", "sum-4-", "sum-9-", "sum-12-"] {
         assert_in_no_file(&cluster, "n1", gone);
     }
+    says(&cluster, "erase --position 1 --dry-run", &["only record of the erased events of 1 stream"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dry_runs_say_that_retention_erases_what_a_processor_gives_up() {
+    let cluster = empty_node().await;
+    fill(&cluster, 0..2, "default").await;
+    run(&cluster, "processor create slow --remote --segments 1 --start beginning").await;
+    let lines = ["processor delete slow --dry-run", "processor reset slow --to head --dry-run"];
+    for (period, warns) in [("1d", true), ("forever", false)] {
+        run(&cluster, &format!("context retain default {period} --yes")).await;
+        for line in lines {
+            assert_eq!(run(&cluster, line).await.contains("erase those that have expired"), warns, "{line}");
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -213,7 +229,7 @@ async fn the_next_context_of_a_name_inherits_nothing() {
     let read = |node: &Node, history| node.read(Criteria::ANY).context("tenant").in_history(history);
     let mut former = read(&any, History::EMPTY);
     former.next_page().await.unwrap();
-    let trial = run(&cluster, "context delete tenant --erase-events --reason r --dry-run").await;
+    let trial = run(&cluster, "context delete tenant --erase-events --dry-run").await;
     run(&cluster, "context delete tenant --erase-events --reason r --yes").await;
     run(&cluster, "context create tenant").await;
 

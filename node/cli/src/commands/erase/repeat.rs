@@ -106,6 +106,9 @@ fn listed(mut value: Value) -> serde_json::Result<Vec<Erasure>> {
     if let Value::Array(events) = value {
         return Ok(events.into_iter().map(listed).collect::<Result<Vec<_>, _>>()?.concat());
     }
+    if !value["data"].is_object() && !value["erasures"].is_array() && value["data_erased"] != true {
+        return Err(serde::de::Error::custom("it has neither a list of erasures nor their audit events"));
+    }
     if value["data_erased"] == true {
         eprintln!("left out: an erasure whose audit event is erased");
         return Ok(Vec::new());

@@ -103,7 +103,8 @@ impl Args {
             Ok(())
         })?;
         let verb = if self.dry_run { "would repair" } else { "repaired" };
-        let text = || format!("{verb} {}{}\n", some(repaired.len() as u64, "object"), list("not repaired", &left));
+        let names = list(verb, &repaired) + &list("not repaired", &left);
+        let text = || format!("{verb} {}{names}\n", some(repaired.len() as u64, "object"));
         self.server.format().show_done(&json!({"repaired": repaired, "left": left}), text)?;
         if left.is_empty() {
             return Ok(());
@@ -146,8 +147,8 @@ fn consequences(
         format!("{verb} {archive}{dispute}"),
         list("deleted next", obsolete),
         list("missing", missing),
-        list("uploaded by another copy; erasures leave these, so delete them once no copy needs them", foreign),
-        "\nany other copy of this cluster loses the archived events that this one erases".into(),
+        list("uploaded by another copy, which may be the original; delete them only if it is gone for good", foreign),
+        "\nadopt only on the original: any other copy loses the archived events that this one erases".into(),
     ]
     .concat()
 }
