@@ -10,17 +10,18 @@ thread_local! {
 
 fn archiving(config: &mut Config) {
     config.journal.recent_bytes_max = 0;
-    (config.storage.bucket, config.storage.local_bytes) = (Some(BUCKET.with(Arc::clone) as _), 0);
+    // The search ends by sending the last few entries, so those stay local.
+    (config.storage.bucket, config.storage.local_bytes) = (Some(BUCKET.with(Arc::clone) as _), 2 * CHUNK_BYTES_MIN);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_downloads_nothing_for_a_follower_that_does_not_answer() {
+async fn a_leader_downloads_no_chunk_for_a_follower_that_does_not_answer() {
     let mut cluster = TestCluster::configured(1, 3, archiving).await;
     cluster.kill(3).await;
     for id in 0..200 {
         cluster.append(1, id).await.unwrap();
     }
-    let most = LogIndex(cluster.nodes[&1].status().applied.0 - 40);
+    let most = LogIndex(cluster.nodes[&1].status().applied.0 - 80);
     cluster.until("most is archived", |it| it.nodes.values().all(|node| node.journal.is_archived(most))).await;
     pass(Duration::from_secs(3)).await;
     let downloaded = || BUCKET.with(|bucket| *bucket.bytes_read.lock());
@@ -28,7 +29,7 @@ async fn a_leader_downloads_nothing_for_a_follower_that_does_not_answer() {
     // The next leader knows nothing about the third node.
     cluster.nodes[&leader].transfer(NodeId(3 - leader)).await.unwrap();
     pass(Duration::from_secs(10)).await;
-    assert_eq!(downloaded() - before, 0);
+    assert!(downloaded() - before < 1_000, "{} bytes are more than the fences", downloaded() - before);
 }
 
 #[tokio::test(start_paused = true)]
@@ -42,7 +43,7 @@ async fn a_follower_that_was_cut_off_gets_archived_entries() {
     for id in 0..200 {
         cluster.append(leader, id).await.unwrap();
     }
-    let most = LogIndex(cluster.nodes[&leader].status().applied.0 - 40);
+    let most = LogIndex(cluster.nodes[&leader].status().applied.0 - 80);
     cluster.until("most is archived", |it| it.nodes[&leader].journal.is_archived(most)).await;
     cluster.net.heal();
     cluster.until("it has caught up", |it| it.nodes[&follower].status().applied > most).await;
