@@ -119,7 +119,8 @@ impl State {
     }
 
     /// Refuses a context without events of its own.
-    fn refusal_unless_own(&self, context: ContextId) -> Option<Outcome> {
+    #[must_use]
+    pub fn refusal_unless_own(&self, context: ContextId) -> Option<Outcome> {
         let Some(known) = self.contexts.get(&context) else { return Some(not_found(NotFound::Context(context))) };
         (!known.merges.is_empty()).then(|| invalid(Invalid::MergedContext(known.name.clone())))
     }

@@ -2,8 +2,7 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
-use evener_cluster::Selector;
-use evener_core::{erasure::StorageChange, id::ContextId};
+use evener_core::{command::Outcome, erasure::StorageChange, id::ContextId};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -28,8 +27,9 @@ impl Answer<Retain> for Engine {
         self.check_can_erase().await?;
         let context = self.check_context(&request.name)?;
         // A dry run is refused for the same contexts.
-        let erasable = self.cluster().prepare_erasure(&request.name, Selector::SupersededSnapshots).await;
-        erasable.map_err(|error| self.api_error(error))?;
+        if let Some(Outcome::Refused(why)) = self.cluster().state().refusal_unless_own(context) {
+            return Err(why.into());
+        }
         let retention = Retention { drop_stubs: request.drop_stubs, ..self.retention(context, period).await? };
         self.set_drop_stubs(context, request).await?;
         if !request.dry_run {
