@@ -19,8 +19,9 @@ async fn p11_failures_and_refused_appends_elsewhere_cause_no_download() {
     let mut cluster = impatient(&s3);
     cluster.add_node("n1", &ARCHIVING).await;
     cluster.run_ok(&["context", "create", "other"]).await;
+    // The log keeps this text, so it must not contain the canary.
     let quoting = r#"while read -r line; do
-        case $line in *canary*) cause=canary-5e1f07;; *) cause=other;; esac
+        case $line in *canary*) cause=canary-"5e1f07";; *) cause=other;; esac
         n=${line#*'"delivery":'}
         printf '{"delivery":%s,"error":"%s","verdict":"set-aside"}\n' "${n%%[,\}]*}" "$cause"
     done"#;
@@ -65,5 +66,5 @@ async fn p11_failures_and_refused_appends_elsewhere_cause_no_download() {
     cluster.run_ok(&[&ERASE[..], &["--wait"]].concat()).await;
     assert!(s3.downloaded.load(Relaxed) < needed, "{:?} of {archived} bytes", s3.downloaded);
     assert!(!s3.objects(ARCHIVE).await.values().any(|bytes| has_canary(bytes)));
-    assert!(with_canary(cluster.folder().join("n1")).is_empty());
+    assert_eq!(with_canary(cluster.folder().join("n1")), Vec::<std::path::PathBuf>::new());
 }
