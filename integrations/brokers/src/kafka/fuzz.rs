@@ -14,8 +14,7 @@ use super::{
 #[must_use]
 pub fn decoders() -> Vec<Decoder> {
     vec![
-        // rskafka reserves up to 10 MiB for a string before it reads it.
-        Decoder { memory: 32 << 20, ..Decoder::new("kafka-response", response, responses) },
+        Decoder::new("kafka-response", response, responses),
         Decoder { memory: 3 * BATCH_BYTES_MAX, ..Decoder::new("kafka-batch", batch, batches) },
     ]
 }

@@ -9,7 +9,7 @@ use rskafka::protocol::{
     api_version::{ApiVersion, ApiVersionRange},
     error::Error as Code,
     messages::{ReadVersionedError, ReadVersionedType, RequestBody, WriteVersionedError, WriteVersionedType},
-    primitives::{CompactString, CompactStringRef, Int16, Int32, Int64, TaggedFields, UnsignedVarint},
+    primitives::{CompactStringRef, Int16, Int32, Int64, UnsignedVarint},
     traits::{ReadError, ReadType, WriteType},
 };
 use uuid::Uuid;
@@ -78,7 +78,7 @@ impl ReadVersionedType<Input> for Topic {
     fn read_versioned(input: &mut Input, _: ApiVersion) -> Result<Self, ReadVersionedError> {
         let _throttle = Int32::read(input)?;
         let hosts = BTreeMap::from_iter(structures(input, |input| {
-            let (id, name, port) = (Int32::read(input)?.0, CompactString::read(input)?.0, Int32::read(input)?.0);
+            let (id, name, port) = (Int32::read(input)?.0, string(input)?, Int32::read(input)?.0);
             let _rack = bytes(input)?;
             Ok((id, Host { name, port: port.try_into()? }))
         })?);
@@ -97,7 +97,7 @@ impl ReadVersionedType<Input> for Topic {
             let _permissions = Int32::read(input)?;
             Ok(Self { error, id, leaders: leaders.into_iter().collect() })
         })?;
-        TaggedFields::read(input)?;
+        skip_tagged_fields(input)?;
         Ok(topics.pop().ok_or_else(truncated)?)
     }
 }
@@ -146,7 +146,7 @@ impl ReadVersionedType<Input> for Fetched {
                 Ok(Partition { index, error, aborted, batches: bytes(input)? })
             })
         })?;
-        TaggedFields::read(input)?;
+        skip_tagged_fields(input)?;
         Ok(Self { error, partitions: topics.into_iter().flatten().collect() })
     }
 }
@@ -156,7 +156,7 @@ const fn only(version: i16) -> ApiVersionRange {
 }
 
 fn structures<T>(input: &mut Input, read: impl Fn(&mut Input) -> Result<T, ReadError>) -> Result<Vec<T>, ReadError> {
-    (0..length(input)?).map(|_| read(input).and_then(|item| TaggedFields::read(input).map(|_| item))).collect()
+    (0..length(input)?).map(|_| read(input).and_then(|item| skip_tagged_fields(input).map(|()| item))).collect()
 }
 
 /// Reads a length; that of null is 0.
@@ -166,6 +166,19 @@ fn length(input: &mut Input) -> Result<usize, ReadError> {
 
 fn bytes(input: &mut Input) -> Result<Vec<u8>, ReadError> {
     length(input).and_then(|count| take(input, count))
+}
+
+// For this and the tagged fields, rskafka allocates up to 10 MiB before it finds that the bytes are missing.
+fn string(input: &mut Input) -> Result<String, ReadError> {
+    String::from_utf8(bytes(input)?).map_err(|error| ReadError::Malformed(error.into()))
+}
+
+fn skip_tagged_fields(input: &mut Input) -> Result<(), ReadError> {
+    for _ in 0..UnsignedVarint::read(input)?.0 {
+        let (_tag, count) = (UnsignedVarint::read(input)?, UnsignedVarint::read(input)?.0);
+        take(input, count.try_into()?)?;
+    }
+    Ok(())
 }
 
 fn take(input: &mut Input, count: usize) -> Result<Vec<u8>, ReadError> {
