@@ -17,6 +17,8 @@ use evener_tests::fuzz::decoders;
 
 /// The number of inputs per decoder: all together take less than a minute on two cores.
 const INPUTS: u64 = 100_000;
+/// The decoders that get a tenth of the inputs, because they clear large buffers for each.
+const SLOW: [&str; 1] = ["import"];
 
 fn run(decoder: &str, args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_fuzz"));
@@ -51,8 +53,9 @@ fn no_decoder_fails_on_hostile_input() {
         for _ in 0..thread::available_parallelism().map_or(2, std::num::NonZero::get) {
             scope.spawn(|| {
                 while let Some(decoder) = { pending.lock().unwrap().pop() } {
-                    let args = ["--inputs", &inputs.to_string(), "--seed", &seed];
-                    failures.lock().unwrap().extend(failure(decoder.name, &args));
+                    let inputs = if SLOW.contains(&decoder.name) { inputs / 10 } else { inputs };
+                    let failure = failure(decoder.name, &["--inputs", &inputs.to_string(), "--seed", &seed]);
+                    failures.lock().unwrap().extend(failure);
                 }
             });
         }

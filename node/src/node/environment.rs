@@ -1,6 +1,6 @@
 //! The environment of a node: its interfaces to the outside, and the configuration of its parts.
 
-use std::{collections::BTreeMap, io::ErrorKind, sync::Arc};
+use std::{collections::BTreeMap, io::ErrorKind, path::Path, sync::Arc};
 
 use evener_cluster::{
     Config,
@@ -12,8 +12,9 @@ use evener_core::{
     id::ClusterId,
     name,
     session::{IN_ZONE, RUNS_PROGRAMS, SENDS_WEBHOOKS, TAKES_SEGMENTS},
+    time::Timestamp,
 };
-use evener_store::{Disk, disk::FileDisk, error::OpenError};
+use evener_store::{Disk, archive::Bucket, disk::FileDisk, error::OpenError};
 use uuid::Uuid;
 
 use crate::{
@@ -113,15 +114,22 @@ pub(super) fn config(
     config
 }
 
+/// Sets the bucket, and what tells a real data directory from a copy of it.
+pub(super) fn set_storage(config: &mut Config, bucket: Option<Arc<dyn Bucket>>, data: Option<&Path>) {
+    let storage = &mut config.storage;
+    (storage.bucket, storage.directory) = (bucket, data.and_then(directory_id));
+    storage.created = data.and_then(created).map(|time| Timestamp(0).after(time));
+}
+
 /// Returns when the folder of the chunks was created, or its inode number if that time is unknown, as it may be on NFS
 /// or with musl. Both survive a restart, a renaming and a new mount point, but not copying the files.
-pub(super) fn directory_id(data: &std::path::Path) -> Option<u64> {
+fn directory_id(data: &Path) -> Option<u64> {
     let folder = std::fs::metadata(data.join(evener_store::chunk::CHUNK_DIR)).ok()?;
     Some(created(data).map_or_else(|| std::os::unix::fs::MetadataExt::ino(&folder), |time| time.as_nanos() as u64))
 }
 
 /// Returns when the folder of the chunks was created, since the Unix epoch.
-pub(super) fn created(data: &std::path::Path) -> Option<std::time::Duration> {
+fn created(data: &Path) -> Option<std::time::Duration> {
     let created = std::fs::metadata(data.join(evener_store::chunk::CHUNK_DIR)).ok()?.created().ok()?;
     created.duration_since(std::time::UNIX_EPOCH).ok().filter(|time| !time.is_zero())
 }

@@ -10,7 +10,7 @@ use super::{
     Inner, Node, RETRY_TIME,
     client_listener::ClientListener,
     definitions::Definitions,
-    environment::{self, Environment, config, directory_id, not_opened},
+    environment::{self, Environment, config, not_opened, set_storage},
 };
 use crate::{
     actors::{Actors, NodeServices},
@@ -103,9 +103,7 @@ pub(super) async fn start(
         (name.clone(), criteria.program())
     });
     let mut config = config(&settings, &operating, standalone, http, environment.seed, programs);
-    (config.storage.bucket, config.storage.directory) = (bucket, directory_id(&settings.data).filter(|_| owns_threads));
-    let created = environment::created(&settings.data).filter(|_| owns_threads);
-    config.storage.created = created.map(|time| evener_core::time::Timestamp(0).after(time));
+    set_storage(&mut config, bucket, owns_threads.then_some(&settings.data));
     let random_id = config.random_id;
 
     let (cluster, duties) = start_cluster(config, &environment, setup, cluster_threads).await?;

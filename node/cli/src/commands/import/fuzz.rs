@@ -30,7 +30,7 @@ fn samples() -> Vec<Vec<u8>> {
         "{\"specversion\":\"1.0\",\"id\":\"1\",\"source\":\"/s\",\"type\":\"t\"}\n{\"next\":1,\"marker\":1}\n",
         r#"[{"type":"t","time":1740873600,"tags":{"k":"v"},"data":{"a":["\u00eb"]},"User ID":7}]"#,
         r#"{"events":[{"type":"t","cents":100}]}"#,
-        r#"data:{"messageIdentifier":"m","aggregateIdentifier":"a","payload":{"type":"t","data":"<a/>"},"metaData":{}}"#,
+        r#"data:{"messageIdentifier":"m","aggregateIdentifier":"a","payload":{"type":"t","data":"<a/>"}}"#,
         r#"{"links":[],"entries":[{"eventId":"1","eventType":"t","eventNumber":0,"streamId":"a","data":"{}"}]}"#,
     ];
     let utf16 = format!("\u{feff}{table}").encode_utf16().flat_map(u16::to_le_bytes).collect();
