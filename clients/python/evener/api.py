@@ -688,7 +688,7 @@ class Erasure(TypedDict):
     reason: str
     #: When it was recorded, in RFC 3339.
     recorded: NotRequired[str | None]
-    #: The number of matching events that were left alone, because they came after `as_of`.
+    #: The number of matching events that were left alone, because they came after `as_of` or the kept snapshot.
     spared: NotRequired[int]
     #: `hiding`; `examining` once nothing shows the events; `rewriting`; `complete` once no member has their bytes; or `dry-run`.
     stage: str

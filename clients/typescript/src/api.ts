@@ -723,7 +723,7 @@ export interface Erasure {
   reason: string;
   /** When it was recorded, in RFC 3339. */
   recorded?: string | null;
-  /** The number of matching events that were left alone, because they came after `as_of`. */
+  /** The number of matching events that were left alone, because they came after `as_of` or the kept snapshot. */
   spared?: number;
   /** `hiding`; `examining` once nothing shows the events; `rewriting`; `complete` once no member has their bytes; or `dry-run`. */
   stage: string;
