@@ -106,7 +106,9 @@ async fn three_equal_file_systems_fill_up_and_the_cluster_continues() {
     while append(&cluster, "n3", stored).await.0 != 200 {
         pause().await;
     }
-    assert_eq!(cluster.status().await.head, stored as u64 + 1, "nothing is lost");
+    // A follower's status may not have the last append yet, but its reads do.
+    let last: Value = serde_json::from_str(&cluster.run_ok(&["read", "--backwards", "--limit", "1"]).await).unwrap();
+    assert_eq!(last["position"], stored, "nothing is lost");
     cluster.run_ok(&["wait", "caught-up", "p"]).await;
 }
 
