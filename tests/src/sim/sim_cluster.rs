@@ -27,6 +27,8 @@ use crate::oracle::Violation;
 const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// The error of a broken disk.
 const DISK_ERROR: &str = "the disk failed";
+/// The error of a node that has fallen behind a compaction, and starts while the bucket is unavailable.
+const BASE_ERROR: &str = "failed to read the base of the log: the archive cannot be read now";
 
 /// The machines of a run and their network. Clones share them.
 #[derive(Clone)]
@@ -117,7 +119,8 @@ impl SimCluster {
         if machine.is_leaving() {
             return;
         }
-        if machine.data_loss().is_none() && !why.contains(DISK_ERROR) && !why.contains(evener_store::base::BEHIND) {
+        let is_explained = [DISK_ERROR, BASE_ERROR, evener_store::base::BEHIND].iter().any(|it| why.contains(it));
+        if machine.data_loss().is_none() && !is_explained {
             return self.monitor.report([Violation::liveness(exit)]);
         }
         machine.kill();
