@@ -48,6 +48,8 @@ pub(super) struct OwnedSegment {
     hand_over_after: Moment,
     /// When the log is told again that its events have no names here.
     stall_after: Moment,
+    /// The end of the back-off with which its worker has started.
+    inherited_due: Moment,
     /// The last report that the worker knows to be settled.
     pub(super) known_settled: u64,
     /// What the worker knows to be set aside.
@@ -138,6 +140,7 @@ impl OwnedSegment {
             outbox: Outbox::new(from),
             hand_over_after: Moment(0),
             stall_after: Moment(0),
+            inherited_due: Moment(0),
             known_settled: 0,
             set_aside: SetAsideSequences::default(),
         }
@@ -177,6 +180,7 @@ impl OwnedSegment {
         self.known_settled = 0;
         self.set_aside = SetAsideSequences::default();
         let stalled = view.segments.get(&self.segment.name()).and_then(|segment_view| segment_view.stalled);
+        self.inherited_due = stalled.map_or(now, |(.., wait)| now.after(wait));
         let stalled = stalled.map(|(position, attempts, wait)| (position, attempts, wait, now));
         let settings = view.settings(Some((self.segment, self.epoch)), stalled, bounds);
         effects.push(Effect::Start(worker, settings));
@@ -220,6 +224,10 @@ impl OwnedSegment {
         self.token.clone_from(&segment_view.token);
         if self.phase == Phase::Owned && segment_view.motion != Motion::Stay {
             self.begin_leaving(now, effects);
+        }
+        // The log ends a back-off early when the first program connects.
+        if now < self.inherited_due && segment_view.stalled.is_some_and(|(.., wait)| wait.is_zero()) {
+            self.replace_worker(now, effects);
         }
     }
 

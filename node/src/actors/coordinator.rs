@@ -81,8 +81,9 @@ pub(super) struct State {
     machine: Coordinator,
     arguments: Arguments,
     workers: BTreeMap<WorkerId, ActorRef<worker::Input<Arc<LogEvent>>>>,
-    /// The processor's last change that was seen, the session, and whether the node was stopping.
-    seen: Option<(LogIndex, SessionId, bool)>,
+    /// The processor's last change that was seen, the session, whether the node was stopping, and whether the
+    /// processor had workers: the first one ends the back-offs.
+    seen: Option<(LogIndex, SessionId, bool, bool)>,
     owners: KnownOwners,
     definition: Option<Arc<Definition>>,
     ticking: Tick,
@@ -216,7 +217,7 @@ impl State {
         let (seen, owners) = (self.seen, &mut self.owners);
         let (table, lost, head, usage) = services.look(|state, index| {
             let Some(processor) = state.processors.get(&id) else { return (None, Vec::new(), Position(0), None) };
-            let now = (processor.changed, session, stopping);
+            let now = (processor.changed, session, stopping, state.workers(id).next().is_some());
             // Draining a node changes the claims without changing a processor, and so does progress the parts of its
             // nodes in a limited rate.
             let draining = state.sessions.get(&node).is_some_and(|session| session.draining);
@@ -235,7 +236,7 @@ impl State {
             self.limits.update(&self.arguments.name, usage);
         }
         if let Some((now, mut table)) = table {
-            if seen.is_some_and(|(_, before, _)| before != session) {
+            if seen.is_some_and(|(_, before, ..)| before != session) {
                 self.step(me, Input::SessionLost).await;
             }
             self.seen = Some(now);
@@ -430,7 +431,7 @@ impl State {
 
     /// Runs a hook of a replay and records in the log that it has succeeded.
     fn run_hook(&mut self, me: ActorRef<CoordinatorMessage>, hook: Hook) {
-        let Some((_, session, _)) = self.seen else { return };
+        let Some((_, session, ..)) = self.seen else { return };
         let (services, runner) = (self.arguments.services.clone(), self.arguments.runner.clone());
         let (processor, name) = (self.arguments.id, self.arguments.name.clone());
         self.hook = Some(AbortOnDropHandle::new(tokio::spawn(async move {
@@ -468,7 +469,7 @@ impl State {
         me: ActorRef<CoordinatorMessage>,
         (segment, epoch, next, to): (SegmentId, Epoch, Position, Option<NodeId>),
     ) {
-        let Some((_, session, _)) = self.seen else { return };
+        let Some((_, session, ..)) = self.seen else { return };
         let (services, processor) = (self.arguments.services.clone(), self.arguments.id);
         self.tasks.spawn(async move {
             let node = services.me();

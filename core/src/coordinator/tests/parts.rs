@@ -119,3 +119,18 @@ fn p10_a_stalled_event_is_not_retried_while_no_progress_can_be_sent() {
     let (_, progress, _) = cluster.nodes[&node].progress.as_ref().expect("the next progress is sent");
     assert_eq!((cluster.calls.len(), progress.letters.len()), (2, 1));
 }
+
+#[test]
+fn an_inherited_back_off_ends_when_the_log_ends_it() {
+    let faults = Faults { unable: [(0, 1)].into(), ..Faults::default() };
+    let mut cluster = TestCluster::new(1, OnError::SetAside, Limits::DEFAULT, faults);
+    cluster.append("s0");
+    take_only(&mut cluster, |_| true);
+    assert!(cluster.calls.iter().all(|call| !call.ok), "the next owner waits");
+    // The first worker of a remote processor has this effect.
+    let shares = cluster.state.processors.values_mut().flat_map(|processor| processor.segments.values_mut());
+    shares.for_each(|share| share.stalled.as_mut().expect("it is stalled").failure.wait_ms = 0);
+    cluster.state.processors.values_mut().for_each(|processor| processor.changed = processor.changed.next());
+    take_only(&mut cluster, |_| true);
+    assert!(cluster.calls.iter().any(|call| call.ok));
+}
