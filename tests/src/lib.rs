@@ -8,6 +8,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic in the harness is its report")]
 
 pub mod fuzz;
+pub mod http;
 pub mod manual;
 pub mod mongodb;
 pub mod oracle;

@@ -11,6 +11,7 @@
 //!
 //! A program that already has a `tracing-opentelemetry` layer only calls [`propagate`].
 
+mod http;
 mod propagation;
 mod traces;
 

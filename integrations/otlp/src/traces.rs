@@ -2,12 +2,12 @@
 
 use evener::{codes, error::ApiError, masking::masked_urls, trace};
 use opentelemetry::{Key, KeyValue, trace::TracerProvider};
-use opentelemetry_otlp::SpanExporter;
+use opentelemetry_otlp::{SpanExporter, WithHttpConfig};
 use opentelemetry_sdk::{Resource, trace::SdkTracerProvider};
 use tracing::{Level, Metadata, Subscriber};
 use tracing_subscriber::{Layer, filter::filter_fn, registry::LookupSpan};
 
-use crate::propagation::propagate;
+use crate::{http, propagation::propagate};
 
 /// The crates whose spans last as long as a node, or belong to no request.
 const INTERNAL_CRATES: [&str; 2] = ["openraft", "ractor"];
@@ -40,7 +40,9 @@ impl Traces {
         if !trace::exporter_variable("ENDPOINT").is_none_or(is_http) {
             return Err(invalid("the OTLP endpoint does not start with http:// or https://"));
         }
-        let exporter = SpanExporter::builder().with_http().build().map_err(|error| invalid(&error.to_string()))?;
+        let client = http::client().map_err(|error| invalid(&error.to_string()))?;
+        let exporter = SpanExporter::builder().with_http().with_http_client(client).build();
+        let exporter = exporter.map_err(|error| invalid(&error.to_string()))?;
         let provider = SdkTracerProvider::builder().with_resource(resource(service, instance));
         Ok(Some(Self(provider.with_batch_exporter(exporter).build())))
     }

@@ -73,5 +73,7 @@ pub(crate) fn store(
     if sends_checksums && builder.get_config_value(&Key::Checksum).is_none() {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
+    // The library takes the provider of the process. This fails if the program has chosen one, which is then used.
+    let _ = rustls::crypto::ring::default_provider().install_default();
     builder.with_bucket_name(bucket).build().map_err(|error| invalid(format!("failed to set up S3: {error}")))
 }

@@ -19,7 +19,7 @@ use crate::{
     process::health::{Check, Health},
     runners::remote::RemotePrograms,
 };
-pub(crate) use small::Small;
+pub(crate) use small::{Small, http_client};
 
 /// Serves `small`, or anything else that answers, and returns its address.
 pub(crate) async fn serve_small(small: Arc<dyn Answers>) -> String {
@@ -67,7 +67,7 @@ impl Http {
     async fn start() -> (Arc<Small>, Self) {
         let small = Arc::new(Small::default());
         let url = serve_small(small.clone()).await;
-        (small, Self(url, reqwest::Client::new()))
+        (small, Self(url, http_client()))
     }
 
     async fn ask(&self, method: &str, path: &str, body: impl Into<reqwest::Body>) -> (u16, String) {
@@ -212,7 +212,7 @@ async fn every_valid_name_works_with_every_verb() {
         strategy::{Strategy, ValueTree},
         test_runner::TestRunner,
     };
-    let (url, http) = (echo_of_names().await, reqwest::Client::new());
+    let (url, http) = (echo_of_names().await, http_client());
     let (mut runner, any) = (TestRunner::deterministic(), "\\PC{1,12}|[-.%2eE/?#&=+~a]{1,6}");
     let random = (0..200).map(|_| any.new_tree(&mut runner).unwrap().current());
     let odd =
@@ -519,7 +519,7 @@ pub(super) async fn serve_node() -> String {
 
 #[tokio::test]
 async fn a_snapshot_is_saved_and_read_over_http() {
-    let http = Http(serve_node().await, reqwest::Client::new());
+    let http = Http(serve_node().await, http_client());
     let mut snapshot = json!({"stream": "a", "name": "count.v1", "position": 2, "data": {"events": 3}});
     let (status, saved) = http.json("POST", "/snapshots", &snapshot).await;
     assert_eq!((status, saved), (200, json!({"stream": "a", "name": "count.v1", "position": 2, "revision": 2})));

@@ -51,7 +51,7 @@ impl TestCluster {
     /// Returns a GET request with the credentials.
     pub(super) fn request(&self, url: &str) -> reqwest::RequestBuilder {
         let ca = |(ca, _): &(_, _)| reqwest::Certificate::from_pem(&fs::read(ca).ok()?).ok();
-        let client = reqwest::Client::builder().tls_certs_only(self.login.as_ref().and_then(ca)).build();
+        let client = crate::http::builder().tls_certs_only(self.login.as_ref().and_then(ca)).build();
         self.login
             .iter()
             .fold(client.expect("the CA is valid").get(url), |request, (_, token)| request.bearer_auth(token))

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::EVENER;
 
 async fn post(url: &str, body: &Value) -> (u16, Value) {
-    let request = reqwest::Client::new().post(format!("{url}/events")).header("content-type", "application/json");
+    let request = evener_tests::http::client().post(format!("{url}/events")).header("content-type", "application/json");
     let answer = request.body(body.to_string()).send().await.expect("the node answers");
     let status = answer.status().as_u16();
     (status, serde_json::from_str(&answer.text().await.expect("a body")).expect("it is JSON"))

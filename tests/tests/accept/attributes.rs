@@ -18,7 +18,7 @@ fn event(mut more: Value) -> Value {
 }
 
 async fn post(cluster: &TestCluster, path: &str, headers: &[(&str, &str)], body: Value) -> Value {
-    let request = reqwest::Client::new().post(cluster.url("n1") + path).body(body.to_string());
+    let request = evener_tests::http::client().post(cluster.url("n1") + path).body(body.to_string());
     let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
     serde_json::from_str(&request.send().await.unwrap().text().await.unwrap()).unwrap()
 }

@@ -182,7 +182,7 @@ async fn a_backup_under_load_is_restored_elsewhere_with_everything_of_one_moment
     other.run_ok(&["wait", "voters", "3"]).await;
     let hashes = async |name: &str| {
         let url = format!("{}/status", other.url(name));
-        let status: Value = reqwest::get(url).await.unwrap().json().await.unwrap();
+        let status: Value = evener_tests::http::get(url).await.unwrap().json().await.unwrap();
         status["state_hash"].clone()
     };
     loop {

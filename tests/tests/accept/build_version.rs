@@ -12,7 +12,7 @@ async fn every_node_reports_its_version_and_commit() {
     cluster.add_node("n1", &[]).await;
     cluster.add_node("n2", &[]).await;
     assert_eq!(cluster.run_ok(&["--version"]).await, format!("evener {VERSION}\n"));
-    let status: Value = reqwest::get(cluster.url("n2") + "/status").await.unwrap().json().await.unwrap();
+    let status: Value = evener_tests::http::get(cluster.url("n2") + "/status").await.unwrap().json().await.unwrap();
     assert_eq!(status["version"], VERSION);
     // A busy member may miss the short timeout of one request.
     let all_report = async {

@@ -18,7 +18,8 @@ async fn a_context_is_created_once_and_used_by_its_name_on_every_node() {
         cluster.run_ok(&["append", &stream, "--type", "t.v1", "--context", "orders", "--server", &server]).await;
         let read = cluster.run_ok(&["read", "--context", "orders", "--server", &server]).await;
         assert!(read.lines().count() == nth + 1 && !read.contains("default-1"), "{read}");
-        let read = reqwest::get(format!("{server}/events?context=orders")).await.unwrap().text().await.unwrap();
+        let read =
+            evener_tests::http::get(format!("{server}/events?context=orders")).await.unwrap().text().await.unwrap();
         assert!(read.contains(&format!("\"subject\":\"{stream}\"")), "{read}");
     }
     let create = ["processor", "create", "seen", "--exec", "cat", "--context", "orders", "--start", "head"];

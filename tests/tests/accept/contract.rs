@@ -24,7 +24,7 @@ impl Script {
     async fn text(&self, method: &str, path: &str, body: Value) -> (u16, String) {
         let node = self.asked.fetch_add(1, Ordering::Relaxed) % self.urls.len();
         let url = format!("{}{path}", self.urls[node]);
-        let mut request = reqwest::Client::new().request(method.parse().unwrap(), url);
+        let mut request = evener_tests::http::client().request(method.parse().unwrap(), url);
         if !body.is_null() {
             request = request.header("content-type", "application/json").body(body.to_string());
         }

@@ -65,7 +65,7 @@ async fn p8_a_corrupt_byte_is_reported_and_repaired_from_the_others() {
 
     cluster.start("n3").await;
     let local = format!("{}/events?consistency=local&stream=s1", cluster.url("n3"));
-    let read = reqwest::get(local).await.unwrap().text().await.unwrap();
+    let read = evener_tests::http::get(local).await.unwrap().text().await.unwrap();
     assert!(read.lines().count() > EVENTS / 7, "the node serves");
     let log = fs::read_to_string(cluster.log("n3")).unwrap();
     assert!(log.contains("checksum") && log.contains("repaired"), "{log}");

@@ -41,7 +41,8 @@ async fn p4_p7_a_thawed_leader_takes_no_segments_from_the_other_nodes() {
     );
     let mut took = (0.0, 0.0);
     for name in &awake {
-        let metrics = reqwest::get(format!("{}/metrics", cluster.url(name))).await.unwrap().text().await.unwrap();
+        let metrics =
+            evener_tests::http::get(format!("{}/metrics", cluster.url(name))).await.unwrap().text().await.unwrap();
         let (sum, count) =
             (value(&metrics, "evener_takeover_seconds_sum"), value(&metrics, "evener_takeover_seconds_count"));
         took = (took.0 + sum, took.1 + count);

@@ -42,7 +42,7 @@ impl Drop for Mounts {
 async fn append(cluster: &TestCluster, node: &str, nth: usize) -> (u16, Value) {
     let event = json!({"id": nth.to_string(), "source": "/t", "type": "t.v1", "subject": format!("s{}", nth % 7),
                        "data": {"text": "x".repeat(200_000)}});
-    let request = reqwest::Client::new().post(format!("{}/events", cluster.url(node)));
+    let request = evener_tests::http::client().post(format!("{}/events", cluster.url(node)));
     let request = request.header("content-type", "application/json").body(json!({"events": [event]}).to_string());
     let answer = request.send().await.expect("the node answers");
     let status = answer.status().as_u16();

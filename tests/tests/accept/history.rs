@@ -173,14 +173,15 @@ async fn rust_readers_notice_a_rolled_back_directory_and_survive_a_restore_witho
 async fn server_sent_events_do_not_resume_in_another_history() {
     let mut cluster = ahead_of_backup().await;
     let url = format!("{}/events/tail?to=8", cluster.urls());
-    let resume = async |id: &str| reqwest::Client::new().get(&url).header("last-event-id", id).send().await.unwrap();
+    let resume =
+        async |id: &str| evener_tests::http::client().get(&url).header("last-event-id", id).send().await.unwrap();
     let ids = |text: String| -> Vec<String> {
         text.lines().filter_map(|line| line.strip_prefix("id: ")).map(String::from).collect()
     };
     let plain = ids(resume("6").await.text().await.unwrap());
     assert_eq!(plain, ["7", "8", "8"], "programs parse them as numbers");
     assert_eq!(resume(&plain[2]).await.status(), 200);
-    let requested = ids(reqwest::get(format!("{url}&history=0")).await.unwrap().text().await.unwrap());
+    let requested = ids(evener_tests::http::get(format!("{url}&history=0")).await.unwrap().text().await.unwrap());
     restore(&mut cluster).await;
     assert_eq!(resume("8").await.status(), 409, "it is beyond the head");
     append(&cluster, 10..15).await;
@@ -206,7 +207,7 @@ async fn a_paged_read_does_not_resume_in_another_history() {
     for command in &commands {
         assert!(cluster.run_err(command).await.1.contains("EV0110"), "{command:?}");
     }
-    let (http, body) = (reqwest::Client::new(), format!(r#"{{"from":6,"history":"{history}"}}"#));
+    let (http, body) = (evener_tests::http::client(), format!(r#"{{"from":6,"history":"{history}"}}"#));
     let query = http.get(format!("{url}/events?from=6&history={history}"));
     for request in [query, http.post(format!("{url}/events/read")).body(body)] {
         assert_eq!(request.send().await.unwrap().status(), 409);

@@ -248,7 +248,8 @@ async fn an_append_over_http_names_the_same_causes() {
         (r#"{"messageIdentifier":"m"}"#.into(), "Axon Server"),
     ] {
         for media_type in ["application/json", "application/cloudevents+json"] {
-            let post = reqwest::Client::new().post(cluster.url("n1") + "/events").header("content-type", media_type);
+            let post =
+                evener_tests::http::client().post(cluster.url("n1") + "/events").header("content-type", media_type);
             let answer = post.body(body.clone()).send().await.unwrap().text().await.unwrap();
             assert!(answer.contains(cause), "{cause} as {media_type}: {answer}");
         }

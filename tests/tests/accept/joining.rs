@@ -28,7 +28,7 @@ async fn the_second_node_serves_and_reports_that_it_does_not_vote() {
     cluster.run_ok(&["wait", "ready", "--server", &url]).await;
 
     let waits = "learner: it waits for a second learner, because the number of voters stays odd";
-    let ready = reqwest::get(format!("{url}/readyz")).await.unwrap().text().await.unwrap();
+    let ready = evener_tests::http::get(format!("{url}/readyz")).await.unwrap().text().await.unwrap();
     assert_eq!(ready, format!("ready; {waits}; n1 is the only voter, and the cluster stops if it fails\n"));
     let shown = cluster.run_ok(&["cluster", "status", "--server", &url]).await;
     let why = waits.replace("learner:", "n2 does not vote:");

@@ -64,8 +64,9 @@ async fn a_stuck_reader_of_stderr_blocks_neither_the_node_nor_the_cluster() {
     for processor in ["quiet", "noisy"] {
         cluster.wait_passed(processor).await;
     }
-    let metrics =
-        || async { reqwest::get(format!("{}/metrics", cluster.url(&stuck))).await.unwrap().text().await.unwrap() };
+    let metrics = || async {
+        evener_tests::http::get(format!("{}/metrics", cluster.url(&stuck))).await.unwrap().text().await.unwrap()
+    };
     let dropped = |metrics: &str| {
         let value = metrics.lines().find_map(|line| line.strip_prefix("evener_log_lines_dropped_total ")).unwrap();
         value.parse::<u64>().unwrap()
@@ -76,7 +77,7 @@ async fn a_stuck_reader_of_stderr_blocks_neither_the_node_nor_the_cluster() {
 
     let health = format!("{}/healthz?verbose", cluster.url(&stuck));
     let expected = "WARN log: no log line could be written for";
-    while !reqwest::get(&health).await.unwrap().text().await.unwrap().contains(expected) {
+    while !evener_tests::http::get(&health).await.unwrap().text().await.unwrap().contains(expected) {
         pause().await;
     }
 

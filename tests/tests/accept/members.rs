@@ -10,7 +10,7 @@ use super::{EVENER, RECORD};
 /// Returns the outcome of an operation, as `node` reports it.
 async fn outcome(cluster: &TestCluster, node: &str, asked: &Operation) -> Operation {
     let url = format!("{}/operations/{}", cluster.url(node), asked.operation);
-    reqwest::get(url).await.unwrap().json().await.unwrap()
+    evener_tests::http::get(url).await.unwrap().json().await.unwrap()
 }
 
 async fn change(cluster: &TestCluster, args: &[&str]) -> Operation {

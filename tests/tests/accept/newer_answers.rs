@@ -33,7 +33,7 @@ async fn newer_server() -> (TestCluster, String) {
     cluster.add_node("n1", &[]).await;
     let node = cluster.url("n1");
     let forward = move |method: Method, uri: Uri, body: Bytes| async move {
-        let request = reqwest::Client::new().request(method, format!("{node}{}", uri.path_and_query().unwrap()));
+        let request = evener_tests::http::client().request(method, format!("{node}{}", uri.path_and_query().unwrap()));
         let answer = request.header("content-type", "application/json").body(body).send().await.unwrap();
         let (status, mut body) = (answer.status(), answer.json::<Value>().await.unwrap_or_default());
         add_fields(&mut body);
@@ -103,7 +103,7 @@ async fn a_request_with_an_unknown_field_is_refused() {
         ("/processors", json!({"name": "p", "remote": true, "retry": {"misspelt": 1}})),
         ("/cluster/limits", json!({"limit": "event_tags_max", "value": 9, "misspelt": 1})),
     ] {
-        let answer = reqwest::Client::new().post(cluster.url("n1") + path).json(&body).send().await.unwrap();
+        let answer = evener_tests::http::client().post(cluster.url("n1") + path).json(&body).send().await.unwrap();
         assert!(answer.status().is_client_error(), "{body}");
         assert!(answer.text().await.unwrap().contains("misspelt"), "{body}");
     }

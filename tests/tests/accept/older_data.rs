@@ -41,7 +41,7 @@ pub(super) fn check_contains(what: &str, now: &Value, before: &Value) {
 }
 
 async fn events(cluster: &TestCluster) -> Vec<Value> {
-    let answer = reqwest::get(format!("{}/events", cluster.url("n1"))).await.unwrap();
+    let answer = evener_tests::http::get(format!("{}/events", cluster.url("n1"))).await.unwrap();
     assert!(answer.status().is_success(), "{answer:?}");
     lines(&answer.text().await.unwrap())
 }
@@ -66,7 +66,7 @@ async fn check_opened(cluster: &TestCluster) {
     }
     for before in lines(&answered("operations.ndjson")) {
         let id = before["operation"].as_str().unwrap();
-        let answer = reqwest::get(format!("{}/operations/{id}", cluster.url("n1"))).await.unwrap();
+        let answer = evener_tests::http::get(format!("{}/operations/{id}", cluster.url("n1"))).await.unwrap();
         let now: Value = serde_json::from_str(&answer.text().await.unwrap()).unwrap();
         for field in ["state", "changed", "recorded", "reason"] {
             assert_eq!(now[field], before[field], "{field} of {id}");

@@ -177,6 +177,6 @@ async fn term(cluster: &TestCluster) -> u64 {
 
 /// Returns the status of a node.
 async fn status(cluster: &TestCluster, name: &str) -> String {
-    let answer = reqwest::get(format!("{}/status", cluster.url(name))).await.expect("it answers");
+    let answer = evener_tests::http::get(format!("{}/status", cluster.url(name))).await.expect("it answers");
     answer.text().await.expect("it answers with text")
 }

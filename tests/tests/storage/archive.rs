@@ -57,7 +57,7 @@ async fn check_fault(fault: Fault) {
     fs::write(records.join("fail-always"), "secret\n").unwrap();
     let old = json!({"events": [{"id": "old", "source": "/test", "type": "noted", "data": 1}]}).to_string();
     let post = async |url: String| {
-        let request = reqwest::Client::new().post(url + "/events").header("content-type", "application/json");
+        let request = evener_tests::http::client().post(url + "/events").header("content-type", "application/json");
         request.body(old.clone()).send().await.unwrap()
     };
     assert!(post(cluster.url("n1")).await.status().is_success());

@@ -42,7 +42,7 @@ async fn p11_failures_and_refused_appends_elsewhere_cause_no_download() {
         .await;
     let node = Node::connect(&cluster.urls()).unwrap();
     // So many failures pause the segment for 30 s, which is just when the node closes an idle connection.
-    let http = reqwest::Client::builder().pool_max_idle_per_host(0).build().unwrap();
+    let http = evener_tests::http::builder().pool_max_idle_per_host(0).build().unwrap();
     for round in 0..40 {
         let stream = Some(if round == 20 { "secret".into() } else { format!("s{round}") });
         let events =

@@ -27,7 +27,7 @@ fn event(id: &str) -> Value {
 }
 
 async fn post(url: &str, parent: &str, state: &str, event: &Value) -> Value {
-    let request = reqwest::Client::new().post(url).header("traceparent", parent).header("tracestate", state);
+    let request = evener_tests::http::client().post(url).header("traceparent", parent).header("tracestate", state);
     request.json(&json!({"events": [event]})).send().await.unwrap().json().await.unwrap()
 }
 

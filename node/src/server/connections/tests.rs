@@ -258,7 +258,7 @@ async fn p10_a_connection_beyond_the_maximum_is_refused_and_served_again_once_an
     let received = ask(&mut server.connect().await, "/processors", "never").await;
     assert!(received.starts_with("HTTP/1.1 503") && received.contains("2 connections are already open"), "{received}");
     assert!(received.contains("connection: close"), "{received}");
-    let tail = reqwest::Client::new().get(format!("http://{}/events/tail", server.address));
+    let tail = crate::server::tests::http_client().get(format!("http://{}/events/tail", server.address));
     let answer = tail.header("accept", "text/event-stream").send().await.unwrap();
     assert!(answer.status() == 200 && answer.text().await.unwrap().contains("EV0402"), "a browser tries again");
     assert_eq!(server.metrics.connections.get(), 2);

@@ -232,7 +232,12 @@ async fn an_error_has_the_code_and_the_hint_of_http() {
     let nameless = append_of([evener::Event::default()]);
     let error = details(&client.append(nameless).await.unwrap_err());
     assert!(error.code == "EV0105" && error.message.starts_with("event 0 of the append"), "{error:?}");
-    let answer = reqwest::Client::new().post(format!("{url}/evener.v1.Events/Append")).body("{}").send().await.unwrap();
+    let answer = crate::server::tests::http_client()
+        .post(format!("{url}/evener.v1.Events/Append"))
+        .body("{}")
+        .send()
+        .await
+        .unwrap();
     assert_eq!(answer.status().as_u16(), 415);
 }
 

@@ -59,7 +59,7 @@ async fn an_error_after_the_first_page_ends_the_answer() {
     }
     let error = reading.next_page().await.unwrap_err();
     assert!(error.is(&codes::UNREADABLE) && error.message == "a frame is damaged", "{error}");
-    let (status, text) = Http(damaged().await, reqwest::Client::new()).ask("GET", "/events", "").await;
+    let (status, text) = Http(damaged().await, http_client()).ask("GET", "/events", "").await;
     let last: ApiError = serde_json::from_str(text.lines().last().unwrap()).unwrap();
     assert_eq!((status, text.lines().count(), last), (200, 5, error));
 }

@@ -159,3 +159,8 @@ impl Answers for Small {
         })
     }
 }
+
+pub(crate) fn http_client() -> reqwest::Client {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    reqwest::Client::builder().tls_certs_only([]).build().unwrap()
+}

@@ -72,7 +72,8 @@ impl Case {
 
     async fn by_http(&self, cluster: &TestCluster, operation: Uuid) -> Result<Operation, ApiError> {
         let url = format!("{}{}?operation={operation}", cluster.url(&cluster.running().pop().unwrap()), self.path);
-        let answer = reqwest::Client::new().request(self.method.clone(), url).json(&self.body).send().await.unwrap();
+        let answer =
+            evener_tests::http::client().request(self.method.clone(), url).json(&self.body).send().await.unwrap();
         let status = answer.status();
         if status.is_success() {
             return Ok(answer.json().await.unwrap());

@@ -43,7 +43,7 @@ pub(super) async fn note(node: &Node, stream: &str) {
 async fn http_reads_fail_and_tails_skip_unless_they_ask() {
     let cluster = node_with_events().await;
     erase(&cluster, "--stream gone").await;
-    let refused = reqwest::get(cluster.url("n1") + "/events").await.unwrap();
+    let refused = evener_tests::http::get(cluster.url("n1") + "/events").await.unwrap();
     assert_eq!(refused.status(), 410);
     assert_eq!(lines(&refused.text().await.unwrap())[0]["conflict"]["position"], 1);
     for (path, wanted) in [

@@ -36,7 +36,7 @@ async fn proxy(node: &Mutex<Option<String>>, mut headers: HeaderMap) -> Response
     loop {
         let url = node.lock().as_ref().map(|node| format!("{node}/events/tail?from=7"));
         if let Some(url) = url
-            && let Ok(answer) = reqwest::Client::new().get(url).headers(headers.clone()).send().await
+            && let Ok(answer) = evener_tests::http::client().get(url).headers(headers.clone()).send().await
         {
             let (status, kind) = (answer.status(), answer.headers()["content-type"].clone());
             let body = stream::unfold(answer, async |mut answer| Some((answer.chunk().await.transpose()?, answer)));

@@ -71,7 +71,7 @@ async fn a_long_call_may_send_more_than_the_memory_budget_of_requests() {
 async fn mistakes_with_the_address_are_explained() {
     let nodes = Nodes::start(1, &[]).await;
     let taken = nodes.address("n1");
-    let page = reqwest::get(format!("http://{taken}/")).await.unwrap().text().await.unwrap();
+    let page = evener_tests::http::get(format!("http://{taken}/")).await.unwrap().text().await.unwrap();
     assert!(page.contains("only gRPC"), "{page}");
     for (args, why) in [
         (["--axon-listen", "0.0.0.0:0"], "without any protection"),
