@@ -5,7 +5,7 @@ import { defineConfig } from "eslint/config";
 import globals from "globals";
 import typescript from "typescript-eslint";
 
-const PAGE = ["node/src/server/page/**"];
+const PAGE = ["node/server/src/server/page/**"];
 
 export default defineConfig(
   js.configs.recommended,

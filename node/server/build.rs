@@ -1,4 +1,4 @@
-//! Sets `cfg(server)`, and finds the commit that this crate is built from, for `evener::VERSION`.
+//! Finds the commit that this crate is built from, for `evener::VERSION`.
 
 use std::{env, fs, process::Command};
 
@@ -6,8 +6,6 @@ use std::{env, fs, process::Command};
 const COMMIT_DIGITS: usize = 8;
 
 fn main() {
-    println!("cargo::rustc-check-cfg=cfg(server)");
-    println!("cargo::rustc-cfg=server");
     println!("cargo::rerun-if-env-changed=EVENER_COMMIT");
     let given = env::var("EVENER_COMMIT").ok().filter(|commit| !commit.is_empty());
     let suffix = given.or_else(of_package).or_else(of_checkout).map_or_else(String::new, |commit| {
@@ -27,7 +25,7 @@ fn of_package() -> Option<String> {
 
 /// Returns the commit of Evener's own repository, but not that of a repository into which the sources were copied.
 fn of_checkout() -> Option<String> {
-    git(&["--show-prefix"]).filter(|prefix| prefix == "node/")?;
+    git(&["--show-prefix"]).filter(|prefix| prefix == "node/server/")?;
     for file in ["HEAD", "logs/HEAD"] {
         // Cargo would take a missing file for a change in every build.
         if let Some(path) = git(&["--git-path", file]).filter(|path| fs::metadata(path).is_ok()) {

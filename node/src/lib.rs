@@ -128,111 +128,26 @@
 //! [`NodeBuilder::set`]: node::NodeBuilder::set
 
 // `#[derive(Event)]` refers to this crate by name, also inside the crate.
-#[cfg(server)]
+#[cfg(test)]
 extern crate self as evener;
 
-// Each module imports only those before it, which `tidy` checks. The hidden ones serve the command line and the tests.
-// `evener-client` compiles these sources too, without `cfg(server)`.
+use evener_api::{api, model};
 
-pub mod codes;
-pub(crate) mod connector;
-pub mod event;
-#[cfg(server)]
-pub mod object_storage;
-pub mod status;
-pub(crate) mod text;
-
-pub mod error;
-
-#[doc(hidden)]
-pub mod cloudevent;
-pub mod settings;
-#[doc(hidden)]
-pub mod trace;
-
-pub(crate) mod model;
-pub(crate) mod process;
-
-pub(crate) mod api;
-pub mod handler;
-#[doc(hidden)]
-#[cfg(server)]
-pub mod metrics;
-
-pub mod aggregate;
-#[cfg(server)]
-pub(crate) mod runners;
-#[doc(hidden)]
-#[cfg(server)]
-pub mod security;
-
-#[doc(hidden)]
-#[cfg(server)]
-pub mod actors;
-#[doc(hidden)]
-#[cfg(server)]
-pub mod backup;
-#[cfg(server)]
-pub mod engine;
-#[doc(hidden)]
-pub mod wire;
-
-#[doc(hidden)]
-pub mod client;
-#[cfg(server)]
-pub(crate) mod server;
-
-pub mod node;
-pub mod prelude;
-#[cfg(server)]
-pub mod protocol;
-#[cfg(server)]
 pub mod stores;
-
-#[cfg(any(test, feature = "testing"))]
-#[doc(hidden)]
-pub mod fuzz;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+#[cfg(test)]
+mod tests;
 
-#[cfg(server)]
-#[doc(hidden)]
-pub use self::{backup as storage, process::logs};
-#[doc(hidden)]
-pub use self::{
-    model::{definition, definition_edit, promotion, reset, sequencing, start},
-    text::{json_text, masking, printable},
-};
-pub use aggregate::{Aggregate, Decision, DecisionError, Snapshots};
-pub use api::{Erased, history::History};
 #[doc(inline)]
-pub use client::Credentials;
-pub use evener_core::{
-    criteria::{Criteria, Criterion},
-    event::Event as RawEvent,
-    id::{ContextId, Epoch, Position, Revision, SegmentId},
-    letter::LetterEdit,
-    processor::{DefinitionEdit, OnError},
-    sequence::{SequencedBy, Sequencing},
-};
-pub use evener_derive::Event;
-pub use event::LogEvent;
+pub use evener_api::exports::*;
+#[doc(inline)]
+pub use evener_handles::{Node, node, prelude};
+#[doc(inline)]
+pub use evener_server::{VERSION, engine, object_storage, protocol, settings};
+// These serve the command line and the tests.
+#[cfg(feature = "testing")]
 #[doc(hidden)]
-pub use handler::Every;
-pub use handler::{
-    Attempt, Batch, Bincode, Claim, Codec, CodecError, Component, DurationExt, Emit, Error, Event, FromDelivery, Meta,
-    Outcome, Processor, Protobuf, Raw, RawBytes, ReplayContext, Replaying, Reset, Result, State, Tagged, tag_of,
-};
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
-pub use handler::{Checkpoint, CheckpointDatabase, HasPool};
-pub use model::promotion::Promotion;
-pub use model::reset::{ResetAt, ResetRequest};
-pub use model::snapshot::Snapshot;
-pub use model::start::Start;
-pub use node::Node;
-
-/// The version of Evener and, if it is known, the commit that it was built from: `0.2.0+1a2b3c4d`.
-///
-/// A build without the repository can name the commit in the environment variable `EVENER_COMMIT`.
-#[cfg(server)]
-pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("EVENER_VERSION_SUFFIX"));
+pub use evener_server::fuzz;
+#[doc(hidden)]
+pub use evener_server::{actors, backup, backup as storage, metrics, process::logs, security};

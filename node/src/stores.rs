@@ -42,10 +42,7 @@
 //! # }
 //! ```
 
-mod event_store;
-
 mod lookup;
-mod node;
 
 mod filtering;
 mod in_context;
@@ -53,12 +50,13 @@ mod sequence;
 
 mod copy;
 mod follow;
-mod handle;
 
 #[doc(hidden)]
 pub mod database;
 #[cfg(feature = "postgres")]
 mod postgres;
+
+use evener_handles::stores::event_store;
 
 #[doc(hidden)]
 pub use copy::copy_in_history;
@@ -66,6 +64,7 @@ pub use copy::{Copied, copy};
 #[doc(inline)]
 pub use database::RunningProcessor;
 pub use evener_core::append;
+#[doc(inline)]
 pub use event_store::EventStore;
 pub use filtering::FilteringStore;
 pub use follow::{Source, follow, follow_all, recorded_name};

@@ -4,6 +4,7 @@ use reqwest::{Client, ClientBuilder, IntoUrl, Response};
 
 /// Returns the builder of a client that trusts no CA yet. Loading those of the system takes longer than a request.
 pub fn builder() -> ClientBuilder {
+    #[allow(deprecated, reason = "ring is the only back end")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     Client::builder().tls_certs_only([])
 }

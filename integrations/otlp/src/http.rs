@@ -13,6 +13,7 @@ use rustls_platform_verifier::BuilderVerifierExt;
 
 /// Returns a client that trusts the system's CAs. It installs no default provider: the program may still install one.
 pub(crate) fn client() -> Result<Client, Box<dyn Error>> {
+    #[allow(deprecated, reason = "ring is the only back end")]
     let provider = CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(ring::default_provider()));
     let tls = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let tls = tls.with_platform_verifier()?.with_no_client_auth();

@@ -12,7 +12,8 @@ mod snapshots;
 
 pub use decision::{Decision, DecisionError};
 pub use several::{Decide, States};
-pub(crate) use snapshots::{Format, Unsaved};
+#[doc(hidden)]
+pub use snapshots::{Format, Unsaved};
 pub use snapshots::{SNAPSHOT_EVENTS, Snapshots};
 
 use crate::{
@@ -104,7 +105,8 @@ pub trait Aggregate: Default + Send + Sync + 'static {
 }
 
 /// Applies a stored event to an aggregate, if the event is one of its types.
-pub(crate) fn apply<A: Aggregate>(aggregate: &mut A, stored: &Stored) -> Result<(), ApiError> {
+#[doc(hidden)]
+pub fn apply<A: Aggregate>(aggregate: &mut A, stored: &Stored) -> Result<(), ApiError> {
     if A::Event::READS.contains(&stored.event.kind.as_str()) {
         let decoded = Encoded::from(stored).decode();
         let events = decoded.map_err(|error| ApiError::new(&codes::UNDECODABLE, error.to_string()))?;

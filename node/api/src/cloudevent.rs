@@ -43,7 +43,7 @@ use sha1::{Digest as _, Sha1};
 use uuid::{Builder, Uuid};
 
 use self::read::{Identity, read, text};
-pub(crate) use self::{
+pub use self::{
     identified::Identified,
     mistakes::misplaced,
     read::{extension, given},
@@ -104,7 +104,7 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn wrong(name: &str, why: impl Into<String>) -> Self {
+    pub fn wrong(name: &str, why: impl Into<String>) -> Self {
         Self::Wrong { name: name.to_owned(), why: why.into() }
     }
 }
@@ -175,7 +175,7 @@ pub fn derived_id(source: &str, given: &str) -> Uuid {
 
 /// Returns the UUIDv5 of the concatenated parts in [`NAMESPACE`]. The `sha1` crate uses the CPU's SHA instructions,
 /// which is three times as fast as the implementation in `uuid`.
-pub(crate) fn uuid_v5(parts: impl IntoIterator<Item: AsRef<[u8]>>) -> Uuid {
+pub fn uuid_v5(parts: impl IntoIterator<Item: AsRef<[u8]>>) -> Uuid {
     let mut sha1 = Sha1::new_with_prefix(NAMESPACE);
     parts.into_iter().for_each(|part| sha1.update(part));
     let hash: [u8; 20] = sha1.finalize().into();
@@ -203,7 +203,7 @@ pub fn request_id(events: &[impl EventContent]) -> Uuid {
 ///
 /// # Errors
 /// If an event cannot be stored, or there is none to which the conditions apply.
-pub(crate) fn prepared(mut request: append::Request) -> Result<append::Request, ApiError> {
+pub fn prepared(mut request: append::Request) -> Result<append::Request, ApiError> {
     check_append(&mut request)?;
     identify_append(&mut request);
     Ok(request)
@@ -213,7 +213,7 @@ pub(crate) fn prepared(mut request: append::Request) -> Result<append::Request, 
 ///
 /// # Errors
 /// If an event cannot be stored, or there is none to which the conditions apply.
-pub(crate) fn check_append(request: &mut append::Request) -> Result<(), ApiError> {
+pub fn check_append(request: &mut append::Request) -> Result<(), ApiError> {
     check_has_events(request)?;
     for (nth, event) in request.events.iter_mut().enumerate() {
         without_empty(event);
@@ -224,7 +224,7 @@ pub(crate) fn check_append(request: &mut append::Request) -> Result<(), ApiError
 }
 
 /// Refuses conditions without events: there is nothing that they could prevent.
-pub(crate) fn check_has_events(request: &append::Request<impl EventContent>) -> Result<(), ApiError> {
+pub fn check_has_events(request: &append::Request<impl EventContent>) -> Result<(), ApiError> {
     if request.events.is_empty() && !(request.conditions.is_empty() && request.expect.is_empty()) {
         let why = "the append has conditions or expected revisions, but no events";
         return Err(ApiError::new(&codes::INVALID_APPEND, why));
@@ -233,7 +233,7 @@ pub(crate) fn check_has_events(request: &append::Request<impl EventContent>) -> 
 }
 
 /// Gives an append and its events their ids.
-pub(crate) fn identify_append(request: &mut append::Request) {
+pub fn identify_append(request: &mut append::Request) {
     request.events.iter_mut().for_each(identify);
     if request.request.is_nil() {
         request.request = request_id(&request.events);
@@ -241,7 +241,7 @@ pub(crate) fn identify_append(request: &mut append::Request) {
 }
 
 /// Removes an empty stream or key, which a program may have made of an empty field: other encodings have none.
-pub(crate) fn without_empty(event: &mut Event) {
+pub fn without_empty(event: &mut Event) {
     event.stream.take_if(|stream| stream.is_empty());
     event.key.take_if(|key| key.is_empty());
 }

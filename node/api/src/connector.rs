@@ -23,7 +23,7 @@ type Stream = MaybeHttpsStream<TokioIo<TcpStream>>;
 
 /// Opens connections. Clones share TLS sessions.
 #[derive(Clone, Debug)]
-pub(crate) struct Connector {
+pub struct Connector {
     /// Set on first use if it trusts the machine's certificate authorities, which take milliseconds to load.
     tls: Arc<OnceLock<ClientConfig>>,
     /// The protocol that it offers by ALPN.
@@ -34,13 +34,13 @@ pub(crate) struct Connector {
 impl Connector {
     /// Returns a connector for HTTP/1.1 that trusts these certificate authorities, or else those of the machine. The
     /// timeout includes the TLS handshake.
-    pub(crate) fn new(roots: Option<RootCertStore>, timeout: Duration) -> Self {
+    pub fn new(roots: Option<RootCertStore>, timeout: Duration) -> Self {
         let tls = roots.map_or_else(OnceLock::new, |roots| tls_config(roots).into());
         Self { tls: Arc::new(tls), protocol: "http/1.1", timeout }
     }
 
     /// Returns the same connector for HTTP/2.
-    pub(crate) fn http2(&self) -> Self {
+    pub fn http2(&self) -> Self {
         Self { protocol: "h2", ..self.clone() }
     }
 
@@ -91,7 +91,7 @@ pub(crate) fn causes<'e>(error: &'e (dyn Error + 'static)) -> impl Iterator<Item
 }
 
 /// Returns the message of an error's innermost cause, such as the operating system's reason.
-pub(crate) fn root_cause(error: &(dyn Error + 'static)) -> String {
+pub fn root_cause(error: &(dyn Error + 'static)) -> String {
     causes(error).last().unwrap_or(error).to_string()
 }
 
@@ -108,7 +108,7 @@ pub(crate) fn is_timeout(error: &(dyn Error + 'static)) -> bool {
 fn system_roots() -> RootCertStore {
     let found = rustls_native_certs::load_native_certs();
     if found.certs.is_empty() {
-        tracing::warn!(errors = ?found.errors, "found no certificate authorities: requests over https will fail");
+        crate::log::warn!(errors = ?found.errors, "found no certificate authorities: requests over https will fail");
     }
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.certs);

@@ -1,5 +1,8 @@
 //! The error that HTTP, the command line and the library share: a code, its class, a message and a hint.
 
+#[cfg(feature = "cluster")]
+mod of_cluster;
+
 use std::{borrow::Cow, collections::BTreeMap, fmt, time::Duration};
 
 use evener_core::{
@@ -22,8 +25,8 @@ use crate::{
 pub use crate::codes::Class;
 
 /// An error as HTTP, the command line and the library show it.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Error"))]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[schemars(rename = "Error")]
 pub struct ApiError {
     /// The error code, such as `EV0123`; `evener explain EV0123` describes it.
     pub code: Cow<'static, str>,
@@ -48,8 +51,7 @@ pub struct ApiError {
 }
 
 /// Machine-readable details of a conflicting append or change.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(default)]
 pub struct Conflict {
     /// The index of the condition that does not hold, from 0.
@@ -76,8 +78,7 @@ pub struct Conflict {
 }
 
 /// The position of an id.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct StoredId {
     /// The event's id if it is a UUID in lower case; else the UUID derived from it.
     pub id: Uuid,
@@ -276,7 +277,8 @@ impl From<OnlyStubs> for ApiError {
 }
 
 /// Returns the error for events of an append that match only the stubs at these positions.
-pub(crate) fn only_stubs(stubs: Vec<(Uuid, Position)>) -> ApiError {
+#[doc(hidden)]
+pub fn only_stubs(stubs: Vec<(Uuid, Position)>) -> ApiError {
     let first = stubs.first().map(|(id, at)| format!(": the first is {id} at position {at}")).unwrap_or_default();
     let (count, were) = (stubs.len(), if stubs.len() == 1 { "was" } else { "were" });
     let message = format!("{count} of the append's events {were} erased, and cannot be stored again{first}");
@@ -318,57 +320,9 @@ impl From<RefusalReason> for ApiError {
 }
 
 /// Returns whether a failure was caused by the archive. Reports of damage and errors of peers keep only its text.
-#[cfg(server)]
-pub(crate) fn is_of_archive(message: &str) -> bool {
+#[doc(hidden)]
+pub fn is_of_archive(message: &str) -> bool {
     message.contains(&evener_store::archive::Unavailable(String::new()).to_string())
-}
-
-#[cfg(server)]
-impl From<evener_cluster::Error> for ApiError {
-    fn from(error: evener_cluster::Error) -> Self {
-        use evener_cluster::{Class as Theirs, ErrorReason};
-        let evener_cluster::Error { class, reason, message, retry_after, refusal, why, .. } = error;
-        let refused = refusal.map(|refusal| match *refusal {
-            Refusal::Duplicate { stored, .. } if reason == Some(ErrorReason::OnlyStubs) => only_stubs(stored),
-            refusal => refusal.into(),
-        });
-        let refused = refused.or_else(|| why.map(|why| Self::from(*why)));
-        let error = match (refused, class) {
-            (Some(refused), _) => refused,
-            (None, Theirs::Refused | Theirs::Overloaded) if is_of_archive(&message) => {
-                Self::new(&codes::BUCKET, message)
-            }
-            (None, _) if reason == Some(ErrorReason::ConditionBudget) => {
-                Self::new(&codes::LIMIT, message).hint("a condition searches only the events from its marker on")
-            }
-            (None, _) if reason == Some(ErrorReason::Damaged) => {
-                Self::new(&codes::UNREADABLE, message).hint("see \"Data may be damaged\" in the runbook")
-            }
-            (None, Theirs::Invalid) => Self::new(&codes::INVALID_CHANGE, message),
-            (None, Theirs::Conflict) => Self::new(&codes::EXISTS, message),
-            // The level rises a moment after the last member is upgraded, so a client may still repeat the request.
-            (None, Theirs::Refused) if message.ends_with("upgrade all members first") => {
-                Self::new(&codes::STOPPING, message).hint("`evener cluster status` shows the version of each member")
-            }
-            // Another node may accept what this one refuses because it is not the leader or has stopped.
-            (None, Theirs::Refused) => Self::new(&codes::STOPPING, message),
-            (None, Theirs::Unknown) => Self::new(&codes::OUTCOME_UNKNOWN, message),
-            (None, Theirs::Overloaded) => {
-                let code = match reason {
-                    Some(ErrorReason::DiskReserve) => &codes::DISK_RESERVE,
-                    Some(ErrorReason::NoLeader) => &codes::NO_LEADER,
-                    Some(ErrorReason::ConditionBudget | ErrorReason::Damaged | ErrorReason::OnlyStubs) | None => {
-                        &codes::OVERLOADED
-                    }
-                };
-                Self::new(code, message)
-            }
-        };
-        match retry_after {
-            Some(wait) => error.retry_after(wait),
-            None => error,
-        }
-    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,8 @@
 mod diagnostics;
 mod event;
 mod payload;
-pub(crate) mod tags;
+#[doc(hidden)]
+pub mod tags;
 
 mod delivery;
 
@@ -25,7 +26,8 @@ mod function;
 
 mod function_runner;
 mod incomplete;
-pub(crate) mod inline;
+#[doc(hidden)]
+pub mod inline;
 mod processor;
 mod reset;
 
@@ -33,17 +35,23 @@ mod letters;
 mod pool;
 mod run;
 #[cfg(feature = "postgres")]
-pub(crate) mod search_path;
+#[doc(hidden)]
+pub mod search_path;
 mod sequence_lock;
 mod spans;
-pub(crate) mod stubs;
+#[doc(hidden)]
+pub mod stubs;
 mod watch;
 
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod sample;
 #[cfg(test)]
 mod tests;
 
 pub use batch::{BATCH_EVENTS_MAX, Batch, Delivered};
-pub(crate) use checkpoint::{Cause, ClaimRule, Failure, OpenTransaction, SegmentCheckpoint, Store, Tables};
+#[doc(hidden)]
+pub use checkpoint::{Cause, ClaimRule, Failure, OpenTransaction, SegmentCheckpoint, Store, Tables};
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use checkpoint::{Checkpoint, CheckpointDatabase, HasPool};
 pub use codec::{Bincode, Codec, CodecError, Protobuf, RawBytes};
@@ -51,9 +59,11 @@ pub use codec::{Bincode, Codec, CodecError, Protobuf, RawBytes};
 pub use codec::{EncodedPayload, encode_with};
 pub use context_ref::ContextRef;
 pub use delivery::{CAUSE_BYTES_MAX, Delivery, Row, Runner, SequenceNames, Verdict};
-pub(crate) use delivery::{MissingComponent, cause};
+#[doc(hidden)]
+pub use delivery::{MissingComponent, cause};
 pub use emit::Emit;
-pub(crate) use emit::EmittedEvents;
+#[doc(hidden)]
+pub use emit::EmittedEvents;
 /// Deprecated: the former name of [`DurationExt`].
 // A second trait would make `30.secs()` ambiguous, and `#[deprecated]` has no effect on a re-export.
 #[doc(hidden)]
@@ -64,20 +74,26 @@ pub use event::{Decode, Event, Raw, decode, encode};
 pub use event::{Encoded, all_names, names_len};
 pub use extract::{Attempt, Claim, FromDelivery, Meta, ReplayContext, Replaying, State};
 pub use function::{BlockingHandler, Handler, Handling};
-pub(crate) use function_runner::sequence_of;
+#[doc(hidden)]
+pub use function_runner::sequence_of;
 pub use incomplete::Incomplete;
-pub(crate) use letters::{LetterHost, Letters, NextLetter};
+#[doc(hidden)]
+pub use letters::{LetterHost, Letters, NextLetter};
 #[doc(hidden)]
 pub use pool::{Handlers, Running};
 pub use processor::{Component, Processor, Ready, SEGMENTS};
 pub use reset::{FromState, Reset};
-pub(crate) use run::{Emitted, Host, Ran, Run, fault_of};
-pub(crate) use sequence_lock::{SequenceGuard, SequenceLocks};
-pub(crate) use spans::Spans;
+#[doc(hidden)]
+pub use run::{Emitted, Host, Ran, Run, fault_of};
+#[doc(hidden)]
+pub use sequence_lock::{SequenceGuard, SequenceLocks};
+#[doc(hidden)]
+pub use spans::Spans;
 pub use tags::{Tagged, tag_of};
 pub(crate) use watch::HandlerTimer;
 #[doc(hidden)]
 pub use watch::{BlockedThread, HandlerWatch};
 
 /// Maximum number of unanswered events of one program.
-pub(crate) const CREDITS_MAX: u32 = 1_024;
+#[doc(hidden)]
+pub const CREDITS_MAX: u32 = 1_024;

@@ -1,4 +1,4 @@
-//! The items that a program with handlers needs: `use evener::prelude::*;`.
+//! The part of `evener::prelude` that needs no node.
 
 pub use serde::{Deserialize, Serialize};
 
@@ -10,6 +10,6 @@ pub use crate::handler::Decode as _;
 pub use crate::handler::Every;
 pub use crate::{
     Aggregate, Attempt, Batch, Claim, Component, Criteria, Criterion, DurationExt, Emit, Error, Event, FromDelivery,
-    LogEvent, Meta, Node, OnError, Outcome, Position, Processor, Raw, ReplayContext, Replaying, Reset, Result,
-    Revision, SequencedBy, Sequencing, Snapshots, Start, State, node::NoStream,
+    LogEvent, Meta, OnError, Outcome, Position, Processor, Raw, ReplayContext, Replaying, Reset, Result, Revision,
+    SequencedBy, Sequencing, Snapshots, Start, State,
 };

@@ -13,8 +13,7 @@ use crate::event::LogEvent;
 const ERASED_CAUSE: &str = "an event has failed, and is erased";
 
 /// The status of one actor.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct ActorStatus {
     /// The name, unique on the node: `balances/3`.
     pub name: String,
@@ -31,13 +30,12 @@ pub struct ActorStatus {
     /// The last error.
     pub last_error: Option<String>,
     /// When it entered this phase, in milliseconds since the Unix epoch.
-    #[cfg_attr(server, schemars(with = "u64"))]
+    #[schemars(with = "u64")]
     pub since: Timestamp,
 }
 
 /// A segment that is not progressing, for a reason that only its owner knows.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Standstill {
     /// The processor.
     pub processor: String,
@@ -50,13 +48,12 @@ pub struct Standstill {
     /// The reason.
     pub reason: String,
     /// When it is retried, in milliseconds since the Unix epoch.
-    #[cfg_attr(server, schemars(with = "Option<u64>"))]
+    #[schemars(with = "Option<u64>")]
     pub retry_at: Option<Timestamp>,
 }
 
 /// A processor for which the program on this node requests a different number of segments than it was created with.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct SegmentsWanted {
     /// The processor.
     pub processor: String,
@@ -136,7 +133,8 @@ impl StatusBoard {
     }
 
     /// Sets the events that an actor's texts may quote. They are hidden from the moment when one of them is erased.
-    pub(crate) fn set_quoted(&self, actor: &str, events: Vec<LogEvent>) {
+    #[doc(hidden)]
+    pub fn set_quoted(&self, actor: &str, events: Vec<LogEvent>) {
         self.0.quoted.lock().insert(actor.to_owned(), events);
     }
 

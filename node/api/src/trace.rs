@@ -40,7 +40,7 @@ impl Propagator {
 
 /// Returns whether this process traces appends and handlers.
 #[inline]
-pub(crate) fn is_on() -> bool {
+pub fn is_on() -> bool {
     PROPAGATOR.get().is_some()
 }
 
@@ -72,11 +72,11 @@ pub struct TraceContext {
 }
 
 impl TraceContext {
-    pub(crate) fn of_span(span: &Span) -> Option<Self> {
+    pub fn of_span(span: &Span) -> Option<Self> {
         (PROPAGATOR.get()?.context_of)(span)
     }
 
-    pub(crate) fn of_event(event: &Event) -> Option<Self> {
+    pub fn of_event(event: &Event) -> Option<Self> {
         let text = |wanted: &str| {
             let (_, json) = event.extensions.iter().find(|(name, _)| name == wanted)?;
             serde_json::from_str::<String>(json).ok()
@@ -98,7 +98,7 @@ impl TraceContext {
     }
 
     /// Adds it to the events that have no context, unless the append would then exceed a limit.
-    pub(crate) fn add_to(&self, request: &mut Request, limits: &Limits) {
+    pub fn add_to(&self, request: &mut Request, limits: &Limits) {
         // With an extension, a stub would become an event.
         let is_untraced =
             |nth: &usize| !request.events[*nth].is_erased() && !request.events[*nth].extensions.iter().any(is_context);
@@ -119,17 +119,17 @@ impl TraceContext {
 }
 
 /// Returns whether an extension is part of a trace context.
-pub(crate) fn is_context((name, _): &(String, String)) -> bool {
+pub fn is_context((name, _): &(String, String)) -> bool {
     name == PARENT || name == STATE
 }
 
 /// The span of one append.
-pub(crate) struct AppendSpan(Span);
+pub struct AppendSpan(Span);
 
 impl AppendSpan {
     /// Begins the span, and adds its context to the events. Without `parent`, it is a child of the current span.
-    pub(crate) fn begin(parent: Option<TraceContext>, request: &mut Request, limits: &Limits) -> Self {
-        let span = tracing::info_span!(
+    pub fn begin(parent: Option<TraceContext>, request: &mut Request, limits: &Limits) -> Self {
+        let span = crate::log::info_span!(
             "append",
             otel.kind = "producer",
             otel.status_code = Empty,
@@ -148,7 +148,7 @@ impl AppendSpan {
         Self(span)
     }
 
-    pub(crate) fn end(self, answer: &Result<Appended, ApiError>) {
+    pub fn end(self, answer: &Result<Appended, ApiError>) {
         match answer {
             Ok(Appended { first, repeated, .. }) => {
                 self.0.record("evener.position", first.0 as i64).record("evener.repeated", repeated);

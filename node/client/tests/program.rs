@@ -31,3 +31,6 @@ async fn the_client_alone_appends_reads_and_handles_events() -> Result {
     node.stop().await;
     Ok(())
 }
+
+/// A crate of events that depends on the client can be used with a node.
+const _: fn(Node, Processor) -> (evener_node::Node, evener_node::Processor) = |node, processor| (node, processor);

@@ -15,24 +15,16 @@ mod tail;
 mod wait;
 mod work;
 
-#[cfg(server)]
-mod arguments;
-#[cfg(server)]
-mod client_listener;
-#[cfg(server)]
-mod definitions;
-#[cfg(server)]
+#[cfg(feature = "server")]
 mod deprecated;
-#[cfg(server)]
-mod environment;
-#[cfg(server)]
+#[cfg_attr(not(feature = "server"), path = "node/not_embedded.rs")]
+mod embedded;
+#[cfg(feature = "server")]
 mod lifecycle;
-#[cfg(server)]
-mod running_node;
-#[cfg(server)]
+#[cfg(feature = "server")]
 mod start;
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use evener_core::{
     append::Appended,
@@ -48,38 +40,29 @@ use crate::{
     error::ApiError,
     handler::Event,
 };
-#[cfg(server)]
-use crate::{
-    backup::{self, Backup},
-    process::logs::Log,
-};
 
 pub use append::{Any, Append, Expecting, NoStream};
 pub use context::ContextHandle;
 pub use decide::{DECISION_ATTEMPTS_MAX, Loaded};
 #[doc(hidden)]
 #[allow(deprecated, reason = "it is exported for earlier programs")]
-#[cfg(server)]
+#[cfg(feature = "server")]
 pub use deprecated::Outside;
 #[doc(hidden)]
-#[cfg(server)]
-pub use environment::Environment;
+#[cfg(feature = "server")]
+pub use evener_server::node::environment::Environment;
 pub use operate::{DeadLetters, ProcessorHandle, caused_by, failed_before, of_type, sequence};
 pub use read::Reading;
 pub(crate) use read::limited_page;
 pub use snapshots::StreamSnapshots;
-#[cfg(server)]
+#[cfg(feature = "server")]
 pub use start::NodeBuilder;
 pub use tail::Tail;
 
 use decide::Turns;
+use embedded::Embedded;
 use inline::InlineProcessors;
-#[cfg(server)]
-use running_node::RunningNode;
 
-/// How long a request is retried with the same ids if its outcome is unknown, the cluster is busy, or there is no
-/// leader: longer than an election.
-pub(crate) const RETRY_TIME: Duration = Duration::from_secs(15);
 /// The name of the context that is used if none is named.
 const DEFAULT: &str = "default";
 
@@ -95,33 +78,18 @@ struct Inner {
     retry_time: Duration,
     /// The client, if this is not a node of the cluster.
     client: Option<Client>,
-    /// The node, if it runs in this process.
-    #[cfg(server)]
-    running: Option<RunningNode>,
     /// The turns of decisions that have conflicted.
     turns: Turns,
     /// The processors for which its appends wait.
     inline: InlineProcessors,
-    /// The last field, so that it also writes what the other fields log while they are dropped.
-    #[cfg(server)]
-    _log: Option<Log>,
+    /// The node, if it runs in this process.
+    running: Option<Embedded>,
 }
 
 impl Inner {
     fn new(answers: Arc<dyn Answers>, source: String, retry_time: Duration) -> Self {
         let (turns, inline) = (Turns::default(), InlineProcessors::default());
-        Self {
-            answers,
-            source,
-            retry_time,
-            client: None,
-            #[cfg(server)]
-            running: None,
-            turns,
-            inline,
-            #[cfg(server)]
-            _log: None,
-        }
+        Self { answers, source, retry_time, client: None, running: None, turns, inline }
     }
 }
 
@@ -159,10 +127,7 @@ impl Node {
 
     /// Returns whether the node runs in this process.
     fn is_embedded(&self) -> bool {
-        cfg_select! {
-            server => { self.0.running.is_some() }
-            _ => { false }
-        }
+        self.0.running.is_some()
     }
 
     /// Appends events to a stream: all or none. Nothing happens until it is awaited. It completes once the events are
@@ -370,17 +335,6 @@ impl Node {
         self.get(ask::Operations(filter)).await
     }
 
-    /// Backs up the cluster into a directory on this machine while it runs: events, processors with their progress, and
-    /// set-aside events, all as of the same moment. Another backup into the same directory copies only what is new. A
-    /// path that ends in `.tar` is a new file with the whole backup.
-    ///
-    /// # Errors
-    /// If the directory contains other data, the file exists, the destination cannot be written, or no node answers.
-    #[cfg(server)]
-    pub async fn backup(&self, target: impl AsRef<Path>) -> Result<Backup, ApiError> {
-        backup::backup(&*self.0.answers, target.as_ref(), backup::BACKUP_RATE).await
-    }
-
     /// Waits until a processor has passed every event that is in the log now (read your writes). Events that are set
     /// aside count as passed. It waits indefinitely if the processor is paused or stalled: wrap it in
     /// `tokio::time::timeout` if that can happen.
@@ -430,41 +384,4 @@ async fn stop_signal() -> std::io::Result<()> {
 #[cfg(test)]
 mod aggregate_tests;
 #[cfg(test)]
-mod balance_tests;
-#[cfg(test)]
-#[cfg(feature = "sqlite")]
-mod checkpoint_tests;
-#[cfg(test)]
-mod component_tests;
-#[cfg(test)]
-mod concurrency_tests;
-#[cfg(test)]
-mod context_tests;
-#[cfg(test)]
-mod dead_letter_tests;
-#[cfg(test)]
-mod emit_tests;
-#[cfg(test)]
-mod lag_tests;
-#[cfg(test)]
-#[cfg(feature = "sqlite")]
-mod long_sequence_tests;
-#[cfg(test)]
-mod operating_tests;
-#[cfg(test)]
-mod replay_tests;
-#[cfg(test)]
-mod running_node_tests;
-#[cfg(test)]
-mod selection_tests;
-#[cfg(test)]
-mod snapshot_tests;
-#[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod upgrade_tests;
-#[cfg(test)]
-mod version_tests;
-#[cfg(test)]
-#[cfg(feature = "sqlite")]
-mod work_tests;

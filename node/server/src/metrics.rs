@@ -201,11 +201,11 @@ impl HandlerMetrics {
 }
 
 /// Adds to the dropped emits of a processor. Logs the first one, and the total whenever it passes a power of ten.
-pub(crate) fn count_dropped_emits(processor: &str, counter: &Counter, count: usize) {
+pub fn count_dropped_emits(processor: &str, counter: &Counter, count: usize) {
     let before = counter.inc_by(count as u64);
     let total = before + count as u64;
     if before.checked_ilog10() < total.checked_ilog10() {
-        tracing::info!(processor, total, "dropped events that were emitted in a replay; a reset as new stores them");
+        crate::log::info!(processor, total, "dropped events that were emitted in a replay; a reset as new stores them");
     }
 }
 

@@ -5,7 +5,7 @@ use std::{ops::Range, time::Duration};
 use evener_core::hash;
 use tokio::time::sleep;
 
-use super::{Node, operate::ProcessorHandle};
+use super::{Node, ProcessorHandle};
 use crate::{ResetAt, ResetRequest, engine, prelude::*};
 
 #[derive(Event, Serialize, Deserialize)]

@@ -115,7 +115,7 @@ async fn p6_a_sequence_of_any_length_waits_without_stalling_its_segment() {
         let limits = Limits { letters_max: 10, ..Limits::DEFAULT };
         let (operation, change) = (Uuid::from_u128(1), Change::SetLimits(limits));
         let set = Command::Operate(Operate { operation, principal: None, reason: None, change });
-        node.0.running.as_ref().unwrap().cluster.propose(set).await.unwrap();
+        node.running().unwrap().cluster.propose(set).await.unwrap();
 
         for cents in (0..EVENTS).step_by(500) {
             let events = (cents..cents + 500).flat_map(|cents| [0, 1].map(|account| Credited { account, cents }));

@@ -40,7 +40,7 @@ async fn progress_is_gathered_up_to_a_few_events_unless_a_client_waits_for_it() 
         for nth in 0..100 {
             ticks.tick().await;
             node.append("s", [Tick { nth }]).await.unwrap();
-            let state = node.0.running.as_ref().unwrap().cluster.state();
+            let state = node.running().unwrap().cluster.state();
             let unreported = state.head(crate::ContextId::DEFAULT).0 - state.processor("a").unwrap().low().unwrap().0;
             assert!(unreported <= unreported_max, "{unreported}");
         }
@@ -73,7 +73,7 @@ impl Runner for Faulty {
 async fn a_restart_of_an_actor_is_a_finding_for_the_time_of_the_window() {
     let node = Node::ephemeral().operating(|it| it.health_window = Duration::from_secs(10)).processor(processor("a"));
     let node = node.start().await.unwrap();
-    let running = node.0.running.as_ref().unwrap();
+    let running = node.running().unwrap();
     running.actors.stop().await;
     let (cluster, board) = (running.cluster.clone(), running.engine.board().clone());
     let definition = cluster.state().processor("a").unwrap().definition.clone();
@@ -81,7 +81,8 @@ async fn a_restart_of_an_actor_is_a_finding_for_the_time_of_the_window() {
     let _actors = Actors::start(services, vec![(definition, Arc::new(Faulty(false.into())))], Default::default()).await;
     node.append("s", [Tick { nth: 0 }]).await.unwrap();
     node.caught_up("a").await.unwrap();
-    let is_found = async || node.get(GetHealth {}).await.unwrap().findings.iter().any(|it| it.code == "actor-restarts");
+    let is_found =
+        async || node.get(GetHealth::default()).await.unwrap().findings.iter().any(|it| it.code == "actor-restarts");
     assert!(is_found().await);
     for _ in 0..2_000 {
         advance(Duration::from_millis(10)).await;

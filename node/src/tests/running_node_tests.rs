@@ -148,7 +148,7 @@ async fn skipped_handled_and_failed_events_are_counted() {
     node.append("s", [7, 8, 7, 9].map(|account| Opened { account })).await.unwrap();
     node.caught_up("picky").await.unwrap();
     assert_eq!(node.processor("picky").status().await.unwrap().skipped, 3);
-    let metrics = node.0.running.as_ref().unwrap().engine.metrics().text();
+    let metrics = node.running().unwrap().engine.metrics().text();
     for line in [
         r#"evener_events_handled_total{processor="picky"} 1"#,
         r#"evener_handler_failures_total{processor="picky",verdict="retry"} 2"#,

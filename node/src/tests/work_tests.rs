@@ -22,13 +22,14 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use evener_server::runners::remote::CONNECT_WAIT;
+
 use super::{Node, sequence};
 use crate::{
     HasPool, ResetAt, ResetRequest,
     client::program::{Work, handle_events},
     error::ApiError,
     prelude::*,
-    runners::remote::CONNECT_WAIT,
     settings::Settings,
 };
 

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 use crate::top;
 
 pub(crate) const PROTOS: &[&str] = &["evener/v1/evener.proto", "grpc/health/v1/health.proto", "umadb/v1/umadb.proto"];
-pub(crate) const PLACE: &str = "node/src/wire/protobuf/generated";
+pub(crate) const PLACE: &str = "node/api/src/wire/protobuf/generated";
 
 /// The services whose clients are compiled for tests only.
 const SERVED: [&str; 2] = ["grpc.health.v1", "umadb.v1"];
@@ -26,7 +26,9 @@ pub(crate) fn generate(protos: &Path) -> BTreeMap<String, String> {
     let builder = tonic_prost_build::configure().build_transport(false).btree_map(".").emit_rerun_if_changed(false);
     let builder = builder.codec_path("crate::wire::protobuf::codec::Codec").bytes("packed_events");
     let builder = builder.bytes(".evener.v1.AppendRequest.events");
-    let builder = SERVED.iter().fold(builder, |builder, path| builder.client_mod_attribute(path, "#[cfg(test)]"));
+    let builder = SERVED
+        .iter()
+        .fold(builder, |builder, path| builder.client_mod_attribute(path, r#"#[cfg(feature = "testing")]"#));
     builder.out_dir(out.path()).compile_fds(files).unwrap();
     files_in(out.path())
 }
@@ -51,7 +53,7 @@ fn the_typescript_client_has_the_interface_of_the_servers() {
 fn reflection_describes_the_protos() {
     let mut compiler = protox::Compiler::new([top().join("node/proto")]).unwrap();
     let descriptors = compiler.open_files(PROTOS).unwrap().encode_file_descriptor_set();
-    check_current("node/src/wire/protobuf/descriptors.bin", &descriptors);
+    check_current("node/server/src/server/grpc/descriptors.bin", &descriptors);
 }
 
 #[test]

@@ -19,6 +19,21 @@ pub(crate) enum Allowed {
     AllExcept(&'static [&'static str]),
 }
 
+/// The facade and the crates behind it. Cargo keeps their order, since each depends on those before it.
+const LIBRARY: Allowed = Allowed::AllExcept(&[
+    "evener-cli",
+    "evener-tests",
+    "bincode",
+    "openraft",
+    "openraft-rt",
+    "openraft-rt-tokio",
+    // Only the command line needs these; a program that embeds a node does not compile them.
+    "clap",
+    "comfy-table",
+    "crossterm",
+    "hdrhistogram",
+    "indicatif",
+]);
 const INTEGRATION: Allowed = Allowed::AllExcept(&["evener-cli", "evener-tests", "bincode", "openraft", "ractor"]);
 
 pub(crate) const LAYERS: &[Layer] = &[
@@ -69,24 +84,10 @@ pub(crate) const LAYERS: &[Layer] = &[
             "uuid",
         ]),
     },
-    Layer {
-        package: "evener",
-        folder: "node",
-        allowed: Allowed::AllExcept(&[
-            "evener-cli",
-            "evener-tests",
-            "bincode",
-            "openraft",
-            "openraft-rt",
-            "openraft-rt-tokio",
-            // Only the command line needs these; a program that embeds a node does not compile them.
-            "clap",
-            "comfy-table",
-            "crossterm",
-            "hdrhistogram",
-            "indicatif",
-        ]),
-    },
+    Layer { package: "evener-api", folder: "node/api", allowed: LIBRARY },
+    Layer { package: "evener-server", folder: "node/server", allowed: LIBRARY },
+    Layer { package: "evener-handles", folder: "node/handles", allowed: LIBRARY },
+    Layer { package: "evener", folder: "node", allowed: LIBRARY },
     Layer {
         package: "evener-cli",
         folder: "node/cli",
@@ -105,15 +106,7 @@ pub(crate) const LAYERS: &[Layer] = &[
     Layer {
         package: "evener-client",
         folder: "node/client",
-        allowed: Allowed::AllExcept(&[
-            "evener-cluster",
-            "evener-cli",
-            "evener-tests",
-            "axum",
-            "ractor",
-            "rcgen",
-            "schemars",
-        ]),
+        allowed: Allowed::Only(&["evener", "evener-api", "evener-handles"]),
     },
     Layer { package: "evener-derive", folder: "node/derive", allowed: Allowed::Only(&["proc-macro2", "quote", "syn"]) },
     Layer { package: "evener-axon", folder: "integrations/axon", allowed: INTEGRATION },

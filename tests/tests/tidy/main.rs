@@ -113,7 +113,9 @@ fn sibling_modules_import_each_other_in_no_cycle() {
 #[test]
 fn a_module_imports_only_those_declared_before_it() {
     let sources = sources();
-    assert_none(&["cluster/src/lib.rs", "node/src/lib.rs"].map(|root| cycles::check_order(&sources, root)).concat());
+    for folder in ["cluster", "node/api", "node/server", "node/handles", "node"] {
+        assert_none(&cycles::check_order(&sources, &format!("{folder}/src/lib.rs")));
+    }
     let violations = |root| {
         let files = [("x/src/lib.rs", root), ("x/src/a.rs", "use crate::b::B;"), ("x/src/b.rs", "struct B;")];
         let sources = files.map(|(file, text)| Source::new(file, text, Kind::Product).unwrap());
@@ -122,11 +124,41 @@ fn a_module_imports_only_those_declared_before_it() {
     assert_eq!((violations("mod b; mod a;"), violations("mod a; mod b;")), (0, 1));
 }
 
+/// Returns the crates that a program compiles if it depends on this package alone.
+fn compiled_for(package: &str, features: &str) -> Vec<String> {
+    let mut tree = Command::new(env!("CARGO"));
+    tree.current_dir(top()).args(["tree", "--frozen", "--edges", "no-dev", "--prefix", "none"]);
+    let tree = tree.args(["--package", package, "--features", features]).output().unwrap();
+    assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+    String::from_utf8(tree.stdout).unwrap().lines().map(|line| line.split(' ').next().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn a_client_compiles_no_server() {
+    let (client, whole) = (compiled_for("evener-client", "postgres,sqlite"), compiled_for("evener-client", "node"));
+    for name in ["evener-server", "evener-cluster", "axum", "ractor", "rcgen"].map(String::from) {
+        assert!(!client.contains(&name) && whole.contains(&name), "{name}");
+    }
+}
+
+/// MongoDB's driver is the exception: it works only with aws-lc.
+#[test]
+fn ring_is_the_only_tls_back_end() {
+    let all = compiled_for("evener-cli", "axon,brokers,otlp,postgres,s3");
+    assert!(all.contains(&"ring".into()) && !all.contains(&"aws-lc-rs".into()));
+}
+
+#[test]
+fn a_crate_behind_the_facade_logs_under_its_name() {
+    refused("node/server/src/a.rs", "fn a() { tracing::warn!(\"b\") }", "2: names `tracing::warn`");
+    fine("node/server/src/a.rs", "fn a() { crate::log::warn!(\"b\") }");
+}
+
 #[test]
 fn only_the_gate_holds_the_engine() {
     for path in ["crate::engine::Engine", "crate::runners::remote::RemotePrograms"] {
-        refused("node/src/server/page.rs", &format!("use {path};"), &format!("2: names `{path}`"));
-        fine("node/src/server/gate.rs", &format!("use {path};"));
+        refused("node/server/src/server/page.rs", &format!("use {path};"), &format!("2: names `{path}`"));
+        fine("node/server/src/server/gate.rs", &format!("use {path};"));
     }
 }
 
@@ -167,9 +199,11 @@ fn core_may_not_use_std_or_hash_maps() {
 
 #[test]
 fn a_wrapped_crate_is_used_in_one_place() {
-    for (name, place) in
-        [("bincode", "store/src/codec.rs"), ("openraft", "cluster/src/raft/a.rs"), ("ractor", "node/src/actors/a.rs")]
-    {
+    for (name, place) in [
+        ("bincode", "store/src/codec.rs"),
+        ("openraft", "cluster/src/raft/a.rs"),
+        ("ractor", "node/server/src/actors/a.rs"),
+    ] {
         let line = format!("use {name}::config::{{standard, Limit}};");
         let tree = format!("2: names `{name}::config::standard`");
         let both = [tree.as_str(), &format!("2: names `{name}::config::Limit`")].map(String::from);

@@ -22,28 +22,37 @@ pub const SNAPSHOT_EVENTS: u64 = 100;
 ///     .at_event("account.closed.v1");
 /// ```
 pub struct Snapshots<A> {
-    pub(crate) format: Option<Format<A>>,
+    #[doc(hidden)]
+    pub format: Option<Format<A>>,
     events: u64,
     loading: Duration,
     kind: Option<&'static str>,
 }
 
 /// The name of the snapshots, and how they are written and read.
-pub(crate) struct Format<A> {
-    pub(crate) name: &'static str,
-    pub(crate) write: fn(&A) -> serde_json::Result<Vec<u8>>,
-    pub(crate) read: fn(&[u8]) -> serde_json::Result<A>,
+#[doc(hidden)]
+pub struct Format<A> {
+    #[doc(hidden)]
+    pub name: &'static str,
+    #[doc(hidden)]
+    pub write: fn(&A) -> serde_json::Result<Vec<u8>>,
+    #[doc(hidden)]
+    pub read: fn(&[u8]) -> serde_json::Result<A>,
 }
 
 /// What was read since the last snapshot.
 #[derive(Debug, Default)]
-pub(crate) struct Unsaved {
+#[doc(hidden)]
+pub struct Unsaved {
     /// The number of events.
-    pub(crate) events: u64,
+    #[doc(hidden)]
+    pub events: u64,
     /// The time it took to read them.
-    pub(crate) loading: Duration,
+    #[doc(hidden)]
+    pub loading: Duration,
     /// Whether an event has the type at which a snapshot is taken.
-    pub(crate) has_kind: bool,
+    #[doc(hidden)]
+    pub has_kind: bool,
 }
 
 impl<A> Snapshots<A> {
@@ -72,12 +81,14 @@ impl<A> Snapshots<A> {
     }
 
     /// Returns whether a snapshot is taken at an event of this type.
-    pub(crate) fn is_at(&self, kind: &str) -> bool {
+    #[doc(hidden)]
+    pub fn is_at(&self, kind: &str) -> bool {
         self.kind == Some(kind)
     }
 
     /// Returns whether a snapshot is due.
-    pub(crate) fn are_due(&self, unsaved: &Unsaved) -> bool {
+    #[doc(hidden)]
+    pub fn are_due(&self, unsaved: &Unsaved) -> bool {
         let Unsaved { events, loading, has_kind } = *unsaved;
         events > 0 && (events >= self.events || loading > self.loading || has_kind)
     }

@@ -3,25 +3,24 @@
 use std::fmt;
 
 use evener_core::access::Role;
+use evener_derive::HasLiteral;
 use serde::{Deserialize, Serialize};
 
 /// A request to list the access tokens.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ListTokens {}
 
 /// A request to create an access token.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct CreateToken {
     /// Its name, which operations and audit events record.
     pub name: String,
     /// Its roles.
-    #[cfg_attr(server, schemars(schema_with = "roles"))]
+    #[schemars(schema_with = "roles")]
     pub roles: Vec<Role>,
     /// The contexts that its roles apply to; by default all except `system`.
     #[serde(default)]
@@ -42,8 +41,7 @@ pub struct CreateToken {
 }
 
 /// A request to revoke an access token.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct RevokeToken {
@@ -57,8 +55,7 @@ pub struct RevokeToken {
 }
 
 /// An access token, without its secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct Token {
     /// Its name.
@@ -78,8 +75,7 @@ pub struct Token {
 }
 
 /// A token that was just created.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct NewToken {
     /// The secret, which is never shown again; absent in a dry run, or if the caller generated it.
@@ -90,8 +86,7 @@ pub struct NewToken {
 }
 
 /// A request to invite a node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Invite {
@@ -105,8 +100,7 @@ pub struct Invite {
 }
 
 /// An invitation, with which one node gets its certificate.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct Invitation {
     /// The line for `--invite-file`; absent in a dry run.
@@ -116,8 +110,7 @@ pub struct Invitation {
 }
 
 /// A secret, which `Debug` does not show.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(transparent)]
 pub struct SecretText(pub String);
 
@@ -151,7 +144,6 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-#[cfg(server)]
 fn roles(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
     schemars::json_schema!({"type": "array", "minItems": 1, "items": {"enum": Role::ALL}})
 }

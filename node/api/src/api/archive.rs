@@ -1,10 +1,10 @@
 //! The requests and replies for an archive that needs an operator.
 
+use evener_derive::HasLiteral;
 use serde::{Deserialize, Serialize};
 
 /// A request to give the archive to this cluster, although another copy of it has used the archive too.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct AdoptArchive {
@@ -16,8 +16,7 @@ pub struct AdoptArchive {
 }
 
 /// The consequences of adopting an archive. Objects are named relative to `archive`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct AdoptedArchive {
     /// The URL of the archive.
@@ -33,8 +32,7 @@ pub struct AdoptedArchive {
 }
 
 /// A request to list the damaged objects of the archive, or to take a part of a chunk from a backup.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct RepairArchive {
@@ -56,8 +54,7 @@ pub struct RepairArchive {
 }
 
 /// An object of the archive that is missing or has wrong bytes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct DamagedObject {
     /// The first entry of its chunk.

@@ -71,7 +71,8 @@ macro_rules! requests {
 
         impl Request {
             /// Returns its verb.
-            pub(crate) fn verb(&self) -> Verb {
+            #[doc(hidden)]
+            pub fn verb(&self) -> Verb {
                 match self {
                     $($($(Self::$verb { .. } => verb_of!($verb, $variant),)?)*)*
                     Self::Change(change) => change.what.verb(),
@@ -98,7 +99,8 @@ macro_rules! requests {
             }
 
             /// Returns its verb and its fields.
-            pub(crate) fn parts(&self) -> (Verb, Value) {
+            #[doc(hidden)]
+            pub fn parts(&self) -> (Verb, Value) {
                 let (verb, fields) = match self {
                     $($($(Self::$verb(request) => (Verb::$verb, serde_json::to_value::<&api::$request>(request)),)?)*)*
                 };
@@ -106,7 +108,8 @@ macro_rules! requests {
             }
 
             /// Passes the request to the function that answers its verb.
-            pub(crate) async fn answer<A>(&self, by: &A) -> Result<Value, ApiError>
+            #[doc(hidden)]
+            pub async fn answer<A>(&self, by: &A) -> Result<Value, ApiError>
             where
                 $($($(A: Answer<api::$request>,)?)*)*
             {
@@ -122,11 +125,13 @@ macro_rules! requests {
 verbs!(requests);
 
 /// Answers the request of one `json` verb. The engine implements it for each.
-pub(crate) trait Answer<R: Ask> {
+#[doc(hidden)]
+pub trait Answer<R: Ask> {
     fn answer(&self, request: &R) -> impl Future<Output = Result<R::Reply, ApiError>> + Send;
 }
 
 /// Returns the error for a reply of another kind than was asked for.
-pub(crate) fn mismatch() -> ApiError {
+#[doc(hidden)]
+pub fn mismatch() -> ApiError {
     ApiError::new(&codes::BUG, "the answer does not match the request")
 }

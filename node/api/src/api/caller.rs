@@ -2,18 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use evener_derive::HasLiteral;
 use serde::{Deserialize, Serialize};
 
 /// A request for the caller's name and roles.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct WhoAmI {}
 
 /// A caller, and where its roles apply. The roles of a scope include implied ones, as `operate` implies `observe`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct CallerRoles {
     /// The name of its token; `None` if it needs no token. Such a client may do everything except manage access.

@@ -13,8 +13,8 @@ use crate::{
 };
 
 /// What a read or a tail does at an erased event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(inline))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[schemars(inline)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Erased {
@@ -38,13 +38,15 @@ impl Erased {
 
     /// Returns the read whose page [`select`](Self::select) takes. After its first page, a read with a small limit
     /// would take very many more to pass a long run of stubs.
-    pub(crate) fn to_fetch(self, read: &Read, times: TimeRange) -> Read {
+    #[doc(hidden)]
+    pub fn to_fetch(self, read: &Read, times: TimeRange) -> Read {
         let read = times.to_fetch(read);
         Read { limit: read.limit.filter(|limit| *limit == 0 || self != Self::Skip || !read.continues), ..read }
     }
 
     /// Returns the events of a page that are within a range of times, as the reader wants them.
-    pub(crate) fn select(
+    #[doc(hidden)]
+    pub fn select(
         self,
         mut page: Page<PackedEvents>,
         read: &Read,
@@ -63,7 +65,8 @@ impl Erased {
     }
 
     /// Returns a decoded page as the reader wants it.
-    pub(crate) fn apply(self, mut page: Page) -> Result<Page, ApiError> {
+    #[doc(hidden)]
+    pub fn apply(self, mut page: Page) -> Result<Page, ApiError> {
         page.events.first().map_or(Ok(()), |first| self.check_dropped(first.position, &first.event))?;
         page.events.retain(|stored| self != Self::Skip || !stored.event.is_erased());
         self.check(|| Some(page.events.iter().find(|stored| stored.event.is_erased())?.position)).map(|()| page)

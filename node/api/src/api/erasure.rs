@@ -1,6 +1,7 @@
 //! The requests and replies for erasures.
 
 use evener_core::{erasure::orders::Mark, id::Position};
+use evener_derive::HasLiteral;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -19,8 +20,7 @@ use crate::model::reset::time;
 /// println!("{} events are erased", erasure.events);
 /// # Ok(()) }
 /// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 #[must_use]
@@ -58,7 +58,8 @@ pub struct Erase {
     pub dry_run: bool,
     /// The requester, as the gate has established it.
     #[serde(skip)]
-    pub(crate) principal: Option<String>,
+    #[doc(hidden)]
+    pub principal: Option<String>,
 }
 
 impl Erase {
@@ -118,8 +119,7 @@ impl Erase {
 }
 
 /// An erasure and its progress.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct Erasure {
     /// Its id.
@@ -202,15 +202,13 @@ impl Erasure {
 }
 
 /// A request to list the erasures and the retention periods.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ListErasures {}
 
 /// The erasures and the retention periods of a cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct Erasures {
     /// The unfinished erasures and the latest 1,024 complete ones, oldest first.

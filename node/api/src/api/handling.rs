@@ -1,11 +1,12 @@
 //! The request and the reply for how far each processor is with one event.
 
+use evener_core::{context, id::ContextId};
+use evener_derive::HasLiteral;
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 use serde_json::Value;
 
 /// A request for the state of an event in each processor of its context.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ShowHandling {
@@ -16,9 +17,16 @@ pub struct ShowHandling {
     pub context: Option<String>,
 }
 
+impl ShowHandling {
+    /// Returns the context of the event.
+    #[doc(hidden)]
+    pub fn context_id(&self) -> ContextId {
+        self.context.as_deref().map_or(ContextId::DEFAULT, context::of)
+    }
+}
+
 /// The state of an event in one processor, or in one of its components, as far as the answering node knows.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct Handling {
     /// The name of the processor.

@@ -43,17 +43,20 @@ impl History {
     pub const EMPTY: Self = Self::of_length(Position(0));
 
     /// Returns a history of which only the number of events is known.
-    pub(crate) const fn of_length(end: Position) -> Self {
+    #[doc(hidden)]
+    pub const fn of_length(end: Position) -> Self {
         Self { end, last: None }
     }
 
     /// Returns whether it says more than a position does.
-    pub(crate) const fn has_hash(self) -> bool {
+    #[doc(hidden)]
+    pub const fn has_hash(self) -> bool {
         self.last.is_some()
     }
 
     /// Checks that the store behind `read` continues this history.
-    pub(crate) async fn check<F>(self, context: ContextId, read: impl Fn(Read) -> F) -> Result<(), ApiError>
+    #[doc(hidden)]
+    pub async fn check<F>(self, context: ContextId, read: impl Fn(Read) -> F) -> Result<(), ApiError>
     where
         F: Future<Output = Result<Page, ApiError>>,
     {
@@ -66,7 +69,8 @@ impl History {
     }
 
     /// Returns the history up to `end`, or this one if it is longer.
-    pub(crate) async fn extended<F>(
+    #[doc(hidden)]
+    pub async fn extended<F>(
         self,
         end: Position,
         context: ContextId,
@@ -89,7 +93,8 @@ impl History {
 
     /// Extends the history after a request to a store that may be replaced at any time. The check comes last, so that
     /// it covers both that request and the extension.
-    pub(crate) async fn continued<F>(
+    #[doc(hidden)]
+    pub async fn continued<F>(
         self,
         end: Position,
         context: ContextId,

@@ -10,15 +10,18 @@ mod caller;
 mod erased;
 mod erasure;
 mod handling;
-pub(crate) mod history;
+#[doc(hidden)]
+pub mod history;
 mod overview;
 pub(crate) mod reply;
 mod request;
 mod retention;
-pub(crate) mod retry;
+#[doc(hidden)]
+pub mod retry;
 mod time_range;
 pub(crate) mod unknown_outcome;
-pub(crate) mod verbs;
+#[doc(hidden)]
+pub mod verbs;
 
 pub use crate::model::snapshot::SaveSnapshot;
 pub use access::{CreateToken, Invitation, Invite, ListTokens, NewToken, RevokeToken, SecretText, Token};
@@ -27,7 +30,8 @@ pub use archive::{AdoptArchive, AdoptedArchive, DamagedObject, RepairArchive};
 pub use ask::Ask;
 #[doc(hidden)]
 pub use ask::JsonRequest;
-pub(crate) use ask::{Answer, mismatch};
+#[doc(hidden)]
+pub use ask::{Answer, mismatch};
 #[doc(hidden)]
 pub use borrowed_event::BorrowedEvent;
 pub use caller::{CallerRoles, WhoAmI};
@@ -39,15 +43,16 @@ pub use overview::{
     Explain, Explanation, Finding, GetHealth, GetOverview, Health, ListActors, ListSettings, NodeActors, NodeSettings,
     NodeStorage, NodeSummary, Overview, ProcessorSummary, Sample, Vitals,
 };
-#[cfg(server)]
-pub(crate) use reply::Rewrites;
+#[doc(hidden)]
+pub use reply::Rewrites;
 pub use reply::{
     Attempt, BackupPart, BusySequence, Cluster, ClusterReport, ComponentName, Context, Cut, DeadLetter, Disk,
     EditedPayload, Letter, Member, Note, Operation, OperationState, Page, Processor, Replay, Reply, Room,
     SavedSnapshot, Security, Segment, SetAside, StateHash, Status, StatusReport, Subject, Tracked, Unowned, Used,
     VerifiedChunk, VerifiedFiles, WantedBy, Worker,
 };
-pub(crate) use request::HISTORY_OPERATIONS_MAX;
+#[doc(hidden)]
+pub use request::HISTORY_OPERATIONS_MAX;
 #[doc(hidden)]
 pub use request::PageSize;
 pub use request::{
@@ -57,9 +62,11 @@ pub use retention::{ConfirmExpiry, ConfirmedExpiry, ResetTime, Retain, Retention
 #[doc(hidden)]
 pub use time_range::TimeRange;
 pub use verbs::What;
-pub(crate) use verbs::verbs;
+#[doc(hidden)]
+pub use verbs::verbs;
 #[doc(hidden)]
 pub use verbs::{Effect, TABLE, Verb, VerbEntry, kinds};
 
 /// The source of the events of named appends, the same in all programs.
-pub(crate) const NAMED_SOURCE: &str = "/evener/client";
+#[doc(hidden)]
+pub const NAMED_SOURCE: &str = "/evener/client";

@@ -23,8 +23,8 @@ mod cluster_report;
 mod sequences;
 mod status_report;
 
-#[cfg(server)]
-pub(crate) use backup::Rewrites;
+#[doc(hidden)]
+pub use backup::Rewrites;
 pub use backup::{BackupPart, Cut, VerifiedChunk, VerifiedFiles};
 pub use cluster_report::{ClusterReport, Worker};
 pub use sequences::{Attempt, BusySequence, ComponentName, DeadLetter, EditedPayload, Letter};
@@ -66,8 +66,7 @@ pub enum Reply {
 }
 
 /// How far a source has been processed, as recorded by appends.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Tracked {
     /// The name of the source.
     pub source: String,
@@ -76,8 +75,7 @@ pub struct Tracked {
 }
 
 /// A snapshot that is stored.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct SavedSnapshot {
     /// Its stream.
     pub stream: String,
@@ -108,7 +106,8 @@ pub struct Page<E = Vec<Stored>> {
 
 impl Page<PackedEvents> {
     /// Returns the page with a copy of each event.
-    pub(crate) fn unpack(self) -> Result<Page, ApiError> {
+    #[doc(hidden)]
+    pub fn unpack(self) -> Result<Page, ApiError> {
         let Self { snapshot, events, next, marker, to, end } = self;
         let hint = "upgrade this program if the nodes are newer; otherwise run `evener cluster verify`";
         let events =
@@ -119,21 +118,22 @@ impl Page<PackedEvents> {
 
 impl Page {
     /// Returns the page with its events encoded.
-    pub(crate) fn pack(self) -> Page<PackedEvents> {
+    #[doc(hidden)]
+    pub fn pack(self) -> Page<PackedEvents> {
         let Self { snapshot, events, next, marker, to, end } = self;
         Page { snapshot, events: events.into(), next, marker, to, end }
     }
 
     /// Returns this page together with the next one.
-    pub(crate) fn with_next(mut self, next: Self) -> Self {
+    #[doc(hidden)]
+    pub fn with_next(mut self, next: Self) -> Self {
         self.events.extend(next.events);
         Self { events: self.events, snapshot: self.snapshot.or(next.snapshot), ..next }
     }
 }
 
 /// A context: a separate event store.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Context {
     /// Its name.
     pub name: String,
@@ -147,8 +147,7 @@ pub struct Context {
 }
 
 /// A processor.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Processor {
     /// The name that commands take: `NAME`, or `NAME@VERSION` if another version is in place.
     pub name: String,
@@ -168,7 +167,7 @@ pub struct Processor {
     /// The number of sequences and events that it has set aside.
     pub set_aside: SetAside,
     /// The definition it was created with.
-    #[cfg_attr(server, schemars(schema_with = "crate::model::schema::open::<crate::model::definition::Fields>"))]
+    #[schemars(schema_with = "crate::model::schema::open::<crate::model::definition::Fields>")]
     pub definition: Value,
     /// How this version relates to the others, and what an operator can do; `None` if the plain name refers to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -214,8 +213,7 @@ impl Processor {
 }
 
 /// The latest replay of a processor.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Replay {
     /// `preparing` while the `before_replay` hook runs, then `running`, `ending` while the `after_replay` hook runs,
     /// and `ended`.
@@ -238,8 +236,7 @@ pub struct Replay {
 }
 
 /// A node whose program requests a different number of segments than a processor was created with.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct WantedBy {
     /// The node's name.
     pub node: String,
@@ -250,8 +247,7 @@ pub struct WantedBy {
 }
 
 /// How much of a processor's limits on set-aside events is used.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Room {
     /// Set-aside sequences, limited by `sequences_max`. At the limit, all segments stall if another sequence fails.
     pub sequences: Used,
@@ -263,8 +259,7 @@ pub struct Room {
 }
 
 /// How much of a limit is used.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Used {
     /// The amount in use.
     pub used: u64,
@@ -273,8 +268,7 @@ pub struct Used {
 }
 
 /// A segment of a processor.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Segment {
     /// Its id.
     pub id: u32,
@@ -325,8 +319,7 @@ pub struct Segment {
 }
 
 /// The number of sequences and events that are set aside.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct SetAside {
     /// Sequences.
     pub sequences: u64,
@@ -337,8 +330,7 @@ pub struct SetAside {
 }
 
 /// The status of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Status {
     /// Its name.
     pub node: String,
@@ -384,8 +376,7 @@ pub struct Status {
 }
 
 /// The space on the disk of a node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Disk {
     /// Free bytes.
     pub free_bytes: u64,
@@ -404,8 +395,7 @@ pub struct Disk {
 }
 
 /// The hash of the replicated state after an entry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct StateHash {
     /// The Raft index of the entry.
     pub index: u64,
@@ -414,8 +404,7 @@ pub struct StateHash {
 }
 
 /// The status of the cluster as one node sees it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Cluster {
     /// Its id.
     pub cluster: String,
@@ -436,13 +425,12 @@ pub struct Cluster {
     /// Segments without an owner, with the reasons.
     pub unowned: Vec<Unowned>,
     /// The limits in force.
-    #[cfg_attr(server, schemars(with = "std::collections::BTreeMap<String, u32>"))]
+    #[schemars(with = "std::collections::BTreeMap<String, u32>")]
     pub limits: Limits,
 }
 
 /// A member of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Member {
     /// Its name.
     pub name: String,
@@ -471,8 +459,7 @@ pub struct Member {
 }
 
 /// A segment without an owner.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Unowned {
     /// The processor's name.
     pub processor: String,
@@ -483,8 +470,7 @@ pub struct Unowned {
 }
 
 /// The outcome of a change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Operation {
     /// Its operation id.
     pub operation: Uuid,
@@ -507,11 +493,10 @@ pub struct Operation {
 }
 
 /// The recorded details of a change.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Note {
     /// The time at which it was made, in RFC 3339.
-    #[cfg_attr(server, schemars(extend("format" = "date-time")))]
+    #[schemars(extend("format" = "date-time"))]
     pub recorded: String,
     /// The Raft index of its entry, which may contain several changes.
     #[serde(default)]
@@ -534,8 +519,8 @@ pub struct Note {
 }
 
 /// What a change was made to. Several fields may be set, such as the processor, the segment and the node of a claim.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(inline))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[schemars(inline)]
 #[serde(default)]
 pub struct Subject {
     /// The name of the processor.
@@ -568,8 +553,8 @@ pub struct Subject {
 }
 
 /// The state of a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(inline))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[schemars(inline)]
 #[serde(rename_all = "kebab-case")]
 pub enum OperationState {
     /// It is done.

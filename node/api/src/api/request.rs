@@ -52,8 +52,7 @@ pub enum Request {
 }
 
 /// The part of the log that a backup copies next.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct BackupRequest {
     /// The last entry of the backup. `None` begins a backup: it has everything that is acknowledged now.
@@ -108,8 +107,8 @@ pub struct Read {
 }
 
 /// How fresh the answer of a read must be.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(inline))]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[schemars(inline)]
 #[serde(rename_all = "kebab-case")]
 pub enum Consistency {
     /// The read sees everything that was acknowledged before it began. Needs a majority.
@@ -141,25 +140,25 @@ pub const OPERATIONS_PAGE_MAX: u64 = 1_000;
 pub const OPERATIONS_PAGE: u64 = 100;
 
 /// Maximum number of operations that are shown with a processor.
-pub(crate) const HISTORY_OPERATIONS_MAX: usize = 5;
+#[doc(hidden)]
+pub const HISTORY_OPERATIONS_MAX: usize = 5;
 
 /// Selects the operations to list.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, schemars::JsonSchema)]
 pub struct OperationFilter {
     /// Only those on this processor.
     pub processor: Option<String>,
     /// Only those that name this node.
     pub node: Option<String>,
     /// Only those of this kind: the last word of the command, such as `pause` or `skip-event`.
-    #[cfg_attr(server, schemars(extend("enum" = super::kinds())))]
+    #[schemars(extend("enum" = super::kinds()))]
     pub kind: Option<String>,
     /// Only those made before this one. To get the next page, set it to the last id of a page.
     pub before: Option<Uuid>,
     /// The maximum number to return. The cluster keeps only the latest `operations_max`.
     ///
     /// It is at most [`OPERATIONS_PAGE_MAX`](super::OPERATIONS_PAGE_MAX).
-    #[cfg_attr(server, schemars(range(max = OPERATIONS_PAGE_MAX), extend("default" = OPERATIONS_PAGE)))]
+    #[schemars(range(max = OPERATIONS_PAGE_MAX), extend("default" = OPERATIONS_PAGE))]
     pub limit: Option<u64>,
 }
 

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use evener_derive::HasLiteral;
 use serde::{Deserialize, Serialize};
 
 use crate::settings::Value;
 
 /// A request to set or remove the retention period of a context.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Retain {
@@ -39,8 +39,7 @@ impl Retain {
 }
 
 /// The retention period of a context.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct Retention {
     /// The context.
@@ -72,8 +71,7 @@ pub struct Retention {
 }
 
 /// A request to let existing events expire by their recorded times, and to end the hold of a paused restore.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ConfirmExpiry {
@@ -89,8 +87,7 @@ pub struct ConfirmExpiry {
 }
 
 /// What a confirmation lets expire.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct ConfirmedExpiry {
     /// The confirmed time.
@@ -100,8 +97,7 @@ pub struct ConfirmedExpiry {
 }
 
 /// A request to set the log's time back to the majority's clocks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ResetTime {
@@ -113,8 +109,7 @@ pub struct ResetTime {
 }
 
 /// A reset of the log's time.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct TimeReset {
     /// Whether the log's time was ahead. Otherwise nothing is changed.

@@ -18,9 +18,11 @@ const NANOSECONDS_END: usize = "2026-01-31T08:00:00.123456789".len();
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TimeRange {
     /// The start (inclusive).
-    pub(crate) since: Option<SystemTime>,
+    #[doc(hidden)]
+    pub since: Option<SystemTime>,
     /// The end (exclusive).
-    pub(crate) until: Option<SystemTime>,
+    #[doc(hidden)]
+    pub until: Option<SystemTime>,
 }
 
 impl TimeRange {
@@ -38,7 +40,8 @@ impl TimeRange {
     }
 
     /// Returns whether it has a start or an end.
-    pub(crate) const fn is_bounded(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn is_bounded(&self) -> bool {
         self.since.is_some() || self.until.is_some()
     }
 
@@ -80,7 +83,8 @@ impl TimeRange {
     }
 
     /// Returns the position of a processor's first event whose `time` is this one or later. `fetch` reads a page.
-    pub(crate) async fn first_since<E: Into<PackedEvents>, F: Future<Output = Result<Page<E>, ApiError>>>(
+    #[doc(hidden)]
+    pub async fn first_since<E: Into<PackedEvents>, F: Future<Output = Result<Page<E>, ApiError>>>(
         time: &str,
         of: &Definition,
         fetch: impl Fn(Read) -> F,

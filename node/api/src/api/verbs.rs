@@ -35,6 +35,8 @@ use crate::{
 /// change, whose reply is an `Operation`. `takes` lists its arguments, all of them optional: the path parameter, the
 /// fields of the body, and the module of `wire` that reads and writes the whole body, as its `Fields`. `method` is
 /// omitted if no handle has one.
+#[doc(hidden)]
+#[macro_export]
 macro_rules! verbs {
     ($then:ident) => {
         $then! {
@@ -326,7 +328,7 @@ macro_rules! verbs {
     };
 }
 
-pub(crate) use verbs;
+pub use verbs;
 
 /// The effect that a verb has on the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -382,7 +384,8 @@ impl VerbEntry {
     }
 
     /// Returns the names of its path parameters.
-    pub(crate) fn parameters(&self) -> impl Iterator<Item = &'static str> {
+    #[doc(hidden)]
+    pub fn parameters(&self) -> impl Iterator<Item = &'static str> {
         self.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
     }
 
@@ -409,7 +412,8 @@ pub fn kinds() -> Vec<&'static str> {
 }
 
 /// An argument of a change, with the parts that the change's log line shows.
-pub(crate) trait Argument {
+#[doc(hidden)]
+pub trait Argument {
     /// Returns a processor name, a member name, or an address.
     fn name(&self) -> Option<&str> {
         None
@@ -527,14 +531,16 @@ macro_rules! define {
             }
 
             /// Returns the verb of this change and a noun for what it changes.
-            pub(crate) const fn verb_and_thing(&self) -> (Verb, &'static str) {
+            #[doc(hidden)]
+            pub const fn verb_and_thing(&self) -> (Verb, &'static str) {
                 match self {
                     $($($(Self::$verb(..) => (Verb::$verb, $counts),)?)*)*
                 }
             }
 
             /// Returns its arguments in order.
-            pub(crate) fn arguments(&self) -> Vec<&dyn Argument> {
+            #[doc(hidden)]
+            pub fn arguments(&self) -> Vec<&dyn Argument> {
                 let arguments: &[&dyn Argument] = match self {
                     $($($(Self::$verb($($name,)? $($($field,)*)? $($body)?) => {
                         &[$($name,)? $($($field,)*)? $($body)?]

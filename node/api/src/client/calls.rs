@@ -25,7 +25,7 @@ type Waited<T> = Result<Result<Result<T, CallError>, Elapsed>, NoAnswer>;
 
 impl Client {
     /// Sends a batch of `count` encoded appends to one server, and returns the answer to each.
-    pub(super) async fn append_to(
+    pub async fn append_to(
         &self,
         server: &str,
         until: Option<Instant>,

@@ -10,7 +10,7 @@ use super::Client;
 use crate::api::{Effect, Verb};
 
 /// The liveness of a server is checked after this time without an answer.
-pub(super) const CHECK_AFTER: Duration = Duration::from_secs(2);
+pub const CHECK_AFTER: Duration = Duration::from_secs(2);
 /// Like [`CHECK_AFTER`] for an append, which then reaches the next server by the time that a frozen leader has a
 /// successor. The next server gets the usual time: all of them may just be slow.
 const APPEND_CHECK_AFTER: Duration = Duration::from_millis(700);

@@ -12,7 +12,7 @@ mod connection;
 mod liveness;
 mod not_evener;
 mod pool;
-pub(crate) mod program;
+pub mod program;
 mod servers;
 
 mod calls;
@@ -22,8 +22,6 @@ mod retries;
 mod batch_queue;
 mod reading;
 
-#[cfg(test)]
-mod tests;
 #[cfg(test)]
 mod tls_tests;
 
@@ -56,15 +54,17 @@ use crate::{
 pub use address::without_secrets;
 pub use batch_queue::{BATCH_APPENDS, BATCH_BYTES, BATCHES_IN_FLIGHT};
 pub use credentials::Credentials;
+pub use liveness::CHECK_AFTER;
 pub use reading::{Line, Reading};
+pub use transport::ATTEMPT_TIMEOUT;
 
 use address::is_https;
 use batch_queue::BatchQueue;
-use liveness::{CHECK_AFTER, NoAnswer};
+use liveness::NoAnswer;
 use pool::Pool;
 use retries::{Retries, RetryTime};
 use servers::Servers;
-use transport::{ATTEMPT_TIMEOUT, HttpError, Transport, body_of};
+use transport::{HttpError, Transport, body_of};
 
 /// Hint for a server that accepts requests and does not answer.
 const NO_ANSWER_HINT: &str = "its process may be stopped, or its machine overloaded: check it there; if --server names \
@@ -73,7 +73,7 @@ const NO_ANSWER_HINT: &str = "its process may be stopped, or its machine overloa
 const RETRY_TIME: Duration = Duration::from_secs(15);
 /// The most appends with conditions that are in flight; further ones wait. Each has a connection, of which a server has
 /// a limited number for all clients.
-const LONE_APPENDS_MAX: usize = 64;
+pub const LONE_APPENDS_MAX: usize = 64;
 
 /// Several servers of one cluster. A clone shares connections and batches.
 #[derive(Clone, Debug)]
@@ -222,7 +222,7 @@ impl Client {
     }
 
     /// Returns the URLs of all servers.
-    pub(crate) fn servers(&self) -> Vec<String> {
+    pub fn servers(&self) -> Vec<String> {
         self.servers.all()
     }
 

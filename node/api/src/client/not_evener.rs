@@ -51,10 +51,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::{
-        api::Request,
-        client::{Client, tests::closed},
-    };
+    use crate::{api::Request, client::Client};
 
     /// Accepts connections and closes them at once.
     async fn peer_port() -> String {
@@ -85,7 +82,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_closed_port_is_not_reported_as_another_protocol() {
-        let (_socket, server) = closed();
+        // A port that is bound, and refuses connections.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let server = format!("http://{}", socket.local_addr().unwrap());
         assert!(!speaks_no_http(&Client::connect(&server).unwrap().transport, &server).await);
     }
 

@@ -60,7 +60,7 @@ const PING_EVERY: Duration = Duration::from_secs(10);
 
 /// A processor whose events a program handles.
 #[derive(Clone)]
-pub(crate) struct Work {
+pub struct Work {
     pub processor: Arc<str>,
     pub runner: Arc<dyn Runner>,
     /// See [`functions`](crate::model::sequencing::functions).
@@ -90,7 +90,7 @@ impl Work {
 
 /// Returns the most events of a batch for each component that takes batches. The name is empty if the processor has no
 /// components.
-pub(crate) fn batches(runner: &dyn Runner, sequencing: &Sequencing) -> BTreeMap<String, u32> {
+pub fn batches(runner: &dyn Runner, sequencing: &Sequencing) -> BTreeMap<String, u32> {
     let names = sequencing.components().map(|(id, _)| sequencing.component_name(id).unwrap_or_default());
     let with_size = |name: &str| {
         let events = runner.component(name).as_deref().unwrap_or(runner).batch_events_max();
@@ -104,12 +104,7 @@ pub(crate) fn batches(runner: &dyn Runner, sequencing: &Sequencing) -> BTreeMap<
 ///
 /// # Errors
 /// If the server refuses the program permanently.
-pub(crate) async fn handle_events(
-    client: &Client,
-    server: &str,
-    work: Work,
-    stop: CancellationToken,
-) -> Result<(), ApiError> {
+pub async fn handle_events(client: &Client, server: &str, work: Work, stop: CancellationToken) -> Result<(), ApiError> {
     let origin = server.parse().map_err(|error| ApiError::new(&codes::USAGE, format!("{server}: {error}")))?;
     let channel = legacy::Client::builder(TokioExecutor::new())
         .timer(TokioTimer::new())
@@ -141,7 +136,7 @@ pub(crate) async fn handle_events(
         let why = error.map_or_else(|| status.message().to_owned(), |error| error.to_string());
         if known.as_ref() != Some(&why) {
             let processor = &*program.work.processor;
-            tracing::warn!(processor, server, why, "disconnected from a node; connecting again");
+            crate::log::warn!(processor, server, why, "disconnected from a node; connecting again");
             known = Some(why);
         }
         delay =

@@ -115,7 +115,7 @@ impl Reading {
 
     /// Returns the next events, as many as the server sends at once, which may be none; `None` after the last page of a
     /// read. In a tail each page that has its own marker counts as an end.
-    pub(crate) async fn page(&mut self) -> Result<Option<Page<PackedEvents>>, ApiError> {
+    pub async fn page(&mut self) -> Result<Option<Page<PackedEvents>>, ApiError> {
         while !self.is_finished {
             let error = match self.next_page().await {
                 Ok(Some(mut page)) => {
@@ -145,7 +145,7 @@ impl Reading {
     }
 
     /// Returns everything that is left of a read.
-    pub(super) async fn all(mut self) -> Result<Page, ApiError> {
+    pub async fn all(mut self) -> Result<Page, ApiError> {
         let mut all = Page::default();
         while let Some(page) = self.page().await? {
             all = all.with_next(page.unpack()?);

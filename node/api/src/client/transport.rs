@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Timeout of one attempt. A server answers *unknown* by itself before that.
-pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
+pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 /// A server that does not accept a connection within this time is skipped.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most redirects that a request follows. Only proxies send them.

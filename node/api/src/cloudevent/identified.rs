@@ -11,7 +11,7 @@ use super::{derived_id, request_id};
 /// An event as [`identify`](super::identify) would make it. A UUID that becomes its given id is not turned into a text,
 /// which the check and the encoding would each have to parse again.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Identified<'e> {
+pub struct Identified<'e> {
     id: Uuid,
     event: &'e Event,
 }
@@ -23,7 +23,7 @@ impl<'e> Identified<'e> {
     }
 
     /// Returns an append as [`identify_append`](super::identify_append) would make it.
-    pub(crate) fn append(of: &'e Request) -> Request<Self> {
+    pub fn append(of: &'e Request) -> Request<Self> {
         let events: Vec<_> = of.events.iter().map(Self::new).collect();
         Request {
             context: of.context,

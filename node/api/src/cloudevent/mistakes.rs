@@ -10,7 +10,7 @@ use super::read::misspelt;
 const WARNINGS_MAX: usize = 8;
 
 /// Returns what to do instead, if an extension with this JSON value looks like a field of the append.
-pub(crate) fn misplaced(name: &str, json: &str) -> Option<&'static str> {
+pub fn misplaced(name: &str, json: &str) -> Option<&'static str> {
     match (name, json.as_bytes().first()?) {
         ("context", b'"') => Some("it does not choose the context, as ?context=NAME and --context NAME do"),
         ("expect" | "conditions" | "tracking", b'[' | b'{') => {

@@ -183,7 +183,7 @@ pub(super) fn text(name: &str, raw: &RawValue) -> Result<Option<String>, Error> 
 }
 
 /// Checks a text attribute.
-pub(crate) fn given(name: &str, text: Option<String>) -> Result<Option<String>, Error> {
+pub fn given(name: &str, text: Option<String>) -> Result<Option<String>, Error> {
     match text.as_deref() {
         Some("") => Err(Error::wrong(name, EMPTY)),
         Some(text) if !super::strings::is_plain(text) && text.bytes().any(|byte| byte.is_ascii_control()) => {
@@ -232,7 +232,7 @@ fn payload(event: &mut Event, kind: DataKind, data: Vec<u8>) -> Result<(), Error
 }
 
 /// Parses an extension. Strings are encoded again, so that equal strings have equal JSON.
-pub(crate) fn extension(name: &str, raw: &RawValue) -> Result<Option<(String, String)>, Error> {
+pub fn extension(name: &str, raw: &RawValue) -> Result<Option<(String, String)>, Error> {
     if NAMES.contains(&name) {
         return Err(Error::wrong(name, "is reserved and cannot be an extension"));
     }

@@ -40,7 +40,7 @@ pub fn check(event: &impl EventContent) -> Result<(), Error> {
 
 /// Checks an event that a processor of this context emits. A handler gets no answer, so a likely mistake is logged,
 /// once per process.
-pub(crate) fn check_emitted(event: &impl EventContent, context: ContextId) -> Result<(), Error> {
+pub fn check_emitted(event: &impl EventContent, context: ContextId) -> Result<(), Error> {
     static WARNED: Once = Once::new();
     if context == ContextId::SYSTEM && event.kind().starts_with("evener.") {
         return Err(Error::wrong("type", "begins with `evener.`, which only Evener uses in `system`: choose another"));
@@ -48,7 +48,11 @@ pub(crate) fn check_emitted(event: &impl EventContent, context: ContextId) -> Re
     if let Some((attribute, _)) = event.extensions().find(|(name, json)| misplaced(name, json).is_some()) {
         let source = event.source();
         WARNED.call_once(|| {
-            tracing::warn!(attribute, source, "an attribute of an emitted event has no effect; stored as an extension");
+            crate::log::warn!(
+                attribute,
+                source,
+                "an attribute of an emitted event has no effect; stored as an extension"
+            );
         });
     }
     check(event)

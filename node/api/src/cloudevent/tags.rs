@@ -52,7 +52,7 @@ pub fn split_tags(joined: &str) -> Result<Vec<String>, Error> {
 ///
 /// # Errors
 /// If one of them is an error or empty, or if there are more than an event ever has.
-pub(crate) fn unique_tags<'t>(given: impl Iterator<Item = Result<Cow<'t, str>, Error>>) -> Result<Vec<String>, Error> {
+pub fn unique_tags<'t>(given: impl Iterator<Item = Result<Cow<'t, str>, Error>>) -> Result<Vec<String>, Error> {
     let (mut tags, mut known) = (Vec::<String>::with_capacity(given.size_hint().0.min(TAGS_MAX)), HashSet::new());
     for (nth, tag) in given.enumerate() {
         let tag = tag?;

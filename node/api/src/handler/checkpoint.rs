@@ -11,7 +11,8 @@ mod transaction;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod sql;
 
-pub(crate) use segment::{Failure, SegmentCheckpoint};
+#[doc(hidden)]
+pub use segment::{Failure, SegmentCheckpoint};
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use sql::{Checkpoint, CheckpointDatabase, HasPool};
 pub use store::{Cause, ClaimRule, CommitError, Store, Tables};

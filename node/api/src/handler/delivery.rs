@@ -42,13 +42,17 @@ pub struct Delivery {
     /// The event with its position in the log.
     pub stored: Arc<LogEvent>,
     /// The events that handlers have emitted.
-    pub(crate) emitted: EmittedEvents,
+    #[doc(hidden)]
+    pub emitted: EmittedEvents,
     /// The progress of the segment in the program's database.
-    pub(crate) checkpoint: Arc<SegmentCheckpoint>,
+    #[doc(hidden)]
+    pub checkpoint: Arc<SegmentCheckpoint>,
     /// The transaction in that database.
-    pub(crate) transaction: OpenTransaction,
+    #[doc(hidden)]
+    pub transaction: OpenTransaction,
     /// The sequence's lock, held while the event is handled.
-    pub(crate) guard: SequenceGuard,
+    #[doc(hidden)]
+    pub guard: SequenceGuard,
 }
 
 #[cfg(feature = "testing")]
@@ -109,11 +113,13 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    pub(crate) fn retry(because: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn retry(because: impl Into<String>) -> Self {
         Self::Retry { cause: cause(because.into()), after: None }
     }
 
-    pub(crate) fn unable(because: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn unable(because: impl Into<String>) -> Self {
         Self::Unable { cause: cause(because.into()), after: None }
     }
 }
@@ -259,10 +265,12 @@ pub trait Runner: Send + Sync + 'static {
 
 /// Stands for a component that the program of this node does not have: since it started, its processor was deleted and
 /// created with other components. Nothing is handled here until the program is restarted.
-pub(crate) struct MissingComponent;
+#[doc(hidden)]
+pub struct MissingComponent;
 
 impl MissingComponent {
-    pub(crate) const CAUSE: &str =
+    #[doc(hidden)]
+    pub const CAUSE: &str =
         "the processor has other components than the program of this node: restart the node with the present program";
 }
 
@@ -273,7 +281,8 @@ impl Runner for MissingComponent {
 }
 
 /// Returns the cause to store: truncated, and with a placeholder if it is blank.
-pub(crate) fn cause(mut text: String) -> String {
+#[doc(hidden)]
+pub fn cause(mut text: String) -> String {
     if text.trim().is_empty() {
         return "the handler gave no reason".to_owned();
     }

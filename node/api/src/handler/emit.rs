@@ -71,7 +71,8 @@ impl<S> FromDelivery<S> for Emit {
 
 /// The events that handlers have emitted for one delivery. It allocates nothing until a handler takes [`Emit`].
 #[derive(Clone, Debug, Default)]
-pub(crate) struct EmittedEvents(OnceLock<Arc<Mutex<Vec<RawEvent>>>>);
+#[doc(hidden)]
+pub struct EmittedEvents(OnceLock<Arc<Mutex<Vec<RawEvent>>>>);
 
 impl EmittedEvents {
     fn events(&self) -> &Arc<Mutex<Vec<RawEvent>>> {

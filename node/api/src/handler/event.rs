@@ -214,7 +214,8 @@ impl<'a> From<&'a Stored> for Encoded<'a> {
 
 impl Encoded<'_> {
     /// See [`decode`].
-    pub(crate) fn decode<E: Event>(&self) -> Result<Decoded<E>, error::Error> {
+    #[doc(hidden)]
+    pub fn decode<E: Event>(&self) -> Result<Decoded<E>, error::Error> {
         EventType::of::<E>().register();
         match E::several_from_earlier(self) {
             Some(several) => Ok(Decoded { first: None, others: several?.into_iter() }),

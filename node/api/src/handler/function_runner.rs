@@ -314,12 +314,13 @@ pub(crate) fn message(panic: &(dyn Any + Send)) -> &str {
 
 /// Returns the name that a function of this program gives the sequence of an event. It is empty if the function panics:
 /// the other events must not wait for that.
-pub(crate) fn sequence_of(runner: &dyn Runner, event: &LogEvent) -> String {
+#[doc(hidden)]
+pub fn sequence_of(runner: &dyn Runner, event: &LogEvent) -> String {
     match catch_unwind(AssertUnwindSafe(|| runner.sequence(event))) {
         Ok(name) => truncate(&name.unwrap_or_default(), PAYLOAD_NAME_BYTES_MAX),
         Err(panic) => {
             let (position, panic) = (event.position, message(&*panic));
-            tracing::error!(%position, panic, "the function that names sequences panicked; this event gets no name");
+            crate::log::error!(%position, panic, "the function that names sequences panicked; this event gets no name");
             String::new()
         }
     }

@@ -19,7 +19,8 @@ const TRY_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// A letter to try.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct NextLetter {
+#[doc(hidden)]
+pub struct NextLetter {
     /// The position of its event.
     pub position: Position,
     /// The number of the attempt.
@@ -30,7 +31,8 @@ pub(crate) struct NextLetter {
 
 impl NextLetter {
     /// Returns the letter after the one at `position`, if `node` may still try it by this right.
-    pub(crate) fn after(
+    #[doc(hidden)]
+    pub fn after(
         processor: &Processor,
         node: NodeId,
         right: Right,
@@ -46,7 +48,8 @@ impl NextLetter {
 }
 
 /// Where letters come from.
-pub(crate) trait LetterHost: Host {
+#[doc(hidden)]
+pub trait LetterHost: Host {
     /// Returns the event of a letter, with its payload if that was edited.
     fn letter(
         &self,
@@ -59,7 +62,8 @@ pub(crate) trait LetterHost: Host {
 }
 
 /// See the [module](self).
-pub(crate) struct Letters<H, D> {
+#[doc(hidden)]
+pub struct Letters<H, D> {
     pub host: H,
     pub handlers: Handlers,
     pub runner: Arc<dyn Runner>,
@@ -72,7 +76,8 @@ pub(crate) struct Letters<H, D> {
 impl<H: LetterHost, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Letters<H, D> {
     /// Passes the first letter of a sequence to the handler, and then the following ones until one is not handled or
     /// emits events. Adds what they emitted. Returns the positions that were tried, and the fault of the last one.
-    pub(crate) async fn handle(
+    #[doc(hidden)]
+    pub async fn handle(
         &self,
         sequence: &SequenceKey,
         first: NextLetter,

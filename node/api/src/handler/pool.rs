@@ -78,7 +78,8 @@ impl Handlers {
 
     /// Starts a task that calls handlers of this segment, one after the other. Dropping the returned value cancels the
     /// task at its next `.await`.
-    pub(crate) fn spawn<F>(
+    #[doc(hidden)]
+    pub fn spawn<F>(
         &self,
         processor: Arc<str>,
         segment: SegmentId,
@@ -99,12 +100,8 @@ impl Handlers {
     }
 
     /// Runs what ends a phase of a reset: the survey of the program's database, whose result it returns, or a hook.
-    pub(crate) async fn end_phase(
-        &self,
-        runner: Arc<dyn Runner>,
-        phase: ReplayPhase,
-        reset: Reset,
-    ) -> Result<Committed> {
+    #[doc(hidden)]
+    pub async fn end_phase(&self, runner: Arc<dyn Runner>, phase: ReplayPhase, reset: Reset) -> Result<Committed> {
         if phase != ReplayPhase::Surveying {
             return self.run_hook(runner, phase, reset).await.map(|()| Committed::default());
         }
@@ -118,15 +115,20 @@ impl Handlers {
     }
 
     /// Waits until all segments are closed that were to be.
-    pub(crate) async fn closed(&self) {
+    #[doc(hidden)]
+    pub async fn closed(&self) {
         self.closing.close();
         if timeout(CLOSE_WAIT, self.closing.wait()).await.is_err() {
-            tracing::warn!(segments = self.closing.len(), "stopping although handlers of segments are not closed yet");
+            crate::log::warn!(
+                segments = self.closing.len(),
+                "stopping although handlers of segments are not closed yet"
+            );
         }
     }
 
     /// Returns the sequences that are being handled on this node.
-    pub(crate) const fn sequence_locks(&self) -> &SequenceLocks {
+    #[doc(hidden)]
+    pub const fn sequence_locks(&self) -> &SequenceLocks {
         &self.sequence_locks
     }
 

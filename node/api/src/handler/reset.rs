@@ -33,7 +33,8 @@ pub(crate) struct Hooks<S> {
 }
 
 impl Reset {
-    pub(crate) fn new(processor: Arc<str>, hook: &Hook, checkpoint: Arc<SegmentCheckpoint>) -> Self {
+    #[doc(hidden)]
+    pub fn new(processor: Arc<str>, hook: &Hook, checkpoint: Arc<SegmentCheckpoint>) -> Self {
         let Hook { segment, mask, epoch, generation, from, ref context, .. } = *hook;
         let claim = Claim { processor, segment, mask, epoch, lent: false };
         let (generation, context) = (generation.0, context.as_deref().map(Arc::from));
@@ -41,14 +42,16 @@ impl Reset {
     }
 
     /// Returns the hook of this phase that gets it.
-    pub(crate) fn hook(&self, phase: ReplayPhase) -> Hook {
+    #[doc(hidden)]
+    pub fn hook(&self, phase: ReplayPhase) -> Hook {
         let Claim { segment, mask, epoch, .. } = self.claim;
         let (generation, context) = (Generation(self.generation), self.context.as_deref().map(str::to_owned));
         Hook { generation, phase, segment, mask, epoch, from: self.from, context }
     }
 
     /// Returns the progress in the program's database, which the hook that prepares a replay changes.
-    pub(crate) fn checkpoint(&self) -> Arc<SegmentCheckpoint> {
+    #[doc(hidden)]
+    pub fn checkpoint(&self) -> Arc<SegmentCheckpoint> {
         self.checkpoint.clone()
     }
 

@@ -31,10 +31,12 @@ const ROW_GROWTH: usize = 4;
 const LEASE_CHECK: Duration = Duration::from_millis(1);
 
 /// Events to be appended, each with the position of the event that was handled.
-pub(crate) type Emitted = Vec<(Position, Vec<Event>)>;
+#[doc(hidden)]
+pub type Emitted = Vec<(Position, Vec<Event>)>;
 
 /// What a run needs of the node or program that handles the events.
-pub(crate) trait Host: Send + Sync + 'static {
+#[doc(hidden)]
+pub trait Host: Send + Sync + 'static {
     /// Returns while the lease is held, which entitles to handle events. Otherwise it never returns: the caller is
     /// about to be cancelled.
     fn lease_held(&self) -> impl Future<Output = ()> + Send;
@@ -69,7 +71,8 @@ pub(crate) fn unless_unwanted(host: &impl Host, event: &LogEvent, verdict: Verdi
 
 /// The results of a run: of as many events from the first one on, and of those that follow if one failed.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Ran {
+#[doc(hidden)]
+pub struct Ran {
     /// The number of events before the first one that failed or was not handled.
     pub handled: usize,
     /// The fault of the next one, if it failed.
@@ -85,7 +88,8 @@ impl Ran {
 }
 
 /// See the [module](self).
-pub(crate) struct Run<H, D> {
+#[doc(hidden)]
+pub struct Run<H, D> {
     pub host: H,
     pub runner: Arc<dyn Runner>,
     pub locks: SequenceLocks,
@@ -104,7 +108,8 @@ pub(crate) struct Run<H, D> {
 impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H, D> {
     /// Handles the events, the first at this attempt, until one fails or the run is to end. Adds the events that they
     /// emitted.
-    pub(crate) async fn handle(
+    #[doc(hidden)]
+    pub async fn handle(
         &self,
         timer: &HandlerTimer,
         works: Vec<Work<Arc<LogEvent>>>,
@@ -350,7 +355,8 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
 }
 
 /// Converts a verdict for the state machine; `None` means that the event is done. `random` varies its wait.
-pub(crate) fn fault_of(verdict: Verdict, random: u16) -> Option<Fault> {
+#[doc(hidden)]
+pub fn fault_of(verdict: Verdict, random: u16) -> Option<Fault> {
     let (cause, kind, after) = match verdict {
         Verdict::Handled | Verdict::Emitted { .. } => return None,
         Verdict::Retry { cause, after } => (cause, FaultKind::Retry, after),
@@ -370,7 +376,7 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
-    use crate::{handler::Handlers, runners::remote::tests::delivery};
+    use crate::{handler::Handlers, handler::sample::delivery};
 
     struct Nowhere;
 

@@ -13,13 +13,15 @@ use sqlx::{AssertSqlSafe, Error, PgConnection};
 use crate::process::once::OnceEach;
 
 /// Makes programs that start together create tables one after the other.
-pub(crate) const LOCK: &str = "SELECT pg_advisory_xact_lock(hashtextextended('evener/tables', 0))";
+#[doc(hidden)]
+pub const LOCK: &str = "SELECT pg_advisory_xact_lock(hashtextextended('evener/tables', 0))";
 
 /// The start of the comment. A JSON array follows.
 const GUESTS: &str = "Evener (v1): also used from the schemas ";
 
 /// The schema of a program's tables.
-pub(crate) struct Place {
+#[doc(hidden)]
+pub struct Place {
     pub schema: String,
     /// Whether the tables exist.
     pub exists: bool,
@@ -46,7 +48,8 @@ const WITHOUT_TABLE: &str = r"
     ORDER BY nspname";
 
 /// Returns the schema in which `table` is, or is to be created. Fails if the path does not clearly select one.
-pub(crate) async fn locate(transaction: &mut PgConnection, table: &str) -> Result<Place, Error> {
+#[doc(hidden)]
+pub async fn locate(transaction: &mut PgConnection, table: &str) -> Result<Place, Error> {
     let columns = sqlx::query_as::<_, Columns>(FIND).bind(table).fetch_one(&mut *transaction).await?;
     let (path, role, usable, found, comment, may_comment) = columns;
     let refused = |why: String| Error::Configuration(format!("the search_path is `{path}`, but {why}").into());
@@ -86,7 +89,8 @@ pub(crate) async fn locate(transaction: &mut PgConnection, table: &str) -> Resul
 }
 
 /// Records the guests of a table. A new table must get an empty list.
-pub(crate) async fn set_guests(transaction: &mut PgConnection, table: &str, guests: &[String]) -> Result<(), Error> {
+#[doc(hidden)]
+pub async fn set_guests(transaction: &mut PgConnection, table: &str, guests: &[String]) -> Result<(), Error> {
     let comment = literal(&format!("{GUESTS}{}", serde_json::Value::from(guests)));
     sqlx::query(AssertSqlSafe(format!("COMMENT ON TABLE {table} IS {comment}"))).execute(transaction).await.map(drop)
 }
@@ -96,7 +100,7 @@ pub(crate) async fn ensure(transaction: &mut PgConnection, table: &str, create: 
     static WARNED: OnceEach<String> = OnceEach::new();
     let place = locate(transaction, table).await?;
     if let Some(warning) = place.warning.filter(|warning| WARNED.is_first(warning.clone())) {
-        tracing::warn!("{warning}");
+        crate::log::warn!("{warning}");
     }
     if place.exists {
         return Ok(());
@@ -108,7 +112,8 @@ pub(crate) async fn ensure(transaction: &mut PgConnection, table: &str, create: 
 }
 
 /// Quotes a string for a statement that cannot have parameters.
-pub(crate) fn literal(text: &str) -> String {
+#[doc(hidden)]
+pub fn literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
 }
 

@@ -19,12 +19,14 @@ const LOG_AFTER: Duration = Duration::from_secs(1);
 /// The sequences that are being handled on one node, each with a notification for those that wait for it. Clones share
 /// them.
 #[derive(Clone, Default)]
-pub(crate) struct SequenceLocks(Arc<Mutex<HashMap<u64, Option<Arc<Notify>>>>>);
+#[doc(hidden)]
+pub struct SequenceLocks(Arc<Mutex<HashMap<u64, Option<Arc<Notify>>>>>);
 
 /// The right to handle an event of a sequence on this node. It is released with the last clone, so that a handler that
 /// cannot be stopped keeps one.
 #[derive(Clone, Default)]
-pub(crate) struct SequenceGuard {
+#[doc(hidden)]
+pub struct SequenceGuard {
     held: Option<Arc<HeldLock>>,
 }
 
@@ -36,19 +38,22 @@ struct HeldLock {
 
 impl SequenceGuard {
     /// Returns the hash of the sequence.
-    pub(crate) fn sequence(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn sequence(&self) -> u64 {
         self.held.as_ref().map_or(0, |held| held.sequence)
     }
 }
 
 impl SequenceLocks {
     /// Returns the part of a lock's key that all sequences of a processor share.
-    pub(crate) fn of_processor(processor: &str) -> u64 {
+    #[doc(hidden)]
+    pub fn of_processor(processor: &str) -> u64 {
         hash::sequence(processor.as_bytes())
     }
 
     /// Waits until nothing handles an event of the sequence with this hash.
-    pub(crate) async fn lock(&self, processor: u64, sequence: u64) -> SequenceGuard {
+    #[doc(hidden)]
+    pub async fn lock(&self, processor: u64, sequence: u64) -> SequenceGuard {
         // Rotated, so that a processor named like a sequence is not a special case.
         let key = processor.rotate_left(32) ^ sequence;
         if let Err(released) = self.try_lock(key) {
@@ -82,7 +87,7 @@ impl SequenceLocks {
             }
         });
         if timeout(LOG_AFTER, &mut taken).await.is_err() {
-            tracing::warn!("an earlier handler of a sequence was cancelled and still runs; waiting for it");
+            crate::log::warn!("an earlier handler of a sequence was cancelled and still runs; waiting for it");
             taken.await;
         }
     }

@@ -6,17 +6,20 @@ use super::{Delivery, Verdict};
 use crate::trace::{self, TraceContext};
 
 /// The span of each delivery of a call.
-pub(crate) struct Spans(Vec<Span>);
+#[doc(hidden)]
+pub struct Spans(Vec<Span>);
 
 impl Spans {
     /// Begins the spans, if tracing is on.
     #[inline]
-    pub(crate) fn begin(deliveries: &[Delivery]) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn begin(deliveries: &[Delivery]) -> Option<Self> {
         trace::is_on().then(|| Self(deliveries.iter().map(span_of).collect()))
     }
 
     /// Runs a call whose verdict applies to all its events, inside the first span.
-    pub(crate) async fn around(self, call: impl Future<Output = Verdict>) -> Verdict {
+    #[doc(hidden)]
+    pub async fn around(self, call: impl Future<Output = Verdict>) -> Verdict {
         let first = self.0.iter().find(|span| !span.is_none()).cloned().unwrap_or_else(Span::none);
         let verdict = call.instrument(first).await;
         self.end(std::iter::repeat(&verdict));
@@ -48,7 +51,7 @@ fn span_of(delivery: &Delivery) -> Span {
         return Span::none();
     }
     let Some(parent) = TraceContext::of_event(&delivery.stored.event) else { return Span::none() };
-    let span = tracing::info_span!(
+    let span = crate::log::info_span!(
         parent: None,
         "process",
         otel.name = format!("process {}", delivery.processor),

@@ -74,12 +74,13 @@ fn may_quote_erased(verdict: &Verdict, delivered: &[Arc<LogEvent>]) -> bool {
 }
 
 /// Returns whether an event was erased while its delivery waited for a program.
-#[cfg(server)]
-pub(crate) fn is_outdated(delivery: &Delivery) -> bool {
+#[doc(hidden)]
+pub fn is_outdated(delivery: &Delivery) -> bool {
     !delivery.stored.is_erased() && delivery.stored.stub().is_some()
 }
 
 /// Returns the verdict that repeats a delivery at once, and does not count as an attempt.
-pub(crate) fn again() -> Verdict {
+#[doc(hidden)]
+pub fn again() -> Verdict {
     Verdict::Unable { cause: "an event was erased while it was being handled".into(), after: Some(Duration::ZERO) }
 }

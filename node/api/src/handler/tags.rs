@@ -34,13 +34,15 @@ pub trait Tagged {
 }
 
 /// Returns whether a tag is `name=…` for one of these names.
-pub(crate) fn is_declared(tag: &str, names: &[&str]) -> bool {
+#[doc(hidden)]
+pub fn is_declared(tag: &str, names: &[&str]) -> bool {
     tag.split_once('=').is_some_and(|(name, _)| names.contains(&name))
 }
 
 /// Returns whether `given` has the value of `tag` and nearly its name: it differs in punctuation, case, one letter or
 /// the suffix `id`, or has no name.
-pub(crate) fn is_misspelling(given: &str, tag: &str) -> bool {
+#[doc(hidden)]
+pub fn is_misspelling(given: &str, tag: &str) -> bool {
     let Some((name, value)) = tag.split_once('=').filter(|(_, value)| !value.is_empty()) else { return false };
     let Some(prefix) = given.strip_suffix(value).filter(|prefix| !prefix.ends_with(char::is_alphanumeric)) else {
         return false;

@@ -307,7 +307,7 @@ async fn unreadable_events_are_set_aside() {
     let event = crate::RawEvent { data: br#"{"account":7}"#.to_vec(), ..delivery.stored.event.clone() };
     delivery.stored = Arc::new(Stored { event, ..(**delivery.stored).clone() }.into());
     let verdict = runner(Processor::new("p").on(wants)).run(delivery).await;
-    let cause = "the event account.credited.v1 at 12 cannot be read as evener::handler::tests::Credited: \
+    let cause = "the event account.credited.v1 at 12 cannot be read as evener_api::handler::tests::Credited: \
                  missing field `cents` at line 1 column 13";
     assert_eq!(verdict, Verdict::SetAside { cause: cause.into() });
 }
@@ -411,32 +411,6 @@ async fn a_cancelled_blocking_handler_does_not_overlap_with_the_next() {
     assert_eq!(second.await, Verdict::Handled);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_batch_that_fails_is_halved_until_the_event_that_fails_is_alone() {
-    type Batches = Arc<Mutex<Vec<Vec<i64>>>>;
-    async fn store(batch: Batch<Credited>, State(stored): State<Batches>) -> Result {
-        let cents: Vec<i64> = batch.iter().map(|credited| credited.event.cents).collect();
-        if cents.contains(&-1) {
-            return Err(Error::set_aside("a negative amount"));
-        }
-        stored.lock().unwrap().push(cents);
-        Ok(())
-    }
-    let stored = Batches::default();
-    let processor = Processor::new("p").on_batch(store).with_state(stored.clone()).segments(1);
-    let node = Node::ephemeral().processor(processor).start().await.unwrap();
-    node.processor("p").pause().await.unwrap();
-    let amounts = (0..100).map(|cents| if cents == 37 { -1 } else { cents });
-    node.append("a", amounts.clone().map(|cents| Credited { account: cents as u64, cents })).await.unwrap();
-    node.processor("p").resume().await.unwrap();
-    node.caught_up("p").await.unwrap();
-    let batches = stored.lock().unwrap().clone();
-    assert_eq!(batches.concat(), amounts.filter(|cents| *cents >= 0).collect::<Vec<_>>(), "in order, each once");
-    assert!(batches.len() < 20, "{batches:?}");
-    let letters = node.dead_letters("p").list().await.unwrap();
-    assert_eq!(letters.iter().map(|sequence| sequence.letters.len()).sum::<usize>(), 1);
-}
-
 #[test]
 fn a_handler_of_batches_is_alone_in_its_processor() {
     async fn store(_: Batch<Credited>) {}
@@ -530,31 +504,4 @@ async fn events_that_were_split_are_converted_to_later_forms() {
         one::<MovedWithUnit>(&delivery(&Moved { account: 1, cents: 7 }).stored),
         MovedWithUnit { account: 1, amount: "7 cents".into() }
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_function_of_the_program_names_sequences() {
-    async fn log(event: Credited, State(log): State<Log>) -> Result {
-        log.lock().unwrap().push(event.cents.to_string());
-        if event.cents == 0 { Err(Error::set_aside("no")) } else { Ok(()) }
-    }
-    let seen = Log::default();
-    // Accounts whose numbers have the same parity are one sequence.
-    let parity = |event: &LogEvent| {
-        let account: u64 = event.key()?.parse().expect("the name of an event for which this panics is empty");
-        Some((account % 2).to_string())
-    };
-    let processor = Processor::new("p").on(log).sequence_by("parity", parity).with_state(seen.clone());
-    let node = Node::ephemeral().processor(processor).start().await.unwrap();
-    let amounts = [(1, 0), (2, 10), (3, 11), (4, 12)].map(|(account, cents)| Credited { account, cents });
-    node.append("a", amounts).await.unwrap();
-    node.caught_up("p").await.unwrap();
-    assert_eq!(seen.lock().unwrap().iter().filter(|cents| *cents != "0").cloned().collect::<Vec<_>>(), ["10", "12"]);
-    let letters = node.dead_letters("p").list().await.unwrap();
-    assert_eq!(
-        letters.iter().map(|letter| (letter.sequence.as_str(), letter.letters.len())).collect::<Vec<_>>(),
-        [("1", 2)]
-    );
-    let status = node.processor("p").status().await.unwrap();
-    assert_eq!(status.definition["sequencing"], "function:parity");
 }

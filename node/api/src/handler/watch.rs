@@ -12,8 +12,6 @@ use std::{
     time::Duration,
 };
 
-#[cfg(server)]
-use evener_cluster::transport::Clock;
 use evener_core::{id::SegmentId, time::Timestamp};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -112,9 +110,14 @@ impl HandlerWatch {
 
     /// Publishes blocked threads on the status board and logs each once. Never returns; runs on other threads than the
     /// handlers' and sleeps while no handler runs.
-    #[cfg(server)]
-    pub async fn watch(self, board: StatusBoard, clock: Arc<dyn Clock>) {
-        let mut published = self.row(clock.wall());
+    #[cfg(feature = "cluster")]
+    pub async fn watch(self, board: StatusBoard, clock: Arc<dyn evener_cluster::transport::Clock>) {
+        self.watch_by(board, || clock.wall()).await;
+    }
+
+    /// Does the same with any source of the time.
+    pub async fn watch_by(self, board: StatusBoard, now: impl Fn() -> Timestamp) {
+        let mut published = self.row(now());
         board.publish(published.clone());
         loop {
             let some = self.0.some_running.notified();
@@ -123,7 +126,7 @@ impl HandlerWatch {
             }
             tokio::time::sleep(BLOCKED_MAX).await;
             self.log_new();
-            let row = self.row(clock.wall());
+            let row = self.row(now());
             let since = if row.phase == published.phase { published.since } else { row.since };
             let row = ActorStatus { since, ..row };
             if row != published {
@@ -157,7 +160,7 @@ impl HandlerWatch {
             if let Some(held) = row.blocked(now)
                 && row.logged.swap(since, Relaxed) != since
             {
-                tracing::warn!("{held}; register it with `.on_blocking(…)`, or add an `.await`");
+                crate::log::warn!("{held}; register it with `.on_blocking(…)`, or add an `.await`");
             }
         }
     }
@@ -208,7 +211,8 @@ impl RunningHandler {
 }
 
 /// Measures for how long the handlers of one task block its thread. Dropping it ends the registration.
-pub(crate) struct HandlerTimer {
+#[doc(hidden)]
+pub struct HandlerTimer {
     watch: HandlerWatch,
     row: Arc<RunningHandler>,
     number: u64,

@@ -33,8 +33,8 @@ use crate::{
 pub const SEGMENTS: u32 = 16;
 
 /// The fields of a definition.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(extend("required" = ["name"])))]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, schemars::JsonSchema)]
+#[schemars(extend("required" = ["name"]))]
 #[serde(deny_unknown_fields, default)]
 pub struct Fields {
     /// The name, which is unique in the cluster.
@@ -84,7 +84,7 @@ pub struct Fields {
     pub tags: Vec<String>,
     /// Replaces `types` and `tags`: an event must match any of these items.
     #[serde(skip_serializing_if = "Criteria::is_any")]
-    #[cfg_attr(server, schemars(with = "super::schema::Criteria"))]
+    #[schemars(with = "super::schema::Criteria")]
     pub criteria: Criteria,
     /// The sequencing policy: `key-else-stream`, `key`, `stream`, `tag:NAME`, `extension:NAME`, `payload:POINTER`,
     /// `whole` or `none`; of a list, the first that applies to an event. `function:NAME` is a function of the programs
@@ -96,7 +96,7 @@ pub struct Fields {
     pub components: BTreeMap<String, Words>,
     /// What to do with events that fail: `set-aside`, `stop` or `skip`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(server, schemars(with = "Option<super::schema::OnError>"))]
+    #[schemars(with = "Option<super::schema::OnError>")]
     pub on_error: Option<OnError>,
     /// The retry policy for failed events.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -104,8 +104,8 @@ pub struct Fields {
 }
 
 /// Retry policy for failed events; omitted fields have their defaults.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "RetryPolicy"))]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, schemars::JsonSchema)]
+#[schemars(rename = "RetryPolicy")]
 #[serde(deny_unknown_fields, default)]
 pub struct RetryFields {
     /// The wait after the first failure, such as `1s`.
@@ -121,7 +121,8 @@ pub struct RetryFields {
 
 impl Fields {
     /// Returns the fields as they are shown: without the secrets of URLs.
-    pub(crate) fn masked(self) -> Self {
+    #[doc(hidden)]
+    pub fn masked(self) -> Self {
         Self { exec: self.exec.as_deref().map(masked_urls), webhook: self.webhook.as_deref().map(masked_url), ..self }
     }
 
@@ -234,7 +235,8 @@ impl From<ReportedCriterion> for Criterion {
 
 /// Returns why a connected program with the definition `own` cannot handle the events of an existing processor, whose
 /// definition is in JSON; `None` if it can.
-pub(crate) fn differs_for_programs(known: &serde_json::Value, own: &Definition) -> Option<&'static str> {
+#[doc(hidden)]
+pub fn differs_for_programs(known: &serde_json::Value, own: &Definition) -> Option<&'static str> {
     let ReportedFields { item, criteria, sequencing, components } = ReportedFields::deserialize(known).ok()?;
     let policies = |words| serde_json::to_string(&words).expect("words are plain values");
     let wanted = Fields::from(own);
@@ -254,7 +256,8 @@ pub(crate) fn differs_for_programs(known: &serde_json::Value, own: &Definition) 
 
 /// Returns the edit that gives an existing processor, whose definition is in JSON, the `retry` and `on_error` of `own`;
 /// `None` if it has them.
-pub(crate) fn failure_policy_edit(known: &serde_json::Value, own: &Definition) -> Option<DefinitionEdit> {
+#[doc(hidden)]
+pub fn failure_policy_edit(known: &serde_json::Value, own: &Definition) -> Option<DefinitionEdit> {
     let wanted = serde_json::to_value(Fields::from(own)).expect("fields are plain values");
     let Backoff { first_ms, max_ms, attempts } = own.backoff;
     let paths = ["/on_error", "/retry/first", "/retry/max", "/retry/attempts"];
@@ -362,7 +365,8 @@ impl RetryFields {
 }
 
 /// Checks that the first wait of a retry policy is not longer than the longest.
-pub(crate) fn check_waits(Backoff { first_ms, max_ms, .. }: Backoff) -> Result<(), ApiError> {
+#[doc(hidden)]
+pub fn check_waits(Backoff { first_ms, max_ms, .. }: Backoff) -> Result<(), ApiError> {
     if first_ms > max_ms {
         return Err(wrong(&format!("`retry.first` ({first_ms} ms) is longer than `retry.max` ({max_ms} ms)")));
     }

@@ -13,8 +13,7 @@ use super::definition::{RetryFields, exec_handler, handler_fields, webhook_handl
 use crate::{codes, error::ApiError};
 
 /// The fields of an edit. Those that are left out stay as they are.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct EditFields {
     /// The program, run by `sh -c`.
@@ -41,30 +40,30 @@ pub struct EditFields {
     pub tags: Option<Vec<String>>,
     /// In place of types and tags: any of these items; all events if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(server, schemars(with = "Option<super::schema::Criteria>"))]
+    #[schemars(with = "Option<super::schema::Criteria>")]
     pub criteria: Option<Criteria>,
     /// `set-aside`, `stop` or `skip`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(server, schemars(with = "Option<super::schema::OnError>"))]
+    #[schemars(with = "Option<super::schema::OnError>")]
     pub on_error: Option<OnError>,
     /// How failed work is tried again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryFields>,
     /// Always refused.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(server, schemars(skip))]
+    #[schemars(skip)]
     pub sequencing: Option<Value>,
     /// Always refused.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(server, schemars(skip))]
+    #[schemars(skip)]
     pub segments: Option<Value>,
     /// Always refused.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(server, schemars(skip))]
+    #[schemars(skip)]
     pub start: Option<Value>,
     /// Always refused.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(server, schemars(skip))]
+    #[schemars(skip)]
     pub context: Option<Value>,
 }
 

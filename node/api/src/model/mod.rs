@@ -4,10 +4,12 @@ pub mod definition;
 pub mod definition_edit;
 pub mod promotion;
 pub mod reset;
-#[cfg(server)]
-pub(crate) mod schema;
+#[doc(hidden)]
+pub mod schema;
 pub mod sequencing;
-pub(crate) mod snapshot;
+#[doc(hidden)]
+pub mod snapshot;
 pub mod start;
 pub(crate) mod webhook_headers;
-pub(crate) mod webhook_target;
+#[doc(hidden)]
+pub mod webhook_target;

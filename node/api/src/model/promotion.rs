@@ -4,8 +4,7 @@ use evener_core::version::Promote;
 use serde::{Deserialize, Serialize};
 
 /// The request to promote a version of a processor; by default the latest one, once it has caught up.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Promotion {
     /// The version; `None` for the latest.

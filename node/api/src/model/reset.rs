@@ -16,8 +16,7 @@ pub(crate) const PRODUCER_TIME: &str = "evener/producer-time:";
 ///
 /// Every event that the processor had passed is a replay afterwards, even one that it skipped or that precedes its
 /// start. Only events that were set aside are not. [`as_new`](Self::as_new) turns that off.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResetRequest {
     /// The place to which the processor is reset.
@@ -30,8 +29,7 @@ pub struct ResetRequest {
 }
 
 /// The place to which a processor is reset.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ResetAt {
     /// The first event of the log.
@@ -46,7 +44,7 @@ pub enum ResetAt {
     /// where the restored log ended. All others stay.
     TokensBeyondHead,
     /// The first event that was recorded at this time or later: RFC 3339.
-    Time(#[cfg_attr(server, schemars(extend("format" = "date-time")))] String),
+    Time(#[schemars(extend("format" = "date-time"))] String),
 }
 
 impl ResetRequest {
@@ -90,7 +88,8 @@ impl ResetRequest {
     ///
     /// # Errors
     /// If it asks to deliver events as new, and none would be.
-    pub(crate) fn change(self, name: String, role: Role, to: ResetTo) -> Result<Change, ApiError> {
+    #[doc(hidden)]
+    pub fn change(self, name: String, role: Role, to: ResetTo) -> Result<Change, ApiError> {
         let (Self { context, .. }, as_new) = self.unwrapped();
         let context = context.map(|context| context.to_string());
         let (message, hint) = match to {
@@ -148,7 +147,8 @@ impl ResetAt {
     /// # Errors
     ///
     /// If the time is malformed.
-    pub(crate) fn place(&self) -> Result<Place, ApiError> {
+    #[doc(hidden)]
+    pub fn place(&self) -> Result<Place, ApiError> {
         Ok(match self {
             Self::Beginning => Place::Known(ResetTo::Beginning),
             Self::Head => Place::Known(ResetTo::Head),
@@ -164,7 +164,8 @@ impl ResetAt {
 }
 
 /// A place, or the time from which it follows.
-pub(crate) enum Place {
+#[doc(hidden)]
+pub enum Place {
     Known(ResetTo),
     At(Timestamp),
     ProducedAt(String),

@@ -7,7 +7,8 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, generate::SchemaSettings, tr
 /// Defines a type for each schema, for `#[schemars(with = …)]`.
 macro_rules! schemas {
     ($($name:ident($generator:pat) $schema:tt)*) => {$(
-        pub(crate) enum $name {}
+        #[doc(hidden)]
+        pub enum $name {}
 
         impl JsonSchema for $name {
             fn schema_name() -> Cow<'static, str> {

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::{codes, error::ApiError, text::describe::sequencing_words};
 
 /// The words of a policy in JSON: a text, or a list of texts.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Sequencing"))]
+#[derive(Clone, Debug, Deserialize, Serialize, schemars::JsonSchema)]
+#[schemars(rename = "Sequencing")]
 #[serde(untagged)]
 pub enum Words {
     /// One word.
@@ -60,7 +60,8 @@ impl From<&Sequencing> for Words {
 
 /// Returns the names of the functions that name the sequences of events, by the component that has each. If there are
 /// no components, the name of the component is empty.
-pub(crate) fn functions(policy: &Sequencing) -> BTreeMap<String, String> {
+#[doc(hidden)]
+pub fn functions(policy: &Sequencing) -> BTreeMap<String, String> {
     let function = |(component, own): (ComponentId, &Sequencing)| match own {
         Sequencing::Function(name) => {
             Some((policy.component_name(component).unwrap_or_default().to_owned(), name.clone()))

@@ -19,8 +19,7 @@ use crate::{codes, error::ApiError};
 ///
 /// let totals: Processor = Processor::new("totals").on_any(count).start(Start::Time("2026-01-31T08:00:00Z".into()));
 /// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Start {
     /// At the first event of the log.
@@ -32,7 +31,7 @@ pub enum Start {
     Position(u64),
     /// At the first event that was recorded at this time or later: RFC 3339. The position is determined once, when the
     /// processor is created.
-    Time(#[cfg_attr(server, schemars(extend("format" = "date-time")))] String),
+    Time(#[schemars(extend("format" = "date-time"))] String),
 }
 
 /// The request to create a processor.

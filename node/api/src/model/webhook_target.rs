@@ -26,7 +26,8 @@ const VERSION_2: &str = "webhook/2\n";
 const REDACTED_BYTES_MIN: usize = 4;
 
 /// Where a node posts events. It is displayed without secrets.
-pub(crate) struct Target {
+#[doc(hidden)]
+pub struct Target {
     pub uri: Uri,
     pub headers: HeaderMap,
     /// The secrets of both, the longest first.
@@ -35,11 +36,8 @@ pub(crate) struct Target {
 
 impl Target {
     /// Returns the target for a node with these allowed hosts and variables, or why that node cannot post to it.
-    pub(crate) fn new(
-        stored: &str,
-        hosts: &[String],
-        variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<Self, String> {
+    #[doc(hidden)]
+    pub fn new(stored: &str, hosts: &[String], variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let uri = parse(stored)?;
         if !is_allowed(hosts, &uri) {
             return Err(format!("this node was started without {} in --webhook-hosts", host_and_port(&uri)));
@@ -57,7 +55,8 @@ impl Target {
     }
 
     /// Removes the secrets that a response quotes, since the cause of a failure is stored in the log.
-    pub(crate) fn redact(&self, text: &str) -> String {
+    #[doc(hidden)]
+    pub fn redact(&self, text: &str) -> String {
         self.secrets.iter().fold(text.to_owned(), |text, secret| text.replace(secret, MASK))
     }
 }
@@ -97,7 +96,8 @@ pub(crate) fn decode(stored: &str) -> (&str, Headers) {
 /// # Errors
 ///
 /// What is wrong with it.
-pub(crate) fn parse(stored: &str) -> Result<Uri, String> {
+#[doc(hidden)]
+pub fn parse(stored: &str) -> Result<Uri, String> {
     let (url, _) = decode(stored);
     let wrong =
         |why: &str| format!("the webhook {:?} {why}: it must be a URL like https://example.com/hook", masked_url(url));
@@ -113,7 +113,8 @@ pub(crate) fn parse(stored: &str) -> Result<Uri, String> {
 }
 
 /// Returns whether one of these hosts is that of the URL: `host` allows all its ports, `host:port` one of them.
-pub(crate) fn is_allowed(hosts: &[String], target: &Uri) -> bool {
+#[doc(hidden)]
+pub fn is_allowed(hosts: &[String], target: &Uri) -> bool {
     let (host, with_port) = (target.host().unwrap_or_default(), host_and_port(target));
     hosts
         .iter()
@@ -121,7 +122,8 @@ pub(crate) fn is_allowed(hosts: &[String], target: &Uri) -> bool {
 }
 
 /// Returns `host:port`, with the default port of the scheme if none is given.
-pub(crate) fn host_and_port(target: &Uri) -> String {
+#[doc(hidden)]
+pub fn host_and_port(target: &Uri) -> String {
     let port = target.port_u16().unwrap_or(if target.scheme_str() == Some("https") { 443 } else { 80 });
     format!("{}:{port}", target.host().unwrap_or_default())
 }

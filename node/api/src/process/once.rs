@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 
 /// The subjects that this process has warned about. They must be bounded, as types and processors are.
-pub(crate) struct OnceEach<T>(Mutex<BTreeSet<T>>);
+pub struct OnceEach<T>(Mutex<BTreeSet<T>>);
 
 impl<T: Ord> OnceEach<T> {
-    pub(crate) const fn new() -> Self {
+    pub const fn new() -> Self {
         Self(Mutex::new(BTreeSet::new()))
     }
 
     /// Returns whether this is the first call for the subject.
-    pub(crate) fn is_first(&self, subject: T) -> bool {
+    pub fn is_first(&self, subject: T) -> bool {
         self.0.lock().insert(subject)
     }
 }

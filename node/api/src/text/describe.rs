@@ -15,7 +15,7 @@ use evener_core::{
 
 /// Returns why something was refused, as a sentence without a full stop.
 #[must_use]
-pub(crate) fn refusal_reason(reason: &RefusalReason) -> String {
+pub fn refusal_reason(reason: &RefusalReason) -> String {
     match reason {
         RefusalReason::Fenced => "the segment has another owner now".into(),
         RefusalReason::Outdated => "the state has changed since the request was made".into(),
@@ -31,7 +31,7 @@ pub(crate) fn refusal_reason(reason: &RefusalReason) -> String {
 }
 
 /// Returns why a change of tokens, invitations or keys was refused.
-pub(crate) fn access_refusal(refusal: AccessRefusal) -> String {
+pub fn access_refusal(refusal: AccessRefusal) -> String {
     match refusal {
         AccessRefusal::NameInUse => "a token of this name exists: revoke it, or choose another name".into(),
         AccessRefusal::InvalidToken => {
@@ -57,7 +57,7 @@ pub(crate) fn access_refusal(refusal: AccessRefusal) -> String {
 
 /// Returns why an append was refused.
 #[must_use]
-pub(crate) fn refusal(refusal: &Refusal) -> String {
+pub fn refusal(refusal: &Refusal) -> String {
     match refusal {
         Refusal::Conflict { condition, position, kind } => {
             format!(
@@ -108,7 +108,7 @@ pub(crate) fn limit_exceeded(exceeded: &LimitExceeded) -> String {
 
 /// Returns why a segment is stalled on its node.
 #[must_use]
-pub(crate) fn halt(halt: &Halt) -> String {
+pub fn halt(halt: &Halt) -> String {
     match halt {
         // Other nodes, including released ones, match "a limit is reached" to add a hint.
         Halt::Limit(reached) => format!("a limit is reached: {}", limit_reached(reached)),
@@ -164,7 +164,7 @@ fn exists(existing: &Existing) -> String {
 
 /// Returns the name of a kind of change: the last word of the command that makes it.
 #[must_use]
-pub(crate) const fn kind_word(kind: ChangeKind) -> &'static str {
+pub const fn kind_word(kind: ChangeKind) -> &'static str {
     match kind {
         ChangeKind::Create | ChangeKind::CreateContext => "create",
         ChangeKind::Delete | ChangeKind::DeleteContext => "delete",
@@ -193,13 +193,13 @@ pub(crate) const fn kind_word(kind: ChangeKind) -> &'static str {
 }
 
 /// Formats a time of the log in RFC 3339.
-pub(crate) fn time_text(time: Timestamp) -> String {
+pub fn time_text(time: Timestamp) -> String {
     let millis = i64::try_from(time.0).unwrap_or(i64::MAX);
     jiff::Timestamp::from_millisecond(millis).map_or_else(|_| time.0.to_string(), |time| time.to_string())
 }
 
 /// Formats a sequencing policy as the definition of a processor has it: the first word that applies to an event counts.
-pub(crate) fn sequencing_words(policy: &Sequencing) -> Vec<String> {
+pub fn sequencing_words(policy: &Sequencing) -> Vec<String> {
     let word = match policy {
         Sequencing::KeyElseStream => "key-else-stream".to_owned(),
         Sequencing::Stream => "stream".to_owned(),

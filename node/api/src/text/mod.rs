@@ -1,6 +1,6 @@
 //! Text for people: descriptions, and what must be hidden or escaped before it is shown.
 
-pub(crate) mod describe;
+pub mod describe;
 pub mod json_text;
 pub mod masking;
 pub(crate) mod nearest;

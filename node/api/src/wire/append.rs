@@ -20,43 +20,43 @@ use crate::{cloudevent, codes, error::ApiError};
 /// Maximum number of appends in a batch.
 pub const BATCH_APPENDS_MAX: usize = 4_096;
 
-#[derive(Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Append"))]
+#[derive(Deserialize, schemars::JsonSchema)]
+#[schemars(rename = "Append")]
 #[serde(deny_unknown_fields)]
 pub(super) struct Body<'a> {
     request_id: Option<Uuid>,
     context: Option<String>,
     #[serde(borrow)]
-    #[cfg_attr(server, schemars(with = "Vec<crate::model::schema::CloudEvent>"))]
+    #[schemars(with = "Vec<crate::model::schema::CloudEvent>")]
     events: Vec<&'a RawValue>,
     #[serde(default)]
-    #[cfg_attr(server, schemars(with = "Vec<crate::model::schema::Condition>"))]
+    #[schemars(with = "Vec<crate::model::schema::Condition>")]
     conditions: Vec<Condition>,
     #[serde(default)]
     expect: Vec<Expectation>,
-    #[cfg_attr(server, schemars(with = "Option<crate::model::schema::Tracking>"))]
+    #[schemars(with = "Option<crate::model::schema::Tracking>")]
     tracking: Option<Tracking>,
 }
 
 /// The expected revision of a stream, in JSON.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(inline))]
+#[derive(Clone, Debug, Deserialize, Serialize, schemars::JsonSchema)]
+#[schemars(inline)]
 #[serde(deny_unknown_fields)]
 struct Expectation {
     stream: String,
     revision: At,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(inline))]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, schemars::JsonSchema)]
+#[schemars(inline)]
 #[serde(untagged, expecting = "a revision is a number, \"none\" or \"any\"")]
 enum At {
     Number(u64),
     Word(Word),
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(inline))]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, schemars::JsonSchema)]
+#[schemars(inline)]
 #[serde(rename_all = "kebab-case")]
 enum Word {
     None,
@@ -69,7 +69,7 @@ pub fn lines(body: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Returns the context that the query of an append names.
-pub(crate) fn context_of(query: &str) -> Result<Option<ContextId>, ApiError> {
+pub fn context_of(query: &str) -> Result<Option<ContextId>, ApiError> {
     let mut query = Query::parse(query)?;
     let context = query.text("context")?.as_deref().map(context::of);
     query.finish().map(|()| context)
@@ -81,7 +81,7 @@ pub fn parse(body: &[u8]) -> Result<Request, ApiError> {
 }
 
 /// Parses an append whose query may name a context.
-pub(crate) fn parse_in(of_query: Option<ContextId>, body: &[u8]) -> Result<Request, ApiError> {
+pub fn parse_in(of_query: Option<ContextId>, body: &[u8]) -> Result<Request, ApiError> {
     let wrong = |error| {
         let error = ApiError::new(&codes::BAD_BODY, format!("failed to read the append: {error}"));
         error.hint(format!(

@@ -28,7 +28,7 @@ pub use crate::cloudevent::MEDIA_TYPE as ONE;
 pub const SEVERAL: &str = "application/cloudevents-batch+json";
 
 /// The prefix of all CloudEvents media types, including formats other than JSON.
-pub(crate) const EVENTS: &str = "application/cloudevents";
+pub const EVENTS: &str = "application/cloudevents";
 /// The prefix of headers that carry attributes of an event.
 const PREFIX: &str = "ce-";
 
@@ -80,7 +80,7 @@ fn content_type(headers: &HeaderMap) -> Option<Cow<'_, str>> {
 }
 
 /// Returns the media type of a request, in lower case and without its parameters.
-pub(crate) fn media_type(headers: &HeaderMap) -> Option<String> {
+pub fn media_type(headers: &HeaderMap) -> Option<String> {
     content_type(headers).as_deref().map(essence)
 }
 

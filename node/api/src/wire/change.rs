@@ -67,7 +67,6 @@ macro_rules! bodies {
 verbs!(bodies);
 
 /// Returns the JSON schema of each field of the body of a change, except those that all changes have.
-#[cfg(server)]
 #[deprecated(since = "0.2.0", note = "read the schema from `/openapi.json`")]
 #[must_use]
 pub fn properties(verb: Verb) -> Value {
@@ -99,7 +98,7 @@ pub fn write(change: &Change) -> Call {
 }
 
 /// Returns all fields of a change as an object, with its path parameter as `name`.
-pub(crate) fn all_fields(change: &Change) -> Value {
+pub fn all_fields(change: &Change) -> Value {
     let (name, mut fields) = fields_of(&change.what);
     fields.extend(value(Common { operation: Some(change.operation), reason: change.reason.clone(), dry_run: false }));
     fields.extend(name.map(|name| ("name".to_owned(), plain(name))));

@@ -30,8 +30,8 @@ pub(super) fn wrong(message: &str) -> ApiError {
 }
 
 /// The fields that every change may have.
-#[derive(Default, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Change"))]
+#[derive(Default, Deserialize, Serialize, schemars::JsonSchema)]
+#[schemars(rename = "Change")]
 pub(super) struct Common {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<Uuid>,

@@ -15,7 +15,7 @@ use crate::{
 
 impl Call {
     /// Parses a request to the route of `verb`; `None` if that is not a `json` verb.
-    pub(crate) fn parse_json(&self, verb: Verb) -> Result<Option<JsonRequest>, ApiError> {
+    pub fn parse_json(&self, verb: Verb) -> Result<Option<JsonRequest>, ApiError> {
         let Some(parse) = JsonRequest::parser(verb) else { return Ok(None) };
         let mut fields: Map<String, Value> = super::json(&self.body)?;
         let mut query = Query::parse(&self.query)?;

@@ -13,8 +13,7 @@ use serde_json::{Map, Value, value::RawValue};
 use super::fields::{rest, value, wrong};
 use crate::error::ApiError;
 
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Deserialize, Serialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Fields {
     sequence: String,
@@ -24,7 +23,7 @@ pub(super) struct Fields {
     position: Option<u64>,
     /// JSON as a text: see [`take_data`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(server, schemars(with = "Value", description = "Any JSON."))]
+    #[schemars(with = "Value", description = "Any JSON.")]
     data: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     data_base64: Option<String>,

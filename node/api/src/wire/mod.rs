@@ -13,13 +13,12 @@ mod letter_edit;
 pub mod malformed;
 mod operations;
 mod promotion;
-pub(crate) mod protobuf;
+pub mod protobuf;
 pub mod query;
 pub mod read;
 mod reply;
 mod reset;
-#[cfg(server)]
-pub(crate) mod schema;
+pub mod schema;
 mod selection;
 pub mod snapshot;
 
@@ -32,11 +31,11 @@ use crate::{
     error::ApiError,
 };
 
-pub(crate) use reply::read as read_answer;
+pub use reply::read as read_answer;
 pub use reply::{appended_line, decode, encode};
 
 /// Maximum body of an append: 1,000,000 bytes of events, whose JSON may be several times as long.
-pub(crate) const APPEND_BYTES_MAX: usize = 4 << 20;
+pub const APPEND_BYTES_MAX: usize = 4 << 20;
 
 /// A request in its HTTP encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

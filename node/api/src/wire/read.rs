@@ -17,8 +17,8 @@ use crate::{
     text::describe::time_text,
 };
 
-#[derive(Default, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Read"))]
+#[derive(Default, Deserialize, Serialize, schemars::JsonSchema)]
+#[schemars(rename = "Read")]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Body {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -28,15 +28,15 @@ pub(super) struct Body {
     to: Option<u64>,
     /// Start with the first event that was recorded at this time or later.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(server, schemars(extend("format" = "date-time")))]
+    #[schemars(extend("format" = "date-time"))]
     since: Option<String>,
     /// End before the first event that was recorded at this time or later.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(server, schemars(extend("format" = "date-time")))]
+    #[schemars(extend("format" = "date-time"))]
     until: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     limit: Option<u64>,
-    #[cfg_attr(server, schemars(with = "crate::model::schema::Criteria"))]
+    #[schemars(with = "crate::model::schema::Criteria")]
     criteria: Criteria,
     #[serde(skip_serializing_if = "Option::is_none")]
     stream: Option<String>,
@@ -50,11 +50,11 @@ pub(super) struct Body {
     history: Option<String>,
     /// Only events whose `time` is this one or later. Without a `time`, the recorded one counts.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(server, schemars(extend("format" = "date-time")))]
+    #[schemars(extend("format" = "date-time"))]
     time_since: Option<String>,
     /// Only events whose `time` is before this one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(server, schemars(extend("format" = "date-time")))]
+    #[schemars(extend("format" = "date-time"))]
     time_until: Option<String>,
     /// What to do at an erased event. By default a read fails, and a tail skips it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -100,12 +100,12 @@ pub fn from_query(text: &str) -> Result<Read, ApiError> {
 }
 
 /// Returns the history in the query of a read or a tail.
-pub(crate) fn history_of_query(text: &str) -> Result<Option<History>, ApiError> {
+pub fn history_of_query(text: &str) -> Result<Option<History>, ApiError> {
     history_in(&mut Query::parse(text)?)
 }
 
 /// Returns the history in the body of a read.
-pub(crate) fn history_of_body(body: &[u8]) -> Result<Option<History>, ApiError> {
+pub fn history_of_body(body: &[u8]) -> Result<Option<History>, ApiError> {
     super::json::<Body>(body)?.history.as_deref().map(str::parse).transpose()
 }
 
@@ -114,12 +114,12 @@ fn history_in(query: &mut Query) -> Result<Option<History>, ApiError> {
 }
 
 /// Returns the range of producers' times in the query of a read.
-pub(crate) fn times_of_query(text: &str) -> Result<TimeRange, ApiError> {
+pub fn times_of_query(text: &str) -> Result<TimeRange, ApiError> {
     times_in(&mut Query::parse(text)?)
 }
 
 /// Returns the range of producers' times in the body of a read.
-pub(crate) fn times_of_body(body: &[u8]) -> Result<TimeRange, ApiError> {
+pub fn times_of_body(body: &[u8]) -> Result<TimeRange, ApiError> {
     let body: Body = super::json(body)?;
     TimeRange::parse(body.time_since.as_deref(), body.time_until.as_deref())
 }
@@ -129,12 +129,12 @@ fn times_in(query: &mut Query) -> Result<TimeRange, ApiError> {
 }
 
 /// Returns what the query of a read or a tail wants for erased events.
-pub(crate) fn erased_of_query(text: &str) -> Result<Option<Erased>, ApiError> {
+pub fn erased_of_query(text: &str) -> Result<Option<Erased>, ApiError> {
     erased_in(&mut Query::parse(text)?)
 }
 
 /// Returns what the body of a read wants for erased events.
-pub(crate) fn erased_of_body(body: &[u8]) -> Result<Option<Erased>, ApiError> {
+pub fn erased_of_body(body: &[u8]) -> Result<Option<Erased>, ApiError> {
     Ok(super::json::<Body>(body)?.erased)
 }
 

@@ -10,8 +10,8 @@ use crate::{
     error::ApiError,
 };
 
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Appended"))]
+#[derive(Deserialize, Serialize, schemars::JsonSchema)]
+#[schemars(rename = "Appended")]
 pub(super) struct AppendedBody {
     first: u64,
     next: u64,
@@ -86,7 +86,7 @@ fn appended_answer(line: &[u8]) -> Result<Result<Appended, ApiError>, ApiError> 
 }
 
 /// Parses an answer in JSON.
-pub(crate) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     serde_json::from_slice(body).map_err(|error| not_evener(&error.to_string()))
 }
 

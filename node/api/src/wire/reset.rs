@@ -8,7 +8,6 @@ use crate::{
     model::reset::{PRODUCER_TIME, ResetAt, ResetRequest},
 };
 
-#[cfg(server)]
 #[derive(schemars::JsonSchema)]
 #[schemars(deny_unknown_fields)]
 #[allow(dead_code, reason = "serde cannot refuse unknown fields beside flattened ones, so this is only a schema")]

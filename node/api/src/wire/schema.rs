@@ -70,7 +70,7 @@ macro_rules! schemas {
 verbs!(schemas);
 
 /// Returns the schema of a reply, or of each of its lines.
-pub(crate) fn reply(verb: Verb, all: &mut SchemaGenerator) -> Value {
+pub fn reply(verb: Verb, all: &mut SchemaGenerator) -> Value {
     match verb {
         Verb::AppendMany => json!({"oneOf": [all.subschema_for::<Appended>(), all.subschema_for::<ApiError>()]}),
         Verb::ReadBy => reply(Verb::Read, all),
@@ -83,7 +83,7 @@ pub(crate) fn reply(verb: Verb, all: &mut SchemaGenerator) -> Value {
 }
 
 /// Returns the schema of the fields of a request that are not in its path. Only a POST has them in its body.
-pub(crate) fn request(verb: Verb, all: &mut SchemaGenerator) -> Value {
+pub fn request(verb: Verb, all: &mut SchemaGenerator) -> Value {
     let mut schema = Value::from(match verb {
         Verb::Append | Verb::AppendMany => all.subschema_for::<append::Body<'_>>(),
         Verb::ReadBy => all.subschema_for::<read::Body>(),
@@ -105,6 +105,6 @@ pub(crate) fn request(verb: Verb, all: &mut SchemaGenerator) -> Value {
 }
 
 /// Adds the schemas that nothing refers to, but that generated clients may name.
-pub(crate) fn add_unreferenced(all: &mut SchemaGenerator) {
+pub fn add_unreferenced(all: &mut SchemaGenerator) {
     all.subschema_for::<Common>();
 }

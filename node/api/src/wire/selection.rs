@@ -7,8 +7,7 @@ use serde_json::{Map, Value};
 use super::fields::{rest, value, wrong};
 use crate::{error::ApiError, model::reset::time, text::describe::time_text};
 
-#[derive(Default, Deserialize, Serialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Default, Deserialize, Serialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Fields {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -18,7 +17,7 @@ pub(super) struct Fields {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cause: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(server, schemars(extend("format" = "date-time")))]
+    #[schemars(extend("format" = "date-time"))]
     failed_before: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     r#type: Option<String>,

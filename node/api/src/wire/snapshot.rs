@@ -11,8 +11,8 @@ use serde_json::{json, value::RawValue};
 
 use crate::{api::SaveSnapshot, cloudevent, codes, error::ApiError, model::snapshot::Snapshot};
 
-#[derive(Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema), schemars(rename = "Snapshot"))]
+#[derive(Deserialize, schemars::JsonSchema)]
+#[schemars(rename = "Snapshot")]
 #[serde(deny_unknown_fields)]
 pub(super) struct Body<'a> {
     context: Option<String>,

@@ -196,11 +196,9 @@ impl IntoFuture for Append {
                 return sent.await;
             }
             // An append with conditions may have to be checked several times.
-            #[cfg(server)]
             if let Some(running) = inner.running.as_ref().filter(|_| !is_needed && !request.is_guarded())
-                && running.engine.can_start_append(&request)
+                && let Some(started) = running.start_append(begun, &request)
             {
-                let started = running.engine.start_append(begun, &cloudevent::Identified::append(&request));
                 // Freeing its many blocks takes longer once they have left the cache, or on another thread.
                 drop(request);
                 return match started.await {

@@ -1,6 +1,6 @@
 //! Former names that programs written against earlier releases use.
 
-use super::{environment::Environment, start::NodeBuilder};
+use super::{Environment, start::NodeBuilder};
 
 /// The former name of `Environment`.
 #[deprecated(since = "0.2.0", note = "use `Environment`")]

@@ -346,7 +346,7 @@ impl Driver {
                 Ok(page) => page,
                 Err(error) if error.is(&codes::STOPPING) => return,
                 Err(error) => {
-                    tracing::warn!(processor = %self.name, %error, "cannot read events; trying again");
+                    crate::log::warn!(processor = %self.name, %error, "cannot read events; trying again");
                     if !error.may_repeat() {
                         progress.send_modify(|progress| progress.failed = Some(error.to_string()));
                     }
@@ -364,7 +364,7 @@ impl Driver {
             }
             if let Err((cause, after)) = handled {
                 if failures == 0 {
-                    tracing::warn!(%processor, %position, cause, "an inline handler failed; later events wait");
+                    crate::log::warn!(%processor, %position, cause, "an inline handler failed; later events wait");
                 }
                 failures = failures.saturating_add(1);
                 progress.send_replace(Progress { next: position, failed: Some(cause) });
@@ -422,7 +422,7 @@ impl Driver {
             Verdict::Handled => Ok(()),
             Verdict::Emitted { .. } => Err(("an inline handler cannot emit events".into(), None)),
             Verdict::Skip { cause } => {
-                tracing::warn!(processor = %self.name, %position, cause, "an inline handler skipped an event");
+                crate::log::warn!(processor = %self.name, %position, cause, "an inline handler skipped an event");
                 Ok(())
             }
             Verdict::SetAside { cause } | Verdict::NoHandler { cause } | Verdict::Left { cause } => Err((cause, None)),

@@ -33,7 +33,7 @@ impl Node {
             match end {
                 End::Asked => {
                     running.stop().await;
-                    tracing::info!(node = running.name, "stopped");
+                    crate::log::info!(node = running.name, "stopped");
                 }
                 End::Leaving => running.leave().await?,
                 End::Failed(why) if running.cluster.was_removed() => {
@@ -43,7 +43,7 @@ impl Node {
             }
             Ok(())
         };
-        tracing::info!(node = running.name, "stopping: finishing handlers and handing over segments");
+        crate::log::info!(node = running.name, "stopping: finishing handlers and handing over segments");
         tokio::select! {
             ended = ending => ended,
             again = second_stop_signal() => {
@@ -63,8 +63,9 @@ impl Node {
     }
 
     /// Ends the node as a crash of its process does: nothing is handed over or written.
-    #[cfg(any(test, feature = "testing"))]
-    pub(crate) async fn kill(&self) {
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
+    pub async fn kill(&self) {
         if let Some(running) = &self.0.running {
             running.kill().await;
         }

@@ -3,22 +3,24 @@
 use std::{ffi::OsString, path::Path, sync::Arc};
 
 use axum::Router;
+use evener_server::{
+    node::{
+        arguments::{self, Arguments, Flags},
+        environment::Environment,
+        running_node,
+    },
+    object_storage::Bucket,
+    process::logs::{self, Log},
+    protocol::Protocol,
+    settings::{Loaded, OperatingSettings, SecuritySettings, Settings, Sources},
+};
 use futures::future::BoxFuture;
 
-use super::{
-    Node,
-    arguments::{self, Arguments, Flags},
-    environment::Environment,
-    running_node,
-};
+use super::Node;
 use crate::{
     codes,
     error::ApiError,
     handler::{Processor, Ready},
-    object_storage::Bucket,
-    process::logs::{self, Log},
-    server::protocol::Protocol,
-    settings::{Loaded, OperatingSettings, SecuritySettings, Settings, Sources},
 };
 
 /// The builder of a node.
@@ -130,7 +132,7 @@ impl Node {
     /// # Ok(())
     /// # }
     /// ```
-    #[cfg(any(test, feature = "testing"))]
+    #[cfg(feature = "testing")]
     pub fn ephemeral() -> NodeBuilder {
         use evener_cluster::{sim_wire, transport::PausableClock};
         use evener_store::disk::{DiskImage, MemoryDisk};
@@ -167,7 +169,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Serves another [protocol](crate::protocol) on a port of its own. `routes` is called once the node has started,
+    /// Serves another [protocol](evener_server::protocol) on a port of its own. `routes` is called once the node has started,
     /// in the runtime of the port, with the advertised `host:port`. The routes must not keep the node.
     pub fn protocol(
         mut self,
@@ -226,8 +228,8 @@ impl NodeBuilder {
         self.start_boxed().await
     }
 
-    /// The body of an `async fn` is compiled in each crate that awaits it. Behind this function, the whole node is
-    /// compiled once, here, and not in every program that starts one.
+    /// The body of an `async fn` is compiled in each crate that awaits it. Behind this function, the start is
+    /// compiled once, here, and not in every program.
     #[inline(never)]
     fn start_boxed(self) -> BoxFuture<'static, Result<Node, ApiError>> {
         Box::pin(self.check_and_start())
@@ -262,16 +264,10 @@ impl NodeBuilder {
             let message = format!("two processors of this program are named {:?}", twice[0]);
             return Err(ApiError::new(&codes::EXISTS, message));
         }
-        let node = running_node::start(
-            (settings, security, operating),
-            standalone,
-            environment,
-            bucket,
-            contexts,
-            embedded,
-            log,
-        )
-        .await?;
+        let running =
+            running_node::start((settings, security, operating), standalone, environment, bucket, contexts, embedded)
+                .await?;
+        let node = Node::of_running(running, log);
         for (protocol, routes) in protocols {
             if let Some(listener) = node.0.running.as_ref().and_then(|running| running.listener.as_ref())
                 && let Err(error) = listener.add(protocol, |advertised| routes(&node, advertised)).await

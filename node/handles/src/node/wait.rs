@@ -19,10 +19,7 @@ pub(super) async fn caught_up(node: &Node, processor: &str, to: Option<Position>
         Some(to) => to,
         None => head(node, node.processor(processor).status().await?.context()).await?,
     };
-    #[cfg(server)]
-    let mut applied = node.0.running.as_ref().map(|running| running.cluster.applied());
-    #[cfg(not(server))]
-    let mut applied = None::<tokio::sync::watch::Receiver<()>>;
+    let mut applied = node.0.running.as_ref().map(|running| running.applied());
     loop {
         // Marked before the request, so that no later change is missed.
         if let Some(applied) = &mut applied {

@@ -76,11 +76,8 @@ impl Node {
     /// Handles events as [`Self::work`] does, until `stop` is cancelled. Boxed, so that the gRPC client is compiled
     /// here and not in every program.
     #[inline(never)]
-    pub(crate) fn work_until(
-        &self,
-        processor: Processor,
-        stop: CancellationToken,
-    ) -> BoxFuture<'_, Result<(), ApiError>> {
+    #[doc(hidden)]
+    pub fn work_until(&self, processor: Processor, stop: CancellationToken) -> BoxFuture<'_, Result<(), ApiError>> {
         Box::pin(self.define_and_work(processor, stop))
     }
 
@@ -136,11 +133,15 @@ impl Node {
         loop {
             match handle.edit(edit.clone()).await {
                 Ok(done) => {
-                    tracing::warn!(processor, differences = done.why, "this program changes a processor's definition");
+                    crate::log::warn!(
+                        processor,
+                        differences = done.why,
+                        "this program changes a processor's definition"
+                    );
                     return Ok(());
                 }
                 Err(error) if error.may_repeat() => {
-                    tracing::warn!(processor, "waiting for a majority of the cluster: {error}");
+                    crate::log::warn!(processor, "waiting for a majority of the cluster: {error}");
                     sleep(SERVER_WAIT).await;
                 }
                 Err(error) => return Err(error.doing(format!("failed to edit processor {processor}"))),
@@ -158,7 +159,7 @@ impl Node {
                 Err(error) if error.is(&codes::UNKNOWN_PROCESSOR) => return Ok(None),
                 Err(error) if error.is(&codes::NO_SERVER) => {
                     if !mem::replace(&mut is_waiting, true) {
-                        tracing::warn!(processor = name, "waiting for a node of the cluster: {}", error.message);
+                        crate::log::warn!(processor = name, "waiting for a node of the cluster: {}", error.message);
                         if !tracing::dispatcher::has_been_set() {
                             // Otherwise a program without a log would wait for a wrong address in silence.
                             eprintln!("{name} waits for a node of the cluster: {}", error.message);

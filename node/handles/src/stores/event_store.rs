@@ -94,7 +94,7 @@ impl<S: EventStore + ?Sized> EventStore for Arc<S> {
 }
 
 /// Returns a page for a reader that has not asked for stubs.
-pub(super) fn without_stubs(
+pub fn without_stubs(
     page: BoxFuture<'_, Result<Page, ApiError>>,
     erased: Erased,
 ) -> BoxFuture<'_, Result<Page, ApiError>> {

@@ -6,11 +6,11 @@ use futures::future::{BoxFuture, join_all};
 
 use super::EventStore;
 use crate::{
-    api::{Answers, Page, PageSize, Reply, Request, Tracked, mismatch},
+    api::{Answers, Page, PageSize, Reply, Request, Tracked, mismatch, retry::RETRY_TIME},
     codes,
     error::ApiError,
     event::PackedEvents,
-    node::{Node, RETRY_TIME},
+    node::Node,
 };
 
 impl Node {

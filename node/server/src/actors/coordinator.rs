@@ -181,7 +181,7 @@ impl Actor for CoordinatorActor {
             let failed = state.workers.iter().find(|(_, worker)| worker.get_id() == actor.get_id());
             if let Some((&id, _)) = failed {
                 state.workers.remove(&id);
-                tracing::error!(processor = %state.arguments.name, %error, "a worker failed; restarting it");
+                crate::log::error!(processor = %state.arguments.name, %error, "a worker failed; restarting it");
                 state.step(&me, Input::WorkerFailed(id, error.to_string())).await;
             }
         }
@@ -274,7 +274,7 @@ impl State {
         let wait = match answer {
             Ok(stale) => {
                 if self.refusal.take().is_some() {
-                    tracing::info!(%processor, "the log accepts the progress of a processor again");
+                    crate::log::info!(%processor, "the log accepts the progress of a processor again");
                 }
                 self.refresh(me).await;
                 return self.step(me, Input::ProgressAnswered(Ok(stale))).await;
@@ -283,7 +283,7 @@ impl State {
             Err(SendError::Refused(cause)) => {
                 let times = self.refusal.take().filter(|(known, _)| *known == cause).map_or(0, |(_, times)| times + 1);
                 if times == 0 {
-                    tracing::error!(
+                    crate::log::error!(
                         %processor, cause,
                         "the log refuses the progress of a processor; its segments are stalled, and it is sent again"
                     );
@@ -380,7 +380,7 @@ impl State {
                     Input::Unnamed { position, cause }
                 }
                 Err(Unrouted::Unreadable(error)) => {
-                    tracing::error!(error, position = from.0, "failed to read the log; retrying");
+                    crate::log::error!(error, position = from.0, "failed to read the log; retrying");
                     sleep(READ_AGAIN).await;
                     Input::Block { from, to: from, works: Vec::new() }
                 }
@@ -393,7 +393,7 @@ impl State {
     fn log_unnamed(&mut self, cause: &str) {
         if self.unnamed.as_deref() != Some(cause) {
             let processor = &self.arguments.name;
-            tracing::warn!(%processor, cause, "the segments of this node move or wait: their events have no names");
+            crate::log::warn!(%processor, cause, "the segments of this node move or wait: their events have no names");
             self.unnamed = Some(cause.to_owned());
         }
     }
@@ -436,7 +436,7 @@ impl State {
         let (processor, name) = (self.arguments.id, self.arguments.name.clone());
         self.hook = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             let phase = hook.phase;
-            tracing::info!(processor = %name, ?phase, "running a replay hook");
+            crate::log::info!(processor = %name, ?phase, "running a replay hook");
             let segment = Segment { id: hook.segment.0, mask: hook.mask };
             let result = loop {
                 let checkpoint = services.checkpoint(name.clone(), processor, segment, hook.epoch);
@@ -451,7 +451,7 @@ impl State {
                 }
             };
             if let Err(cause) = &result {
-                tracing::warn!(processor = %name, ?phase, cause, "a replay hook failed; retrying");
+                crate::log::warn!(processor = %name, ?phase, cause, "a replay hook failed; retrying");
             }
             let reports = result.as_ref().map(|committed| hook.reports(services.me(), session, processor, committed));
             for report in reports.unwrap_or_default() {

@@ -21,7 +21,7 @@ use evener_store::{
 };
 use parking_lot::Mutex;
 
-pub(crate) use self::positional_id::PositionalId;
+pub use self::positional_id::PositionalId;
 use super::NodeServices;
 use crate::{
     cloudevent,
@@ -168,7 +168,7 @@ impl HandlingNode {
 
 /// What emitted events follow from.
 #[derive(Clone, Copy)]
-pub(crate) struct Cause<'a> {
+pub struct Cause<'a> {
     pub processor: &'a str,
     pub version: u32,
     /// The name of the component that handled the event; empty if the processor has no others.
@@ -180,7 +180,7 @@ pub(crate) struct Cause<'a> {
 }
 
 /// Returns the events that a handler emitted as they are appended, or why they cannot be.
-pub(crate) fn prepare(mut events: Vec<Event>, cause: &Cause<'_>, limits: &Limits) -> Result<Vec<Event>, String> {
+pub fn prepare(mut events: Vec<Event>, cause: &Cause<'_>, limits: &Limits) -> Result<Vec<Event>, String> {
     for (number, event) in events.iter_mut().enumerate() {
         identify(event, cause, number);
         let refused = |error| format!("event {number} that the handler emitted cannot be appended: {error}");

@@ -12,7 +12,7 @@ use evener_core::{
 };
 
 /// Minimum time between two lines of a kind.
-pub(crate) const LINE_WAIT: Duration = Duration::from_secs(10);
+pub const LINE_WAIT: Duration = Duration::from_secs(10);
 
 /// What happens to an event or to its segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -133,24 +133,24 @@ impl Line {
         let (position, (attempt, cause)) =
             (position.0, failure.map_or((None, None), |(n, cause)| (Some(n), Some(cause))));
         match kind {
-            Kind::SetAside => tracing::warn!(
+            Kind::SetAside => crate::log::warn!(
                 %processor, component, segment, count, sequence, position, attempt, cause,
                 "events failed; their sequences are set aside and will be retried; the last one is shown"
             ),
-            Kind::Dead => tracing::warn!(
+            Kind::Dead => crate::log::warn!(
                 %processor, component, segment, count, sequence, position, attempt, cause,
                 "sequences are dead and wait for an operator; the last one is shown; see `evener dead-letter list`"
             ),
-            Kind::Recovered => tracing::info!(
+            Kind::Recovered => crate::log::info!(
                 %processor, component, segment, count, sequence, position,
                 "set-aside events were handled; the last one is shown"
             ),
-            Kind::Stalled => tracing::warn!(
+            Kind::Stalled => crate::log::warn!(
                 %processor, component, segment, count, position, attempt, cause,
                 "a segment is stalled by an event that will be retried"
             ),
             Kind::Resumed => {
-                tracing::info!(%processor, component, segment, count, position, "a segment continues after a stall")
+                crate::log::info!(%processor, component, segment, count, position, "a segment continues after a stall")
             }
         }
     }

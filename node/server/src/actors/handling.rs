@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// See the [module](self).
-pub(crate) struct Handling {
+pub struct Handling {
     pub machine: Worker<Arc<LogEvent>>,
     settings: Settings,
     processor: Arc<str>,
@@ -49,7 +49,7 @@ pub(crate) struct Handling {
 
 /// The latest reset of a processor. A reset starts all workers again.
 #[derive(Clone, Default)]
-pub(crate) struct LatestReset {
+pub struct LatestReset {
     generation: Generation,
     /// Its context, as JSON.
     context: Option<Arc<str>>,
@@ -62,7 +62,7 @@ impl From<&ProcessorView> for LatestReset {
 }
 
 impl Handling {
-    pub(crate) fn new(
+    pub fn new(
         processor: Arc<str>,
         sequencing: &Sequencing,
         settings: Settings,
@@ -87,7 +87,7 @@ impl Handling {
     }
 
     /// Takes one input, records its reports in the checkpoint and for the log, and returns all its effects.
-    pub(crate) fn step(&mut self, now: Moment, input: Input<Arc<LogEvent>>) -> Vec<Effect<Arc<LogEvent>>> {
+    pub fn step(&mut self, now: Moment, input: Input<Arc<LogEvent>>) -> Vec<Effect<Arc<LogEvent>>> {
         if let Input::Ran { fault: Some(fault), .. } | Input::Tried { fault: Some(fault), .. } = &input
             && fault.kind == FaultKind::Skip
         {
@@ -107,7 +107,7 @@ impl Handling {
     }
 
     /// Logs the lines that are due, or all if this is the `last` call. Returns whether failures wait to be logged.
-    pub(crate) fn log(&mut self, now: Moment, last: bool) -> bool {
+    pub fn log(&mut self, now: Moment, last: bool) -> bool {
         if last && let Some(line) = self.skips.flush(now) {
             line.log(&self.processor, self.component.as_deref(), self.segment());
         }
@@ -118,7 +118,7 @@ impl Handling {
     }
 
     /// Calls the handler with one event after the other, until one fails or the run is to end.
-    pub(crate) fn run(
+    pub fn run(
         &mut self,
         (runner, host): (Arc<dyn Runner>, impl Host),
         works: Vec<Work<Arc<LogEvent>>>,
@@ -145,7 +145,7 @@ impl Handling {
     }
 
     /// Ends the run after the current event.
-    pub(crate) fn stop_run(&self) {
+    pub fn stop_run(&self) {
         self.stop.store(true, Relaxed);
     }
 
@@ -153,12 +153,12 @@ impl Handling {
     pub(super) fn cancel_run(&mut self) {
         if self.run.take().is_some_and(|run| !run.is_finished()) {
             let (processor, segment) = (&self.processor, self.segment());
-            tracing::info!(%processor, segment, "cancelled a handler that was running");
+            crate::log::info!(%processor, segment, "cancelled a handler that was running");
         }
     }
 
     /// Tries letters of a sequence, and returns one input for all of them.
-    pub(crate) fn try_letters<H: LetterHost>(
+    pub fn try_letters<H: LetterHost>(
         &self,
         (runner, host): (Arc<dyn Runner>, H),
         right: Right,

@@ -18,8 +18,8 @@ mod coordinator;
 mod coordinator_message;
 mod database_check;
 mod emitter;
-pub(crate) mod failures;
-pub(crate) mod handling;
+pub mod failures;
+pub mod handling;
 mod limits;
 mod progress_sender;
 mod reading;
@@ -41,7 +41,7 @@ use std::{sync::Arc, time::Duration};
 use evener_core::{coordinator::Bounds, processor::Definition};
 use ractor::{Actor, ActorCell, ActorRef};
 
-pub(crate) use emitter::{Cause, PositionalId, prepare as prepare_emitted};
+pub use emitter::{Cause, PositionalId, prepare as prepare_emitted};
 use runners::Runners;
 pub use services::NodeServices;
 

@@ -119,7 +119,7 @@ impl Actor for Root {
             *restarts += 1;
             *last_error = Some(error.to_string());
             let doubled = RESTART_DELAY.saturating_mul(1 << (*restarts - 1).min(16));
-            tracing::error!(?child, %error, restarts, "an actor failed; restarting it");
+            crate::log::error!(?child, %error, restarts, "an actor failed; restarting it");
             me.send_after(doubled.min(RESTART_DELAY_MAX), move || Message::Restart(child));
         }
         Ok(())

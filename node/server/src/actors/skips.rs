@@ -61,7 +61,7 @@ impl Line {
     /// Logs it.
     pub(super) fn log(self, processor: &str, component: Option<&str>, segment: Option<u32>) {
         let Self { count, position, cause } = self;
-        tracing::warn!(
+        crate::log::warn!(
             %processor, component, segment, count, position, cause,
             "events were skipped; the last one is shown"
         );

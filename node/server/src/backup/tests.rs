@@ -11,6 +11,7 @@ use std::{
     },
 };
 
+use evener::{Node, Processor, Raw, State, node::Environment};
 use evener_cluster::{sim_wire, transport::PausableClock, verify::verify_directory};
 use evener_core::{
     event::{DataKind, Event},
@@ -32,10 +33,7 @@ use super::{
     *,
 };
 use crate::{
-    Node,
     api::{Answers, Reply, Request},
-    node::Environment,
-    prelude::{Processor, Raw, State},
     settings::Size,
 };
 

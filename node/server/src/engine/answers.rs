@@ -21,6 +21,7 @@ use crate::{
     },
     error::{ApiError, Class},
     event::PackedEvents,
+    literal::Literal,
 };
 
 impl Engine {
@@ -194,7 +195,9 @@ impl Answers for Engine {
     }
 
     fn status_report(&self) -> BoxFuture<'_, Result<StatusReport, ApiError>> {
-        Box::pin(async { Ok(StatusReport { status: node_status::status(self), security: self.security() }) })
+        Box::pin(async {
+            Ok(Literal::<StatusReport> { status: node_status::status(self), security: self.security() }.build())
+        })
     }
 
     fn cluster_report(&self) -> BoxFuture<'_, Result<ClusterReport, ApiError>> {

@@ -43,7 +43,8 @@ impl Engine {
     }
 
     /// Returns whether an append needs none of the checks that [`Self::start_append`] leaves out.
-    pub(crate) fn can_start_append(&self, request: &Request) -> bool {
+    #[doc(hidden)]
+    pub fn can_start_append(&self, request: &Request) -> bool {
         request.context != ContextId::SYSTEM && !self.may_have_former_source(request) && !self.has_early_stubs(request)
     }
 
@@ -59,7 +60,8 @@ impl Engine {
 
     /// Answers an append that began at `begun`, and whose events have their ids, without keeping it meanwhile. A copy
     /// is returned with an error, to be repeated.
-    pub(crate) fn start_append(
+    #[doc(hidden)]
+    pub fn start_append(
         &self,
         begun: Instant,
         request: &Request<Identified<'_>>,
@@ -134,7 +136,8 @@ impl Engine {
 }
 
 /// Returns the source and id that the sender gave to each event.
-pub(crate) fn given_ids<E: EventContent>(events: &[E]) -> BTreeMap<Uuid, (String, String)> {
+#[doc(hidden)]
+pub fn given_ids<E: EventContent>(events: &[E]) -> BTreeMap<Uuid, (String, String)> {
     let named = |event: &E| Some((event.id(), (event.source().to_owned(), event.given_id()?.into())));
     events.iter().filter_map(named).collect()
 }

@@ -16,6 +16,7 @@ use crate::{
     api::{AdoptArchive, AdoptedArchive, Answer, DamagedObject, NodeSummary, RepairArchive},
     codes,
     error::ApiError,
+    literal::Literal,
 };
 
 impl Answer<AdoptArchive> for Engine {
@@ -27,7 +28,7 @@ impl Answer<AdoptArchive> for Engine {
             self.audit("archive-adopted", json!({"archive": archive, "dispute": dispute, "reason": request.reason}))
                 .await;
         }
-        Ok(AdoptedArchive { archive, dispute, foreign, missing, obsolete })
+        Ok(Literal::<AdoptedArchive> { archive, dispute, foreign, missing, obsolete }.build())
     }
 }
 
@@ -36,7 +37,10 @@ impl Answer<RepairArchive> for Engine {
         self.archive().await?;
         let Some(chunk) = request.chunk.filter(|_| !request.dry_run) else {
             let damaged = self.cluster().damaged_objects(!request.dry_run).await.map_err(unavailable)?;
-            return Ok(damaged.into_iter().map(|(chunk, object)| DamagedObject { chunk: chunk.0, object }).collect());
+            return Ok(damaged
+                .into_iter()
+                .map(|(chunk, object)| Literal::<DamagedObject> { chunk: chunk.0, object }.build())
+                .collect());
         };
         let part = request.data.as_ref().and_then(|data| BASE64_STANDARD.decode(data).ok());
         let part = part.ok_or_else(|| ApiError::new(&codes::BAD_BODY, "`chunk` needs `data` in Base64"))?;

@@ -27,6 +27,7 @@ use crate::{
     api::{Answer, Erase, Erasure},
     codes,
     error::ApiError,
+    literal::Literal,
     model::reset::time,
     text::describe::time_text,
 };
@@ -55,7 +56,12 @@ impl Answer<Erase> for Engine {
             let ordered = match self.prepare(id, request, &selected.1).await {
                 Ok(erase) if request.dry_run => {
                     let losses = losses::of(self, &erase).await?;
-                    return Ok(Erasure { stage: "dry-run".into(), losses, ..requested(&self.for_all_members(erase)) });
+                    return Ok(Literal::<Erasure> {
+                        stage: "dry-run".into(),
+                        losses,
+                        ..requested(&self.for_all_members(erase)).into()
+                    }
+                    .build());
                 }
                 // The state refuses an order only for earlier attempts that it has applied after the preparation.
                 _ if self.known_erasure(id).await?.is_some() => Ok(()),
@@ -244,7 +250,7 @@ fn requested(request: &erasure::Erase) -> Erasure {
         (_, Target::SupersededSnapshots) => ("superseded-snapshots", None),
         (_, Target::Ordered(_)) => unreachable!("an unbounded target has no order"),
     };
-    Erasure {
+    Literal::<Erasure> {
         operation: request.id,
         context: request.context.clone(),
         target: target.into(),
@@ -258,27 +264,35 @@ fn requested(request: &erasure::Erase) -> Erasure {
         reason: request.reason.clone(),
         principal: request.principal.clone(),
         stage: "hiding".into(),
-        ..Erasure::default()
+        ..Erasure::default().into()
     }
+    .build()
 }
 
 /// Returns an erasure with its progress.
 pub(super) fn shown(state: &State, erasure: &erasure::Erasure) -> Erasure {
-    let shown = Erasure { recorded: Some(time_text(erasure.recorded)), ..requested(&erasure.request) };
+    let shown =
+        Literal::<Erasure> { recorded: Some(time_text(erasure.recorded)), ..requested(&erasure.request).into() }
+            .build();
     let (storage, name) = (&state.storage, |node: &NodeId| state.name_of(*node));
     match erasure.stage {
         Stage::Hiding => {
             let behind = state.sessions.keys().filter(|node| storage.hidden.get(node) < Some(&erasure.index));
-            Erasure { waits_for: behind.map(name).collect(), ..shown }
+            Literal::<Erasure> { waits_for: behind.map(name).collect(), ..shown.into() }.build()
         }
         Stage::Examining(round) => {
             let chunks_left = storage.unexamined.values().filter(|first| **first <= round).count() as u64;
-            Erasure { stage: "examining".into(), chunks_left, ..shown }
+            Literal::<Erasure> { stage: "examining".into(), chunks_left, ..shown.into() }.build()
         }
-        Stage::Rewriting(_) => {
-            Erasure { stage: "rewriting".into(), waits_for: state.unswept(erasure).iter().map(name).collect(), ..shown }
+        Stage::Rewriting(_) => Literal::<Erasure> {
+            stage: "rewriting".into(),
+            waits_for: state.unswept(erasure).iter().map(name).collect(),
+            ..shown.into()
         }
-        Stage::Complete(at) => Erasure { stage: "complete".into(), completed: Some(time_text(at)), ..shown },
+        .build(),
+        Stage::Complete(at) => {
+            Literal::<Erasure> { stage: "complete".into(), completed: Some(time_text(at)), ..shown.into() }.build()
+        }
     }
 }
 

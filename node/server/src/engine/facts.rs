@@ -41,6 +41,7 @@ pub(super) fn of_node(Report { status, details }: &Report, now: Timestamp) -> No
     }
 }
 
+#[doc(hidden)]
 pub(super) fn of_processor(state: &State, shown: &Processor, now: Timestamp) -> ProcessorFacts {
     let facts = ProcessorFacts { name: shown.name.clone(), dead: shown.set_aside.dead, ..ProcessorFacts::default() };
     let Some(known) = state.processor(&shown.name) else { return facts };

@@ -1,9 +1,8 @@
 //! Derives from tokens and dead letters how far each processor is with one event.
 
 use evener_core::{
-    context,
     event::Event,
-    id::{ComponentId, ContextId, Position},
+    id::{ComponentId, Position},
     letter::{SequenceKey, SetAside},
     processor::Processor,
 };
@@ -13,14 +12,8 @@ use crate::{
     api::{Answer, Consistency, Handling, PageSize, Read, ShowHandling},
     codes,
     error::ApiError,
+    literal::Literal,
 };
-
-impl ShowHandling {
-    /// Returns the context of the event.
-    pub(crate) fn context_id(&self) -> ContextId {
-        self.context.as_deref().map_or(ContextId::DEFAULT, context::of)
-    }
-}
 
 impl Answer<ShowHandling> for Engine {
     async fn answer(&self, request: &ShowHandling) -> Result<Vec<Handling>, ApiError> {
@@ -39,13 +32,16 @@ impl Answer<ShowHandling> for Engine {
             let sequencing = &processor.definition.sequencing;
             for (component, _) in sequencing.components() {
                 let (word, key) = state_of(&processor, component, &stored.event, position);
-                all.push(Handling {
-                    processor: state.address(&processor),
-                    component: sequencing.component_name(component).map(str::to_owned),
-                    state: word.to_owned(),
-                    segment: key.as_ref().and_then(|key| processor.share_of(key.hash())).map(|(id, _)| id.0),
-                    sequence: key.map(|key| key.name),
-                });
+                all.push(
+                    Literal::<Handling> {
+                        processor: state.address(&processor),
+                        component: sequencing.component_name(component).map(str::to_owned),
+                        state: word.to_owned(),
+                        segment: key.as_ref().and_then(|key| processor.share_of(key.hash())).map(|(id, _)| id.0),
+                        sequence: key.map(|key| key.name),
+                    }
+                    .build(),
+                );
             }
         }
         all.sort_by(|a, b| a.processor.cmp(&b.processor));

@@ -9,6 +9,7 @@ use super::{local::Engine, tokens::expiry};
 use crate::{
     api::{Answer, Invitation, Invite},
     error::ApiError,
+    literal::Literal,
     security::{Audit, InvitationSecret},
     text::describe::time_text,
 };
@@ -21,7 +22,7 @@ impl Answer<Invite> for Engine {
         };
         let secret = InvitationSecret::new(ca);
         self.change_access(AccessChange::Invite(secret.id(), expires), *dry_run).await?;
-        Ok(Invitation { secret: (!dry_run).then(|| secret.line()), expires: time_text(expires) })
+        Ok(Literal::<Invitation> { secret: (!dry_run).then(|| secret.line()), expires: time_text(expires) }.build())
     }
 }
 

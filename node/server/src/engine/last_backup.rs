@@ -39,7 +39,7 @@ impl LastBackup {
             && let Ok(Err(error)) =
                 tokio::task::spawn_blocking(move || fs::write(file, format!("{HEADER}{time}\n"))).await
         {
-            tracing::warn!(%error, "failed to record the time of the last backup");
+            crate::log::warn!(%error, "failed to record the time of the last backup");
         }
         Some(time)
     }

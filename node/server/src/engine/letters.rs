@@ -39,7 +39,8 @@ pub(super) fn list(engine: &Engine, name: &str, sequence: Option<&str>) -> Resul
 }
 
 /// Lists those of a processor. The functions return the text of a time and the name of a node.
-pub(crate) fn of_processor(
+#[doc(hidden)]
+pub fn of_processor(
     processor: &Processor,
     sequence: Option<&str>,
     due_text: impl Fn(Timestamp) -> String,

@@ -180,12 +180,14 @@ impl Engine {
         &self.0.lag_counter
     }
 
-    pub(crate) fn board(&self) -> &StatusBoard {
+    #[doc(hidden)]
+    pub fn board(&self) -> &StatusBoard {
         &self.0.board
     }
 
     /// Returns the metrics of this node.
-    pub(crate) fn metrics(&self) -> &Metrics {
+    #[doc(hidden)]
+    pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
     }
 

@@ -37,7 +37,8 @@ mod read;
 mod replay;
 mod retention;
 mod sampler;
-pub(crate) mod snapshot_rules;
+#[doc(hidden)]
+pub mod snapshot_rules;
 mod snapshots;
 mod system_events;
 mod time;
@@ -50,9 +51,11 @@ mod why;
 pub(crate) mod tests;
 
 pub use crate::api::*;
-pub(crate) use appends::given_ids;
+#[doc(hidden)]
+pub use appends::given_ids;
 #[doc(hidden)]
 pub use applications::{Applications, Host};
+pub(crate) use caller::roles_of;
 #[doc(hidden)]
 pub use change::watch_unowned;
 #[doc(hidden)]
@@ -62,7 +65,8 @@ pub use erasures::audit_erasures;
 pub(crate) use lag::measure_paces;
 #[doc(hidden)]
 pub use leader::clock_words;
-pub(crate) use letters::of_processor as dead_letters_of;
+#[doc(hidden)]
+pub use letters::of_processor as dead_letters_of;
 #[doc(hidden)]
 pub use local::{Engine, Permissions};
 pub(crate) use monitor::Monitor;

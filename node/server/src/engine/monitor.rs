@@ -124,19 +124,22 @@ impl Monitor {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::literal::Literal;
 
     #[test]
     fn only_the_index_fills_a_disk_while_the_archive_keeps_up() {
         let (monitor, begun) = (Monitor::default(), Instant::now());
         for day in 0..FORECAST_READINGS_MIN as u64 {
             let (log_bytes, local_bytes, index_bytes) = ((9 * day) << 20, day << 20, day << 20);
-            let storage = NodeStorage { log_bytes, local_bytes, index_bytes, ..NodeStorage::default() };
+            let storage =
+                Literal::<NodeStorage> { log_bytes, local_bytes, index_bytes, ..NodeStorage::default().into() }.build();
             let at = begun + Duration::from_secs(day * 86_400);
             monitor.record(Reading { at, sample: Sample::default(), storage, restarts: 0 });
         }
         let days = |local_gib: u64, archive_failure| {
             let (archive, local_bytes) = (Some("s3://b".into()), local_gib << 30);
-            let now = NodeStorage { archive, local_bytes, archive_failure, ..NodeStorage::default() };
+            let now = Literal::<NodeStorage> { archive, local_bytes, archive_failure, ..NodeStorage::default().into() }
+                .build();
             monitor.days_left(2_000 << 20, &now).unwrap().round() as u64
         };
         assert_eq!([0, 7, 8, 10].map(|local_gib| days(local_gib, None)), [200, 976, 2_000, 1_000]);
@@ -148,7 +151,8 @@ mod tests {
         let (monitor, begun) = (Monitor::default(), Instant::now());
         for nth in 1..=2 * READINGS_MAX {
             let at = begun + monitor.interval() * nth as u32;
-            let storage = NodeStorage { local_bytes: 10 * nth as u64, ..NodeStorage::default() };
+            let storage =
+                Literal::<NodeStorage> { local_bytes: 10 * nth as u64, ..NodeStorage::default().into() }.build();
             monitor.record(Reading { at, sample: Sample::default(), storage: storage.clone(), restarts: 2 });
             assert_eq!(
                 monitor.days_left(3 * 86_400, &storage).map(f64::round),

@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     api::{Cluster, ClusterReport, Context, Disk, Member, NodeActors, NodeStorage, StateHash, Status, Unowned, Vitals},
+    literal::Literal,
     process::usage,
     status::{SegmentsWanted, StatusBoard},
     text::describe::time_text,
@@ -37,7 +38,7 @@ pub(super) const BEING_ASSIGNED: &str = "the balancer will assign it with its ne
 /// Returns where this node's log is stored.
 pub(super) fn storage(engine: &Engine) -> NodeStorage {
     let (status, monitor) = (engine.cluster().storage_status(), engine.monitor());
-    NodeStorage {
+    Literal::<NodeStorage> {
         log_bytes: status.log_bytes,
         local_bytes: status.local_bytes,
         index_bytes: if monitor.is_real { engine.cluster().index_bytes() } else { 0 },
@@ -49,6 +50,7 @@ pub(super) fn storage(engine: &Engine) -> NodeStorage {
         damaged_objects: status.damaged_objects,
         archive_backlog_seconds: status.archive_backlog.map(|time| time.as_secs()),
     }
+    .build()
 }
 
 /// Returns what this node tells the others.
@@ -59,7 +61,7 @@ pub(super) fn report(engine: &Engine) -> Report {
     let omitted = actors.drain(actors.len().min(ACTORS_MAX)..).len() as u64;
     actors.sort_by(|a, b| a.name.cmp(&b.name));
     let storage = storage(engine);
-    let vitals = Vitals {
+    let vitals = Literal::<Vitals> {
         days_left: monitor.days_left(status.disk.free_bytes.saturating_sub(status.disk.reserve_bytes), &storage),
         storage: Some(storage),
         fsync_ms: engine.cluster().sync_time().map(|time| time.as_micros() as f64 / 1_000.0),
@@ -67,8 +69,9 @@ pub(super) fn report(engine: &Engine) -> Report {
         memory_bytes: monitor.is_real.then(usage::memory_bytes).flatten(),
         restarts: monitor.recent_restarts(engine.board().restarts()),
         security: engine.security(),
-        ..basic_vitals(&status)
-    };
+        ..basic_vitals(&status).into()
+    }
+    .build();
     let mut workers = monitor.remote.list(&status.node);
     engine.cluster().with_state(|state, _| {
         workers.retain_mut(|worker| {
@@ -82,7 +85,7 @@ pub(super) fn report(engine: &Engine) -> Report {
         last_backup: monitor.last_backup.time(),
         workers,
         gateway: engine.gateway().report(),
-        actors: NodeActors { node: status.node.clone(), actors: Some(actors), omitted },
+        actors: Literal::<NodeActors> { node: status.node.clone(), actors: Some(actors), omitted }.build(),
         settings: monitor.values.clone(),
     };
     Report { status, details: Some(details) }
@@ -90,12 +93,13 @@ pub(super) fn report(engine: &Engine) -> Report {
 
 /// Returns the vitals that nodes of all versions report.
 pub(super) fn basic_vitals(status: &Status) -> Vitals {
-    Vitals {
+    Literal::<Vitals> {
         version: status.version.clone(),
         uptime_s: status.uptime_s,
         disk: status.disk.clone(),
-        ..Vitals::default()
+        ..Vitals::default().into()
     }
+    .build()
 }
 
 /// Returns the reports of this node and of all members that answer.
@@ -222,7 +226,7 @@ pub(super) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId, Arc<Report
         unowned: unowned(&state),
         limits: state.limits,
     };
-    ClusterReport { status, versions, zones, workers }
+    Literal::<ClusterReport> { status, versions, zones, workers }.build()
 }
 
 /// Lists the contexts by name.

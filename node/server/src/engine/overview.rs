@@ -24,6 +24,7 @@ use crate::{
         NodeSettings, NodeSummary, Overview, Processor, ProcessorSummary,
     },
     error::ApiError,
+    literal::Literal,
 };
 
 impl Answer<GetHealth> for Engine {
@@ -43,7 +44,11 @@ impl Answer<ListActors> for Engine {
         let (reports, state) = (reports(self).await, self.cluster().state());
         let actors = |node| Some(reports.get(node)?.details.as_ref()?.actors.clone());
         let members = state.members.iter();
-        Ok(members.map(|(node, it)| NodeActors { node: it.name.clone(), ..actors(node).unwrap_or_default() }).collect())
+        Ok(members
+            .map(|(node, it)| {
+                Literal::<NodeActors> { node: it.name.clone(), ..actors(node).unwrap_or_default().into() }.build()
+            })
+            .collect())
     }
 }
 
@@ -75,7 +80,7 @@ async fn overview(engine: &Engine) -> Overview {
             MemberFacts { name: name.clone(), http: http.clone(), peer, zone: zone.clone(), votes, is_alive, node };
         let vitals =
             report.map(|it| it.details.as_ref().map_or_else(|| basic_vitals(&it.status), |it| it.vitals.clone()));
-        nodes.push(NodeSummary { name, role, http, alive: member.is_up(), segments, zone, vitals });
+        nodes.push(Literal::<NodeSummary> { name, role, http, alive: member.is_up(), segments, zone, vitals }.build());
         members.push(member);
     }
     let up = members.iter().filter(|member| member.votes && member.is_up()).count() as u64;
@@ -97,7 +102,7 @@ async fn overview(engine: &Engine) -> Overview {
         applications::add_findings(&mut assessment, &of_applications, &monitor.thresholds());
     }
     processors.extend(of_applications.into_iter().map(|(_, shown)| shown));
-    Overview {
+    Literal::<Overview> {
         cluster: status.cluster,
         node: engine.cluster().name().into(),
         leader: status.leader,
@@ -111,6 +116,7 @@ async fn overview(engine: &Engine) -> Overview {
         workers,
         samples: monitor.samples(),
     }
+    .build()
 }
 
 /// Returns the members that are down and whose files may have erased bytes.
@@ -147,15 +153,19 @@ pub(super) fn while_starting() -> Health {
 }
 
 fn shown(Assessment { verdict, summary, findings }: Assessment) -> Health {
-    let finding = |it: health::Finding| Finding {
-        code: it.code.name().into(),
-        severity: it.code.severity().name().into(),
-        subject: it.subject(),
-        count: it.subjects.len() as u64,
-        message: it.message,
-        remedy: it.remedy,
+    let finding = |it: health::Finding| {
+        Literal::<Finding> {
+            code: it.code.name().into(),
+            severity: it.code.severity().name().into(),
+            subject: it.subject(),
+            count: it.subjects.len() as u64,
+            message: it.message,
+            remedy: it.remedy,
+        }
+        .build()
     };
-    Health { verdict: verdict.name().into(), summary, findings: findings.into_iter().map(finding).collect() }
+    Literal::<Health> { verdict: verdict.name().into(), summary, findings: findings.into_iter().map(finding).collect() }
+        .build()
 }
 
 /// Returns one row for each processor, the worst first.
@@ -169,7 +179,7 @@ fn summaries(mut processors: Vec<Processor>, assessment: &Assessment) -> Vec<Pro
     let summary = |processor: Processor| {
         let (segments, mut owners) = (&processor.segments, BTreeMap::new());
         segments.iter().filter_map(|it| it.owner.clone()).for_each(|owner| *owners.entry(owner).or_default() += 1);
-        ProcessorSummary {
+        Literal::<ProcessorSummary> {
             verdict: verdict(&processor).name().into(),
             segments: segments.len() as u64,
             owners,
@@ -181,6 +191,7 @@ fn summaries(mut processors: Vec<Processor>, assessment: &Assessment) -> Vec<Pro
             eta_seconds: processor.eta_seconds,
             set_aside: processor.set_aside,
         }
+        .build()
     };
     processors.into_iter().map(summary).collect()
 }

@@ -14,6 +14,7 @@ use crate::{
     api::{Answer, Erasures, ListErasures, Retain, Retention},
     codes,
     error::ApiError,
+    literal::Literal,
     settings::Value,
     text::describe::time_text,
 };
@@ -30,7 +31,9 @@ impl Answer<Retain> for Engine {
         if let Some(Outcome::Refused(why)) = self.cluster().state().refusal_unless_own(context) {
             return Err(why.into());
         }
-        let retention = Retention { drop_stubs: request.drop_stubs, ..self.retention(context, period).await? };
+        let retention =
+            Literal::<Retention> { drop_stubs: request.drop_stubs, ..self.retention(context, period).await?.into() }
+                .build();
         self.set_drop_stubs(context, request).await?;
         if !request.dry_run {
             let change = StorageChange::Retain(context, period.map(|period| period.as_millis() as u64));
@@ -49,7 +52,7 @@ impl Answer<ListErasures> for Engine {
         let _ = timeout(ANSWER_WAIT, self.cluster().barrier()).await;
         let (retention, state) = (self.retentions().await?, self.cluster().state());
         let erasures = state.storage.erasures.iter().map(|erasure| erasures::shown(&state, erasure)).collect();
-        Ok(Erasures { erasures, retention })
+        Ok(Literal::<Erasures> { erasures, retention }.build())
     }
 }
 
@@ -72,7 +75,7 @@ impl Engine {
         let state = self.cluster().state();
         let Retain { name: context, period, .. } = Retain::new(state.context_name(id), period);
         let merged = state.contexts.iter().filter(|(other, _)| **other != id && state.has_events_of(**other, id));
-        Ok(Retention {
+        Ok(Literal::<Retention> {
             context,
             period,
             drop_stubs,
@@ -84,7 +87,8 @@ impl Engine {
             last_expired: expiry.last_recorded.map(time_text),
             expired_snapshots,
             merged_into: merged.map(|(_, known)| known.name.clone()).collect(),
-        })
+        }
+        .build())
     }
 }
 

@@ -4,7 +4,7 @@ use evener_core::{id::ContextId, processor::Processor, state::State};
 use tokio::time::{Instant, sleep};
 
 use super::{applications, local::Engine, monitor::Reading, node_status::storage};
-use crate::api::Sample;
+use crate::{api::Sample, literal::Literal};
 
 /// Takes measurements until the node stops.
 pub(crate) async fn take_samples(engine: Engine) {
@@ -18,7 +18,8 @@ pub(crate) async fn take_samples(engine: Engine) {
             continue;
         }
         let append_rate = events(&cluster.state()).saturating_sub(before) as f64 / begun.elapsed().as_secs_f64();
-        let sample = Sample { time: cluster.wall_time().0, append_rate, ..lag(&engine).await };
+        let sample =
+            Literal::<Sample> { time: cluster.wall_time().0, append_rate, ..lag(&engine).await.into() }.build();
         let (storage, restarts) = (storage(&engine), engine.board().restarts());
         monitor.record(Reading { at: Instant::now(), sample, storage, restarts });
     }

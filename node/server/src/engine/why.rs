@@ -7,10 +7,11 @@ use crate::{
     api::{Answer, Ask, Explain, Explanation, Segment, ask},
     codes,
     error::ApiError,
+    literal::Literal,
 };
 
 impl Answer<Explain> for Engine {
-    async fn answer(&self, Explain { name, segment: only }: &Explain) -> Result<Vec<Explanation>, ApiError> {
+    async fn answer(&self, Explain { name, segment: only, .. }: &Explain) -> Result<Vec<Explanation>, ApiError> {
         let (mut all, segments) = (Vec::<Explanation>::new(), waits(self, name).await?.into_iter());
         for (segment, waits_for, remedy) in
             segments.filter(|(it, ..)| only.as_ref().is_none_or(|id| id.parse() == Ok(it.id)))
@@ -21,7 +22,10 @@ impl Answer<Explain> for Engine {
             };
             let at = all.iter().position(is_alike).unwrap_or(all.len());
             if at == all.len() {
-                all.push(Explanation { state, waits_for, detail, remedy, ..Explanation::default() });
+                all.push(
+                    Literal::<Explanation> { state, waits_for, detail, remedy, ..Explanation::default().into() }
+                        .build(),
+                );
             }
             let Explanation { segments, owners, lag_events, .. } = &mut all[at];
             segments.push(segment.id);

@@ -15,7 +15,7 @@ use crate::{
 
 /// The parsed arguments.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Arguments {
+pub enum Arguments {
     /// Settings.
     Flags(Flags),
     /// `--help` or `-h` was given.
@@ -24,11 +24,11 @@ pub(super) enum Arguments {
 
 /// Settings that were given as flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Flags {
+pub struct Flags {
     /// The settings file, if one is named.
-    pub(super) config: Option<PathBuf>,
+    pub config: Option<PathBuf>,
     /// Name of the setting and its text.
-    pub(super) given: Vec<(&'static str, String)>,
+    pub given: Vec<(&'static str, String)>,
 }
 
 impl Arguments {
@@ -36,7 +36,7 @@ impl Arguments {
     ///
     /// # Errors
     /// If one is not a flag of a node, or its value is missing.
-    pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, ApiError> {
+    pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, ApiError> {
         let mut arguments = arguments.into_iter().map(text).peekable();
         let mut flags = Flags::default();
         while let Some(argument) = arguments.next().transpose()? {
@@ -96,7 +96,7 @@ fn unknown(argument: &str) -> ApiError {
 }
 
 /// Returns the text of `--help`.
-pub(super) fn help(program: &Path) -> String {
+pub fn help(program: &Path) -> String {
     let program = program.file_name().map_or_else(|| "program".into(), |name| name.to_string_lossy());
     let mut text = format!(
         "Usage: {program} [FLAGS] [-- PROGRAM ARGUMENTS]\n\n\

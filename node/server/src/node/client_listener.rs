@@ -27,11 +27,11 @@ use crate::{
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
 /// The HTTP listener and server of a node.
-pub(super) struct ClientListener {
+pub struct ClientListener {
     url: String,
     serving: Mutex<Vec<JoinHandle<()>>>,
     /// The names of other protocols, with their advertised addresses.
-    pub(super) protocols: Mutex<Vec<(&'static str, String)>>,
+    pub protocols: Mutex<Vec<(&'static str, String)>>,
     gate: Arc<Gate>,
     tls: Option<Tls>,
     runtime: Handle,
@@ -67,11 +67,11 @@ impl ClientListener {
     }
 
     /// Serves another protocol through the same gate. `routes` gets the advertised address.
-    pub(super) async fn add(&self, protocol: Protocol, routes: impl FnOnce(String) -> Router) -> Result<(), ApiError> {
+    pub async fn add(&self, protocol: Protocol, routes: impl FnOnce(String) -> Router) -> Result<(), ApiError> {
         let hint = |error: ApiError| error.hint(format!("choose another address with --{}-listen", protocol.name));
         let (listener, advertised) =
             bind(&self.runtime, &protocol.listen, protocol.advertise.as_ref()).await.map_err(hint)?;
-        tracing::info!(protocol = protocol.name, address = advertised, "listening");
+        crate::log::info!(protocol = protocol.name, address = advertised, "listening");
         self.protocols.lock().push((protocol.name, advertised.clone()));
         let _entered = self.runtime.enter();
         let (http2, tls, stop) = (protocol.http2(), self.tls.clone(), self.stop.clone());
@@ -83,7 +83,7 @@ impl ClientListener {
     }
 
     /// Returns the URL that clients use.
-    pub(super) fn url(&self) -> &str {
+    pub fn url(&self) -> &str {
         &self.url
     }
 

@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use evener_cluster::Cluster;
 use evener_core::{id::FeatureLevel, processor::Definition};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::Node;
 use crate::{
-    api::{Change, OperationState, What},
+    api::{
+        Ask, Change, OperationState, What,
+        retry::{RETRY_TIME, Retry},
+    },
     codes,
+    engine::Engine,
     error::ApiError,
     model::{definition::differences, start::CreateRequest},
 };
@@ -20,8 +23,7 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// See the [module](self).
 pub(super) struct Definitions {
-    /// The node, by requests.
-    pub node: Node,
+    pub engine: Engine,
     pub cluster: Cluster,
     pub requests: Vec<CreateRequest>,
     /// Drawn by the process: the ids of its operations follow from it.
@@ -41,12 +43,12 @@ impl Definitions {
             } else {
                 What::MergeContexts(context.clone(), merges, Some(true))
             };
-            create(&self.node, &format!("context {context}"), what, self.random_id).await?;
+            create(&self.engine, &format!("context {context}"), what, self.random_id).await?;
         }
         for request in &self.requests {
             warn_of_differences(&self.cluster, name, &request.definition);
             let processor = format!("processor {}", request.definition.name);
-            create(&self.node, &processor, What::Create(Box::new(request.clone())), self.random_id).await?;
+            create(&self.engine, &processor, What::Create(Box::new(request.clone())), self.random_id).await?;
         }
         Ok(())
     }
@@ -54,7 +56,7 @@ impl Definitions {
     /// Applies the definitions of this node's processors again whenever that changes which events they get: once all
     /// nodes run the same program, events that only earlier programs handled are left out. Runs forever.
     pub(super) async fn keep_criteria(self) {
-        let Self { node, cluster, requests, random_id } = self;
+        let Self { engine, cluster, requests, random_id } = self;
         for turn in 0_u64.. {
             sleep(LOOK).await;
             for request in &requests {
@@ -72,8 +74,8 @@ impl Definitions {
                 }
                 let (processor, what) = (format!("processor {name}"), What::Create(Box::new(request.clone())));
                 let operation = Uuid::new_v5(&random_id, &turn.to_le_bytes());
-                if let Err(error) = create(&node, &processor, what, operation).await {
-                    tracing::warn!(processor = name, %error, "failed to change which events a processor gets");
+                if let Err(error) = create(&engine, &processor, what, operation).await {
+                    crate::log::warn!(processor = name, %error, "failed to change which events a processor gets");
                 }
             }
         }
@@ -81,12 +83,12 @@ impl Definitions {
 }
 
 /// Creates an embedded processor, or its context, in the log. Waits for a majority without a timeout.
-async fn create(node: &Node, name: &str, what: What, random_id: Uuid) -> Result<(), ApiError> {
+async fn create(engine: &Engine, name: &str, what: What, random_id: Uuid) -> Result<(), ApiError> {
     let reason = Some("a node that runs it has started".to_owned());
     let change =
         Change { operation: Uuid::new_v5(&random_id, name.as_bytes()), principal: None, reason, dry_run: false, what };
     loop {
-        match node.get(change.clone()).await {
+        match Retry::new(Instant::now(), RETRY_TIME).run(|| change.clone().send(engine)).await {
             Ok(done) if done.state != OperationState::Refused => return Ok(()),
             Ok(refused) => {
                 let why = refused.why.unwrap_or_else(|| "it was refused".to_owned());
@@ -94,7 +96,7 @@ async fn create(node: &Node, name: &str, what: What, random_id: Uuid) -> Result<
             }
 
             Err(error) if error.may_repeat() => {
-                tracing::warn!(creating = name, "waiting for a majority of the cluster: {error}");
+                crate::log::warn!(creating = name, "waiting for a majority of the cluster: {error}");
             }
             Err(error) => return Err(error.doing(format!("failed to create {name}"))),
         }
@@ -109,7 +111,7 @@ fn warn_of_differences(cluster: &Cluster, node: &str, wanted: &Definition) {
         let hint = "a new handler gets the events from now on: for earlier ones, give the processor another version or \
                     reset it";
         let (processor, differences) = (&wanted.name, differences.join("; "));
-        tracing::warn!(
+        crate::log::warn!(
             node,
             processor,
             differences,

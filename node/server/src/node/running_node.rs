@@ -4,10 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use evener_cluster::{Cluster, Config, StartError, error::StartRefusal};
 use evener_core::processor::Definition;
+use futures::future::BoxFuture;
 use tokio::{task::JoinHandle, time::timeout};
 
 use super::{
-    Inner, Node, RETRY_TIME,
     client_listener::ClientListener,
     definitions::Definitions,
     environment::{self, Environment, config, not_opened, set_storage},
@@ -17,15 +17,16 @@ use crate::{
     api::Security,
     codes,
     engine::{
-        Applications, Engine, EngineCell, Monitor, Permissions, audit_erasures, measure_paces, report_system_events,
-        segments_wanted, take_samples, watch_unowned,
+        Engine, EngineCell, Monitor, Permissions, audit_erasures, measure_paces, report_system_events, segments_wanted,
+        take_samples, watch_unowned,
     },
     error::ApiError,
     handler::{Handlers, Runner},
+    literal::Literal,
     metrics::Metrics,
     model::start::CreateRequest,
     object_storage::Bucket,
-    process::{logs::Log, open_files, thread_progress::ThreadProgress, threads::Threads},
+    process::{open_files, thread_progress::ThreadProgress, threads::Threads},
     runners::remote::RemotePrograms,
     security::{Duties, Setup},
     settings::{OperatingSettings, SecuritySettings, Settings, Size, Value},
@@ -47,12 +48,12 @@ const REGISTRATION_WAIT: Duration = Duration::from_secs(10);
 const DRAIN_MARGIN: Duration = Duration::from_secs(2);
 
 /// A running node. If it has its own threads, dropping it is equivalent to killing its process.
-pub(super) struct RunningNode {
-    pub(super) cluster: Cluster,
-    pub(super) engine: Engine,
-    pub(super) name: String,
-    pub(super) listener: Option<ClientListener>,
-    pub(super) actors: Actors,
+pub struct RunningNode {
+    pub cluster: Cluster,
+    pub engine: Engine,
+    pub name: String,
+    pub listener: Option<ClientListener>,
+    pub actors: Actors,
     /// The tasks that watch for blocked handlers and for segments without an owner, and that inform applications.
     watching: Vec<JoinHandle<()>>,
     /// None if everything runs on one runtime, whose time may be simulated.
@@ -62,19 +63,30 @@ pub(super) struct RunningNode {
     _threads: [Threads; 3],
 }
 
-/// Assembles a node and starts it.
-pub(super) async fn start(
+/// Assembles a node and starts it. The future is boxed so that the node is compiled here, not in the calling crate.
+#[inline(never)]
+pub fn start(
+    settings: (Settings, SecuritySettings, OperatingSettings),
+    standalone: bool,
+    environment: Option<Environment>,
+    bucket: Option<Arc<dyn Bucket>>,
+    contexts: Vec<(String, Vec<String>)>,
+    embedded: Vec<(CreateRequest, Arc<dyn Runner>)>,
+) -> BoxFuture<'static, Result<RunningNode, ApiError>> {
+    Box::pin(assemble(settings, standalone, environment, bucket, contexts, embedded))
+}
+
+async fn assemble(
     (settings, security, operating): (Settings, SecuritySettings, OperatingSettings),
     standalone: bool,
     environment: Option<Environment>,
     bucket: Option<Arc<dyn Bucket>>,
     contexts: Vec<(String, Vec<String>)>,
     embedded: Vec<(CreateRequest, Arc<dyn Runner>)>,
-    log: Option<Log>,
-) -> Result<Node, ApiError> {
+) -> Result<RunningNode, ApiError> {
     let owns_threads = environment.is_none();
     if owns_threads && let Some(few) = open_files::raise() {
-        tracing::warn!(node = settings.name, "{few}");
+        crate::log::warn!(node = settings.name, "{few}");
     }
     let (threads, handlers) = threads(&settings, owns_threads)
         .map_err(|error| ApiError::new(&codes::START, format!("failed to start the node's threads: {error}")))?;
@@ -97,7 +109,7 @@ pub(super) async fn start(
     };
     let http = listener.as_ref().map(|listener| listener.url().to_owned()).unwrap_or_default();
     let (version, data, peer) = (crate::VERSION, settings.data.display(), &settings.peer_listen);
-    tracing::info!(version, node = settings.name, %data, http, %peer, secure = setup.is_some(), "starting");
+    crate::log::info!(version, node = settings.name, %data, http, %peer, secure = setup.is_some(), "starting");
     let programs = embedded.iter().map(|(CreateRequest { definition, .. }, _)| {
         let Definition { name, criteria, .. } = definition;
         (name.clone(), criteria.program())
@@ -108,7 +120,7 @@ pub(super) async fn start(
 
     let (cluster, duties) = start_cluster(config, &environment, setup, cluster_threads).await?;
     if let Some(notice) = settings.chunk_bytes.and_then(|asked| chunk_size_notice(asked, cluster.chunk_bytes())) {
-        tracing::warn!(node = settings.name, "{notice}");
+        crate::log::warn!(node = settings.name, "{notice}");
     }
     let board = StatusBoard::default();
     let permissions = Permissions { exec: settings.allow_exec, webhook_hosts: settings.webhook_hosts.clone() };
@@ -129,9 +141,8 @@ pub(super) async fn start(
     let progress = progress.map(|progress| cluster_threads.spawn(progress.watch(cluster.clone())));
 
     // Embedded processors must exist in the log before the actors read it.
-    let asking = Node::over(Arc::new(engine.clone()), &settings.name, RETRY_TIME);
     let requests: Vec<_> = embedded.iter().map(|(request, _)| request.clone()).collect();
-    let definitions = Definitions { node: asking.clone(), cluster: cluster.clone(), requests, random_id };
+    let definitions = Definitions { engine: engine.clone(), cluster: cluster.clone(), requests, random_id };
     definitions.create(&settings.name, contexts).await?;
     for (CreateRequest { definition, .. }, _) in &embedded {
         board.set_segments_wanted(&definition.name, definition.segments);
@@ -139,7 +150,7 @@ pub(super) async fn start(
     watching.push(node_threads.spawn(definitions.keep_criteria()));
     let differing = segments_wanted(&cluster.state(), &board);
     for differs in differing {
-        tracing::warn!(node = settings.name, processor = differs.processor, "{}", differs.text());
+        crate::log::warn!(node = settings.name, processor = differs.processor, "{}", differs.text());
     }
     let services = NodeServices::new(cluster.clone(), environment.clock, handlers, board, metrics, environment.seed)
         .with_progress_wait(operating.progress_wait);
@@ -161,7 +172,7 @@ pub(super) async fn start(
         _threads: threads,
     };
     running.wait_and_warn().await;
-    Ok(Node::of_running(running, asking.0.source.clone(), log))
+    Ok(running)
 }
 
 /// Makes the node a member of its cluster. A secure one gets its certificate first.
@@ -200,7 +211,7 @@ async fn start_security(
             None if is_loopback => "loopback",
             None => "insecure-listen",
         };
-        Security { mode: mode.into(), insecure_clients, certificate_expires: expires.map(time_text) }
+        Literal::<Security> { mode: mode.into(), insecure_clients, certificate_expires: expires.map(time_text) }.build()
     });
     let Some(duties) = duties else { return Ok(None) };
     let cluster = engine.cluster();
@@ -235,52 +246,38 @@ fn threads(settings: &Settings, owns_threads: bool) -> std::io::Result<([Threads
     Ok((threads, Handlers::new(settings.handler_threads())?))
 }
 
-impl Node {
-    /// Returns the handle through which a gateway serves applications; `None` for a client.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn applications(&self) -> Option<Applications> {
-        Some(self.0.running.as_ref()?.engine.applications())
-    }
-
-    fn of_running(running: RunningNode, source: String, log: Option<Log>) -> Self {
-        let answers = Arc::new(running.engine.clone());
-        Self(Arc::new(Inner { running: Some(running), _log: log, ..Inner::new(answers, source, RETRY_TIME) }))
-    }
-}
-
 impl RunningNode {
     /// Waits until it is ready, and logs what an operator should know about it.
     async fn wait_and_warn(&self) {
         // Bounded, since the promotion may take long and the process supervisor is waiting.
         if timeout(PROMOTION_WAIT, self.ready()).await.is_err() {
             let why = self.not_ready_reason().unwrap_or_default();
-            tracing::warn!(node = self.name, "not ready after {PROMOTION_WAIT:?}, but serving requests: {why}");
+            crate::log::warn!(node = self.name, "not ready after {PROMOTION_WAIT:?}, but serving requests: {why}");
         }
         if let Some(note) = self.engine.note() {
-            tracing::warn!(node = self.name, "{note}");
+            crate::log::warn!(node = self.name, "{note}");
         }
         for (reason, _, warning) in self.engine.security().iter().flat_map(Security::risks).filter(|risk| risk.1) {
-            tracing::warn!(node = self.name, reason, "{warning}");
+            crate::log::warn!(node = self.name, reason, "{warning}");
         }
     }
 
     /// Waits until it is ready, or has failed.
-    pub(super) async fn ready(&self) {
+    pub async fn ready(&self) {
         let stopped = self.cluster.stopped();
         self.cluster.until(|| self.not_ready_reason().is_none() || stopped.borrow().is_some()).await;
     }
 
     /// Returns why the node is not ready. A voter is always ready: the voters form the majority, and each must have
     /// started before there is one.
-    pub(super) fn not_ready_reason(&self) -> Option<String> {
+    pub fn not_ready_reason(&self) -> Option<String> {
         let status = self.cluster.status();
         let learns = !status.voters.contains(&status.node);
         learns.then(|| self.engine.trouble()).flatten()
     }
 
     /// Hands over its segments, waits for handlers, transfers leadership, and stores a checkpoint.
-    pub(super) async fn stop(&self) {
+    pub async fn stop(&self) {
         self.actors.drain(self.drain_wait).await;
         self.engine.drain_applications().await;
         self.actors.stop().await;
@@ -290,14 +287,14 @@ impl RunningNode {
 
     /// Ends all tasks at once.
     #[cfg(any(test, feature = "testing"))]
-    pub(super) async fn kill(&self) {
+    pub async fn kill(&self) {
         self.actors.kill().await;
         self.cluster.kill().await;
         self.close().await;
     }
 
     /// Stops as [`Self::stop`] does, and leaves the cluster.
-    pub(super) async fn leave(&self) -> Result<(), ApiError> {
+    pub async fn leave(&self) -> Result<(), ApiError> {
         self.actors.drain(self.drain_wait).await;
         self.engine.drain_applications().await;
         self.actors.stop().await;

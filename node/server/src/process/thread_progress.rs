@@ -89,10 +89,10 @@ impl ThreadProgress {
             if stuck != stalled.is_some() {
                 stuck = stalled.is_some();
                 match stalled {
-                    Some(_) => tracing::error!(
+                    Some(_) => crate::log::error!(
                         "the node's threads made no progress for {STUCK_AFTER:?}; giving up segments and leadership"
                     ),
-                    None => tracing::warn!("the node's threads make progress again"),
+                    None => crate::log::warn!("the node's threads make progress again"),
                 }
             }
             cluster.set_suspended(stuck).await;

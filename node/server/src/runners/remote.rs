@@ -57,7 +57,7 @@ const ROW_MAX: u32 = 64;
 /// Programs of one processor that may be connected to one node.
 pub(crate) const PROGRAMS_MAX: usize = 256;
 /// How long a segment waits for a program to connect, such as one that restarts, before it moves.
-pub(crate) const CONNECT_WAIT: Duration = Duration::from_secs(5);
+pub const CONNECT_WAIT: Duration = Duration::from_secs(5);
 
 /// The programs that are connected to this node. Clones share them.
 #[derive(Clone, Default)]

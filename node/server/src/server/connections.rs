@@ -147,7 +147,7 @@ pub(crate) async fn serve(
             }
             Err(error) if is_of_one(&error) => {}
             Err(error) => {
-                tracing::error!(%error, "failed to accept a connection");
+                crate::log::error!(%error, "failed to accept a connection");
                 sleep(ACCEPT_REST).await;
             }
         }
@@ -192,7 +192,7 @@ async fn accept(
     match stop.run_until_cancelled(Box::pin(tls.handshake(stream))).await {
         Some(Ok(tls::Accepted::Tls(stream))) => connection(stream, origin(true), router, http2, stop).await,
         Some(Ok(tls::Accepted::Plain(stream))) => connection(stream, origin(false), router, http2, stop).await,
-        Some(Err(error)) => tracing::debug!(%address, %error, "a TLS handshake failed"),
+        Some(Err(error)) => crate::log::debug!(%address, %error, "a TLS handshake failed"),
         None => {}
     }
 }
@@ -226,7 +226,7 @@ async fn connection(
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "a connection ended");
+        crate::log::debug!(%error, "a connection ended");
     }
 }
 

@@ -36,12 +36,12 @@ pub(super) async fn show(Extension(caller): Extension<Caller>, headers: HeaderMa
         Err(error) => return failed(&error),
     };
     let mut me = String::new();
-    if let Ok(StatusReport { status, security }) = caller.status_report().await {
+    if let Ok(StatusReport { status, security, .. }) = caller.status_report().await {
         security.iter().for_each(|security| measure_security(metrics, security));
         measure(metrics, &status);
         me = status.node;
     }
-    let (processors, overview) = (caller.get(ask::Processors).await, caller.get(GetOverview {}).await);
+    let (processors, overview) = (caller.get(ask::Processors).await, caller.get(GetOverview::default()).await);
     overview.iter().for_each(|overview| metrics.overview.measure(overview));
     if let Ok(processors) = processors {
         metrics.clear_processors();

@@ -1,17 +1,18 @@
 //! Tests of the routes over a small log in memory: the paths, statuses and forms of the contract.
 
 mod client_reads;
+mod clients;
 mod small;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use evener::Node;
 use evener_core::{append::Appended, id::Position};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::{
-    Node,
     api::{Read, Reply, Request as Asked},
     client::{Client, Line},
     cloudevent,

@@ -2,10 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use super::{
-    OperatingSettings, SecuritySettings, Settings,
-    value::{Address, Size},
-};
+use super::{Address, OperatingSettings, SecuritySettings, Settings, Size};
 use crate::{codes, error::ApiError};
 
 /// A chunk must hold the largest entry with its header and footer.
@@ -31,7 +28,8 @@ const ARCHIVE_GRACE_MIN: Duration = Duration::from_secs(5);
 const REWRITE_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 
 impl OperatingSettings {
-    pub(crate) fn check(&self) -> Result<(), ApiError> {
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), ApiError> {
         let is_bad = |zone: &String| zone.len() > ZONE_BYTES_MAX || evener_core::name::check(zone).is_err();
         let why = if self.zone.as_ref().is_some_and(is_bad) {
             "node.zone must be one word of at most 63 bytes, without slashes or commas"
@@ -132,7 +130,8 @@ impl Settings {
     }
 
     /// Checks an address for clients, whose flags begin with `prefix`.
-    pub(crate) fn check_client_address(
+    #[doc(hidden)]
+    pub fn check_client_address(
         &self,
         security: &SecuritySettings,
         prefix: &str,

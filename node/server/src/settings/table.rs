@@ -5,10 +5,7 @@ use std::{num::NonZeroU32, path::PathBuf, time::Duration};
 use evener_core::health::Code;
 use uuid::Uuid;
 
-use super::{
-    secret::Secret,
-    value::{Address, LogFormat, Size, Value},
-};
+use super::{Address, LogFormat, Size, Value, secret::Secret};
 
 /// One setting, with its documentation.
 #[derive(Clone, Copy, Debug)]

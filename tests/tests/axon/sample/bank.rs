@@ -29,7 +29,7 @@ impl Bank {
         command.arg(format!("--axon.axonserver.client-id={id}"));
         let process = Process::new(command);
         process.logs("Started Bank").await;
-        let http = Client::builder().no_proxy().timeout(TIMEOUT * 2).build().unwrap();
+        let http = evener_tests::http::builder().no_proxy().timeout(TIMEOUT * 2).build().unwrap();
         Self { url: format!("http://{}", port.address()), http, _process: process, _port: port }
     }
 

@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 /// A part of a chunk of the log, for a backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct BackupPart {
     /// The id of the cluster.
     pub cluster: Uuid,
@@ -39,8 +38,7 @@ pub struct BackupPart {
 }
 
 /// The result of verifying a chunk of a running node's log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct VerifiedChunk {
     /// The XXH3-128 of its bytes up to `end`: the same on every node.
     pub hash: String,
@@ -50,8 +48,7 @@ pub struct VerifiedChunk {
 }
 
 /// The result of verifying some of a running node's files that are not chunks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct VerifiedFiles {
     /// The names of those that were damaged, and have been written again.
     pub repaired: Vec<String>,
@@ -60,8 +57,7 @@ pub struct VerifiedFiles {
 }
 
 /// A moment of the log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Cut {
     /// The last entry of the log.
     pub entry: u64,
@@ -74,9 +70,9 @@ pub struct Cut {
 }
 
 /// What the erasures up to the last entry of a backup have rewritten.
-#[cfg(server)]
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Rewrites {
+#[doc(hidden)]
+pub struct Rewrites {
     /// Whether the files of the node may still have bytes that they erase.
     pub is_pending: bool,
     /// Whether its chunks may differ from those of others because of a compaction.

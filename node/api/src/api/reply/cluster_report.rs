@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use evener_derive::HasLiteral;
 use serde::{Deserialize, Serialize};
 
 use super::Cluster;
@@ -9,8 +10,7 @@ use super::Cluster;
 /// The answer to `GET /status/cluster`.
 ///
 /// Programs may construct a [`Cluster`], so new fields are added here.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct ClusterReport {
     /// The members, the leader and the limits.
@@ -28,8 +28,7 @@ pub struct ClusterReport {
 }
 
 /// A program that is connected to a node to handle the events of a remote processor.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct Worker {
     /// The processor.

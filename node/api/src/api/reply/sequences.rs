@@ -5,8 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::text::json_text::JsonText;
 
 /// A sequence that has many of the latest events of a processor.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct BusySequence {
     /// Its name; empty for events to which the sequencing policy gives no name, which form one sequence.
     pub sequence: String,
@@ -25,8 +24,7 @@ pub struct BusySequence {
 }
 
 /// A sequence set aside.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct DeadLetter {
     /// Its name; empty for events to which the sequencing policy gives no name, which form one sequence.
     pub sequence: String,
@@ -58,8 +56,7 @@ pub struct DeadLetter {
 }
 
 /// A failed attempt to handle an event.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Attempt {
     /// Its number, from 1. After a retry by an operator, numbers begin with 1 again.
     pub number: u32,
@@ -72,8 +69,7 @@ pub struct Attempt {
 }
 
 /// A component of a processor.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct ComponentName {
     /// Its name.
     pub name: String,
@@ -82,8 +78,7 @@ pub struct ComponentName {
 }
 
 /// An event set aside.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Letter {
     /// Its position.
     pub position: u64,
@@ -98,12 +93,11 @@ pub struct Letter {
 }
 
 /// A payload as CloudEvents carries it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct EditedPayload {
     /// JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(server, schemars(with = "Option<serde_json::Value>"))]
+    #[schemars(with = "Option<serde_json::Value>")]
     pub data: Option<JsonText>,
     /// Bytes, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]

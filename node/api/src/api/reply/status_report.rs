@@ -1,5 +1,6 @@
 //! The status of a node with its security.
 
+use evener_derive::HasLiteral;
 use serde::{Deserialize, Serialize};
 
 use super::Status;
@@ -7,8 +8,7 @@ use super::Status;
 /// The answer to `GET /status`.
 ///
 /// Programs may construct a [`Status`], so new fields are added here.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct StatusReport {
     /// The node and its actors.
@@ -20,8 +20,7 @@ pub struct StatusReport {
 }
 
 /// The protection of a node's ports.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(server, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct Security {
     /// `secure`; `migrating` until all members have certificates; without TLS, `insecure-listen` or `loopback`.

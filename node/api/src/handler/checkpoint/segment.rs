@@ -37,7 +37,8 @@ const DATABASE_RETRY: Duration = Duration::from_millis(250);
 pub(crate) type ProcessorState = Arc<dyn Fn(&mut dyn FnMut(&Processor, Origin<'_>)) + Send + Sync>;
 
 /// See the [module](self).
-pub(crate) struct SegmentCheckpoint {
+#[doc(hidden)]
+pub struct SegmentCheckpoint {
     processor: Arc<str>,
     state: ProcessorState,
     known: Mutex<Known>,
@@ -62,7 +63,8 @@ struct Known {
 }
 
 /// Why handlers had no effect, or perhaps none.
-pub(crate) enum Failure {
+#[doc(hidden)]
+pub enum Failure {
     /// A handler failed.
     Handler(Error),
     /// The database could not be used; no handler is at fault.
@@ -74,7 +76,8 @@ pub(crate) enum Failure {
 }
 
 impl SegmentCheckpoint {
-    pub(crate) fn new(processor: Arc<str>, state: ProcessorState, segment: Segment, epoch: Epoch) -> Self {
+    #[doc(hidden)]
+    pub fn new(processor: Arc<str>, state: ProcessorState, segment: Segment, epoch: Epoch) -> Self {
         let checkpoint = Checkpoint::new(segment, epoch);
         let known = Known { checkpoint, events: Vec::new(), is_committing: false, lost: None };
         Self { processor, state, known: Mutex::new(known), given: None }
@@ -97,7 +100,8 @@ impl SegmentCheckpoint {
     }
 
     /// Learns what the worker reports to the log, before it handles later events.
-    pub(crate) fn report(&self, report: &Report) {
+    #[doc(hidden)]
+    pub fn report(&self, report: &Report) {
         if report.letters.is_empty() {
             return;
         }
@@ -133,7 +137,8 @@ impl SegmentCheckpoint {
 
     /// Handles events, except those of which the database has the effects already, with a function that commits their
     /// effects together with the progress.
-    pub(crate) async fn handle_by<'a>(
+    #[doc(hidden)]
+    pub async fn handle_by<'a>(
         &self,
         store: &dyn Tables,
         mut deliveries: Vec<Delivery>,
@@ -182,7 +187,8 @@ impl SegmentCheckpoint {
     }
 
     /// Prepares a replay with a function that commits the effects of its hook together with the progress.
-    pub(crate) async fn prepare_replay_by<'a>(
+    #[doc(hidden)]
+    pub async fn prepare_replay_by<'a>(
         &self,
         store: &dyn Tables,
         from: Position,
@@ -214,7 +220,8 @@ impl SegmentCheckpoint {
 
     /// Returns the parts of the segment whose tokens in the database are beyond the head, each with the reason to show;
     /// `None` if the database cannot be used. Claims nothing.
-    pub(crate) async fn beyond_head(&self, store: &dyn Tables) -> Option<Vec<(Segment, String)>> {
+    #[doc(hidden)]
+    pub async fn beyond_head(&self, store: &dyn Tables) -> Option<Vec<(Segment, String)>> {
         let (segment, found) = (self.known.lock().checkpoint.segment(), Mutex::new(Vec::new()));
         let rule: ClaimRule<'_> = &|rows, _| {
             (self.state)(&mut |processor, log| *found.lock() = beyond_head(processor, log, rows));
@@ -308,7 +315,8 @@ impl SegmentCheckpoint {
     }
 
     /// Notes that the transaction is about to be committed, if it is not known when.
-    pub(crate) fn commits(&self) {
+    #[doc(hidden)]
+    pub fn commits(&self) {
         self.known.lock().is_committing = true;
     }
 

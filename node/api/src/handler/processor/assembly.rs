@@ -19,7 +19,8 @@ use crate::{
 
 impl Processor {
     /// Returns what an inline processor cannot have, if the processor has it.
-    pub(crate) fn needs_segments(&self) -> Option<&'static str> {
+    #[doc(hidden)]
+    pub fn needs_segments(&self) -> Option<&'static str> {
         if self.hooks.before.is_some() || self.hooks.after.is_some() {
             return Some("hooks of a replay");
         }
@@ -33,18 +34,21 @@ impl Processor {
     }
 
     /// Returns whether a handler can emit events.
-    pub(crate) fn emits(&self) -> bool {
+    #[doc(hidden)]
+    pub fn emits(&self) -> bool {
         self.emits || self.components.iter().any(Self::emits)
     }
 
     /// Returns whether it has components with sequencing policies of their own.
-    pub(crate) fn has_components(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_components(&self) -> bool {
         !self.components.is_empty()
     }
 
     /// Returns the contexts that must exist, in the order in which they are created: the name of each, and the contexts
     /// that it merges.
-    pub(crate) fn named_contexts(&self) -> &[(String, Vec<String>)] {
+    #[doc(hidden)]
+    pub fn named_contexts(&self) -> &[(String, Vec<String>)] {
         &self.contexts
     }
 
@@ -102,7 +106,7 @@ impl Processor {
         let Some(names) = types.map(|of| (of.tag_names)()).collect::<Option<Vec<_>>>() else { return };
         let declared = names.concat();
         for tag in self.tags.iter().filter(|tag| !is_declared(tag, &declared)) {
-            tracing::warn!(
+            crate::log::warn!(
                 processor = self.definition.name,
                 tag,
                 ?declared,

@@ -15,8 +15,6 @@ use super::generated::evener::{
     CheckpointChanges, CheckpointPart, CheckpointRecord, CheckpointRow, CheckpointSave, CheckpointTables,
     ClaimCheckpoint,
 };
-#[cfg(server)]
-use crate::runners::remote::{self, Reply};
 use crate::{codes, error::ApiError, handler::Store};
 
 /// The most records of a message, which has less than a megabyte then.
@@ -79,7 +77,7 @@ fn cluster(bytes: &[u8]) -> Result<ClusterId, ApiError> {
     Uuid::from_slice(bytes).map(ClusterId).map_err(wrong)
 }
 
-fn rows(rows: &[CheckpointRow]) -> Result<Vec<Row>, ApiError> {
+pub fn rows(rows: &[CheckpointRow]) -> Result<Vec<Row>, ApiError> {
     let row = |row: &CheckpointRow| {
         let part = Segment { id: row.segment, mask: row.mask };
         Ok(Row { part, epoch: Epoch(row.epoch), next: Position(row.next), cluster: cluster(&row.cluster)? })
@@ -88,7 +86,7 @@ fn rows(rows: &[CheckpointRow]) -> Result<Vec<Row>, ApiError> {
 }
 
 /// Returns the message that asks a program to claim a segment.
-pub(crate) fn claim(number: u64, segment: Segment, changes: Option<(Changes, u64)>) -> ClaimCheckpoint {
+pub fn claim(number: u64, segment: Segment, changes: Option<(Changes, u64)>) -> ClaimCheckpoint {
     let changes = changes.map(|(changes, digest)| CheckpointChanges {
         digest,
         removed: changes
@@ -109,21 +107,6 @@ fn changes(changes: &CheckpointChanges) -> Result<Changes, ApiError> {
         inserted: rows(&changes.inserted)?,
         settled: changes.settled.iter().map(Into::into).collect(),
         passed_over: changes.passed_over.iter().map(Into::into).collect(),
-    })
-}
-
-/// Returns a program's answer to a claim, or a part of it.
-#[cfg(server)]
-pub(crate) fn reply(tables: &CheckpointTables) -> Result<Reply, ApiError> {
-    Ok(match tables {
-        CheckpointTables { error, .. } if !error.is_empty() => Reply::Unusable(error.clone()),
-        CheckpointTables { changed: true, .. } => Reply::Changed,
-        CheckpointTables { digest, records, .. } => Reply::Tables(remote::CheckpointTables {
-            rows: rows(&tables.rows)?,
-            records: records.iter().map(Into::into).collect(),
-            digest: *digest,
-            is_too_long: false,
-        }),
     })
 }
 

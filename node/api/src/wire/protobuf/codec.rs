@@ -67,10 +67,10 @@ fn count_fields(mut message: &[u8], path: &[u32]) -> usize {
 }
 
 /// Encodes messages of type `T` and decodes those of type `U`.
-pub(crate) struct Codec<T, U>(PhantomData<(T, U)>);
+pub struct Codec<T, U>(PhantomData<(T, U)>);
 
 /// Decodes messages of type `U`.
-pub(crate) struct Checked<U>(ProstDecoder<U>);
+pub struct Checked<U>(ProstDecoder<U>);
 
 impl<T, U> Default for Codec<T, U> {
     fn default() -> Self {

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Name of the metadata with the encoded error.
-pub(crate) const METADATA: &str = "evener-error-bin";
+pub const METADATA: &str = "evener-error-bin";
 /// Name of the metadata after which time clients that follow gRPC's rules of retries repeat a call.
 const PUSHBACK: &str = "grpc-retry-pushback-ms";
 /// Maximum size of a message in metadata, of which clients accept eight kilobytes altogether.
@@ -24,7 +24,7 @@ const MESSAGE_BYTES_MAX: usize = 768;
 const ERROR_BYTES_MAX: usize = 2_560;
 
 /// Returns the status of an error.
-pub(crate) fn status(error: &ApiError) -> Status {
+pub fn status(error: &ApiError) -> Status {
     let mut metadata = MetadataMap::new();
     let _ = metadata.insert_bin(METADATA, MetadataValue::from_bytes(&short(error).encode_to_vec()));
     if let Some(ms) = error.retry_after_ms {
@@ -40,7 +40,7 @@ pub(crate) fn error_of(status: &Status) -> Option<ApiError> {
 }
 
 /// Returns the code of a status.
-pub(crate) fn code(error: &ApiError) -> Code {
+pub fn code(error: &ApiError) -> Code {
     match (error.class, error.status()) {
         _ if error.is(&codes::NO_SUCH_ROUTE) || error.is(&codes::NO_SUCH_METHOD) => Code::Unimplemented,
         _ if error.is(&codes::UNREADABLE) => Code::DataLoss,

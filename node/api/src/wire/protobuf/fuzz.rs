@@ -10,7 +10,7 @@ use super::{
 };
 
 /// Takes a byte that selects the method, and then its message. An empty event has two bytes, and hundreds in memory.
-pub(crate) const REQUEST: Decoder = Decoder { memory: 64 << 20, ..Decoder::new("grpc-request", request, samples) };
+pub const REQUEST: Decoder = Decoder { memory: 64 << 20, ..Decoder::new("grpc-request", request, samples) };
 
 fn request(bytes: &[u8]) {
     let Some((method, message)) = bytes.split_first() else { return };

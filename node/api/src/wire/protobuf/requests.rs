@@ -26,7 +26,7 @@ use crate::{
 const PREFIX_BYTES: usize = 5;
 
 /// Encodes an append.
-pub(crate) fn append(request: &Request) -> Bytes {
+pub fn append(request: &Request) -> Bytes {
     message(request.events.iter().map(|event| event.size() + 64).sum(), |out| {
         request.events.iter().for_each(|event| put_event(event, out));
         // Parts of a message that follow each other are one message.
@@ -35,7 +35,7 @@ pub(crate) fn append(request: &Request) -> Bytes {
 }
 
 /// Encodes a read, or a tail.
-pub(crate) fn read(read: &Read, (times, erased): (TimeRange, Erased), history: History, is_tail: bool) -> Bytes {
+pub fn read(read: &Read, (times, erased): (TimeRange, Erased), history: History, is_tail: bool) -> Bytes {
     let consistency = match read.consistency {
         Consistency::Linearizable => evener::Consistency::Linearizable,
         Consistency::Local => evener::Consistency::Local,

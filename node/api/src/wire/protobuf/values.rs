@@ -31,12 +31,12 @@ use crate::{
 const RESERVED_EVENTS_MAX: usize = 1_024;
 
 /// Returns the context of this name; an empty name stands for the default context.
-pub(crate) fn context(name: &str) -> ContextId {
+pub fn context(name: &str) -> ContextId {
     if name.is_empty() { ContextId::DEFAULT } else { context::of(name) }
 }
 
 /// Returns the append that is requested.
-pub(crate) fn append(request: &evener::AppendRequest) -> Result<append::Request, ApiError> {
+pub fn append(request: &evener::AppendRequest) -> Result<append::Request, ApiError> {
     let events = request.events.iter().enumerate().map(|(n, event)| {
         encoded_event(event).map_err(|(code, why)| ApiError::new(code, format!("event {n} of the append: {why}")))
     });
@@ -44,7 +44,7 @@ pub(crate) fn append(request: &evener::AppendRequest) -> Result<append::Request,
 }
 
 /// Returns the append that is requested without copying its events; `None` if that takes [`append()`].
-pub(crate) fn borrowed_append(request: &evener::AppendRequest) -> Option<append::Request<BorrowedEvent<'_>>> {
+pub fn borrowed_append(request: &evener::AppendRequest) -> Option<append::Request<BorrowedEvent<'_>>> {
     let mut events = Vec::with_capacity(request.events.len().min(RESERVED_EVENTS_MAX));
     for event in &request.events {
         events.push(borrowed::event(event)?);
@@ -95,7 +95,7 @@ fn criteria(items: Vec<evener::Criterion>) -> Criteria {
 }
 
 /// Returns an event that a program emits. It needs no id and no source.
-pub(crate) fn emitted(event: evener::Event) -> Result<Event, cloudevent::Error> {
+pub fn emitted(event: evener::Event) -> Result<Event, cloudevent::Error> {
     let source = Some(&event.source).filter(|source| !source.is_empty()).cloned();
     let source = given("source", source)?.unwrap_or_default();
     identified(event, String::new(), source)
@@ -163,7 +163,7 @@ fn not_json(error: &serde_json::Error) -> String {
 }
 
 /// Returns the snapshot to save that is requested.
-pub(crate) fn save_snapshot(request: evener::SaveSnapshotRequest) -> Result<SaveSnapshot, ApiError> {
+pub fn save_snapshot(request: evener::SaveSnapshotRequest) -> Result<SaveSnapshot, ApiError> {
     use evener::save_snapshot_request::Data;
     let evener::SaveSnapshotRequest { stream, name, position, data, context: of } = request;
     let (data_kind, data) = match data {
@@ -178,7 +178,7 @@ pub(crate) fn save_snapshot(request: evener::SaveSnapshotRequest) -> Result<Save
 }
 
 /// Returns the read that is requested.
-pub(crate) fn read(request: evener::ReadRequest) -> Result<Read, ApiError> {
+pub fn read(request: evener::ReadRequest) -> Result<Read, ApiError> {
     let consistency = match evener::Consistency::try_from(request.consistency) {
         Ok(evener::Consistency::Linearizable) => Consistency::Linearizable,
         Ok(evener::Consistency::Local) => Consistency::Local,
@@ -205,7 +205,7 @@ pub(crate) fn read(request: evener::ReadRequest) -> Result<Read, ApiError> {
 }
 
 /// Returns the read that a tail is.
-pub(crate) fn tail(request: evener::TailRequest) -> Result<Read, ApiError> {
+pub fn tail(request: evener::TailRequest) -> Result<Read, ApiError> {
     let evener::TailRequest { from, to, limit, criteria, stream, context, since, .. } = request;
     read(evener::ReadRequest { from, to, limit, criteria, stream, context, since, ..evener::ReadRequest::default() })
 }
@@ -219,11 +219,7 @@ fn stream(name: Option<String>) -> Result<Option<String>, ApiError> {
 }
 
 /// Returns a page of a read as a message.
-pub(crate) fn read_response(
-    mut page: Page<PackedEvents>,
-    last: bool,
-    packed: bool,
-) -> Result<evener::ReadResponse, ApiError> {
+pub fn read_response(mut page: Page<PackedEvents>, last: bool, packed: bool) -> Result<evener::ReadResponse, ApiError> {
     let snapshot = page.snapshot.take().map(Into::into);
     let evener::TailResponse { events, next, marker, packed_events, history } = tail_response(page, packed)?;
     let marker = last.then_some(marker);
@@ -231,7 +227,7 @@ pub(crate) fn read_response(
 }
 
 /// Returns a page of a tail as a message.
-pub(crate) fn tail_response(page: Page<PackedEvents>, packed: bool) -> Result<evener::TailResponse, ApiError> {
+pub fn tail_response(page: Page<PackedEvents>, packed: bool) -> Result<evener::TailResponse, ApiError> {
     let empty = evener::TailResponse { next: page.next.0, marker: page.marker.0, ..Default::default() };
     if packed {
         return Ok(evener::TailResponse { packed_events: page.events.into_bytes(), ..empty });

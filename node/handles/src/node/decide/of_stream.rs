@@ -78,7 +78,7 @@ impl<A: Aggregate> OfStream<A> {
                     Ok(state) => self.loaded.state = state,
                     Err(error) => {
                         let (stream, name) = (&self.stream, format.name);
-                        tracing::warn!(stream, name, %error, "a snapshot cannot be decoded; reading all events");
+                        crate::log::warn!(stream, name, %error, "a snapshot cannot be decoded; reading all events");
                         return Ok(false);
                     }
                 }
@@ -132,7 +132,7 @@ impl<A: Aggregate> Basis for OfStream<A> {
             Err(error) => Err(format!("it cannot be written as JSON: {error}")),
         };
         if let Err(error) = saved {
-            tracing::warn!(stream = self.stream, name = format.name, error, "failed to save a snapshot");
+            crate::log::warn!(stream = self.stream, name = format.name, error, "failed to save a snapshot");
         }
     }
 

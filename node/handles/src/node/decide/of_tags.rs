@@ -56,7 +56,7 @@ impl<S: States<N>, const N: usize> OfTags<S, N> {
         static WARNED: OnceEach<(&str, usize)> = OnceEach::new();
         let aggregates = std::any::type_name::<S>();
         for (_, tag, declared) in self.unknown_tags().filter(|(nth, ..)| WARNED.is_first((aggregates, *nth))) {
-            tracing::warn!(
+            crate::log::warn!(
                 tag,
                 ?declared,
                 aggregates,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::*;
-use crate::{prelude::*, stores::FilteringStore};
+use crate::prelude::*;
 
 #[derive(Event, Serialize, Deserialize)]
 #[event(name = "order.paid.v1", key = order)]
@@ -136,6 +136,8 @@ async fn a_start_that_is_cancelled_or_fails_late_leaves_nothing_running() {
 
 #[tokio::test(start_paused = true)]
 async fn filtered_events_are_not_waited_for() {
+    use evener::{Node, stores::FilteringStore};
+
     let inner = Node::ephemeral().start().await.unwrap();
     let store = FilteringStore::new(inner.clone(), |event| !event.data.ends_with(b"7}"));
     let (node, seen) = (Node::on(store), Arc::default());

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use crate::{cloudevent, process::once::OnceEach};
 
 /// See the [module](self).
-pub(crate) struct PositionalId {
+pub struct PositionalId {
     pub id: Uuid,
     given: String,
     context: ContextId,
@@ -25,7 +25,7 @@ pub(crate) struct PositionalId {
 
 impl PositionalId {
     /// Returns the positional id of a [prepared](super::prepare) event, whose cause is at this position.
-    pub(crate) fn of(event: &Event, context: ContextId, cause: Position) -> Self {
+    pub fn of(event: &Event, context: ContextId, cause: Position) -> Self {
         let [number, id, handler] = parts(event);
         let given = match context {
             ContextId::DEFAULT => format!("{handler}/{cause}/{number}"),
@@ -42,7 +42,7 @@ impl PositionalId {
     /// Returns whether the event is to be appended: `false` if it is stored under this id. Older members recognize no
     /// other id, so while there are any, the event gets this one if possible. `find` returns the position and the
     /// digest of a stored event.
-    pub(crate) fn reconcile(
+    pub fn reconcile(
         self,
         event: &mut Event,
         has_older_members: bool,
@@ -69,7 +69,7 @@ impl PositionalId {
         let ([.., handler], cause, mut renamed) = (parts(event), self.cause, event.clone());
         self.assign(&mut renamed);
         if renamed.digest() != digest && WARNED.is_first(handler.to_owned()) {
-            tracing::warn!(
+            crate::log::warn!(
                 handler, %cause, stored = %position,
                 "an emitted event is dropped because version 0.1.0 emitted one with other content for the same \
                  position; if that one was imported and has another cause, rename the processor (logged once)"

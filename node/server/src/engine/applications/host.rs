@@ -37,7 +37,8 @@ pub enum Host {
 pub struct Applications(WeakEngine);
 
 impl Engine {
-    pub(crate) fn applications(&self) -> Applications {
+    #[doc(hidden)]
+    pub fn applications(&self) -> Applications {
         Applications(self.downgrade())
     }
 
@@ -115,7 +116,7 @@ impl Applications {
         if may_lose(status.voters.len() as u64, answering) == 0 {
             return false;
         }
-        tracing::info!(%successor, "transferring leadership, because this node hosts applications");
+        crate::log::info!(%successor, "transferring leadership, because this node hosts applications");
         cluster.transfer(successor).await.is_ok()
     }
 

@@ -31,7 +31,7 @@ pub(super) fn changed(change: &Change, done: &Done, position: Option<Position>) 
     let sequence = arguments.iter().find_map(|argument| argument.sequence());
     let waits_for = done.why.as_deref().filter(|_| done.state == OperationState::Waiting);
     let position = position.map(|position| position.0);
-    tracing::info!(
+    crate::log::info!(
         verb, subject, segment, sequence, position, changed, reason, waits_for, operation = %change.operation,
         "a change was made"
     );
@@ -126,9 +126,9 @@ impl Line {
     fn log(self) {
         match self {
             Self::Without((processor, reason), segments) => {
-                tracing::warn!(%processor, ?segments, reason, "segments have no owner; their events are not handled");
+                crate::log::warn!(%processor, ?segments, reason, "segments have no owner; their events are not handled");
             }
-            Self::Owned(processor) => tracing::info!(%processor, "all segments have an owner again"),
+            Self::Owned(processor) => crate::log::info!(%processor, "all segments have an owner again"),
         }
     }
 }

@@ -23,6 +23,7 @@ use crate::{
         system_events::{self, RETRY_WAIT},
     },
     error::ApiError,
+    literal::Literal,
     text::describe::time_text,
 };
 
@@ -40,7 +41,7 @@ pub async fn audit_erasures(engine: Engine) {
             leadership.changed().await
         } else if let Err(error) = append_after(&engine, &mut stored).await {
             if !error.may_repeat() {
-                tracing::warn!(%error, "failed to append the audit event of an erasure; retrying");
+                crate::log::warn!(%error, "failed to append the audit event of an erasure; retrying");
             }
             tokio::time::sleep(RETRY_WAIT).await;
             Ok(())
@@ -60,7 +61,9 @@ async fn append_after(engine: &Engine, stored: &mut LogIndex) -> Result<(), ApiE
         let is_due = |it: &&erasure::Erasure| it.index > *stored && state.safeguards.orders.awaits_audit(it);
         let due: Vec<_> = state.storage.erasures.iter().filter(is_due).collect();
         let request = |it: &&erasure::Erasure| {
-            let data = Erasure { recorded: Some(time_text(it.recorded)), ..super::requested(&it.request) };
+            let data =
+                Literal::<Erasure> { recorded: Some(time_text(it.recorded)), ..super::requested(&it.request).into() }
+                    .build();
             let mut event = event(state.cluster, it.request.id, it.recorded, &json!(data));
             event.tags.retain(|tag| tag.len() <= state.limits.tag_bytes_max as usize);
             Request { context: ContextId::SYSTEM, request: event.id, events: vec![event], ..Request::default() }
@@ -96,11 +99,11 @@ pub(super) async fn find(engine: &Engine, id: Uuid) -> Result<Option<Erasure>, A
     });
     let found = found.await.map_err(|error| engine.api_error(error))?.map_err(read::unread)?;
     let Some(found) = found.filter(|stored| stored.event.kind == TYPE) else { return Ok(None) };
-    let known = serde_json::from_slice(&found.event.data).map_err(|_| {
+    let known: Erasure = serde_json::from_slice(&found.event.data).map_err(|_| {
         ApiError::new(&codes::ERASED, format!("the erasure {id} is complete, and its record was erased"))
             .hint("nothing more was erased; a new erasure needs a new id")
     })?;
-    Ok(Some(Erasure { stage: "complete".into(), recorded: found.event.time, ..known }))
+    Ok(Some(Literal::<Erasure> { stage: "complete".into(), recorded: found.event.time, ..known.into() }.build()))
 }
 
 fn event(cluster: ClusterId, id: Uuid, recorded: Timestamp, data: &Value) -> Event {

@@ -95,7 +95,7 @@ impl Program {
         let group = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
         let stderr = stderr.expect("stderr is piped");
-        tracing::debug!(%processor, %segment, pid = child.id(), command, "started a handler program");
+        crate::log::debug!(%processor, %segment, pid = child.id(), command, "started a handler program");
         Ok(Self {
             number,
             child,
@@ -276,7 +276,7 @@ impl Program {
         if timeout(end_wait, self.child.wait()).await.is_err() {
             self.signal(Signal::TERM);
             if timeout(term_wait, self.child.wait()).await.is_err() {
-                tracing::warn!(command = self.command, "killing a handler program: it did not exit after SIGTERM");
+                crate::log::warn!(command = self.command, "killing a handler program: it did not exit after SIGTERM");
             }
         }
         self.kill().await;

@@ -7,7 +7,7 @@ use evener_core::id::SegmentId;
 use tokio::{sync::watch, time::sleep};
 
 use super::{CONNECT_WAIT, Needed, NoAnswer, Pool, Program, Remote, RemotePrograms};
-use crate::{api::Worker, handler::Verdict};
+use crate::{api::Worker, handler::Verdict, literal::Literal};
 
 /// The back-off of a segment that is about to move to a node with a program.
 const MOVE_WAIT: Duration = Duration::from_millis(100);
@@ -42,15 +42,18 @@ impl RemotePrograms {
         for (processor, pool) in &*self.pools.lock() {
             let owned = pool.placement.borrow().owned.len();
             let programs = pool.programs.borrow();
-            workers.extend(programs.iter().enumerate().map(|(nth, program)| Worker {
-                processor: processor.clone(),
-                name: format!(
-                    "{}#{}",
-                    program.abilities.address.map(|it| it.to_string()).unwrap_or_default(),
-                    program.number
-                ),
-                node: node.into(),
-                segments: owned.saturating_sub(nth).div_ceil(programs.len()) as u64,
+            workers.extend(programs.iter().enumerate().map(|(nth, program)| {
+                Literal::<Worker> {
+                    processor: processor.clone(),
+                    name: format!(
+                        "{}#{}",
+                        program.abilities.address.map(|it| it.to_string()).unwrap_or_default(),
+                        program.number
+                    ),
+                    node: node.into(),
+                    segments: owned.saturating_sub(nth).div_ceil(programs.len()) as u64,
+                }
+                .build()
             }));
         }
         workers

@@ -1,40 +1,12 @@
 //! Tests of programs that are connected, as the stream uses them.
 
-use std::sync::Arc;
-
-use evener_core::{
-    event::Event,
-    id::{Epoch, Position},
-    time::Timestamp,
-};
+use evener_core::id::Position;
 use tokio::{task::JoinHandle, time::Instant};
 
 use super::*;
-use crate::event::{LogEvent, Stored};
+use crate::handler::sample::delivery;
 
 const ANSWER_WAIT: Duration = Duration::from_secs(30);
-
-pub(crate) fn delivery(segment: u32, position: u64) -> Delivery {
-    let stored =
-        Stored { position: Position(position), revision: None, recorded: Timestamp(0), event: Event::default() };
-    Delivery {
-        processor: "p".into(),
-        segment: SegmentId(segment),
-        mask: 3,
-        epoch: Epoch(8),
-        lent: false,
-        attempt: 1,
-        is_set_aside: false,
-        replaying: false,
-        generation: Default::default(),
-        replay_context: None,
-        emitted: Default::default(),
-        checkpoint: Default::default(),
-        transaction: Default::default(),
-        guard: Default::default(),
-        stored: Arc::new(LogEvent::from(stored)),
-    }
-}
 
 struct Node {
     programs: RemotePrograms,

@@ -110,7 +110,7 @@ impl OutageDetector {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runners::remote::tests::delivery;
+    use crate::handler::sample::delivery;
 
     /// An endpoint that takes a millisecond for each request.
     struct Endpoint(OutageDetector, Instant);

@@ -29,6 +29,7 @@ use crate::{
     codes,
     error::ApiError,
     event::PackedEvents,
+    literal::Literal,
     metrics::Metrics,
     process::health::Check,
     runners::remote::{Abilities, Connection, PROGRAMS_MAX},
@@ -407,9 +408,9 @@ impl Answers for Caller {
     fn status_report(&self) -> BoxFuture<'_, Result<StatusReport, ApiError>> {
         Box::pin(async move {
             self.permit(Role::Observe, |rights| rights.request(&Request::Status)).await?;
-            let report = self.node().status_report().await?;
+            let report: Literal<StatusReport> = self.node().status_report().await?.into();
             match self.filtered(&Request::Status, Reply::Status(Box::new(report.status)))? {
-                Reply::Status(status) => Ok(StatusReport { status: *status, ..report }),
+                Reply::Status(status) => Ok(Literal::<StatusReport> { status: *status, ..report }.build()),
                 _ => Err(mismatch()),
             }
         })
@@ -418,11 +419,11 @@ impl Answers for Caller {
     fn cluster_report(&self) -> BoxFuture<'_, Answer<ClusterReport>> {
         Box::pin(async move {
             self.permit(Role::Observe, |rights| rights.request(&Request::ClusterStatus)).await?;
-            let mut report = self.node().cluster_report().await?;
+            let mut report: Literal<ClusterReport> = self.node().cluster_report().await?.into();
             let sees = |rights: &Rights<'_>, name: &str| rights.processor(&[Role::Observe], name);
             report.workers.retain(|worker| self.check(Role::Observe, |rights| sees(rights, &worker.processor)).is_ok());
             match self.filtered(&Request::ClusterStatus, Reply::Cluster(Box::new(report.status)))? {
-                Reply::Cluster(status) => Ok(ClusterReport { status: *status, ..report }),
+                Reply::Cluster(status) => Ok(Literal::<ClusterReport> { status: *status, ..report }.build()),
                 _ => Err(mismatch()),
             }
         })

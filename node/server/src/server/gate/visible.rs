@@ -5,9 +5,9 @@ use serde_json::Value;
 
 use super::needs::Rights;
 use crate::{
-    api::{CallerRoles, JsonRequest, Operation, Processor, Reply, Status},
+    api::{JsonRequest, Operation, Processor, Reply, Status},
     codes,
-    engine::gateway::context_of,
+    engine::{gateway::context_of, roles_of},
     error::ApiError,
     model::reset::time,
     text::masking::MASK,
@@ -71,7 +71,7 @@ pub(super) fn filter_json(rights: &Rights<'_>, may_quote: bool, request: &JsonRe
         }
         JsonRequest::WhoAmI(_) => {
             let names = reply["processors"].as_object().into_iter().flatten().map(|(name, _)| name.clone());
-            *reply = serde_json::json!(CallerRoles::of(rights.state, Some(rights.token), names));
+            *reply = serde_json::json!(roles_of(rights.state, Some(rights.token), names));
             return;
         }
         // Another version of a processor may belong to another context.

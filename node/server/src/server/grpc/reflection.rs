@@ -14,7 +14,7 @@ use super::{failed, messages::Received};
 use crate::server::Caller;
 
 /// The interface, which is generated from `node/proto`.
-const DESCRIPTORS: &[u8] = include_bytes!("../../wire/protobuf/descriptors.bin");
+const DESCRIPTORS: &[u8] = include_bytes!("descriptors.bin");
 /// The longest request, which names a file or a symbol.
 const REQUEST_BYTES_MAX: usize = 4 << 10;
 

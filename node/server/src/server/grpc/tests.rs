@@ -17,8 +17,8 @@ use tonic::{Code, Request, Status, transport::Channel};
 
 use super::METADATA_BYTES_MAX;
 use crate::{
+    handler::sample::delivery,
     handler::{Runner, Verdict},
-    runners::remote::tests::delivery,
     server::tests::{Small, serve_node, serve_small, serve_with_remote},
     wire::{
         APPEND_BYTES_MAX,

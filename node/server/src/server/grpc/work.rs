@@ -15,13 +15,13 @@ use crate::{
     error::ApiError,
     event::Stored,
     handler::{Delivery, Verdict, cause},
-    runners::remote::{self, Abilities, Task},
+    runners::remote::{self, Abilities, Reply, Task},
     server::Caller,
     wire::protobuf::{
         checkpoint,
         error::status,
         generated::evener::{
-            self, Accepted, Offer, WorkRequest, WorkResponse, answer::Verdict as TheirVerdict,
+            self, Accepted, CheckpointTables, Offer, WorkRequest, WorkResponse, answer::Verdict as TheirVerdict,
             processing_server::Processing, work_request, work_response,
         },
         values::emitted,
@@ -124,7 +124,7 @@ impl Working {
                 (number, self.connection.answer(number, reply(answer)?))
             }
             Some(work_request::Request::Tables(tables)) => {
-                let is_unanswered = match checkpoint::reply(&tables)? {
+                let is_unanswered = match claim_reply(&tables)? {
                     remote::Reply::Tables(part) if tables.more => self.connection.add_part(tables.number, part),
                     reply => self.connection.answer(tables.number, reply),
                 };
@@ -236,4 +236,18 @@ fn delivery(number: u64, delivery: Delivery, save: Option<Save>) -> evener::Deli
         after: 0,
         following: Vec::new(),
     }
+}
+
+/// Returns a program's answer to a claim, or a part of it.
+fn claim_reply(tables: &CheckpointTables) -> Result<Reply, ApiError> {
+    Ok(match tables {
+        CheckpointTables { error, .. } if !error.is_empty() => Reply::Unusable(error.clone()),
+        CheckpointTables { changed: true, .. } => Reply::Changed,
+        CheckpointTables { digest, records, .. } => Reply::Tables(remote::CheckpointTables {
+            rows: checkpoint::rows(&tables.rows)?,
+            records: records.iter().map(Into::into).collect(),
+            digest: *digest,
+            is_too_long: false,
+        }),
+    })
 }

@@ -1,20 +1,28 @@
 //! A client with several servers, some of which accept connections and do not answer, as a stopped process does.
 
-use std::{future::pending, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use axum::{Router, routing::get};
-use evener_core::{append, event::Event, id::Position};
-use futures::future::join_all;
+use evener_core::{
+    append::{self, Appended},
+    event::Event,
+    id::{ContextId, Position},
+};
+use futures::future::{BoxFuture, join_all};
 use tokio::{
     io::{AsyncReadExt, copy},
     net::{TcpListener, TcpSocket, TcpStream},
     sync::{Barrier, Notify},
+    time::Instant,
 };
 
-use super::*;
 use crate::{
-    api::{Change, Processor, What},
+    api::{Answers, Change, Consistency, Processor, Read, Reply, Request, What},
+    client::{ATTEMPT_TIMEOUT, BATCH_BYTES, CHECK_AFTER, Client, LONE_APPENDS_MAX},
+    codes,
+    error::ApiError,
     server::tests::{Small, serve_small},
+    wire::protobuf::requests,
 };
 
 /// The longest time of a request with one unresponsive server: far less than [`ATTEMPT_TIMEOUT`].
@@ -29,7 +37,7 @@ async fn listener() -> (TcpListener, String) {
 }
 
 /// Reserves a port that refuses connections.
-pub(super) fn closed() -> (TcpSocket, String) {
+fn closed() -> (TcpSocket, String) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let url = format!("http://{}", socket.local_addr().unwrap());
@@ -103,8 +111,7 @@ async fn requests_move_from_a_frozen_server_to_the_next_and_stay_there() {
     let begun = Instant::now();
     assert_eq!(client.ask(&Request::Processors).await.unwrap(), Reply::Processors(Vec::<Processor>::new()));
     assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
-    let (begun, hasty) =
-        (Instant::now(), Client::connect(&client.servers.all().join(",")).unwrap().within(CHECK_AFTER));
+    let (begun, hasty) = (Instant::now(), Client::connect(&client.servers().join(",")).unwrap().within(CHECK_AFTER));
     assert!(hasty.ask(&Request::Processors).await.is_ok(), "a short deadline leaves time for the second server");
     assert!(begun.elapsed() < CHECK_AFTER, "{:?}", begun.elapsed());
     let again = Instant::now();
@@ -122,7 +129,7 @@ async fn a_slow_server_that_is_alive_may_take_its_time() {
     let (_socket, closed) = closed();
     let client = Client::connect(&format!("{slow},{closed}")).unwrap();
     assert!(client.ask(&Request::Processors).await.is_ok());
-    assert_eq!(client.servers.current(), slow);
+    assert_eq!(client.server(), slow);
 }
 
 #[tokio::test]

@@ -161,6 +161,7 @@ impl Answers for Small {
 }
 
 pub(crate) fn http_client() -> reqwest::Client {
+    #[allow(deprecated, reason = "ring is the only back end")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder().tls_certs_only([]).build().unwrap()
 }

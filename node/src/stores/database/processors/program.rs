@@ -55,19 +55,22 @@ pub(super) struct Program {
     pub wanted: Mutex<Criteria>,
 }
 
-impl Host for Arc<Program> {
+/// A program, as its handlers use it.
+pub(super) struct ProgramHost(pub Arc<Program>);
+
+impl Host for ProgramHost {
     async fn lease_held(&self) {
-        self.lease.held().await;
+        self.0.lease.held().await;
     }
 
     fn accept(&self, event: &LogEvent, replaying: bool, verdict: Verdict, emitted: &mut Emitted) -> Option<Fault> {
-        let fault = fault_of(self.emit(event, replaying, verdict, emitted), self.random());
+        let fault = fault_of(self.0.emit(event, replaying, verdict, emitted), self.random());
         // Not every database can store the character NUL in a text.
         fault.map(|fault| Fault { cause: fault.cause.replace('\0', "\u{fffd}"), ..fault })
     }
 
     fn wants(&self, event: &LogEvent) -> bool {
-        self.wanted.lock().matches_event(&event.event)
+        self.0.wanted.lock().matches_event(&event.event)
     }
 
     fn random(&self) -> u16 {
@@ -75,14 +78,14 @@ impl Host for Arc<Program> {
     }
 }
 
-impl LetterHost for Arc<Program> {
+impl LetterHost for ProgramHost {
     async fn letter(&self, _: &SequenceKey, position: Position) -> Result<Arc<LogEvent>, String> {
-        self.event(position).await
+        self.0.event(position).await
     }
 
     fn next_letter(&self, right: Right, sequence: &SequenceKey, position: Position) -> Option<NextLetter> {
-        let known = self.known.borrow();
-        NextLetter::after(known.state.processors.get(&self.id)?, self.me, right, sequence, position)
+        let known = self.0.known.borrow();
+        NextLetter::after(known.state.processors.get(&self.0.id)?, self.0.me, right, sequence, position)
     }
 }
 

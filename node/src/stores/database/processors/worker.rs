@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use super::{
     message::Message,
-    program::Program,
+    program::{Program, ProgramHost},
     timers::{Target, Timers},
 };
 use crate::{
@@ -54,7 +54,7 @@ impl RunningWorker {
     /// Takes one input, and adds what follows from it to the queue and the timers of the driver.
     pub(super) fn step(&mut self, input: Input<Arc<LogEvent>>, queue: &mut VecDeque<Message>, timers: &mut Timers) {
         let (id, program, now) = (self.id, &self.program, self.program.now());
-        let host = || (program.runner.clone(), program.clone());
+        let host = || (program.runner.clone(), ProgramHost(program.clone()));
         while self.tries.try_join_next().is_some() {}
         for effect in self.handling.step(now, input) {
             let messages = program.messages.clone();

@@ -56,7 +56,7 @@ pub mod health_check_response {
     }
 }
 /// Generated client implementations.
-#[cfg(test)]
+#[cfg(feature = "testing")]
 pub mod health_client {
     #![allow(
         unused_variables,

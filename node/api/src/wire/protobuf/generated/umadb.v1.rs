@@ -194,7 +194,7 @@ pub mod error_response {
     }
 }
 /// Generated client implementations.
-#[cfg(test)]
+#[cfg(feature = "testing")]
 pub mod dcb_client {
     #![allow(
         unused_variables,

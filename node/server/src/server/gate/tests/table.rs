@@ -117,7 +117,7 @@ async fn every_endpoint_has_a_row() {
         let methods = refused.headers()["allow"].to_str().unwrap().split(',');
         all.extend(methods.filter(|method| *method != "HEAD").map(|method| format!("{method} {path}")));
     }
-    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/wire/protobuf/generated")).unwrap() {
+    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../api/src/wire/protobuf/generated")).unwrap() {
         let code = std::fs::read_to_string(file.unwrap().path()).unwrap();
         let paths = code.lines().filter_map(|line| line.trim().strip_prefix("\"/")?.strip_suffix("\" => {"));
         all.extend(paths.map(|path| format!("GRPC /{path}")));

@@ -14,7 +14,10 @@ use parking_lot::Mutex;
 use super::*;
 use crate::codes;
 use crate::{
-    api::{Change, Consistency, Operation, OperationState, Page, Processor, Read, Segment, SetAside, What},
+    api::{
+        Change, Consistency, Operation, OperationState, Page, Processor, Read, Segment, SetAside, What,
+        retry::RETRY_TIME,
+    },
     event::Stored,
     prelude::{Criterion, Deserialize, NoStream, Revision, Serialize},
 };

@@ -1,0 +1,40 @@
+//! The names that `evener` and `evener-client` take from this crate.
+
+pub use crate::aggregate::{Aggregate, Decision, DecisionError, Snapshots};
+pub use crate::api::{Erased, history::History};
+#[doc(inline)]
+pub use crate::client::Credentials;
+pub use crate::event::LogEvent;
+#[doc(hidden)]
+pub use crate::handler::Every;
+pub use crate::handler::{
+    Attempt, Batch, Bincode, Claim, Codec, CodecError, Component, DurationExt, Emit, Error, Event, FromDelivery, Meta,
+    Outcome, Processor, Protobuf, Raw, RawBytes, ReplayContext, Replaying, Reset, Result, State, Tagged, tag_of,
+};
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub use crate::handler::{Checkpoint, CheckpointDatabase, HasPool};
+#[doc(inline)]
+pub use crate::model::promotion::Promotion;
+#[doc(inline)]
+pub use crate::model::reset::{ResetAt, ResetRequest};
+#[doc(inline)]
+pub use crate::model::snapshot::Snapshot;
+#[doc(inline)]
+pub use crate::model::start::Start;
+pub use crate::{aggregate, codes, error, event, handler, status};
+#[doc(hidden)]
+pub use crate::{
+    client, cloudevent,
+    model::{definition, definition_edit, promotion, reset, sequencing, start},
+    text::{json_text, masking, printable},
+    trace, wire,
+};
+pub use evener_core::{
+    criteria::{Criteria, Criterion},
+    event::Event as RawEvent,
+    id::{ContextId, Epoch, Position, Revision, SegmentId},
+    letter::LetterEdit,
+    processor::{DefinitionEdit, OnError},
+    sequence::{SequencedBy, Sequencing},
+};
+pub use evener_derive::Event;

@@ -1,0 +1,80 @@
+//! The macros of `tracing`, with targets that begin with `evener::` in every crate behind that facade. Users' log
+//! filters name such targets, so these must not depend on the crate that a module is in.
+
+/// The start of every target.
+pub const FACADE: &str = "evener";
+
+/// Returns a module's path without the name of its crate.
+#[must_use]
+pub const fn within_crate(path: &str) -> &str {
+    let mut end = 0;
+    while end < path.len() && path.as_bytes()[end] != b':' {
+        end += 1;
+    }
+    path.split_at(end).1
+}
+
+/// Returns [`FACADE`] followed by `rest`, which together have `N` bytes.
+#[must_use]
+pub const fn within_facade<const N: usize>(rest: &str) -> [u8; N] {
+    let mut bytes = [0; N];
+    let (start, end) = bytes.split_at_mut(FACADE.len());
+    start.copy_from_slice(FACADE.as_bytes());
+    end.copy_from_slice(rest.as_bytes());
+    bytes
+}
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! log_target {
+    () => {{
+        const REST: &str = $crate::log::within_crate(module_path!());
+        const BYTES: &[u8; $crate::log::FACADE.len() + REST.len()] = &$crate::log::within_facade(REST);
+        const {
+            match ::core::str::from_utf8(BYTES) {
+                Ok(target) => target,
+                Err(_) => panic!("both parts are text"),
+            }
+        }
+    }};
+}
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! log_debug {
+    ($($rest:tt)+) => { ::tracing::event!(target: $crate::log_target!(), ::tracing::Level::DEBUG, $($rest)+) };
+}
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! log_info {
+    ($($rest:tt)+) => { ::tracing::event!(target: $crate::log_target!(), ::tracing::Level::INFO, $($rest)+) };
+}
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! log_warn {
+    ($($rest:tt)+) => { ::tracing::event!(target: $crate::log_target!(), ::tracing::Level::WARN, $($rest)+) };
+}
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! log_error {
+    ($($rest:tt)+) => { ::tracing::event!(target: $crate::log_target!(), ::tracing::Level::ERROR, $($rest)+) };
+}
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! log_info_span {
+    ($($rest:tt)+) => { ::tracing::info_span!(target: $crate::log_target!(), $($rest)+) };
+}
+
+pub use {log_debug as debug, log_error as error, log_info as info, log_info_span as info_span, log_warn as warn};
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_target_names_the_facade_and_the_module() {
+        assert_eq!(log_target!(), "evener::log::tests");
+    }
+}

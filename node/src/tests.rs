@@ -1,0 +1,25 @@
+//! Tests of whole nodes in this process.
+
+mod balance_tests;
+#[cfg(feature = "sqlite")]
+mod checkpoint_tests;
+mod component_tests;
+mod concurrency_tests;
+mod context_tests;
+mod dead_letter_tests;
+mod emit_tests;
+mod handler_tests;
+mod lag_tests;
+#[cfg(feature = "sqlite")]
+mod long_sequence_tests;
+mod operating_tests;
+mod replay_tests;
+mod running_node_tests;
+mod selection_tests;
+mod snapshot_tests;
+mod upgrade_tests;
+mod version_tests;
+#[cfg(feature = "sqlite")]
+mod work_tests;
+
+use crate::node::*;
