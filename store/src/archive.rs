@@ -5,6 +5,8 @@
 
 mod bucket;
 #[cfg(any(test, feature = "testing"))]
+mod late_bucket;
+#[cfg(any(test, feature = "testing"))]
 mod memory;
 mod read_ahead;
 
@@ -26,9 +28,12 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
 pub use self::bucket::{Bucket, Reply, wait_for_reply};
-#[cfg(any(test, feature = "testing"))]
-pub use self::memory::{BucketFault, MemoryBucket};
 use self::read_ahead::{AHEAD_BYTES_MAX, ReadAhead};
+#[cfg(any(test, feature = "testing"))]
+pub use self::{
+    late_bucket::LateBucket,
+    memory::{BucketFault, MemoryBucket},
+};
 use crate::{
     cache::Cache,
     packed::{BLOCK_BYTES, Layout},

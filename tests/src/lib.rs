@@ -1,7 +1,6 @@
 //! The test harness: Evener as its users see it, and under faults that they must not notice.
 //!
-//! [`oracle`] checks the promises on any run, a file per promise. [`sim`] runs whole nodes in virtual time, on a faulty
-//! disk and a faulty network, from one seed. [`test_cluster`] starts nodes as real processes with sockets and files,
+//! [`test_cluster`] starts nodes as real processes with sockets and files,
 //! and [`fuzz`] generates hostile input for every decoder. [`receipt`] is a real event log as input, and
 //! [`redelivered`] checks which events may be handled again after kills. [`postgres`] and [`mongodb`] start databases.
 //! [`manual`] extracts the examples from the documents.
@@ -10,9 +9,7 @@
 pub mod fuzz;
 pub mod manual;
 pub mod mongodb;
-pub mod oracle;
 pub mod postgres;
 pub mod receipt;
 pub mod redelivered;
-pub mod sim;
 pub mod test_cluster;

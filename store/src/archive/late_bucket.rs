@@ -3,8 +3,9 @@
 use std::{io, ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use evener_store::archive::{Bucket, MemoryBucket, Reply};
 use parking_lot::Mutex;
+
+use super::{Bucket, MemoryBucket, Reply};
 
 type Change = Box<dyn FnOnce(&MemoryBucket, Reply<()>) + Send>;
 

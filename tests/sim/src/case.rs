@@ -40,7 +40,7 @@ impl Case {
     /// Returns the command that repeats the run.
     #[must_use]
     pub fn command(&self) -> String {
-        format!("cargo run -p evener-tests --bin sim -- {} --trace", self.args().join(" "))
+        format!("cargo run --profile sim -p evener-sim -- {} --trace", self.args().join(" "))
     }
 }
 

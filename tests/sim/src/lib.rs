@@ -10,6 +10,7 @@
 //!
 //! Names of random streams are seeds, and texts of trace lines are inputs of the trace's hash: a change of either makes
 //! other runs of recorded seeds.
+#![allow(clippy::unwrap_used, reason = "a panic in the simulator is its report")]
 
 pub mod run;
 pub mod soak;
@@ -39,7 +40,6 @@ pub mod backups;
 pub mod database;
 mod erasures;
 pub mod exactly_once;
-pub mod late_bucket;
 mod quoting;
 mod restores;
 mod retention;
@@ -47,6 +47,7 @@ mod retention;
 pub mod final_check;
 pub mod log_cursor;
 pub mod monitor;
+pub mod oracle;
 pub mod settle;
 
 pub mod counts;

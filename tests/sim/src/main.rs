@@ -9,7 +9,7 @@ use std::{
 };
 
 use clap::Parser;
-use evener_tests::sim::{case::Case, fault_kind::FaultKind, plan::Plan, report::Verdict, run, soak::Soak};
+use evener_sim::{case::Case, fault_kind::FaultKind, plan::Plan, report::Verdict, run, soak::Soak};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The exit status after a panic, as for a panic of the main thread.

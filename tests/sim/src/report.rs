@@ -122,7 +122,7 @@ impl std::fmt::Display for Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::case::Case;
+    use crate::case::Case;
 
     fn kills(count: u64) -> Counts<FaultKind> {
         let mut faults = Counts::default();

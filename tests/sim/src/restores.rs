@@ -16,7 +16,7 @@ use evener_cluster::{
 use evener_core::id::{ClusterId, ContextId, Incarnation};
 use evener_store::{
     Disk,
-    archive::{Archive, BucketFault, MemoryBucket},
+    archive::{Archive, BucketFault, LateBucket, MemoryBucket},
     disk::{DiskImage, MemoryDisk},
 };
 use parking_lot::Mutex;
@@ -27,7 +27,6 @@ use super::{
     client::{RunContext, read_log},
     erasures::break_bucket,
     handlers::HandlerContext,
-    late_bucket::LateBucket,
     machine::Machine,
     monitor::{Monitor, last_committed_on_disk},
     plan::Plan,

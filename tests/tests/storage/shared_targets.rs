@@ -6,11 +6,11 @@ use evener::{
     codes,
     storage::{backup_and_keep, in_bucket, verify},
 };
-use evener_store::{FileDisk, archive::MemoryBucket};
-use evener_tests::{
-    sim::late_bucket::LateBucket,
-    test_cluster::{TestCluster, copy_folder, pause},
+use evener_store::{
+    FileDisk,
+    archive::{LateBucket, MemoryBucket},
 };
+use evener_tests::test_cluster::{TestCluster, copy_folder, pause};
 
 use crate::{EVENER, events::*, s3_server::S3Server};
 

@@ -121,6 +121,21 @@ pub(crate) const LAYERS: &[Layer] = &[
     Layer { package: "evener-mongodb", folder: "integrations/mongodb", allowed: INTEGRATION },
     Layer { package: "evener-otlp", folder: "integrations/otlp", allowed: INTEGRATION },
     Layer { package: "evener-s3", folder: "integrations/s3", allowed: INTEGRATION },
+    Layer {
+        package: "evener-sim",
+        folder: "tests/sim",
+        allowed: Allowed::AllExcept(&[
+            "evener-axon",
+            "evener-brokers",
+            "evener-cli",
+            "evener-mongodb",
+            "evener-otlp",
+            "evener-s3",
+            "evener-tests",
+            "reqwest",
+            "sqlx",
+        ]),
+    },
     Layer { package: "evener-tests", folder: "tests", allowed: Allowed::AllExcept(&[]) },
 ];
 

@@ -130,6 +130,7 @@ pub(crate) const BANS: &[Ban] = &[
         // That something does not happen can only be observed for some time.
         except: &[
             "tests/src/",
+            "tests/sim/src/",
             "cluster/tests/nodes.rs",
             "cluster/tests/sim_cluster/",
             "node/src/handler/tests.rs",

@@ -11,7 +11,7 @@ use evener_core::{
 use super::{Erasures, PEOPLE, SNAPSHOTS, TENANT, VISITS};
 use crate::{
     oracle::erased::{Expected, canary},
-    sim::sim_rng::SimRng,
+    sim_rng::SimRng,
 };
 
 /// The answer to an append, with the position of its first event.

@@ -8,7 +8,7 @@ use evener_core::{
 };
 
 use super::{Erasures, SNAPSHOTS, personal};
-use crate::sim::sim_rng::SimRng;
+use crate::sim_rng::SimRng;
 
 /// The context of their streams.
 pub(super) const LEDGER: &str = "ledger";

@@ -10,8 +10,10 @@ use tokio::time::{sleep, timeout};
 
 use super::{Erasures, personal};
 use crate::{
+    client::read_log,
     oracle::{Violation, erased::violation},
-    sim::{client::read_log, sim_cluster::poll, sim_rng::SimRng},
+    sim_cluster::poll,
+    sim_rng::SimRng,
 };
 
 /// The context of their events.

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use evener_store::{index::verify_files, verify};
 
 use super::voters::Voters;
-use crate::sim::{
+use crate::{
     fault_kind::Recovery,
     machine::Machine,
     monitor::last_committed_on_disk,

@@ -19,13 +19,11 @@ use uuid::Uuid;
 
 use super::{FaultInjector, voters::Voters};
 use crate::{
+    handlers::HandlerContext,
+    machine::Machine,
+    monitor::Monitor,
     oracle::Violation,
-    sim::{
-        handlers::HandlerContext,
-        machine::Machine,
-        monitor::Monitor,
-        sim_cluster::{SimCluster, until},
-    },
+    sim_cluster::{SimCluster, until},
 };
 
 /// The time in which the clone must notice the original. Other faults wait, because an original that is down for a

@@ -10,7 +10,7 @@ use super::{
     aftermath::{Aftermath, is_whole},
     voters::Voters,
 };
-use crate::sim::{
+use crate::{
     fault_kind::{FaultKind, Recovery},
     machine::DataLoss,
     sim_rng::SimRng,

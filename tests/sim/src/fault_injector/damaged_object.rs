@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use super::{FaultInjector, voters::Voters};
-use crate::sim::{fault_kind::Recovery, sim_cluster::poll};
+use crate::{fault_kind::Recovery, sim_cluster::poll};
 
 /// How long the fault waits for a recent object, and an operator before verifying its chunk.
 const WAIT: Duration = Duration::from_secs(2);

@@ -9,7 +9,7 @@ use evener_core::{
 use tokio::{task::JoinHandle, time::sleep};
 
 use super::FaultInjector;
-use crate::{oracle::Answer, sim::machine::Machine};
+use crate::{machine::Machine, oracle::Answer};
 
 /// The delay before an append is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(20);

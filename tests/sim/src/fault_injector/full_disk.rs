@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::{sync::OwnedMutexGuard, time::sleep};
 
 use super::{FaultInjector, voters::Voters};
-use crate::sim::machine::DataLoss;
+use crate::machine::DataLoss;
 
 impl FaultInjector {
     /// Fills the disk of a voter, often until it has lost its session. Other faults continue meanwhile.

@@ -11,13 +11,11 @@ use tokio::time::{sleep, timeout};
 
 use super::{FaultInjector, aftermath::Aftermath, voters::Voters};
 use crate::{
+    fault_kind::Recovery,
+    machine::{DataLoss, Machine},
+    monitor::last_committed_on_disk,
     oracle::Violation,
-    sim::{
-        fault_kind::Recovery,
-        machine::{DataLoss, Machine},
-        monitor::last_committed_on_disk,
-        sim_cluster::until,
-    },
+    sim_cluster::until,
 };
 
 /// The time within which heartbeats tell all members how many entries a node has.

@@ -8,8 +8,7 @@ use tokio::time::timeout;
 
 use super::{FaultInjector, older_copy::Snapshot, voters::Voters};
 use crate::{
-    oracle::Violation,
-    sim::{log_cursor::LogCursor, machine::Machine, monitor::last_committed_on_disk, sim_cluster::until},
+    log_cursor::LogCursor, machine::Machine, monitor::last_committed_on_disk, oracle::Violation, sim_cluster::until,
 };
 
 /// The time within which the node must exit.

@@ -6,7 +6,7 @@ use evener_cluster::sim_wire::Settings;
 use tokio::time::{sleep, timeout};
 
 use super::FaultInjector;
-use crate::sim::{fault_kind::FaultKind, machine::Machine};
+use crate::{fault_kind::FaultKind, machine::Machine};
 
 /// The factor by which a slow wire or disk takes longer.
 const SLOW_FACTOR: u32 = 50;

@@ -6,8 +6,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{FaultInjector, voters::Voters};
 use crate::{
+    machine::Machine,
     oracle::failover::{self, Failover, Survivor},
-    sim::{machine::Machine, sim_cluster::until},
+    sim_cluster::until,
 };
 
 impl FaultInjector {

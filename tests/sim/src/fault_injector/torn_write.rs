@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::{FaultInjector, aftermath::Aftermath, voters::Voters};
-use crate::sim::{fault_kind::Recovery, machine::DataLoss, sim_cluster::poll};
+use crate::{fault_kind::Recovery, machine::DataLoss, sim_cluster::poll};
 
 /// The time added to each sync of the node, so that a write is in flight for long enough to be hit.
 const SYNC_DELAY: Duration = Duration::from_millis(3);

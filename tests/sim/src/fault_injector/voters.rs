@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use evener_cluster::{Role, Status};
 
-use crate::sim::{machine::Machine, sim_cluster::SimCluster, sim_rng::SimRng};
+use crate::{machine::Machine, sim_cluster::SimCluster, sim_rng::SimRng};
 
 /// The most entries by which a healthy node is behind the leader.
 const LAG_ENTRIES_MAX: u64 = 20;
