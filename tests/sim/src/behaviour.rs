@@ -6,10 +6,10 @@ use evener::handler::Delivery;
 use evener_core::hash::xxh64;
 
 /// One in this many events fails, one to three times. That is too rare to count as a flood of failures.
-const FAILS_ONE_IN: u64 = 150;
+const FAILS_ONE_IN: u64 = 75;
 
 /// One in this many events takes longer than a session's lease, and longer than a hand-over waits.
-const LONG_ONE_IN: u64 = 1_500;
+const LONG_ONE_IN: u64 = 750;
 
 /// Returns how long an attempt takes, and how many attempts fail.
 #[must_use]

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{machine::Machine, sim_rng::SimRng, trace::Trace};
+use super::{load::Load, machine::Machine, sim_rng::SimRng, trace::Trace};
 use crate::oracle::{Answer, History, LogEvent, Read};
 
 /// The time a client waits for an answer before it tries another node.
@@ -34,6 +34,8 @@ pub struct RunContext {
     pub history: Arc<Mutex<History>>,
     /// The trace of the run.
     pub trace: Trace,
+    /// The pace of the clients.
+    pub load: Load,
     /// Stops the clients.
     pub stop: CancellationToken,
 }
@@ -79,8 +81,7 @@ impl Writer {
                 (2, Some((_, request))) => self.append_forged(request).await,
                 _ => self.append().await,
             }
-            let pause = self.rng.time(Duration::from_millis(1), Duration::from_millis(60));
-            sleep(pause).await;
+            self.context.load.pause(&mut self.rng, Duration::from_millis(60)).await;
         }
     }
 
@@ -237,8 +238,7 @@ pub async fn read(context: RunContext, rng: SimRng) {
 /// Runs such a client in any context of events.
 pub async fn read_in(context: RunContext, source: ContextId, mut rng: SimRng) {
     while !context.stop.is_cancelled() {
-        let pause = rng.time(Duration::from_millis(20), Duration::from_millis(200));
-        sleep(pause).await;
+        context.load.pause(&mut rng, Duration::from_millis(100)).await;
         let Some(process) = rng.pick(&context.machines).process() else { continue };
         let invoked_at = context.history.lock().tick();
         let barrier = tokio::select! {

@@ -60,10 +60,12 @@ impl FaultInjector {
         let end = trace.now() + plan.safety;
         self.young_founder = Snapshot::of(&self.cluster.machines[0]);
         while trace.now() < end {
-            let pause = self.rng.time(Duration::from_millis(500), plan.pause_max);
-            sleep(pause.min(end.saturating_sub(trace.now()))).await;
+            let pause = self.rng.time(plan.pause_max / 4, plan.pause_max);
+            self.cluster.load.surge_after(pause.min(end.saturating_sub(trace.now()))).await;
             let kind = self.rng.pick(&plan.kinds);
-            let duration = self.rng.time(Duration::from_millis(100), plan.fault_max);
+            // A short fault ends while the cluster still reacts to its beginning.
+            let longest = plan.fault_max / self.rng.pick(&[1, 4]);
+            let duration = self.rng.time(Duration::from_millis(100), longest);
             let duration = duration.min(end.saturating_sub(trace.now()));
             if !duration.is_zero() && self.inject(kind, duration).await.is_some_and(FaultKind::is_fatal) {
                 return;
@@ -98,6 +100,7 @@ impl FaultInjector {
             return None;
         }
         cluster.trace.record(format_args!("{kind:?} begins; the leader is {}", voters.leader.name));
+        let _burst = kind.needs_load().then(|| cluster.load.burst());
         let aftermath = match kind {
             FaultKind::UncommittedTail => return self.uncommitted_tail(&voters).await,
             FaultKind::SlowElection => return self.slow_election().await,

@@ -96,6 +96,12 @@ impl FaultKind {
         self == Self::OlderMajority
     }
 
+    /// Returns whether the steps of a staged fault need appends in flight all the time.
+    #[must_use]
+    pub fn needs_load(self) -> bool {
+        matches!(self, Self::UncommittedTail | Self::OlderMajority | Self::TornWrite | Self::SlowElection)
+    }
+
     /// Returns the archived chunks that nodes must keep at least, if the fault needs an archive.
     #[must_use]
     pub const fn local_chunks(self) -> Option<u64> {

@@ -30,6 +30,7 @@ pub mod client;
 mod compaction;
 pub mod fault_injector;
 pub mod handlers;
+pub mod load;
 pub mod operators;
 mod tokens;
 pub mod turnover;

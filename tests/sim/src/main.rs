@@ -12,6 +12,9 @@ use clap::Parser;
 use evener_sim::{case::Case, fault_kind::FaultKind, plan::Plan, report::Verdict, run, soak::Soak};
 use tokio::signal::unix::{SignalKind, signal};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The exit status after a panic, as for a panic of the main thread.
 const PANICKED: i32 = 101;
 

@@ -19,7 +19,7 @@ use super::{log_cursor::LogCursor, trace::Trace};
 use crate::oracle::{Violation, committed::CommittedLog, log_matching::LogMatching, states::StateHashes};
 
 /// A running node is checked at the applied indexes that are multiples of this, so that states can be compared.
-const CHECK_INTERVAL_ENTRIES: u64 = 128;
+const CHECK_INTERVAL_ENTRIES: u64 = 64;
 
 /// The oracles that are checked during a run. Clones share them.
 #[derive(Clone)]

@@ -62,6 +62,8 @@ pub struct Plan {
     pub local_chunks: Option<u64>,
     /// The number of clients that append.
     pub clients: u64,
+    /// Whether the clients work at full speed all the time, and not only around faults.
+    pub is_busy: bool,
     /// The size of a chunk, small enough that chunks are sealed and truncated.
     pub chunk_bytes: u64,
     /// The bytes of recent entries that a node keeps in memory.
@@ -97,9 +99,10 @@ impl Plan {
             erases: SimRng::new(seed).derive("erases").once_in(2),
             local_chunks: SimRng::new(seed).derive("archives").pick(&[None, None, Some(0), Some(3)]),
             liveness: LIVENESS,
-            idle: Duration::from_secs(60),
+            idle: Duration::from_secs(if SimRng::new(seed).derive("idles").once_in(8) { 60 } else { 6 }),
+            is_busy: SimRng::new(seed).derive("is busy").once_in(10),
             kinds,
-            pause_max: Duration::from_secs(rng.between(2, 5)),
+            pause_max: Duration::from_millis(rng.pick(&[500, 1_000, 1_000, 3_000])),
             fault_max: Duration::from_secs(rng.between(2, 5)),
             clients: rng.between(3, 8),
             chunk_bytes: rng.pick(&CHUNK_BYTES),
@@ -129,6 +132,7 @@ impl Plan {
             local_chunks: kind.local_chunks(),
             liveness: LIVENESS,
             idle: Duration::ZERO,
+            is_busy: false,
             kinds: vec![kind],
             pause_max: Duration::from_secs(2),
             fault_max: Duration::from_secs(2),

@@ -12,7 +12,7 @@ use super::{
 use crate::oracle::Violation;
 
 /// The minimum rate of acknowledgements in a valid run.
-const ACKNOWLEDGED_PER_SECOND_MIN: u64 = 10;
+const ACKNOWLEDGED_PER_SECOND_MIN: u64 = 2;
 /// A valid run has at least one effective fault per this many seconds.
 const SECONDS_PER_EFFECTIVE_FAULT_MAX: u64 = 10;
 
@@ -135,7 +135,7 @@ mod tests {
         let mut report = Report {
             plan: Plan::new(Case::new(1, 60)),
             violations: Vec::new(),
-            acknowledged: 600,
+            acknowledged: 120,
             events: 600,
             handled: 0,
             effective_faults: kills(6),
@@ -144,9 +144,9 @@ mod tests {
             trace: (1, 1),
         };
         assert_eq!(report.verdict(), Verdict::Held);
-        report.acknowledged = 599;
+        report.acknowledged = 119;
         assert_eq!(report.verdict(), Verdict::Invalid);
-        report.acknowledged = 600;
+        report.acknowledged = 120;
         report.effective_faults = kills(5);
         assert_eq!(report.verdict(), Verdict::Invalid);
         report.plan.scenario = Some(FaultKind::Kill);

@@ -69,7 +69,8 @@ impl Run {
         trace.record(format_args!("{plan:?}"));
         let cluster = SimCluster::new(&plan, &trace);
         let (machines, history) = (cluster.machines.clone(), cluster.handler_context.history.clone());
-        let context = RunContext { machines, history, trace, stop: CancellationToken::new() };
+        let context =
+            RunContext { machines, history, trace, load: cluster.load.clone(), stop: CancellationToken::new() };
         Self { injector: FaultInjector::new(&cluster, plan.seed), plan, cluster, context }
     }
 
@@ -90,6 +91,7 @@ impl Run {
             .plan
             .application
             .then(|| Application::new(&self.context, &self.cluster.handler_context, self.plan.seed));
+        let _steady = self.plan.is_busy.then(|| self.cluster.load.burst());
         let mut load = self.start_load();
         load.extend(application.clone().map(|application| tokio::spawn(application.run())));
         let erasures = self.plan.erases.then(|| Erasures::new(&self.context, &self.cluster, self.plan.seed));
@@ -108,6 +110,8 @@ impl Run {
             return Ok(());
         }
         self.context.stop.cancel();
+        // This ends the long pauses of the clients.
+        let _last = self.cluster.load.burst();
         let Self { plan, cluster, context, .. } = self;
         cluster.monitor.report(Box::pin(Settling { plan, cluster, context }.check(load)).await);
         final_check::check(plan, cluster);

@@ -15,6 +15,7 @@ use super::{
     exactly_once,
     fault_kind::Recovery,
     handlers::{self, HandlerContext},
+    load::Load,
     machine::{DataLoss, Machine, Process},
     monitor::Monitor,
     plan::{Plan, Turnover},
@@ -45,6 +46,8 @@ pub struct SimCluster {
     pub config: Config,
     /// The state that all handlers share.
     pub handler_context: HandlerContext,
+    /// The pace of the clients.
+    pub load: Load,
     /// The recoveries that were observed.
     pub recoveries: Arc<Mutex<Counts<Recovery>>>,
     /// Held during a change of the members, and from a staged fault until the cluster has recovered from it.
@@ -66,7 +69,7 @@ impl SimCluster {
         config.journal.chunk_bytes = plan.chunk_bytes;
         config.journal.recent_bytes_max = plan.recent_bytes_max;
         // Small enough that a run has checkpoints and index files.
-        config.checkpoint.entries = (plan.chunk_bytes >> 9).max(128);
+        config.checkpoint.entries = (plan.chunk_bytes >> 9).max(128) / if plan.is_busy { 1 } else { 2 };
         config.checkpoint.index_events = 50;
         config.searches.is_inline = true;
         // Short enough that a fault outlasts it.
@@ -92,6 +95,7 @@ impl SimCluster {
             monitor,
             config,
             handler_context,
+            load: Load::default(),
             recoveries,
             exclusive,
             seed: plan.seed,

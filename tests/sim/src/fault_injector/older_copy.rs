@@ -69,7 +69,12 @@ impl FaultInjector {
         let (alone, lagging) = ([machine.clone()], voters.minority_without(&machine, &mut self.rng));
         let ahead = cluster.except(&[&lagging[..], &alone].concat());
         cluster.partition(&lagging, &cluster.except(&lagging));
+        let burst = cluster.load.burst();
         self.pause(100, 600).await;
+        for behind in lagging.iter().filter_map(Snapshot::of) {
+            behind.until_outdated_on(&machine).await;
+        }
+        drop(burst);
 
         cluster.disconnect(&machine);
         machine.restore(image);

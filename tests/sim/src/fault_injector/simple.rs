@@ -66,7 +66,7 @@ impl FaultInjector {
         };
         let took_effect = target.process().is_some() && others.iter().any(|other| other.process().is_some());
         pairs().for_each(|(from, to)| self.cluster.net.block(from, to));
-        sleep(duration).await;
+        self.cluster.load.surge_after(duration).await;
         pairs().for_each(|(from, to)| self.cluster.net.unblock(from, to));
         took_effect
     }
@@ -76,7 +76,7 @@ impl FaultInjector {
         for target in targets {
             took_effect |= how(target);
         }
-        sleep(duration).await;
+        self.cluster.load.surge_after(duration).await;
         for target in targets {
             self.cluster.start(target);
         }
