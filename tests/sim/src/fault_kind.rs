@@ -24,6 +24,10 @@ pub enum FaultKind {
     BrokenDisk,
     /// A wall clock is minutes ahead or behind for a while.
     ClockJump,
+    /// A process stands still for less than a lease.
+    ShortFreeze,
+    /// A process stands still for longer than a lease.
+    LongFreeze,
     /// Some or all wall clocks are wrong by years, also from the start of their nodes, while events expire.
     WrongYear,
     /// A leader dies with uncommitted entries across the end of a chunk, and catches up by files.
@@ -56,7 +60,7 @@ pub enum FaultKind {
 
 impl FaultKind {
     /// The faults that can strike at any moment.
-    pub const SIMPLE: [Self; 9] = [
+    pub const SIMPLE: [Self; 11] = [
         Self::PowerCut,
         Self::Kill,
         Self::Blackout,
@@ -66,6 +70,8 @@ impl FaultKind {
         Self::SlowDisk,
         Self::BrokenDisk,
         Self::ClockJump,
+        Self::ShortFreeze,
+        Self::LongFreeze,
     ];
 
     /// The faults that take several steps and begin in a healthy cluster, so that one node at a time loses data.

@@ -22,6 +22,7 @@ pub mod report;
 pub mod tally;
 
 pub mod disk_speed;
+pub mod freezer;
 pub mod machine;
 pub mod sim_cluster;
 

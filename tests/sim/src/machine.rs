@@ -23,7 +23,9 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use super::{disk_speed::DiskSpeed, handlers::HandlerContext, monitor::Monitor, sim_rng::SimRng, trace::Trace};
+use super::{
+    disk_speed::DiskSpeed, freezer::Freezer, handlers::HandlerContext, monitor::Monitor, sim_rng::SimRng, trace::Trace,
+};
 
 /// The power cuts among which one is sought that garbles synced bytes.
 const GARBLE_TRIES: u64 = 16;
@@ -43,6 +45,8 @@ pub struct Machine {
     pub name: String,
     /// The speed of its disk.
     pub disk_speed: DiskSpeed,
+    /// Freezes its process.
+    pub freezer: Freezer,
     /// The names of all hosts.
     others: Vec<String>,
     net: SimNet,
@@ -102,6 +106,7 @@ pub struct Process {
 /// host can.
 struct KillableTransport {
     host: SimHost,
+    freezer: Freezer,
     killed: CancellationToken,
 }
 
@@ -109,12 +114,25 @@ impl Transport for KillableTransport {
     fn connect<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
         Box::pin(async move {
             let connected = self.killed.run_until_cancelled(self.host.connect(addr)).await;
-            connected.unwrap_or(Err(io::ErrorKind::ConnectionAborted.into()))
+            connected.unwrap_or(Err(io::ErrorKind::ConnectionAborted.into())).map(|stream| self.freezer.gate(stream))
         })
     }
 
     fn bind<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
-        self.host.bind(addr)
+        Box::pin(async move { Ok(Box::new(GatedListener(self.host.bind(addr).await?, self.freezer.clone())) as _) })
+    }
+}
+
+/// A listener whose connections freeze with its process.
+struct GatedListener(Box<dyn Listener>, Freezer);
+
+impl Listener for GatedListener {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<(BoxedStream, String)>> {
+        Box::pin(async move { self.0.accept().await.map(|(stream, from)| (self.1.gate(stream), from)) })
+    }
+
+    fn local_addr(&self) -> io::Result<String> {
+        self.0.local_addr()
     }
 }
 
@@ -148,6 +166,7 @@ impl Machine {
         Arc::new(Self {
             name: name.into(),
             disk_speed,
+            freezer: Freezer::default(),
             others: hosts.to_vec(),
             net: net.clone(),
             trace: trace.clone(),
@@ -279,7 +298,11 @@ impl Machine {
         config.name.clone_from(&self.name);
         config.listen = self.peer();
         self.trace.record(format_args!("{} starts, life {start}", self.name));
-        let transport = KillableTransport { host: self.net.host(&self.name), killed: killed.clone() };
+        let transport = KillableTransport {
+            host: self.net.host(&self.name),
+            freezer: self.freezer.clone(),
+            killed: killed.clone(),
+        };
         disk.record();
         let starting =
             Cluster::start(config, Arc::new(disk.clone()), Arc::new(transport), Arc::new(self.clock.clone()));

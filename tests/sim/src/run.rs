@@ -21,7 +21,9 @@ use super::{
     erasures::{self, Erasures},
     fault_injector::FaultInjector,
     fault_kind::FaultKind,
-    final_check, handlers,
+    final_check,
+    freezer::Freezer,
+    handlers,
     machine::Process,
     operators,
     plan::Plan,
@@ -47,7 +49,7 @@ const FAULT_OVERRUN_MAX: Duration = Duration::from_secs(60);
 #[must_use]
 pub fn run(plan: Plan, print: bool) -> Report {
     let seed = SimRng::new(plan.seed).derive("runtime").number();
-    let runtime = Builder::new_current_thread()
+    let runtime = Freezer::install(&mut Builder::new_current_thread())
         .enable_time()
         .start_paused(true)
         .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))

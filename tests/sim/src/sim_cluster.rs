@@ -111,7 +111,7 @@ impl SimCluster {
     pub fn start_with(&self, machine: &Arc<Machine>, mut config: Config) {
         let zone = SimRng::new(self.seed).derive("zones").derive(&machine.name).between(1, 3);
         config.capabilities.insert(format!("{IN_ZONE}{zone}"), Vec::new());
-        tokio::spawn(self.clone().supervise(machine.clone(), config));
+        machine.freezer.spawn(self.clone().supervise(machine.clone(), config));
     }
 
     /// Runs a process, and restarts it if it exits because of a fault. Any other exit is a violation.

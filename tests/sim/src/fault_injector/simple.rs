@@ -37,6 +37,8 @@ impl FaultInjector {
                 target.jump_clock(0);
                 target.process().is_some()
             }
+            FaultKind::ShortFreeze => self.freeze(&target, duration).await,
+            FaultKind::LongFreeze => self.freeze(&target, self.cluster.config.lease + duration / 2).await,
             FaultKind::WrongYear => self.wrong_year(duration).await,
             FaultKind::SlowDisk => {
                 target.disk_speed.slow_down(u64::from(SLOW_FACTOR));
@@ -46,6 +48,14 @@ impl FaultInjector {
             }
             _ => unreachable!("{kind:?} is staged"),
         }
+    }
+
+    /// Freezes a process; returns whether it was up, and has applied nothing meanwhile.
+    async fn freeze(&self, target: &Machine, duration: Duration) -> bool {
+        let Some(process) = target.process() else { return false };
+        let applied = process.cluster.status().applied;
+        tokio::join!(target.freezer.freeze(duration), self.cluster.load.surge_after(duration * 9 / 10));
+        process.cluster.status().applied == applied
     }
 
     /// Makes all messages take longer by this factor, for some time.
