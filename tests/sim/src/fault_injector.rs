@@ -4,6 +4,7 @@
 //! healthy cluster: Evener tolerates the loss of data on one node at a time.
 
 mod simple;
+mod upgrade;
 mod wrong_year;
 
 mod cloned_cluster;
@@ -62,7 +63,8 @@ impl FaultInjector {
         while trace.now() < end {
             let pause = self.rng.time(plan.pause_max / 4, plan.pause_max);
             self.cluster.load.surge_after(pause.min(end.saturating_sub(trace.now()))).await;
-            let kind = self.rng.pick(&plan.kinds);
+            let upgrades = !self.outdated().is_empty() && self.rng.once_in(2);
+            let kind = if upgrades { FaultKind::Upgrade } else { self.rng.pick(&plan.kinds) };
             // A short fault ends while the cluster still reacts to its beginning.
             let longest = plan.fault_max / self.rng.pick(&[1, 4]);
             let duration = self.rng.time(Duration::from_millis(100), longest);
@@ -70,6 +72,9 @@ impl FaultInjector {
             if !duration.is_zero() && self.inject(kind, duration).await.is_some_and(FaultKind::is_fatal) {
                 return;
             }
+        }
+        while !self.outdated().is_empty() {
+            self.inject(FaultKind::Upgrade, Duration::ZERO).await;
         }
         trace.record("all faults end");
         self.cluster.machines.iter().filter(|it| !it.is_leaving()).for_each(|machine| self.cluster.start(machine));

@@ -28,6 +28,8 @@ pub enum FaultKind {
     ShortFreeze,
     /// A process stands still for longer than a lease.
     LongFreeze,
+    /// A member with a lower feature level restarts with the current one.
+    Upgrade,
     /// Some or all wall clocks are wrong by years, also from the start of their nodes, while events expire.
     WrongYear,
     /// A leader dies with uncommitted entries across the end of a chunk, and catches up by files.

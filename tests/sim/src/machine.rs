@@ -14,7 +14,7 @@ use evener_cluster::{
     sim_wire::{SimClock, SimHost, SimNet},
     transport::{BoxFuture, BoxedStream, Listener, Transport},
 };
-use evener_core::time::Timestamp;
+use evener_core::{id::FeatureLevel, time::Timestamp};
 use evener_store::{
     Identity,
     disk::{DiskImage, FaultyDisk, GarbledSector, Op},
@@ -62,6 +62,7 @@ struct Inner {
     disk: FaultyDisk,
     rng: SimRng,
     slot: Slot,
+    level: FeatureLevel,
     starts: u64,
     exits: u64,
     data_loss: Option<DataLoss>,
@@ -157,6 +158,7 @@ impl Machine {
             disk,
             rng,
             slot: Slot::Empty,
+            level: FeatureLevel::CURRENT,
             starts: 0,
             exits: 0,
             data_loss: None,
@@ -242,6 +244,16 @@ impl Machine {
         self.clock.set_offset(self.clock_offset_ms + by_ms);
     }
 
+    /// Installs a build with this feature level, for the next process.
+    pub fn set_level(&self, level: FeatureLevel) {
+        self.inner.lock().level = level;
+    }
+
+    /// Returns the feature level of the installed build.
+    pub fn level(&self) -> FeatureLevel {
+        self.inner.lock().level
+    }
+
     /// Sets whether the node is being removed, so that its process may fail to start.
     pub fn set_leaving(&self, leaving: bool) {
         self.inner.lock().leaving = leaving;
@@ -258,8 +270,9 @@ impl Machine {
         self.net.kill(&self.name);
     }
 
-    /// Kills the process and empties the disk.
+    /// Kills the process and empties the disk. The new installation has the current build.
     pub fn wipe(&self) {
+        self.set_level(FeatureLevel::CURRENT);
         self.restore(DiskImage::default());
     }
 
@@ -286,6 +299,7 @@ impl Machine {
             }
             inner.slot = Slot::Starting(killed.clone());
             inner.starts += 1;
+            config.level = inner.level;
             config.seed = inner.rng.number();
             config.random_id = inner.rng.uuid();
             (inner.disk.clone(), inner.starts, std::mem::take(&mut inner.powered_off), inner.rng.number())

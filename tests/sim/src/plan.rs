@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use evener_core::id::FeatureLevel;
+
 use super::{case::Case, fault_kind::FaultKind, sim_rng::SimRng};
 
 /// The virtual time after the faults within which the cluster must recover.
@@ -50,6 +52,8 @@ pub struct Plan {
     pub fault_max: Duration,
     /// The number of initial nodes.
     pub founders: usize,
+    /// The feature levels with which they begin; empty if all have the current build.
+    pub levels: Vec<FeatureLevel>,
     /// The change of the members.
     pub turnover: Turnover,
     /// Whether operators pause, reset, release, claim, split, merge, move, retry, create and delete.
@@ -74,10 +78,26 @@ impl Plan {
     /// Creates the plan of a case.
     #[must_use]
     pub fn new(case: Case) -> Self {
-        match case.scenario {
+        let mut plan = match case.scenario {
             Some(kind) => Self::of_scenario(case, kind),
             None => Self::random(case),
+        };
+        let mut rng = SimRng::new(case.seed).derive("levels");
+        if case.scenario.map_or_else(|| rng.once_in(4), |kind| kind == FaultKind::Upgrade) {
+            plan.levels = plan.older_levels(&mut rng);
         }
+        plan
+    }
+
+    /// Draws the levels of the founders. The first has the lowest, since no older build could join it.
+    fn older_levels(&self, rng: &mut SimRng) -> Vec<FeatureLevel> {
+        // The oracles of erasure, retention and the archive need the safeguards, so these features wait for them.
+        let deletes = self.erases || self.local_chunks.is_some() || self.kinds.contains(&FaultKind::WrongYear);
+        let older = (FeatureLevel::DRAINS.0..FeatureLevel::CURRENT.0).map(FeatureLevel);
+        let older: Vec<_> = older.filter(|level| !deletes || *level != FeatureLevel::ERASURE).collect();
+        let mut levels: Vec<_> = (0..self.founders).map(|_| rng.pick(&older)).collect();
+        levels.sort();
+        levels
     }
 
     fn random(case: Case) -> Self {
@@ -91,6 +111,7 @@ impl Plan {
         let mut plan = Self {
             seed,
             scenario: None,
+            levels: Vec::new(),
             safety: Duration::from_secs(case.seconds),
             founders: membership_rng.pick(&[3, 3, 3, 5]),
             turnover: membership_rng.pick(&[Turnover::Nobody, Turnover::Joins, Turnover::Leaves, Turnover::Wiped]),
@@ -123,6 +144,7 @@ impl Plan {
         Self {
             seed: case.seed,
             scenario: Some(kind),
+            levels: Vec::new(),
             safety: Duration::from_secs(case.seconds),
             founders: rng.pick(&[3, 3, 3, 5]),
             turnover: Turnover::Nobody,

@@ -6,7 +6,7 @@ use evener::engine::{Reply, Request};
 use evener_core::{
     clocks,
     erasure::Stage,
-    id::{LogIndex, Position, ProcessorId},
+    id::{FeatureLevel, LogIndex, Position, ProcessorId},
     processor::Processor,
     state::State,
     version::Role,
@@ -132,6 +132,7 @@ impl Settling<'_> {
                 let mut done = all.map(|p| p.low() == Some(head(p)) && p.set_aside.is_empty() && is_scaled(p));
                 let barred = state.balance_view(slowest).next_bar_end().is_some();
                 let is_pending = barred
+                    || state.level < FeatureLevel::CURRENT
                     || !state.promotions.is_empty()
                     || !state.resets.is_empty()
                     || !self.is_storage_settled(state, &members[0].0);

@@ -65,6 +65,7 @@ impl SimCluster {
         let hosts: Vec<_> = (1..=count).map(|n| format!("n{n}")).collect();
         let machines: Vec<_> =
             hosts.iter().map(|host| Machine::new(host, &hosts, &net, trace, &monitor, &rng)).collect();
+        machines.iter().zip(&plan.levels).for_each(|(machine, level)| machine.set_level(*level));
         let mut config = Config::new("", "");
         config.journal.chunk_bytes = plan.chunk_bytes;
         config.journal.recent_bytes_max = plan.recent_bytes_max;

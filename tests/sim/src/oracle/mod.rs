@@ -19,6 +19,7 @@ pub mod failover;
 pub mod handled;
 pub mod history;
 pub mod idempotent;
+pub mod levels;
 pub mod log_matching;
 pub mod marked;
 pub mod merged;

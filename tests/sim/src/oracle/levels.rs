@@ -1,0 +1,28 @@
+//! A member gets no command above the feature level of its build, at which it would stop.
+
+use evener_core::{command::Command, id::FeatureLevel};
+
+use super::Violation;
+
+/// Returns the first command in a member's log that its build does not understand.
+pub fn check(node: &str, build: FeatureLevel, log: impl IntoIterator<Item = Command>) -> Option<Violation> {
+    let needed = |command: &Command| if let Command::RaiseLevel(level) = command { *level } else { command.level() };
+    let command = log.into_iter().find(|command| needed(command) > build)?;
+    Some(Violation::liveness(format!("{node} has feature level {build}, and its log has {command:?}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use evener_core::access::AccessChange;
+
+    use super::*;
+
+    #[test]
+    fn a_command_or_a_level_that_a_member_does_not_know_is_found() {
+        for command in [Command::Access(AccessChange::RevokeToken([0; 32])), Command::RaiseLevel(FeatureLevel::ACCESS)]
+        {
+            assert_eq!(check("n1", FeatureLevel::ACCESS, [command.clone()]), None);
+            assert!(check("n1", FeatureLevel::DRAINS, [command]).is_some());
+        }
+    }
+}
