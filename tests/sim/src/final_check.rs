@@ -1,6 +1,6 @@
 //! The checks at the end of a run: the observations of clients and handlers against the contents of the nodes.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
     id::{ContextId, Position},
@@ -28,7 +28,13 @@ pub fn check(plan: &Plan, cluster: &SimCluster) {
         let history = cluster.handler_context.history.lock();
         violations.extend(oracle::check_appends_and_reads(&history, &first.log));
         violations.extend(oracle::owner::check(&history));
-        violations.extend(check_handlings(plan, &members[0].1.cluster.state(), &history, &first.log));
+        violations.extend(check_handlings(
+            plan,
+            cluster.config.lease,
+            &members[0].1.cluster.state(),
+            &history,
+            &first.log,
+        ));
     }
     violations.extend(oracle::replicas::check(&replicas));
     for (machine, process) in &members {
@@ -47,7 +53,7 @@ pub fn check(plan: &Plan, cluster: &SimCluster) {
 }
 
 /// Checks P5 for all versions of the permanent processors.
-fn check_handlings(plan: &Plan, state: &State, history: &History, log: &[LogEvent]) -> Vec<Violation> {
+fn check_handlings(plan: &Plan, lease: Duration, state: &State, history: &History, log: &[LogEvent]) -> Vec<Violation> {
     let mut versions = handlers::definitions();
     let mut violations: Vec<_> =
         versions.iter().flat_map(|first| oracle::marked::check(history, log, &first.name)).collect();
@@ -56,6 +62,8 @@ fn check_handlings(plan: &Plan, state: &State, history: &History, log: &[LogEven
         let replaced = state.defined(name).filter(|version| version.role == Role::Previous);
         let until = replaced.map_or(Position(log.len() as u64), operators::handled_until);
         violations.extend(oracle::handled::check(history, log, name, sequencing, until));
+        violations.extend(oracle::delivered::check(history, log, name, sequencing));
+        violations.extend(oracle::repeats::check(history, name, lease));
     }
     violations
 }

@@ -2,7 +2,7 @@
 //! they succeed. An event counts as handled only if the handler's database accepts the write; the database keeps
 //! the highest epoch it has seen of each segment.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener::{
     actors::Embedded,
@@ -134,6 +134,7 @@ impl Runner for Recorder {
         let own = self.clone();
         Box::pin(async move {
             let (duration, fails) = behaviour::of(&delivery, own.handler_context.seed);
+            let began = own.handler_context.trace.now();
             sleep(duration).await;
             if own.killed.is_cancelled() {
                 // The process was killed: its handler never returns.
@@ -144,24 +145,40 @@ impl Runner for Recorder {
             } else {
                 (!own.handler_context.accepts(&delivery)).then_some("the database has seen a later epoch")
             };
-            own.record(&delivery, fault);
+            own.handler_context.record(own.node, &delivery, began, fault, false);
             fault.map_or(Verdict::Handled, |cause| Verdict::Retry { cause: cause.into(), after: None })
         })
     }
 }
 
-impl Recorder {
-    fn record(&self, delivery: &Delivery, fault: Option<&str>) {
+impl HandlerContext {
+    /// Records that a node may lose the progress that it has not reported yet.
+    pub(super) fn interrupt(&self, node: NodeId) {
+        self.trace.record(format_args!("node {node} is interrupted"));
+        self.history.lock().interruptions.push((node, self.trace.now()));
+    }
+
+    /// Records a delivery that ends now.
+    pub(super) fn record(
+        &self,
+        node: NodeId,
+        delivery: &Delivery,
+        began: Duration,
+        fault: Option<&str>,
+        is_abandoned: bool,
+    ) {
         let Delivery { processor, segment, epoch, lent, attempt, stored, generation, replaying, .. } = delivery;
         let how = fault.unwrap_or(if *replaying { "replayed" } else { "handled" });
-        let (node, position) = (self.node, stored.position);
-        self.handler_context.trace.record(format_args!(
+        let position = stored.position;
+        self.trace.record(format_args!(
             "{processor}/{segment} at {position} on {node}, epoch {epoch}, attempt {attempt}: {how}"
         ));
-        let mut history = self.handler_context.history.lock();
+        let mut history = self.history.lock();
         let time = history.tick();
         history.handlings.push(Handling {
             time,
+            during: began..self.trace.now(),
+            is_abandoned,
             node,
             processor: processor.to_string(),
             segment: *segment,

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_cluster::{
-    Config,
+    Cluster, Config,
     sim_wire::{Settings, SimNet},
 };
 use evener_core::session::IN_ZONE;
@@ -144,8 +144,22 @@ impl SimCluster {
             self.count(machine, if was_member { Recovery::CatchUpByFiles } else { Recovery::CopyToNewMember });
         }
         let mut stopped = cluster.stopped();
-        let why = killed.run_until_cancelled(stopped.wait_for(Option::is_some)).await?.ok()?.clone();
-        why.filter(|_| !killed.is_cancelled())
+        let why = tokio::select! {
+            biased;
+            () = killed.cancelled() => None,
+            why = stopped.wait_for(Option::is_some) => why.ok().and_then(|why| why.clone()),
+            () = self.record_lost_sessions(&cluster) => None,
+        };
+        self.handler_context.interrupt(cluster.me());
+        why
+    }
+
+    async fn record_lost_sessions(&self, node: &Cluster) {
+        let mut session = node.session();
+        while let Ok(live) = session.wait_for(Option::is_some).await.map(|live| *live) {
+            let _ = session.wait_for(|now| *now != live).await;
+            self.handler_context.interrupt(node.me());
+        }
     }
 
     /// Counts a recovery of a machine.

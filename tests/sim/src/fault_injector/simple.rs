@@ -54,6 +54,7 @@ impl FaultInjector {
     /// Freezes a process; returns whether it was up, and has applied nothing meanwhile.
     async fn freeze(&self, target: &Machine, duration: Duration) -> bool {
         let Some(process) = target.process() else { return false };
+        self.cluster.handler_context.interrupt(process.cluster.me());
         let applied = process.cluster.status().applied;
         tokio::join!(target.freezer.freeze(duration), self.cluster.load.surge_after(duration * 9 / 10));
         process.cluster.status().applied == applied

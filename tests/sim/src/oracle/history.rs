@@ -1,5 +1,7 @@
 //! The observations of clients and handlers in a run, in order.
 
+use std::{ops::Range, time::Duration};
+
 use evener_core::{
     append::{Appended, Refusal, Request},
     id::{Epoch, Generation, NodeId, Position, SegmentId},
@@ -22,6 +24,8 @@ pub struct History {
     pub resets: Vec<Reset>,
     /// The progress that operators saw.
     pub progress: Vec<Progress>,
+    /// The virtual times at which nodes were killed or frozen, or lost their sessions.
+    pub interruptions: Vec<(NodeId, Duration)>,
     now: LogicalTime,
 }
 
@@ -65,6 +69,10 @@ pub struct Read {
 pub struct Handling {
     /// When the handler returned.
     pub time: LogicalTime,
+    /// The virtual time in which it ran.
+    pub during: Range<Duration>,
+    /// Whether a remote worker answered after its deadline, or not at all.
+    pub is_abandoned: bool,
     /// The node.
     pub node: NodeId,
     /// The processor.

@@ -11,6 +11,7 @@ use evener_core::{
 
 pub mod balanced;
 pub mod committed;
+pub mod delivered;
 pub mod durable;
 pub mod effects;
 pub mod emitted;
@@ -25,6 +26,7 @@ pub mod marked;
 pub mod merged;
 pub mod ordered;
 pub mod owner;
+pub mod repeats;
 pub mod replicas;
 pub mod restored;
 pub mod states;

@@ -1,5 +1,7 @@
 //! A small run without violations, which tests change to violate a promise.
 
+use std::{ops::Range, time::Duration};
+
 use evener_core::{
     append::{Appended, Request},
     event::Event,
@@ -42,6 +44,8 @@ pub(crate) fn stored(first: u64, next: u64) -> Answer {
 pub(crate) fn handling(position: u64) -> Handling {
     Handling {
         time: 0,
+        during: Range::default(),
+        is_abandoned: false,
         node: NodeId(1),
         processor: "p".into(),
         segment: SegmentId(0),
@@ -52,6 +56,11 @@ pub(crate) fn handling(position: u64) -> Handling {
         generation: Generation(0),
         replaying: false,
     }
+}
+
+/// Returns such a delivery that ran during these seconds.
+pub(crate) fn handling_during(position: u64, seconds: Range<u64>) -> Handling {
+    Handling { during: Duration::from_secs(seconds.start)..Duration::from_secs(seconds.end), ..handling(position) }
 }
 
 impl Sample {
