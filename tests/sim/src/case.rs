@@ -26,7 +26,11 @@ impl Case {
     #[must_use]
     pub fn drawn(seed: u64, seconds: u64) -> Self {
         let mut rng = SimRng::new(seed).derive("soak");
-        Self { seed, seconds, scenario: rng.once_in(3).then(|| rng.pick(&FaultKind::STAGED)) }
+        Self {
+            seed,
+            seconds,
+            scenario: rng.once_in(3).then(|| rng.pick(&[&FaultKind::STAGED[..], &FaultKind::SCRIPTED].concat())),
+        }
     }
 
     /// Returns the arguments of the simulator.

@@ -21,7 +21,7 @@ impl<K: Ord> Counts<K> {
 
     /// Returns the kinds that have happened.
     pub fn kinds(&self) -> impl Iterator<Item = &K> {
-        self.0.keys()
+        self.0.iter().filter(|(_, count)| **count > 0).map(|(kind, _)| kind)
     }
 
     /// Returns the sum of all counts.

@@ -7,10 +7,13 @@ mod simple;
 mod upgrade;
 mod wrong_year;
 
+mod barred_owner;
 mod cloned_cluster;
 mod damage;
+mod damaged_backup;
 mod damaged_object;
 mod full_disk;
+mod leaderless;
 mod older_copy;
 mod older_majority;
 mod slow_election;
@@ -82,7 +85,7 @@ impl FaultInjector {
 
     /// Injects a fault, and returns the kind that took effect.
     async fn inject(&mut self, mut kind: FaultKind, duration: Duration) -> Option<FaultKind> {
-        if FaultKind::STAGED.contains(&kind) {
+        if FaultKind::STAGED.contains(&kind) || FaultKind::SCRIPTED.contains(&kind) {
             if self.inject_staged(kind).await.is_some() {
                 self.effective_faults.add(kind, 1);
                 return Some(kind);
@@ -113,6 +116,10 @@ impl FaultInjector {
             FaultKind::ClonedCluster => return self.cloned_cluster(&voters, exclusive).await,
             FaultKind::DamagedObject => return self.damaged_object(&voters, exclusive).await,
             FaultKind::FullDisk => return self.full_disk(&voters, exclusive),
+            FaultKind::Leaderless => return self.leaderless(&voters).await,
+            FaultKind::BarredOwner => return self.barred_owner(&voters).await,
+            FaultKind::DamagedBackup => self.damaged_backup(&voters).await?,
+            FaultKind::UnknownCandidate => self.unknown_candidate(&voters).await?,
             FaultKind::OlderCopy => self.older_copy(&voters).await?,
             FaultKind::OlderFounder => self.older_founder(&voters).await?,
             FaultKind::TornWrite => self.torn_write(&voters).await?,

@@ -58,6 +58,14 @@ pub enum FaultKind {
     FullDisk,
     /// More erasures than the state lists arrive at once, while their audit lags and processes are killed.
     ErasureBurst,
+    /// After a blackout, one node returns alone and gets an append.
+    Leaderless,
+    /// A handler fails on one node until that is barred from a segment.
+    BarredOwner,
+    /// A backup reads from a node with bit rot, and then from an intact one.
+    DamagedBackup,
+    /// A node starts on an older copy, and reaches only lagging voters that have joined since.
+    UnknownCandidate,
 }
 
 impl FaultKind {
@@ -92,6 +100,9 @@ impl FaultKind {
         Self::FullDisk,
     ];
 
+    /// The staged faults that run only as scenarios.
+    pub const SCRIPTED: [Self; 4] = [Self::Leaderless, Self::BarredOwner, Self::DamagedBackup, Self::UnknownCandidate];
+
     /// Returns its name on the command line.
     #[must_use]
     pub fn name(self) -> String {
@@ -125,7 +136,7 @@ impl FaultKind {
     pub fn suits(self, chunk_bytes: u64) -> bool {
         match self {
             // One append has to fill a chunk.
-            Self::UncommittedTail | Self::OlderMajority => chunk_bytes <= 128 << 10,
+            Self::UncommittedTail | Self::OlderMajority | Self::Leaderless => chunk_bytes <= 128 << 10,
             // Several chunks have to be archived.
             Self::ClonedCluster | Self::DamagedObject => chunk_bytes <= 128 << 10,
             // Each expiry rewrites a chunk.
@@ -138,7 +149,7 @@ impl FaultKind {
 }
 
 /// A recovery that was observed on a node's disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 pub enum Recovery {
     /// A starting member with an undamaged log copied chunks from another member.
     CatchUpByFiles,
@@ -146,6 +157,10 @@ pub enum Recovery {
     CopyToNewMember,
     /// A node was refused as an older copy, and joined as a new member.
     Rejoin,
+    /// The same for a node that reached no member at its start.
+    LateRejoin,
+    /// A backup received damaged bytes, and completed with those of another node.
+    BackupPastDamage,
     /// A log in which a power cut had garbled synced entries is whole again.
     TornTail,
     /// A damaged chunk is whole again.

@@ -79,6 +79,8 @@ pub struct HandlerContext {
     /// The database of the processor with a `Checkpoint`.
     pub database: Database,
     pub(super) quoting: super::quoting::Quoting,
+    /// The node on which the processor that stops fails at every event.
+    pub(super) failing: Arc<Mutex<Option<NodeId>>>,
     /// The state of the database of the other processors: the highest epoch of each segment.
     highest: Arc<Mutex<BTreeMap<(String, SegmentId), Epoch>>>,
 }
@@ -94,6 +96,7 @@ impl HandlerContext {
             seed: rng.derive("handlers").number(),
             database,
             quoting: Default::default(),
+            failing: Arc::default(),
             highest: Arc::default(),
         }
     }
@@ -142,6 +145,8 @@ impl Runner for Recorder {
             }
             let fault = if u64::from(delivery.attempt) <= fails {
                 Some("it fails at first")
+            } else if &*delivery.processor == "stops" && *own.handler_context.failing.lock() == Some(own.node) {
+                Some("it fails on this node")
             } else {
                 (!own.handler_context.accepts(&delivery)).then_some("the database has seen a later epoch")
             };

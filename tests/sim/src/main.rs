@@ -9,7 +9,14 @@ use std::{
 };
 
 use clap::Parser;
-use evener_sim::{case::Case, fault_kind::FaultKind, plan::Plan, report::Verdict, run, soak::Soak};
+use evener_sim::{
+    case::Case,
+    fault_kind::{FaultKind, Recovery},
+    plan::Plan,
+    report::Verdict,
+    run,
+    soak::Soak,
+};
 use tokio::signal::unix::{SignalKind, signal};
 
 #[global_allocator]
@@ -34,6 +41,9 @@ struct Args {
     /// Inject only this kind of fault
     #[arg(long)]
     scenario: Option<FaultKind>,
+    /// Count the run as invalid without this recovery
+    #[arg(long, conflicts_with = "duration")]
+    expect: Option<Recovery>,
     /// Print the trace on stderr
     #[arg(long, conflicts_with = "duration")]
     trace: bool,
@@ -92,7 +102,12 @@ fn run_one(args: &Args, case: Case) -> ExitCode {
     }
     let took = started.elapsed().as_secs_f64();
     eprintln!("{:.0} times as fast as real time ({took:.1} s)", report.virtual_time.as_secs_f64() / took);
+    let missing = args.expect.filter(|expected| report.recoveries.kinds().all(|kind| kind != expected));
     match report.verdict() {
+        Verdict::Held if let Some(missing) = missing => {
+            eprintln!("the run had no {missing:?}; choose a seed that has one");
+            ExitCode::from(2)
+        }
         Verdict::Held => ExitCode::SUCCESS,
         Verdict::Broken => ExitCode::from(1),
         Verdict::Invalid => ExitCode::from(2),

@@ -153,7 +153,7 @@ impl Plan {
             erases: kind == FaultKind::ErasureBurst,
             local_chunks: kind.local_chunks(),
             liveness: LIVENESS,
-            idle: Duration::ZERO,
+            idle: Duration::from_secs(if kind == FaultKind::BarredOwner { 15 } else { 0 }),
             is_busy: false,
             kinds: vec![kind],
             pause_max: Duration::from_secs(2),

@@ -49,7 +49,7 @@ async fn leave(cluster: &SimCluster, machine: &Arc<Machine>) {
 }
 
 /// Wipes the disk of a node. It may come back under its name once its session has ended, but only as a new member.
-async fn wipe(cluster: &SimCluster, machine: &Arc<Machine>) {
+pub(super) async fn wipe(cluster: &SimCluster, machine: &Arc<Machine>) {
     machine.set_leaving(true);
     let number = node_id_of(cluster, machine).await;
     cluster.trace.record(format_args!("{} loses its disk", machine.name));

@@ -15,7 +15,8 @@ use crate::{
     machine::{DataLoss, Machine},
     monitor::last_committed_on_disk,
     oracle::Violation,
-    sim_cluster::until,
+    sim_cluster::{poll, until},
+    turnover,
 };
 
 /// The time within which heartbeats tell all members how many entries a node has.
@@ -62,11 +63,37 @@ impl FaultInjector {
         Some(self.roll_back(snapshot, Config { join: Vec::new(), ..self.cluster.config.clone() }, voters).await)
     }
 
+    /// Replaces voters after the copy is taken, so that the node reaches only members that its log does not know.
+    pub(super) async fn unknown_candidate(&mut self, voters: &Voters) -> Option<Aftermath> {
+        let (cluster, snapshot) = (self.cluster.clone(), Snapshot::of(&self.rng.pick(&voters.followers))?);
+        let newest_known = snapshot.machine.process()?.cluster.state().issued.node;
+        let lagging = voters.minority_without(&snapshot.machine, &mut self.rng);
+        for machine in &lagging {
+            turnover::wipe(&cluster, machine).await;
+            let is_complete = |now: &Voters| now.followers.len() == voters.followers.len();
+            poll(Duration::from_millis(50), || Voters::if_healthy(&cluster).filter(is_complete)).await;
+            machine.process().filter(|process| process.cluster.me() > newest_known)?;
+        }
+        Some(self.roll_back_among(snapshot, cluster.config, lagging, true).await)
+    }
+
     async fn roll_back(&mut self, snapshot: Snapshot, config: Config, voters: &Voters) -> Aftermath {
+        let (lagging, is_cut_off) = (voters.minority_without(&snapshot.machine, &mut self.rng), self.rng.once_in(2));
+        self.roll_back_among(snapshot, config, lagging, is_cut_off).await
+    }
+
+    /// Starts a node on its copy. If it `is_cut_off`, it reaches the lagging voters only after its start.
+    async fn roll_back_among(
+        &mut self,
+        snapshot: Snapshot,
+        config: Config,
+        lagging: Vec<Arc<Machine>>,
+        is_cut_off: bool,
+    ) -> Aftermath {
         snapshot.until_outdated_on(&snapshot.machine).await;
         sleep(HEARTBEAT_WAIT).await;
         let (cluster, Snapshot { machine, image, .. }) = (self.cluster.clone(), snapshot);
-        let (alone, lagging) = ([machine.clone()], voters.minority_without(&machine, &mut self.rng));
+        let alone = [machine.clone()];
         let ahead = cluster.except(&[&lagging[..], &alone].concat());
         cluster.partition(&lagging, &cluster.except(&lagging));
         let burst = cluster.load.burst();
@@ -83,7 +110,7 @@ impl FaultInjector {
         let exits = machine.exits();
         cluster.start_with(&machine, config);
         let delay = self.rng.time(Duration::from_secs(1), Duration::from_secs(6));
-        if self.rng.once_in(2) {
+        if is_cut_off {
             sleep(delay).await;
         }
         cluster.heal(&alone, &lagging);
@@ -96,6 +123,6 @@ impl FaultInjector {
             cluster.monitor.report([Violation { promise: "P8", what }]);
         }
         cluster.heal(&ahead, &cluster.except(&ahead));
-        Aftermath { machine, recovery: Some(Recovery::Rejoin) }
+        Aftermath { machine, recovery: Some(if is_cut_off { Recovery::LateRejoin } else { Recovery::Rejoin }) }
     }
 }
