@@ -1,0 +1,180 @@
+//! The kinds of faults, and of the recoveries that they cause.
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+/// A kind of fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
+pub enum FaultKind {
+    /// A machine loses power: unsynced writes may be lost, sector by sector.
+    PowerCut,
+    /// A process is killed; its machine keeps running, and loses no write.
+    Kill,
+    /// All machines lose power at once.
+    Blackout,
+    /// A node neither sends nor receives messages.
+    Isolate,
+    /// A node receives but does not send messages, or the reverse.
+    OneWay,
+    /// Messages are slow.
+    SlowWire,
+    /// A disk is slow.
+    SlowDisk,
+    /// A write or sync fails: the node must stop by itself.
+    BrokenDisk,
+    /// A wall clock is minutes ahead or behind for a while.
+    ClockJump,
+    /// A process stands still for less than a lease.
+    ShortFreeze,
+    /// A process stands still for longer than a lease.
+    LongFreeze,
+    /// A member with a lower feature level restarts with the current one.
+    Upgrade,
+    /// Some or all wall clocks are wrong by years, also from the start of their nodes, while events expire.
+    WrongYear,
+    /// A leader dies with uncommitted entries across the end of a chunk, and catches up by files.
+    UncommittedTail,
+    /// A node starts on an older copy of its directory, among voters that lag.
+    OlderCopy,
+    /// The same for the founder, with a copy from before its first checkpoint and no addresses to join.
+    OlderFounder,
+    /// All nodes but one start on older copies: that one must stop and keep its entries. This ends the run.
+    OlderMajority,
+    /// A power cut garbles sectors of a write in flight while other voters lag; the intact nodes return last.
+    TornWrite,
+    /// The leader is killed while all syncs take 20 to 150 ms.
+    SlowElection,
+    /// A bit flips in a chunk, an index file or a checkpoint.
+    BitRot,
+    /// Such a file gets the content of another one.
+    MisdirectedFile,
+    /// Such a file gets its earlier content back.
+    StaleFile,
+    /// Copies of all directories run in another network, with the same archive, and erase every event.
+    ClonedCluster,
+    /// An object of the archive is changed, truncated or deleted while the nodes still have its chunk.
+    DamagedObject,
+    /// A disk has no free space for longer than a lease.
+    FullDisk,
+    /// More erasures than the state lists arrive at once, while their audit lags and processes are killed.
+    ErasureBurst,
+    /// After a blackout, one node returns alone and gets an append.
+    Leaderless,
+    /// A handler fails on one node until that is barred from a segment.
+    BarredOwner,
+    /// A backup reads from a node with bit rot, and then from an intact one.
+    DamagedBackup,
+    /// A node starts on an older copy, and reaches only lagging voters that have joined since.
+    UnknownCandidate,
+}
+
+impl FaultKind {
+    /// The faults that can strike at any moment.
+    pub const SIMPLE: [Self; 11] = [
+        Self::PowerCut,
+        Self::Kill,
+        Self::Blackout,
+        Self::Isolate,
+        Self::OneWay,
+        Self::SlowWire,
+        Self::SlowDisk,
+        Self::BrokenDisk,
+        Self::ClockJump,
+        Self::ShortFreeze,
+        Self::LongFreeze,
+    ];
+
+    /// The faults that take several steps and begin in a healthy cluster, so that one node at a time loses data.
+    pub const STAGED: [Self; 12] = [
+        Self::UncommittedTail,
+        Self::OlderCopy,
+        Self::OlderFounder,
+        Self::OlderMajority,
+        Self::TornWrite,
+        Self::SlowElection,
+        Self::BitRot,
+        Self::MisdirectedFile,
+        Self::StaleFile,
+        Self::ClonedCluster,
+        Self::DamagedObject,
+        Self::FullDisk,
+    ];
+
+    /// The staged faults that run only as scenarios.
+    pub const SCRIPTED: [Self; 4] = [Self::Leaderless, Self::BarredOwner, Self::DamagedBackup, Self::UnknownCandidate];
+
+    /// Returns its name on the command line.
+    #[must_use]
+    pub fn name(self) -> String {
+        self.to_possible_value().expect("no variant is skipped").get_name().into()
+    }
+
+    /// Returns whether the fault is beyond the promises, so that the cluster cannot recover.
+    #[must_use]
+    pub fn is_fatal(self) -> bool {
+        self == Self::OlderMajority
+    }
+
+    /// Returns whether the steps of a staged fault need appends in flight all the time.
+    #[must_use]
+    pub fn needs_load(self) -> bool {
+        matches!(self, Self::UncommittedTail | Self::OlderMajority | Self::TornWrite | Self::SlowElection)
+    }
+
+    /// Returns the archived chunks that nodes must keep at least, if the fault needs an archive.
+    #[must_use]
+    pub const fn local_chunks(self) -> Option<u64> {
+        match self {
+            Self::ClonedCluster => Some(0),
+            Self::DamagedObject => Some(3),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the fault can be injected with chunks of this size.
+    #[must_use]
+    pub fn suits(self, chunk_bytes: u64) -> bool {
+        match self {
+            // One append has to fill a chunk.
+            Self::UncommittedTail | Self::OlderMajority | Self::Leaderless => chunk_bytes <= 128 << 10,
+            // Several chunks have to be archived.
+            Self::ClonedCluster | Self::DamagedObject => chunk_bytes <= 128 << 10,
+            // Each expiry rewrites a chunk.
+            Self::WrongYear => chunk_bytes <= 128 << 10,
+            // The syncs of new chunks would delay those of the election.
+            Self::SlowElection => chunk_bytes >= 1 << 20,
+            _ => true,
+        }
+    }
+}
+
+/// A recovery that was observed on a node's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
+pub enum Recovery {
+    /// A starting member with an undamaged log copied chunks from another member.
+    CatchUpByFiles,
+    /// A new member copied chunks from another member.
+    CopyToNewMember,
+    /// A node was refused as an older copy, and joined as a new member.
+    Rejoin,
+    /// The same for a node that reached no member at its start.
+    LateRejoin,
+    /// A backup received damaged bytes, and completed with those of another node.
+    BackupPastDamage,
+    /// A log in which a power cut had garbled synced entries is whole again.
+    TornTail,
+    /// A damaged chunk is whole again.
+    ChunkRepair,
+    /// A damaged index file was rebuilt or replaced.
+    IndexRepair,
+    /// A damaged checkpoint was rewritten or replaced.
+    CheckpointRepair,
+    /// An erased event is in no file any more.
+    Erased,
+    /// A node has dropped an archived chunk.
+    Archived,
+    /// A damaged object is intact again, or replaced.
+    ObjectRepair,
+    /// The stub of an expired event was dropped.
+    Dropped,
+}

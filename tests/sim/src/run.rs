@@ -1,0 +1,199 @@
+//! One run: a cluster is bootstrapped, runs under load and faults, recovers, and is checked.
+
+use std::time::Duration;
+
+use evener_cluster::{Cluster, Config};
+use evener_core::{
+    command::{Change, Command, Operate},
+    id::ContextId,
+};
+use tokio::{
+    runtime::{Builder, RngSeed},
+    task::JoinHandle,
+    time::timeout,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    application::Application,
+    client::{self, RunContext, Writer},
+    compaction::Clicks,
+    erasures::{self, Erasures},
+    fault_injector::FaultInjector,
+    fault_kind::FaultKind,
+    final_check,
+    freezer::Freezer,
+    handlers,
+    machine::Process,
+    operators,
+    plan::Plan,
+    report::Report,
+    restores::Restores,
+    retention,
+    settle::Settling,
+    sim_cluster::{SimCluster, poll, until},
+    sim_rng::SimRng,
+    tokens,
+    trace::Trace,
+    turnover,
+    workers::Workers,
+};
+use crate::oracle::Violation;
+
+/// The time within which a cluster without faults is bootstrapped.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time by which the last fault may outlast the plan: staged faults wait for the cluster to make progress.
+const FAULT_OVERRUN_MAX: Duration = Duration::from_secs(60);
+
+/// Runs a plan in its own runtime. `print` shows the trace on stderr.
+#[must_use]
+pub fn run(plan: Plan, print: bool) -> Report {
+    let seed = SimRng::new(plan.seed).derive("runtime").number();
+    let runtime = Freezer::install(&mut Builder::new_current_thread())
+        .enable_time()
+        .start_paused(true)
+        .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))
+        .build()
+        .expect("a runtime without threads or sockets");
+    runtime.block_on(async { Run::new(plan, print).execute().await })
+}
+
+struct Run {
+    plan: Plan,
+    cluster: SimCluster,
+    injector: FaultInjector,
+    context: RunContext,
+}
+
+impl Run {
+    fn new(plan: Plan, print: bool) -> Self {
+        let trace = Trace::new(print);
+        trace.record(format_args!("{plan:?}"));
+        let cluster = SimCluster::new(&plan, &trace);
+        let (machines, history) = (cluster.machines.clone(), cluster.handler_context.history.clone());
+        let context =
+            RunContext { machines, history, trace, load: cluster.load.clone(), stop: CancellationToken::new() };
+        Self { injector: FaultInjector::new(&cluster, plan.seed), plan, cluster, context }
+    }
+
+    async fn execute(mut self) -> Report {
+        let monitor = self.cluster.monitor.clone();
+        tokio::select! {
+            biased;
+            () = monitor.broken() => {}
+            result = Box::pin(self.phases()) => monitor.report(result.err().map(Violation::liveness)),
+        }
+        self.report()
+    }
+
+    /// Runs all phases; the error says which one did not end.
+    async fn phases(&mut self) -> Result<(), &'static str> {
+        timeout(BOOTSTRAP_TIMEOUT, self.bootstrap()).await.map_err(|_| "the cluster was not bootstrapped")?;
+        let application = self
+            .plan
+            .application
+            .then(|| Application::new(&self.context, &self.cluster.handler_context, self.plan.seed));
+        let _steady = self.plan.is_busy.then(|| self.cluster.load.burst());
+        let mut load = self.start_load();
+        load.extend(application.clone().map(|application| tokio::spawn(application.run())));
+        let erasures = self.plan.erases.then(|| Erasures::new(&self.context, &self.cluster, self.plan.seed));
+        load.extend(erasures.clone().map(|erasures| tokio::spawn(erasures.run(self.plan.scenario))));
+        let restores = Restores::of(&self.plan, &self.context, &self.cluster);
+        load.extend(restores.clone().map(|restores| tokio::spawn(restores.run())));
+        let has_workers = self.plan.scenario.is_none() && SimRng::new(self.plan.seed).derive("has workers").once_in(3);
+        let workers = has_workers.then(Workers::default);
+        load.extend(workers.clone().map(|workers| tokio::spawn(workers.start(self.context.clone(), self.plan.seed))));
+        let compacts = self.plan.scenario.is_none() && SimRng::new(self.plan.seed).derive("compacts").once_in(3);
+        let clicks = compacts.then(|| Clicks::new(&self.context, &self.cluster, self.plan.seed));
+        load.extend(clicks.clone().map(|clicks| tokio::spawn(clicks.run())));
+        let faults = timeout(self.plan.safety + FAULT_OVERRUN_MAX, self.injector.run(&self.plan));
+        faults.await.map_err(|_| "the cluster made no progress during a staged fault")?;
+        if self.injector.effective_faults.kinds().any(|kind| kind.is_fatal()) {
+            return Ok(());
+        }
+        self.context.stop.cancel();
+        // This ends the long pauses of the clients.
+        let _last = self.cluster.load.burst();
+        let Self { plan, cluster, context, .. } = self;
+        cluster.monitor.report(Box::pin(Settling { plan, cluster, context }.check(load)).await);
+        final_check::check(plan, cluster);
+        cluster.monitor.report(workers.and_then(|workers| workers.check(cluster)));
+        if let Some(erasures) = erasures.filter(|_| cluster.monitor.violations().is_empty()) {
+            cluster.monitor.report(Box::pin(erasures.check()).await);
+        }
+        if let Some(restores) = restores.filter(|_| cluster.monitor.violations().is_empty()) {
+            cluster.monitor.report(Box::pin(restores.check()).await);
+        }
+        if let Some(clicks) = clicks.filter(|_| cluster.monitor.violations().is_empty()) {
+            cluster.monitor.report(Box::pin(clicks.check()).await);
+        }
+        if let Some(application) = application.filter(|_| cluster.monitor.violations().is_empty()) {
+            let members: Vec<_> = cluster.members().into_iter().map(|(_, process)| process.cluster).collect();
+            cluster.monitor.report(Box::pin(application.check(&members)).await);
+        }
+        Ok(())
+    }
+
+    /// Bootstraps the cluster, waits until all founders vote, and creates the processors.
+    async fn bootstrap(&self) {
+        let (cluster, founders) = (&self.cluster, &self.cluster.machines[..self.plan.founders]);
+        cluster.start_with(&founders[0], Config { bootstrap: true, join: Vec::new(), ..cluster.config.clone() });
+        let first = poll(Duration::from_millis(1), || founders[0].process()).await;
+        founders[1..].iter().for_each(|machine| cluster.start(machine));
+        let all_vote = |process: Process| process.cluster.status().voters.len() == founders.len();
+        until(|| founders.iter().all(|machine| machine.process().is_some_and(all_vote))).await;
+        cluster.trace.record("all founders vote");
+        self.create_processors(&first.cluster).await;
+    }
+
+    /// Creates the permanent processors.
+    async fn create_processors(&self, cluster: &Cluster) {
+        let mut rng = SimRng::new(self.plan.seed).derive("processors");
+        for definition in handlers::definitions() {
+            let change = Change::Create(Box::new(definition));
+            let operate = Operate { operation: rng.uuid(), principal: None, reason: None, change };
+            let outcome = cluster.propose(Command::Operate(operate)).await;
+            self.cluster.trace.record(format_args!("a processor is created: {outcome:?}"));
+        }
+    }
+
+    /// Starts the clients, the operators and the change of the members.
+    fn start_load(&self) -> Vec<JoinHandle<()>> {
+        let (rng, context) = (SimRng::new(self.plan.seed), &self.context);
+        let mut load: Vec<_> =
+            (1..=self.plan.clients).map(|number| tokio::spawn(Writer::new(context, number, &rng).run())).collect();
+        load.push(tokio::spawn(client::read(context.clone(), rng.derive("reader"))));
+        load.push(tokio::spawn(turnover::run(self.cluster.clone(), self.plan.clone())));
+        if self.plan.local_chunks.is_some() {
+            let bucket = self.cluster.monitor.bucket.clone();
+            load.push(tokio::spawn(erasures::break_bucket(context.clone(), bucket, rng.derive("bucket"))));
+        }
+        if self.plan.kinds.contains(&FaultKind::WrongYear) {
+            let monitor = self.cluster.monitor.clone();
+            load.push(tokio::spawn(retention::run(context.clone(), monitor, rng.derive("retention"))));
+        }
+        if self.plan.meddled {
+            load.push(tokio::spawn(operators::run(context.clone(), rng.derive("people"))));
+            load.push(tokio::spawn(tokens::run(context.clone(), rng.derive("tokens"))));
+        }
+        load
+    }
+
+    fn report(self) -> Report {
+        let Self { plan, cluster, injector, context } = self;
+        cluster.trace.record(format_args!("what passed over the wire: {:016x}", cluster.net.trace()));
+        let (history, recoveries) = (context.history.lock(), cluster.recoveries.lock().clone());
+        let heads = cluster.members().into_iter().map(|(_, process)| process.cluster.events().head(ContextId::DEFAULT));
+        Report {
+            plan,
+            violations: cluster.monitor.violations(),
+            acknowledged: history.acknowledged() as u64,
+            events: heads.max().unwrap_or_default().0,
+            handled: history.handlings.iter().filter(|handling| handling.done).count() as u64,
+            effective_faults: injector.effective_faults,
+            recoveries,
+            virtual_time: cluster.trace.now(),
+            trace: cluster.trace.digest(),
+        }
+    }
+}
