@@ -16,7 +16,7 @@ pub use crate::handler::{Checkpoint, CheckpointDatabase, HasPool};
 #[doc(inline)]
 pub use crate::model::promotion::Promotion;
 #[doc(inline)]
-pub use crate::model::reset::{ResetAt, ResetRequest};
+pub use crate::model::reset::{ResetAt, ResetOptions, ResetRequest};
 #[doc(inline)]
 pub use crate::model::snapshot::Snapshot;
 #[doc(inline)]

@@ -1,6 +1,6 @@
 //! The handle on a node: append, read, follow, wait, and operate.
 //!
-//! A [`Node`] sends its requests to an implementation of `Answers`: the node in this process, or a client of remote
+//! A [`Node`] sends its requests to an implementation of `Service`: the node in this process, or a client of remote
 //! servers. Both support the same requests.
 
 mod append;
@@ -35,7 +35,7 @@ use evener_core::{
 use crate::{
     RawEvent,
     aggregate::{Aggregate, Decide, Decision, DecisionError},
-    api::{Answers, Ask, Context, Operation, OperationFilter, Reply, Request, ask},
+    api::{Ask, Context, Operation, OperationFilter, Reply, Request, Service, ask, retry::RETRY_TIME},
     client::{Client, Credentials},
     error::ApiError,
     handler::Event,
@@ -71,13 +71,15 @@ const DEFAULT: &str = "default";
 pub struct Node(Arc<Inner>);
 
 struct Inner {
-    answers: Arc<dyn Answers>,
+    service: Arc<dyn Service>,
     /// The `source` of appended events.
     source: String,
     /// How long requests are retried; zero for a client, which retries by itself.
     retry_time: Duration,
     /// The client, if this is not a node of the cluster.
     client: Option<Client>,
+    /// Whether readers check the history of their positions themselves, as those of another store must.
+    checks_history: bool,
     /// The turns of decisions that have conflicted.
     turns: Turns,
     /// The processors for which its appends wait.
@@ -87,9 +89,9 @@ struct Inner {
 }
 
 impl Inner {
-    fn new(answers: Arc<dyn Answers>, source: String, retry_time: Duration) -> Self {
+    fn new(service: Arc<dyn Service>, source: String, retry_time: Duration) -> Self {
         let (turns, inline) = (Turns::default(), InlineProcessors::default());
-        Self { answers, source, retry_time, client: None, running: None, turns, inline }
+        Self { service, checks_history: false, source, retry_time, client: None, running: None, turns, inline }
     }
 }
 
@@ -112,12 +114,16 @@ impl Node {
     /// Those of [`connect`](Self::connect).
     pub fn connect_with(urls: &str, credentials: Credentials) -> Result<Self, ApiError> {
         let client = Client::connect_with(urls, credentials)?;
-        let (answers, source) = (Arc::new(client.clone()), "/evener/client".to_owned());
-        Ok(Self(Arc::new(Inner { client: Some(client), ..Inner::new(answers, source, Duration::ZERO) })))
+        let (service, source) = (Arc::new(client.clone()), "/evener/client".to_owned());
+        Ok(Self(Arc::new(Inner { client: Some(client), ..Inner::new(service, source, Duration::ZERO) })))
     }
 
-    pub(crate) fn over(answers: Arc<dyn Answers>, name: &str, retry_time: Duration) -> Self {
-        Self(Arc::new(Inner::new(answers, format!("/evener/{name}"), retry_time)))
+    pub(crate) fn over(service: Arc<dyn Service>, name: &str, retry_time: Duration) -> Self {
+        Self(Arc::new(Inner::new(service, format!("/evener/{name}"), retry_time)))
+    }
+
+    pub(crate) fn of_store(service: Arc<dyn Service>) -> Self {
+        Self(Arc::new(Inner { checks_history: true, ..Inner::new(service, "/evener/store".into(), RETRY_TIME) }))
     }
 
     /// Returns whether it sends its requests to remote servers.
@@ -359,8 +365,7 @@ impl Node {
     /// # Errors
     /// The errors of the request, after retries where those are safe.
     pub async fn ask(&self, request: Request) -> Result<Reply, ApiError> {
-        let reply = self.retrying(|| self.0.answers.call_ref(&request)).await?;
-        self.0.inline.after(&request, reply).await
+        retrying::Retrying(self).serve(&request.into()).await?.into_released()
     }
 
     /// Sends a request, such as [`CreateToken`](crate::engine::CreateToken), and returns its typed reply.
@@ -368,7 +373,7 @@ impl Node {
     /// # Errors
     /// The errors of the request, after retries where those are safe.
     pub async fn get<A: Ask>(&self, request: A) -> Result<A::Reply, ApiError> {
-        request.send(&retrying::Retrying(self.clone())).await
+        request.send(&retrying::Retrying(self)).await
     }
 }
 

@@ -71,7 +71,6 @@ fn bound(body: &[u8]) {
 }
 
 fn again(verb: Verb, call: &Call) {
-    _ = call.parse_json(verb);
     let Ok(request) = call.parse(verb) else { return };
     let (verb, call) = Call::of(&request);
     match call.parse(verb) {

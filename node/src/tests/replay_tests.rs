@@ -239,7 +239,7 @@ async fn a_processor_that_starts_at_a_time_handles_the_later_events_and_none_as_
         cluster.node(1).append("orders", [Paid { order }]).await.unwrap();
     }
     let second = cluster.node(1).read(Criteria::ANY).await.unwrap().events[1].recorded;
-    *time.lock().unwrap() = Some(crate::text::describe::time_text(second));
+    *time.lock().unwrap() = Some(evener_api::text::describe::time_text(second));
     cluster.crash(1).await;
     cluster.restart(1).await.unwrap();
     cluster.node(1).caught_up("p").await.unwrap();
@@ -268,7 +268,8 @@ async fn p5_a_reset_waits_for_a_slow_handler_before_its_hook_runs() {
 #[tokio::test(start_paused = true)]
 async fn a_reset_as_new_runs_the_hooks_and_all_handlers() {
     let (node, story) = set_up().await;
-    node.processor("totals").reset(ResetRequest::to(ResetAt::Position(1)).as_new()).await.unwrap();
+    let as_new = crate::ResetOptions::default().as_new();
+    node.processor("totals").reset_with(ResetRequest::to(ResetAt::Position(1)), as_new).await.unwrap();
     ended(&node).await;
     assert_eq!(story.take(), ["clear 1 None", "count 2 false None", "mail 2", "finish"]);
 }

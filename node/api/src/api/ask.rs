@@ -1,14 +1,10 @@
-//! Requests that know the type of their reply, one for each verb: `node.get(ask::Contexts)` returns the contexts.
+//! Requests that know the type of their reply: `node.get(ask::Contexts)` returns the contexts.
 
-use evener_core::{
-    append::{self, Appended},
-    id::ContextId,
-};
-use serde_json::Value;
+use evener_core::{append, id::ContextId};
 use uuid::Uuid;
 
-use super::{Answers, Change, Reply, Request, Verb, verbs};
-use crate::{api, codes, error::ApiError};
+use super::Service;
+use crate::{api, error::ApiError};
 
 /// A request with a typed reply.
 pub trait Ask: Send {
@@ -17,121 +13,69 @@ pub trait Ask: Send {
 
     /// Sends the request.
     #[doc(hidden)]
-    fn send(self, to: &(impl Answers + ?Sized)) -> impl Future<Output = Result<Self::Reply, ApiError>> + Send;
+    fn send(self, to: &(impl Service + ?Sized)) -> impl Future<Output = Result<Self::Reply, ApiError>> + Send;
 }
 
-impl Ask for Change {
-    type Reply = api::Operation;
+/// A request to append events atomically.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Append(pub append::Request);
 
-    async fn send(self, to: &(impl Answers + ?Sized)) -> Result<Self::Reply, ApiError> {
-        let Reply::Operation(operation) = to.call(Request::Change(self)).await? else { return Err(mismatch()) };
-        Ok(operation)
-    }
-}
+/// A request to run many appends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AppendMany(pub Vec<append::Request>);
 
-/// Names a verb within the repetition of its reply.
-macro_rules! verb_of {
-    ($verb:ident, $reply:ident) => {
-        Verb::$verb
-    };
-}
+/// A request to read events.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Read(pub api::Read);
 
-macro_rules! requests {
-    ($($section:ident {$(
-        $verb:ident: $effect:ident($role:ident) $method:ident $path:literal, $words:literal, $about:literal
-        $(asks $(($($field:ident: $type:ty),*))? -> $variant:ident($reply:ty))?
-        $(json $request:ident -> $answer:ty)? $({ $($change:tt)* })?;
-    )*})*) => {
-        $($($(
-            #[doc = concat!("A request to ", $about, ".")]
-            #[derive(Clone, Debug)]
-            pub struct $verb $(($(pub $type),*))?;
+/// A request to follow new events.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tail(pub api::Read);
 
-            impl Ask for $verb {
-                type Reply = $reply;
+/// A request to save a snapshot of a stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SaveSnapshot(pub api::SaveSnapshot);
 
-                async fn send(self, to: &(impl Answers + ?Sized)) -> Result<$reply, ApiError> {
-                    let Self $(($($field),*))? = self;
-                    let reply = to.call(Request::$verb $(($($field),*))?).await?;
-                    if let Reply::$variant(reply) = reply { Ok(reply) } else { Err(mismatch()) }
-                }
-            }
-        )?$(
-            impl Ask for api::$request {
-                type Reply = $answer;
+/// A request to show how far a source has been processed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tracked(pub ContextId, pub String);
 
-                async fn send(self, to: &(impl Answers + ?Sized)) -> Result<$answer, ApiError> {
-                    let reply = to.call_json(&JsonRequest::$verb(self)).await?;
-                    serde_json::from_value(reply).map_err(|error| {
-                        ApiError::new(&codes::NOT_EVENER, format!("failed to read the server's answer: {error}"))
-                    })
-                }
-            }
-        )?)*)*
+/// A request to list processors.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Processors;
 
-        impl Request {
-            /// Returns its verb.
-            #[doc(hidden)]
-            pub fn verb(&self) -> Verb {
-                match self {
-                    $($($(Self::$verb { .. } => verb_of!($verb, $variant),)?)*)*
-                    Self::Change(change) => change.what.verb(),
-                }
-            }
-        }
+/// A request to show a processor and its segments.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Processor(pub String);
 
-        /// The request of a `json` verb.
-        #[derive(Clone, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
-        pub enum JsonRequest {
-            $($($(#[doc = concat!("A request to ", $about, ".")] $verb(api::$request),)?)*)*
-        }
+/// A request to list a processor's busiest sequences.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Busiest(pub String);
 
-        impl JsonRequest {
-            /// Returns the function that parses the fields of a verb's request, if it is a `json` verb.
-            pub(crate) fn parser(verb: Verb) -> Option<fn(Value) -> serde_json::Result<Self>> {
-                match verb {
-                    $($($(Verb::$verb => {
-                        Some(|fields| serde_json::from_value::<api::$request>(fields).map(Self::$verb))
-                    })?)*)*
-                    _ => None,
-                }
-            }
+/// A request to list what a processor has set aside, or one sequence of that.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadLetters(pub String, pub Option<String>);
 
-            /// Returns its verb and its fields.
-            #[doc(hidden)]
-            pub fn parts(&self) -> (Verb, Value) {
-                let (verb, fields) = match self {
-                    $($($(Self::$verb(request) => (Verb::$verb, serde_json::to_value::<&api::$request>(request)),)?)*)*
-                };
-                (verb, fields.expect("fields are plain values"))
-            }
+/// A request to list contexts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Contexts;
 
-            /// Passes the request to the function that answers its verb.
-            #[doc(hidden)]
-            pub async fn answer<A>(&self, by: &A) -> Result<Value, ApiError>
-            where
-                $($($(A: Answer<api::$request>,)?)*)*
-            {
-                let reply = match self {
-                    $($($(Self::$verb(request) => serde_json::to_value::<$answer>(by.answer(request).await?),)?)*)*
-                };
-                Ok(reply.expect("replies are plain values"))
-            }
-        }
-    };
-}
+/// A request to show the status of this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Status;
 
-verbs!(requests);
+/// A request to show the members and the leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterStatus;
 
-/// Answers the request of one `json` verb. The engine implements it for each.
-#[doc(hidden)]
-pub trait Answer<R: Ask> {
-    fn answer(&self, request: &R) -> impl Future<Output = Result<R::Reply, ApiError>> + Send;
-}
+/// A request to list recent changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Operations(pub api::OperationFilter);
 
-/// Returns the error for a reply of another kind than was asked for.
-#[doc(hidden)]
-pub fn mismatch() -> ApiError {
-    ApiError::new(&codes::BUG, "the answer does not match the request")
-}
+/// A request to show the outcome of a change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Operation(pub Uuid);
+
+/// A request to copy the next part of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backup(pub api::BackupRequest);

@@ -38,15 +38,13 @@ impl Erased {
 
     /// Returns the read whose page [`select`](Self::select) takes. After its first page, a read with a small limit
     /// would take very many more to pass a long run of stubs.
-    #[doc(hidden)]
-    pub fn to_fetch(self, read: &Read, times: TimeRange) -> Read {
+    pub(super) fn to_fetch(self, read: &Read, times: TimeRange) -> Read {
         let read = times.to_fetch(read);
         Read { limit: read.limit.filter(|limit| *limit == 0 || self != Self::Skip || !read.continues), ..read }
     }
 
     /// Returns the events of a page that are within a range of times, as the reader wants them.
-    #[doc(hidden)]
-    pub fn select(
+    pub(super) fn select(
         self,
         mut page: Page<PackedEvents>,
         read: &Read,

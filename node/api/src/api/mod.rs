@@ -1,7 +1,6 @@
 //! The verbs with their requests and replies, which clients and nodes share. Programs find them in `engine`.
 
 mod access;
-mod answers;
 mod archive;
 #[doc(hidden)]
 pub mod ask;
@@ -13,25 +12,23 @@ mod handling;
 #[doc(hidden)]
 pub mod history;
 mod overview;
+mod read_events;
+mod released;
 pub(crate) mod reply;
 mod request;
 mod retention;
 #[doc(hidden)]
 pub mod retry;
+mod service;
 mod time_range;
 pub(crate) mod unknown_outcome;
-#[doc(hidden)]
-pub mod verbs;
+mod verbs;
+mod what;
 
 pub use crate::model::snapshot::SaveSnapshot;
 pub use access::{CreateToken, Invitation, Invite, ListTokens, NewToken, RevokeToken, SecretText, Token};
-pub use answers::Answers;
 pub use archive::{AdoptArchive, AdoptedArchive, DamagedObject, RepairArchive};
 pub use ask::Ask;
-#[doc(hidden)]
-pub use ask::JsonRequest;
-#[doc(hidden)]
-pub use ask::{Answer, mismatch};
 #[doc(hidden)]
 pub use borrowed_event::BorrowedEvent;
 pub use caller::{CallerRoles, WhoAmI};
@@ -43,6 +40,10 @@ pub use overview::{
     Explain, Explanation, Finding, GetHealth, GetOverview, Health, ListActors, ListSettings, NodeActors, NodeSettings,
     NodeStorage, NodeSummary, Overview, ProcessorSummary, Sample, Vitals,
 };
+#[doc(hidden)]
+pub use read_events::ReadEvents;
+#[doc(hidden)]
+pub use released::{Adapter, Answers};
 #[doc(hidden)]
 pub use reply::Rewrites;
 pub use reply::{
@@ -60,12 +61,16 @@ pub use request::{
 };
 pub use retention::{ConfirmExpiry, ConfirmedExpiry, ResetTime, Retain, Retention, TimeReset};
 #[doc(hidden)]
+pub use service::{Answer, AnyReply, AnyRequest, BackupPurpose, BackupStep, MakeChange, Pending, Service, mismatch};
+pub use service::{GetCluster, GetStatus};
+#[doc(hidden)]
 pub use time_range::TimeRange;
-pub use verbs::What;
+pub(crate) use verbs::verbs;
 #[doc(hidden)]
-pub use verbs::verbs;
+pub use verbs::{Effect, TABLE, Verb, VerbEntry};
+pub use what::What;
 #[doc(hidden)]
-pub use verbs::{Effect, TABLE, Verb, VerbEntry, kinds};
+pub use what::kinds;
 
 /// The source of the events of named appends, the same in all programs.
 #[doc(hidden)]

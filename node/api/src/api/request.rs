@@ -1,4 +1,4 @@
-//! The requests to a node. The HTTP API, the command line and the library all use these.
+//! The released requests to a node. Programs build and match them, so they cannot gain fields or variants.
 
 use evener_core::{
     append,
@@ -10,7 +10,7 @@ use evener_core::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{SaveSnapshot, verbs::What};
+use super::{SaveSnapshot, What};
 
 /// A request to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use super::{
     transport::CONNECT_TIMEOUT,
 };
 use crate::{
-    api::{Erased, Read, TimeRange, Verb, history::History},
+    api::{ReadEvents, Verb},
     connector::{root_cause, timed_out},
     error::ApiError,
 };
@@ -48,13 +48,10 @@ impl Client {
         &self,
         server: &str,
         until: Option<Instant>,
-        read: &Read,
-        filters: (TimeRange, Erased),
-        history: History,
-        is_tail: bool,
+        request: &ReadEvents,
     ) -> Result<(Connection, PageStream), ApiError> {
         let mut connection = self.connection(server, until).await?;
-        let begun = timeout(ATTEMPT_TIMEOUT, connection.read(read, filters, history, is_tail));
+        let begun = timeout(ATTEMPT_TIMEOUT, connection.read(request));
         let pages = self.call_begun(server, self.answer_until(server, until, Verb::Read, begun).await).await?;
         self.servers.mark_answered(server);
         Ok((connection, pages))

@@ -19,7 +19,7 @@ use tonic::{Status, Streaming, body::Body, codec::Codec as _};
 
 use super::transport::Transport;
 use crate::{
-    api::{Erased, Page, Read, TimeRange, history::History},
+    api::{Page, ReadEvents, history::History},
     codes,
     connector::BoxError,
     error::ApiError,
@@ -129,14 +129,9 @@ impl Connection {
     }
 
     /// Starts a read, or a tail.
-    pub(crate) async fn read(
-        &mut self,
-        read: &Read,
-        (times, erased): (TimeRange, Erased),
-        history: History,
-        is_tail: bool,
-    ) -> Result<PageStream, CallError> {
-        let request = Body::new(Full::new(requests::read(read, (times, erased), history, is_tail)));
+    pub(crate) async fn read(&mut self, request: &ReadEvents) -> Result<PageStream, CallError> {
+        let ReadEvents { is_tail, times, history, .. } = *request;
+        let (request, history) = (Body::new(Full::new(requests::read(request))), history.unwrap_or_default());
         let pages = self.call(if is_tail { "Tail" } else { "Read" }, request).await?;
         Ok(PageStream { pages, is_tail, by_time: times.is_bounded(), history })
     }

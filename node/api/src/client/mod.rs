@@ -31,8 +31,9 @@ use bytes::Bytes;
 use evener_core::{
     append::{self, Appended},
     id::{ContextId, Position},
+    limits::Limits,
 };
-use futures::future::{BoxFuture, try_join_all};
+use futures::future::try_join_all;
 use hyper::{Method, Response, StatusCode, body::Incoming};
 use tokio::{
     sync::Semaphore,
@@ -41,14 +42,12 @@ use tokio::{
 
 use crate::{
     api::{
-        Answers, Ask, ClusterReport, Consistency, Effect, Erased, JsonRequest, Page, PageSize, Read, Reply, Request,
-        StatusReport, Verb, mismatch,
+        AnyReply, AnyRequest, Ask, Consistency, Effect, Page, Pending, Read, ReadEvents, Reply, Request, Service, Verb,
     },
     codes,
     connector::{BoxError, is_timeout, root_cause},
     error::ApiError,
-    event::PackedEvents,
-    wire::{Call, decode, protobuf::requests, read_answer},
+    wire::{Call, decode_reply, protobuf::requests},
 };
 
 pub use address::without_secrets;
@@ -143,8 +142,12 @@ impl Client {
 
     /// Sends a request, and retries it as long as that may help.
     pub async fn ask(&self, request: &Request) -> Result<Reply, ApiError> {
-        let (verb, call) = Call::of(request);
-        decode(verb, &self.send(verb, &call).await?)
+        self.over_http(&request.clone().into()).await?.into_released()
+    }
+
+    /// The future is boxed so that it is compiled here, and not in every crate that awaits it.
+    fn over_http<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
+        Box::pin(async { decode_reply(request.verb(), &self.send(request.verb(), &Call::of_request(request)).await?) })
     }
 
     /// Sends a request, and returns its typed reply.
@@ -190,23 +193,21 @@ impl Client {
     /// Reads events, from one consistent view even if servers fail on the way.
     #[must_use]
     pub fn read(&self, read: Read) -> Reading {
-        Reading::new(self.clone(), read, false)
+        Reading::new(self.clone(), ReadEvents::read(read))
     }
 
     /// Follows events as they arrive, even if servers fail on the way.
     #[must_use]
     pub fn tail(&self, read: Read) -> Reading {
-        Reading::new(self.clone(), read, true)
+        Reading::new(self.clone(), ReadEvents::tail(read))
     }
 
     /// Answers a read or a tail with all existing events that it selects.
-    async fn page(&self, request: Request, erased: Erased) -> Result<Page, ApiError> {
-        let read = match request {
-            Request::Read(read) => read,
-            Request::Tail(read) => Read { consistency: Consistency::Local, ..read },
-            _ => return Err(mismatch()),
-        };
-        self.read(read).erased(erased).all().await
+    async fn page(&self, mut request: ReadEvents) -> Result<Page, ApiError> {
+        if request.is_tail {
+            (request.is_tail, request.read.consistency) = (false, Consistency::Local);
+        }
+        Reading::new(self.clone(), request).all().await
     }
 
     /// Returns the position of the next event.
@@ -364,56 +365,23 @@ impl Client {
     }
 }
 
-impl Answers for Client {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
+impl Service for Client {
+    fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
         Box::pin(async move {
             match request {
-                Request::Read(_) => self.page(request, Erased::Fail).await.map(Reply::Page),
-                Request::Tail(_) => self.page(request, Erased::Skip).await.map(Reply::Page),
-                Request::Append(request) => self.append(&request).await.map(Reply::Appended),
-                other => self.ask(&other).await,
+                AnyRequest::Read(read) => self.page(read.clone()).await.map(|page| AnyReply::Read(page.pack())),
+                AnyRequest::Append(append) => self.append(&append.0).await.map(AnyReply::Append),
+                other => self.over_http(other).await,
             }
         })
     }
 
-    fn call_json<'r>(&'r self, request: &'r JsonRequest) -> BoxFuture<'r, Result<serde_json::Value, ApiError>> {
-        Box::pin(async {
-            let (verb, call) = Call::of_json(request);
-            read_answer(&self.send(verb, &call).await?)
-        })
-    }
-
-    fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
+    fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended> {
         Box::pin(self.append(request))
     }
 
-    fn packed_page<'r>(
-        &'r self,
-        request: &'r Request,
-        _: PageSize,
-    ) -> BoxFuture<'r, Result<Page<PackedEvents>, ApiError>> {
-        Box::pin(async { self.page(request.clone(), Erased::Stubs).await.map(Page::pack) })
-    }
-
-    fn status_report(&self) -> BoxFuture<'_, Result<StatusReport, ApiError>> {
-        Box::pin(async move {
-            let (verb, call) = Call::of(&Request::Status);
-            read_answer(&self.send(verb, &call).await?)
-        })
-    }
-
-    fn cluster_report(&self) -> BoxFuture<'_, Result<ClusterReport, ApiError>> {
-        Box::pin(async move {
-            let (verb, call) = Call::of(&Request::ClusterStatus);
-            read_answer(&self.send(verb, &call).await?)
-        })
-    }
-
-    fn call_ref<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, Result<Reply, ApiError>> {
-        match request {
-            Request::Append(request) => Box::pin(async { self.append(request).await.map(Reply::Appended) }),
-            other => self.call(other.clone()),
-        }
+    fn limits(&self) -> Limits {
+        Limits::DEFAULT
     }
 }
 

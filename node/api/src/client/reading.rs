@@ -12,7 +12,7 @@ use super::{
     retries::Retries,
 };
 use crate::{
-    api::{Erased, Page, Read, TimeRange, Verb, history::History},
+    api::{Erased, Page, ReadEvents, TimeRange, Verb, history::History},
     cloudevent, codes,
     error::ApiError,
     event::PackedEvents,
@@ -38,11 +38,7 @@ pub enum Line {
 /// A read in progress.
 pub struct Reading {
     client: Client,
-    read: Read,
-    times: TimeRange,
-    erased: Erased,
-    tail: bool,
-    history: History,
+    request: ReadEvents,
     /// The server that is read from.
     server: String,
     stream: Option<(Connection, PageStream)>,
@@ -56,17 +52,13 @@ pub struct Reading {
 }
 
 impl Reading {
-    pub(super) fn new(client: Client, read: Read, tail: bool) -> Self {
-        let server = client.servers.current();
-        let (times, history, lines) = (TimeRange::default(), History::EMPTY, VecDeque::new());
-        let erased = if tail { Erased::Skip } else { Erased::Fail };
+    /// Begins a read or a tail. Nothing is sent yet.
+    #[must_use]
+    pub fn new(client: Client, request: ReadEvents) -> Self {
+        let (server, lines) = (client.servers.current(), VecDeque::new());
         Self {
             client,
-            read,
-            times,
-            erased,
-            tail,
-            history,
+            request,
             server,
             stream: None,
             retries: None,
@@ -78,36 +70,40 @@ impl Reading {
 
     /// Makes it fail unless the cluster continues the history of an earlier read.
     #[must_use]
-    pub fn in_history(self, history: History) -> Self {
-        Self { history, ..self }
+    pub fn in_history(mut self, history: History) -> Self {
+        self.request.history = Some(history);
+        self
     }
 
     /// Selects the events of a read by their producers' times.
     #[must_use]
-    pub fn within(self, times: TimeRange) -> Self {
-        Self { times, ..self }
+    pub fn within(mut self, times: TimeRange) -> Self {
+        self.request.times = times;
+        self
     }
 
     /// Sets what happens at an erased event.
     #[must_use]
-    pub fn erased(self, erased: Erased) -> Self {
-        Self { erased, ..self }
+    pub fn erased(mut self, erased: Erased) -> Self {
+        self.request.erased = erased;
+        self
     }
 
     /// Returns the history that the positions so far belong to.
     #[must_use]
     pub const fn history(&self) -> History {
-        self.history
+        if let Some(history) = self.request.history { history } else { History::EMPTY }
     }
 
     /// Returns the next line; `None` after the last of a read. A tail has no last line.
     pub async fn next(&mut self) -> Result<Option<Line>, ApiError> {
         while self.lines.is_empty() {
-            let before = self.read.clone();
+            let before = self.request.read.clone();
             let Some(page) = self.page().await? else { return Ok(None) };
             // The next call must not continue after a page that could not be decoded.
-            let page =
-                page.unpack().inspect_err(|_| (self.read, self.stream, self.is_finished) = (before, None, false));
+            let page = page
+                .unpack()
+                .inspect_err(|_| (self.request.read, self.stream, self.is_finished) = (before, None, false));
             self.lines.extend(lines(&page?));
         }
         Ok(self.lines.pop_front())
@@ -120,14 +116,14 @@ impl Reading {
             let error = match self.next_page().await {
                 Ok(Some(mut page)) => {
                     // Earlier versions ignore this time in a tail.
-                    if let Some(since) = self.read.since.filter(|_| self.tail) {
+                    if let Some(since) = self.request.read.since.filter(|_| self.request.is_tail) {
                         page.events = page.events.since(since);
                     }
                     self.retries = None;
                     self.advance_past(&mut page);
                     return Ok(Some(page));
                 }
-                Ok(None) if self.tail => self.disconnected("the stream of events ended"),
+                Ok(None) if self.request.is_tail => self.disconnected("the stream of events ended"),
                 Ok(None) => self.disconnected("the answer ended before its last page"),
                 Err(error) => error,
             };
@@ -155,8 +151,9 @@ impl Reading {
 
     /// Returns the next page of the open stream; `None` if it has ended.
     async fn next_page(&mut self) -> Result<Option<Page<PackedEvents>>, ApiError> {
-        let Self { client, read, times, erased, tail, history, server, stream, retries, .. } = self;
-        if *tail && (read.backwards || read.until.is_some() || read.snapshot.is_some()) {
+        let Self { client, request, server, stream, retries, .. } = self;
+        let (read, tail) = (&request.read, request.is_tail);
+        if tail && (read.backwards || read.until.is_some() || read.snapshot.is_some()) {
             let why = "a tail has no `until` and no `snapshot`, and is not `backwards`: read the events instead";
             return Err(ApiError::new(&codes::BAD_QUERY, why));
         }
@@ -164,21 +161,20 @@ impl Reading {
             retries.get_or_insert_with(|| Retries::new(client.retry_time));
         }
         // The deadline is for the first page of an answer. A tail without events may send it late.
-        let until = retries.as_ref().and_then(Retries::until).filter(|_| !*tail);
+        let until = retries.as_ref().and_then(Retries::until).filter(|_| !tail);
         let (_, pages) = match stream {
             Some(open) => open,
             None => {
                 *server = client.servers.current();
-                stream
-                    .insert(Box::pin(client.read_from(server, until, read, (*times, *erased), *history, *tail)).await?)
+                stream.insert(Box::pin(client.read_from(server, until, request)).await?)
             }
         };
         let page = timeout(ATTEMPT_TIMEOUT, pages.next());
         let waited = match until {
             Some(_) => client.answer_until(server, until, Verb::Read, page).await,
-            None => client.answer_of(server, if *tail { TAIL_CHECK_AFTER } else { CHECK_AFTER }, page).await,
+            None => client.answer_of(server, if tail { TAIL_CHECK_AFTER } else { CHECK_AFTER }, page).await,
         };
-        *history = pages.history;
+        request.history = Some(pages.history);
         client.result_of(server, Verb::Read, waited)
     }
 
@@ -196,7 +192,7 @@ impl Reading {
 
     /// Records a page that was seen: another server continues after it.
     fn advance_past(&mut self, page: &mut Page<PackedEvents>) {
-        let read = &mut self.read;
+        let read = &mut self.request.read;
         if read.backwards {
             read.to = Some(page.next);
             if let Some(Ok(newest)) = page.events.iter().next() {
@@ -211,7 +207,7 @@ impl Reading {
         // Another server might have a newer snapshot, which includes events that were returned.
         read.snapshot = None;
         let has_all = read.limit == Some(0) || read.to.is_some_and(|to| read.from >= to);
-        self.is_finished = if self.tail { has_all } else { page.end };
+        self.is_finished = if self.request.is_tail { has_all } else { page.end };
     }
 }
 

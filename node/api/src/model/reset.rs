@@ -6,24 +6,21 @@ use serde_json::{Value, json};
 
 use crate::{codes, error::ApiError};
 
-/// The key under which [`ResetRequest::as_new`] wraps the context. Programs build a request from its fields, so it
-/// cannot gain one. Neither the HTTP request nor the log has the wrapper.
+/// The key under which the deprecated [`ResetRequest::as_new`] wraps the context.
 const AS_NEW: &str = "evener/as-new";
-/// The prefix by which [`ResetAt::producer_time`] marks its time: another variant would break exhaustive matches.
-pub(crate) const PRODUCER_TIME: &str = "evener/producer-time:";
+/// The prefix by which the deprecated [`ResetAt::producer_time`] marks its time.
+const PRODUCER_TIME: &str = "evener/producer-time:";
 
 /// The request to reset a processor.
 ///
 /// Every event that the processor had passed is a replay afterwards, even one that it skipped or that precedes its
-/// start. Only events that were set aside are not. [`as_new`](Self::as_new) turns that off.
+/// start. Only events that were set aside are not. [`ResetOptions::as_new`] turns that off.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResetRequest {
     /// The place to which the processor is reset.
     pub to: ResetAt,
     /// Any JSON: handlers of replayed events and the hooks of the replay receive it.
-    ///
-    /// [`as_new`](Self::as_new) keeps its flag here too, so use [`with_context`](Self::with_context) to combine them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<Value>,
 }
@@ -47,6 +44,40 @@ pub enum ResetAt {
     Time(#[schemars(extend("format" = "date-time"))] String),
 }
 
+/// The options of a reset, for `reset_with`.
+///
+/// ```
+/// # async fn example(node: evener::Node) -> evener::Result {
+/// use evener::{ResetAt, ResetOptions, ResetRequest};
+///
+/// let request = ResetRequest::to(ResetAt::Position(40));
+/// node.processor("mail").reset_with(request, ResetOptions::default().as_new()).await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ResetOptions {
+    pub(crate) as_new: bool,
+    pub(crate) producer_time: bool,
+}
+
+impl ResetOptions {
+    /// Delivers the events as new instead of as replays: `no_replay` handlers receive them, and emitted events are
+    /// stored unless they were stored before. The hooks of a replay still run, and only they receive the context.
+    #[must_use]
+    pub const fn as_new(self) -> Self {
+        Self { as_new: true, ..self }
+    }
+
+    /// Makes [`ResetAt::Time`] mean the first event whose `time`, which its producer gave it, is that one or later. All
+    /// events after it in the log are handled, whatever their times.
+    #[must_use]
+    pub const fn producer_time(self) -> Self {
+        Self { producer_time: true, ..self }
+    }
+}
+
 impl ResetRequest {
     /// Returns a reset without a context.
     #[must_use]
@@ -56,31 +87,43 @@ impl ResetRequest {
 
     /// Sets the context, which is any JSON.
     #[must_use]
-    pub fn with_context(self, context: impl Into<Value>) -> Self {
-        let (plain, as_new) = self.unwrapped();
-        let request = Self { context: Some(context.into()), ..plain };
-        if as_new { request.as_new() } else { request }
+    pub fn with_context(mut self, context: impl Into<Value>) -> Self {
+        let options = self.take_options(ResetOptions::default());
+        self.context = Some(context.into());
+        self.put_options(options);
+        self
     }
 
-    /// Delivers the events as new instead of as replays: `no_replay` handlers receive them, and emitted events are
-    /// stored unless they were stored before. The hooks of a replay still run, and only they receive the context.
-    ///
-    /// ```
-    /// use evener::{ResetAt, ResetRequest};
-    ///
-    /// let request = ResetRequest::to(ResetAt::Position(40)).as_new();
-    /// ```
+    /// Sets [`ResetOptions::as_new`]. The flag is kept in `context`, so assigning that field drops it.
+    #[deprecated(since = "0.2.0", note = "pass `ResetOptions::default().as_new()` to `reset_with`")]
     #[must_use]
-    pub fn as_new(self) -> Self {
-        let (Self { to, context }, _) = self.unwrapped();
-        Self { to, context: Some(json!({AS_NEW: context})) }
+    pub fn as_new(mut self) -> Self {
+        let options = self.take_options(ResetOptions::default().as_new());
+        self.put_options(options);
+        self
     }
 
-    /// Returns the request with the operator's own context, and whether it delivers events as new.
-    pub(crate) fn unwrapped(mut self) -> (Self, bool) {
-        match self.context.as_mut().and_then(|context| context.get_mut(AS_NEW)).map(Value::take) {
-            Some(context) => (Self { context: Some(context).filter(|context| !context.is_null()), ..self }, true),
-            None => (self, false),
+    /// Removes the options that deprecated functions have put into its fields, and adds them to `options`.
+    #[doc(hidden)]
+    pub fn take_options(&mut self, mut options: ResetOptions) -> ResetOptions {
+        if let Some(context) = self.context.as_mut().and_then(|context| context.get_mut(AS_NEW)).map(Value::take) {
+            (self.context, options.as_new) = (Some(context).filter(|context| !context.is_null()), true);
+        }
+        if let ResetAt::Time(marked) = &mut self.to
+            && let Some(time) = marked.strip_prefix(PRODUCER_TIME)
+        {
+            (*marked, options.producer_time) = (time.to_owned(), true);
+        }
+        options
+    }
+
+    /// Does the reverse of [`take_options`](Self::take_options).
+    pub(crate) fn put_options(&mut self, options: ResetOptions) {
+        if options.as_new {
+            self.context = Some(json!({AS_NEW: self.context}));
+        }
+        if let (ResetAt::Time(time), true) = (&mut self.to, options.producer_time) {
+            time.insert_str(0, PRODUCER_TIME);
         }
     }
 
@@ -89,11 +132,10 @@ impl ResetRequest {
     /// # Errors
     /// If it asks to deliver events as new, and none would be.
     #[doc(hidden)]
-    pub fn change(self, name: String, role: Role, to: ResetTo) -> Result<Change, ApiError> {
-        let (Self { context, .. }, as_new) = self.unwrapped();
-        let context = context.map(|context| context.to_string());
+    pub fn change(self, options: ResetOptions, name: String, role: Role, to: ResetTo) -> Result<Change, ApiError> {
+        let context = self.context.map(|context| context.to_string());
         let (message, hint) = match to {
-            _ if !as_new => return Ok(Change::Reset(name, to, context)),
+            _ if !options.as_new => return Ok(Change::Reset(name, to, context)),
             _ if role != Role::Present => (
                 format!("{name} is not the current version, so it cannot handle events as new"),
                 "promote it first, or reset the current version",
@@ -109,8 +151,8 @@ impl ResetRequest {
 }
 
 impl ResetAt {
-    /// Returns the place of the first event whose `time`, which its producer gave it, is this one or later: RFC 3339.
-    /// All events after it in the log are handled, whatever their times.
+    /// Returns a time in RFC 3339 that implies [`ResetOptions::producer_time`].
+    #[deprecated(since = "0.2.0", note = "pass `ResetOptions::default().producer_time()` to `reset_with`")]
     #[must_use]
     pub fn producer_time(time: &str) -> Self {
         Self::Time(format!("{PRODUCER_TIME}{time}"))
@@ -146,19 +188,20 @@ impl ResetAt {
     ///
     /// # Errors
     ///
-    /// If the time is malformed.
+    /// If the time is malformed or missing.
     #[doc(hidden)]
-    pub fn place(&self) -> Result<Place, ApiError> {
+    pub fn place(&self, options: ResetOptions) -> Result<Place, ApiError> {
         Ok(match self {
+            Self::Time(text) if options.producer_time => Place::ProducedAt(text.clone()),
+            _ if options.producer_time => {
+                return Err(ApiError::new(&codes::BAD_BODY, "`producer_time` needs a time in `to`"));
+            }
             Self::Beginning => Place::Known(ResetTo::Beginning),
             Self::Head => Place::Known(ResetTo::Head),
             Self::ReplayEnd => Place::Known(ResetTo::ReplayEnd),
             Self::TokensBeyondHead => Place::Known(ResetTo::TokensBeyondHead),
             Self::Position(position) => Place::Known(ResetTo::At(Position(*position))),
-            Self::Time(text) => match text.strip_prefix(PRODUCER_TIME) {
-                Some(text) => Place::ProducedAt(text.to_owned()),
-                None => Place::At(time(text)?),
-            },
+            Self::Time(text) => Place::At(time(text)?),
         })
     }
 }
@@ -198,14 +241,17 @@ mod tests {
     }
 
     #[test]
+    #[allow(deprecated, reason = "released programs set the option like this")]
     fn a_reset_as_new_keeps_its_context_and_is_refused_if_nothing_would_be_new() {
         let (plain, to) = (|| ResetRequest::to(ResetAt::Beginning), ResetTo::Beginning);
-        for request in [plain().as_new().with_context(1), plain().with_context(1).as_new().as_new()] {
-            let change = request.change("p".into(), Role::Present, to).unwrap();
+        for mut request in [plain().as_new().with_context(1), plain().with_context(1).as_new().as_new()] {
+            let options = request.take_options(ResetOptions::default());
+            let change = request.change(options, "p".into(), Role::Present, to).unwrap();
             assert_eq!(change, Change::ResetAsNew("p".into(), to, Some("1".into())));
         }
         for (role, to) in [(Role::Next, to), (Role::Previous, to), (Role::Present, ResetTo::Head)] {
-            assert!(plain().as_new().change("p".into(), role, to).unwrap_err().is(&codes::INVALID_CHANGE));
+            let refused = plain().change(ResetOptions::default().as_new(), "p".into(), role, to);
+            assert!(refused.unwrap_err().is(&codes::INVALID_CHANGE));
         }
     }
 

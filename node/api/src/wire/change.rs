@@ -14,25 +14,22 @@ use super::{
     reset, selection,
 };
 use crate::{
-    api::{Change, Verb, What, verbs},
+    api::{Change, MakeChange, Verb, What},
     codes,
     error::ApiError,
+    model::reset::ResetOptions,
 };
 
 /// Generates the functions that read and write the body of each change.
 macro_rules! bodies {
-    ($($section:ident {$(
-        $verb:ident: $effect:ident($role:ident) $method:ident $route:literal, $words:literal, $about:literal
-        $(asks $(($($arguments:tt)*))? -> $variant:ident $reply:tt)? $(json $request:ident -> $answer:ty)? $({
-            $(#[$doc:meta])*
-            takes: $([$path:ident: $path_type:ty])? $({ $($field:ident: $type:ty),* })?
-                $(by $body:ident: $body_type:ty)?,
-            kind: $kind:ident, counts: $counts:literal $(, method: $call:ident)?;
-        })?;
-    )*})*) => {
+    ($($section:ident {$($verb:ident {
+        $(#[$doc:meta])*
+        takes: $([$path:ident: $path_type:ty])? $({ $($field:ident: $type:ty),* })? $(by $body:ident: $body_type:ty)?,
+        kind: $kind:ident, counts: $counts:literal $(, method: $call:ident)?;
+    })*})*) => {
         fn read(verb: Verb, call: &Call, fields: Map<String, Value>) -> Result<What, ApiError> {
             match verb {
-                $($($(Verb::$verb => {
+                $($(Verb::$verb => {
                     $(let $path = call.name()?;)?
                     $(
                         #[derive(Deserialize)]
@@ -44,7 +41,7 @@ macro_rules! bodies {
                     )?
                     $(let $body = $body::read(fields)?;)?
                     Ok(What::$verb($($path,)? $($($field),*)? $($body)?))
-                })?)*)*
+                })*)*
                 _ => Err(ApiError::not_yet(verb.entry().words)),
             }
         }
@@ -52,19 +49,19 @@ macro_rules! bodies {
         /// Returns the path parameter, if the change has one, and its fields.
         fn fields_of(what: &What) -> (Option<&String>, Map<String, Value>) {
             match what {
-                $($($(What::$verb($($path,)? $($($field),*)? $($body)?) => {
+                $($(What::$verb($($path,)? $($($field),*)? $($body)?) => {
                     let fields: &[(&str, Value)] = &[$($((stringify!($field), plain($field))),*)?];
                     let fields = fields.iter().filter(|(_, value)| !value.is_null()).cloned();
                     let fields: Map<_, _> = fields.map(|(name, value)| ((*name).to_owned(), value)).collect();
                     $(let fields = Map::from_iter($body::write($body).into_iter().chain(fields));)?
                     (None$(.or(Some($path)))?, fields)
-                })?)*)*
+                })*)*
             }
         }
     };
 }
 
-verbs!(bodies);
+crate::changes!(bodies);
 
 /// Returns the JSON schema of each field of the body of a change, except those that all changes have.
 #[deprecated(since = "0.2.0", note = "read the schema from `/openapi.json`")]
@@ -79,28 +76,43 @@ pub fn properties(verb: Verb) -> Value {
 
 /// Parses a change.
 pub fn parse(verb: Verb, call: &Call) -> Result<Change, ApiError> {
+    parse_request(verb, call).map(MakeChange::into_released)
+}
+
+pub(super) fn parse_request(verb: Verb, call: &Call) -> Result<MakeChange, ApiError> {
     let mut fields: Map<String, Value> = super::json(&call.body)?;
     take_data(&call.body, &mut fields);
     let common = common(&mut fields, &call.query)?;
+    let reset = if verb == Verb::Reset { reset::take_options(&mut fields)? } else { ResetOptions::default() };
     let what = read(verb, call, fields)?;
     let operation = common.operation.unwrap_or_else(Uuid::new_v4);
-    Ok(Change { operation, principal: None, reason: common.reason, dry_run: common.dry_run, what })
+    let change = Change { operation, principal: None, reason: common.reason, dry_run: common.dry_run, what };
+    Ok(MakeChange { change, reset })
 }
 
 /// Encodes a change.
 #[must_use]
 pub fn write(change: &Change) -> Call {
+    write_request(&change.clone().into())
+}
+
+pub(super) fn write_request(MakeChange { change, reset }: &MakeChange) -> Call {
     let common = Common { operation: Some(change.operation), reason: change.reason.clone(), dry_run: change.dry_run };
     let (name, fields) = fields_of(&change.what);
     let mut body = value(common);
-    body.extend(fields);
+    body.extend(fields.into_iter().chain(reset::options(*reset)));
     Call { path: name.into_iter().cloned().collect(), body: with_data(body), ..Call::default() }
 }
 
 /// Returns all fields of a change as an object, with its path parameter as `name`.
-pub fn all_fields(change: &Change) -> Value {
+pub(super) fn all_fields(MakeChange { change, reset }: &MakeChange) -> Value {
     let (name, mut fields) = fields_of(&change.what);
-    fields.extend(value(Common { operation: Some(change.operation), reason: change.reason.clone(), dry_run: false }));
+    fields.extend(value(Common {
+        operation: Some(change.operation),
+        reason: change.reason.clone(),
+        dry_run: change.dry_run,
+    }));
+    fields.extend(reset::options(*reset));
     fields.extend(name.map(|name| ("name".to_owned(), plain(name))));
     fields.into()
 }

@@ -8,7 +8,6 @@ pub mod change;
 mod definition;
 mod definition_edit;
 mod fields;
-mod json_verb;
 mod letter_edit;
 pub mod malformed;
 mod operations;
@@ -17,22 +16,23 @@ pub mod protobuf;
 pub mod query;
 pub mod read;
 mod reply;
+mod request;
 mod reset;
 pub mod schema;
 mod selection;
 pub mod snapshot;
 
-use evener_core::{context, id::ContextId};
 use serde::Deserialize;
 
 use crate::{
-    api::{Change, Request, Verb},
+    api::{AnyRequest, Change, Request, Verb},
     codes,
     error::ApiError,
 };
 
 pub use reply::read as read_answer;
-pub use reply::{appended_line, decode, encode};
+pub use reply::{appended_line, decode, decode_reply, encode, encode_reply};
+pub use request::fields_of;
 
 /// Maximum body of an append: 1,000,000 bytes of events, whose JSON may be several times as long.
 pub const APPEND_BYTES_MAX: usize = 4 << 20;
@@ -49,88 +49,16 @@ pub struct Call {
 }
 
 impl Call {
-    /// Parses a request that was sent to the route of `verb`.
+    /// Parses a request that was sent to the route of `verb`, as its released type.
     pub fn parse(&self, verb: Verb) -> Result<Request, ApiError> {
-        let row = verb.entry();
-        if row.is_not_yet() {
-            return Err(ApiError::not_yet(&format!("`{}` ({} {})", row.words, row.method, row.path)));
-        }
-        let none = |request| query::Query::parse(&self.query)?.finish().map(|()| request);
-        match verb {
-            Verb::Append => append::parse_in(append::context_of(&self.query)?, &self.body).map(Request::Append),
-            Verb::AppendMany => {
-                let context = append::context_of(&self.query)?;
-                let lines = append::lines(&self.body).map(|line| append::parse_in(context, line));
-                lines.collect::<Result<_, _>>().map(Request::AppendMany)
-            }
-            Verb::Read => read::from_query(&self.query).map(Request::Read),
-            Verb::ReadBy => read::from_body_in(append::context_of(&self.query)?, &self.body).map(Request::Read),
-            Verb::Tail => read::from_query(&self.query).map(Request::Tail),
-            Verb::SaveSnapshot => none(Request::SaveSnapshot(snapshot::parse(&self.body)?)),
-            Verb::Tracked => {
-                let mut query = query::Query::parse(&self.query)?;
-                let context = query.text("context")?.map_or(ContextId::DEFAULT, |name| context::of(&name));
-                query.finish()?;
-                Ok(Request::Tracked(context, self.name()?))
-            }
-            Verb::Processors => none(Request::Processors),
-            Verb::Processor => none(Request::Processor(self.name()?)),
-            Verb::DeadLetters => {
-                let mut query = query::Query::parse(&self.query)?;
-                let sequence = query.any_text("sequence")?;
-                query.finish()?;
-                Ok(Request::DeadLetters(self.name()?, sequence))
-            }
-            Verb::Busiest => none(Request::Busiest(self.name()?)),
-            Verb::Contexts => none(Request::Contexts),
-            Verb::Status => none(Request::Status),
-            Verb::ClusterStatus => none(Request::ClusterStatus),
-            Verb::Operations => operations::parse(&self.query).map(Request::Operations),
-            Verb::Backup => none(Request::Backup(json(&self.body)?)),
-            Verb::Operation => none(Request::Operation(change::operation_id(&self.name()?)?)),
-            _ => change::parse(verb, self).map(Request::Change),
-        }
+        self.to_request(verb)?.into_released()
     }
 
-    /// Encodes `request`, and returns the verb to whose route it is sent.
+    /// Encodes a request of the released type, and returns the verb to whose route it is sent.
     #[must_use]
     pub fn of(request: &Request) -> (Verb, Self) {
-        let body = |body| Self { body, ..Self::default() };
-        let path = |name: &str| Self { path: vec![name.to_owned()], ..Self::default() };
-        match request {
-            Request::Append(request) => (Verb::Append, body(append::write(request).into_bytes())),
-            Request::AppendMany(requests) => {
-                let lines = requests.iter().map(|request| append::write(request) + "\n");
-                (Verb::AppendMany, body(lines.collect::<String>().into_bytes()))
-            }
-            Request::Read(read) => (Verb::ReadBy, body(read::to_body(read))),
-            Request::Tail(read) => (Verb::Tail, Self { query: read::to_query(read), ..Self::default() }),
-            Request::SaveSnapshot(request) => (Verb::SaveSnapshot, body(snapshot::write(request))),
-            Request::Tracked(context, source) => {
-                let mut call = path(source);
-                if *context != ContextId::DEFAULT {
-                    query::push(&mut call.query, "context", &context.to_string());
-                }
-                (Verb::Tracked, call)
-            }
-            Request::Processors => (Verb::Processors, Self::default()),
-            Request::Processor(name) => (Verb::Processor, path(name)),
-            Request::DeadLetters(name, sequence) => {
-                let mut call = path(name);
-                sequence.iter().for_each(|sequence| query::push(&mut call.query, "sequence", sequence));
-                (Verb::DeadLetters, call)
-            }
-            Request::Busiest(name) => (Verb::Busiest, path(name)),
-            Request::Contexts => (Verb::Contexts, Self::default()),
-            Request::Status => (Verb::Status, Self::default()),
-            Request::ClusterStatus => (Verb::ClusterStatus, Self::default()),
-            Request::Operations(filter) => {
-                (Verb::Operations, Self { query: operations::write(filter), ..Self::default() })
-            }
-            Request::Backup(request) => (Verb::Backup, body(backup::write(request))),
-            Request::Operation(id) => (Verb::Operation, path(&id.to_string())),
-            Request::Change(change) => (change.what.verb(), change::write(change)),
-        }
+        let request = AnyRequest::from(request.clone());
+        (request.verb(), Self::of_request(&request))
     }
 
     /// Returns the path and query for the route of `verb`.

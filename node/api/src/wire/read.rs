@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::query::{Query, bad, push, push_list};
 use crate::{
-    api::{Consistency, Erased, Read, TimeRange, history::History},
+    api::{Consistency, Erased, Read, ReadEvents},
     codes,
     error::ApiError,
     model::reset::time,
@@ -68,6 +68,10 @@ fn moment(text: &str, code: &'static codes::Code) -> Result<Timestamp, ApiError>
 
 /// Parses a query, which has one item of criteria.
 pub fn from_query(text: &str) -> Result<Read, ApiError> {
+    Ok(parse_query(text, false)?.read)
+}
+
+pub(super) fn parse_query(text: &str, is_tail: bool) -> Result<ReadEvents, ApiError> {
     let mut query = Query::parse(text)?;
     let context = query.text("context")?.map_or(ContextId::DEFAULT, |name| context::of(&name));
     let item = Criterion { types: query.list("types")?, tags: query.list("tags")? };
@@ -92,54 +96,12 @@ pub fn from_query(text: &str) -> Result<Read, ApiError> {
         consistency,
         continues: false,
     };
-    history_in(&mut query)?;
-    times_in(&mut query)?;
-    erased_in(&mut query)?;
-    query.finish()?;
-    Ok(read)
-}
-
-/// Returns the history in the query of a read or a tail.
-pub fn history_of_query(text: &str) -> Result<Option<History>, ApiError> {
-    history_in(&mut Query::parse(text)?)
-}
-
-/// Returns the history in the body of a read.
-pub fn history_of_body(body: &[u8]) -> Result<Option<History>, ApiError> {
-    super::json::<Body>(body)?.history.as_deref().map(str::parse).transpose()
-}
-
-fn history_in(query: &mut Query) -> Result<Option<History>, ApiError> {
-    query.text("history")?.as_deref().map(str::parse).transpose()
-}
-
-/// Returns the range of producers' times in the query of a read.
-pub fn times_of_query(text: &str) -> Result<TimeRange, ApiError> {
-    times_in(&mut Query::parse(text)?)
-}
-
-/// Returns the range of producers' times in the body of a read.
-pub fn times_of_body(body: &[u8]) -> Result<TimeRange, ApiError> {
-    let body: Body = super::json(body)?;
-    TimeRange::parse(body.time_since.as_deref(), body.time_until.as_deref())
-}
-
-fn times_in(query: &mut Query) -> Result<TimeRange, ApiError> {
-    TimeRange::parse(query.text("time_since")?.as_deref(), query.text("time_until")?.as_deref())
-}
-
-/// Returns what the query of a read or a tail wants for erased events.
-pub fn erased_of_query(text: &str) -> Result<Option<Erased>, ApiError> {
-    erased_in(&mut Query::parse(text)?)
-}
-
-/// Returns what the body of a read wants for erased events.
-pub fn erased_of_body(body: &[u8]) -> Result<Option<Erased>, ApiError> {
-    Ok(super::json::<Body>(body)?.erased)
-}
-
-fn erased_in(query: &mut Query) -> Result<Option<Erased>, ApiError> {
-    query.text("erased")?.as_deref().map(str::parse).transpose()
+    let [history, since, until, erased] =
+        ["history", "time_since", "time_until", "erased"].map(|name| query.text(name));
+    let request = if is_tail { ReadEvents::tail(read) } else { ReadEvents::read(read) };
+    let request =
+        request.with_texts(history?.as_deref(), [since?.as_deref(), until?.as_deref()], erased?.as_deref())?;
+    query.finish().map(|()| request)
 }
 
 /// Encodes a read as a query, which can express only one item of criteria.
@@ -182,6 +144,11 @@ pub fn to_query(read: &Read) -> String {
 
 /// Parses a body.
 pub fn from_body(body: &[u8]) -> Result<Read, ApiError> {
+    Ok(parse_body(None, body)?.read)
+}
+
+/// Parses the body of a request whose query may name the context.
+pub(super) fn parse_body(of_query: Option<ContextId>, body: &[u8]) -> Result<ReadEvents, ApiError> {
     let body: Body = super::json(body)?;
     if body.stream.as_deref() == Some("") {
         let message = "`stream` is empty: set it to a name, or omit it to read all streams";
@@ -191,8 +158,12 @@ pub fn from_body(body: &[u8]) -> Result<Read, ApiError> {
         let message = "`snapshot` is empty: set it to the name of a snapshot, or omit it";
         return Err(ApiError::new(&codes::BAD_BODY, message));
     }
-    Ok(Read {
-        context: body.context.as_deref().map_or(ContextId::DEFAULT, context::of),
+    let of_body = body.context.as_deref().map(context::of);
+    if of_query.zip(of_body).is_some_and(|(query, body)| query != body) {
+        return Err(bad("context", "differs from `context` in the body: omit one of them"));
+    }
+    let read = Read {
+        context: of_query.or(of_body).unwrap_or(ContextId::DEFAULT),
         from: Position(body.from),
         to: body.to.map(Position),
         since: body.since.map(|text| moment(&text, &codes::BAD_BODY)).transpose()?,
@@ -204,17 +175,9 @@ pub fn from_body(body: &[u8]) -> Result<Read, ApiError> {
         backwards: body.backwards,
         consistency: body.consistency,
         continues: false,
-    })
-}
-
-/// Parses the body of a request whose query may name the context.
-pub(super) fn from_body_in(of_query: Option<ContextId>, body: &[u8]) -> Result<Read, ApiError> {
-    let read = from_body(body)?;
-    let Some(context) = of_query else { return Ok(read) };
-    if context != read.context && super::json::<Body>(body)?.context.is_some() {
-        return Err(bad("context", "differs from `context` in the body: omit one of them"));
-    }
-    Ok(Read { context, ..read })
+    };
+    let times = [body.time_since.as_deref(), body.time_until.as_deref()];
+    ReadEvents::read(read).with_texts(body.history.as_deref(), times, body.erased.map(Erased::word))
 }
 
 /// Encodes a body.

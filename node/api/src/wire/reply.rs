@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::backup;
 use crate::{
-    api::{Reply, Verb},
+    api::{self, AnyReply, Reply, Verb, verbs},
     codes,
     error::ApiError,
 };
@@ -22,26 +22,49 @@ pub(super) struct AppendedBody {
     warnings: Vec<String>,
 }
 
-/// Encodes a reply; `None` for a page of events.
+macro_rules! replies {
+    ($($verb:ident: $effect:ident($role:ident) $method:ident $path:literal, $words:literal, $about:literal
+        $(, $request:ty => $reply:ty)?;)*) => {
+        /// Encodes a reply; `None` for a page of events.
+        #[must_use]
+        pub fn encode_reply(reply: &AnyReply) -> Option<Vec<u8>> {
+            Some(match reply {
+                $($(AnyReply::$verb(reply) => text::<$reply>(reply),)?)*
+                AnyReply::Append(appended) => text(&AppendedBody::from(*appended)),
+                AnyReply::AppendMany(all) => all.iter().flat_map(|answer| appended_line(answer).into_bytes()).collect(),
+                AnyReply::Read(_) => return None,
+                AnyReply::Backup(part) => backup::encode(part),
+                AnyReply::Change(operation) => text(operation),
+            })
+        }
+
+        /// Parses the reply to `verb`.
+        pub fn decode_reply(verb: Verb, body: &[u8]) -> Result<AnyReply, ApiError> {
+            match verb {
+                $($(Verb::$verb => read::<$reply>(body).map(AnyReply::$verb),)?)*
+                Verb::Append => read::<AppendedBody>(body).map(|body| AnyReply::Append(body.into())),
+                Verb::AppendMany => {
+                    super::append::lines(body).map(appended_answer).collect::<Result<_, _>>().map(AnyReply::AppendMany)
+                }
+                Verb::Read | Verb::ReadBy | Verb::Tail => Err(not_evener("a page of events is sent line by line")),
+                Verb::Backup => backup::decode(body).map(AnyReply::Backup).map_err(|error| not_evener(&error)),
+                _ => read(body).map(AnyReply::Change),
+            }
+        }
+    };
+}
+
+verbs!(replies);
+
+/// Encodes a reply of the released type.
 #[must_use]
 pub fn encode(reply: &Reply) -> Option<Vec<u8>> {
-    match reply {
-        Reply::Appended(appended) => Some(text(&AppendedBody::from(*appended))),
-        Reply::Many(answers) => Some(answers.iter().flat_map(|answer| appended_line(answer).into_bytes()).collect()),
-        Reply::Page(_) => None,
-        Reply::SavedSnapshot(saved) => Some(text(saved)),
-        Reply::Tracked(tracked) => Some(text(tracked)),
-        Reply::Processors(processors) => Some(text(processors)),
-        Reply::Processor(processor) => Some(text(processor)),
-        Reply::DeadLetters(letters) => Some(text(letters)),
-        Reply::Busiest(sequences) => Some(text(sequences)),
-        Reply::Contexts(contexts) => Some(text(contexts)),
-        Reply::Status(status) => Some(text(status)),
-        Reply::Cluster(cluster) => Some(text(cluster)),
-        Reply::Operations(operations) => Some(text(operations)),
-        Reply::Operation(operation) => Some(text(operation)),
-        Reply::Backup(part) => Some(backup::encode(part)),
-    }
+    encode_reply(&reply.clone().into())
+}
+
+/// Parses a reply as the released type.
+pub fn decode(verb: Verb, body: &[u8]) -> Result<Reply, ApiError> {
+    decode_reply(verb, body)?.into_released()
 }
 
 /// Encodes the result of one append of a batch as a line.
@@ -52,30 +75,6 @@ pub fn appended_line(answer: &Result<Appended, ApiError>) -> String {
         Err(error) => serde_json::to_string(error),
     };
     json.expect("answers are plain values") + "\n"
-}
-
-/// Parses the reply to `verb`.
-pub fn decode(verb: Verb, body: &[u8]) -> Result<Reply, ApiError> {
-    match verb {
-        Verb::Append => read::<AppendedBody>(body).map(|body| Reply::Appended(body.into())),
-        Verb::AppendMany => {
-            let lines = super::append::lines(body).map(appended_answer);
-            lines.collect::<Result<Vec<_>, _>>().map(Reply::Many)
-        }
-        Verb::SaveSnapshot => read(body).map(Reply::SavedSnapshot),
-        Verb::Tracked => read(body).map(Reply::Tracked),
-        Verb::Processors => read(body).map(Reply::Processors),
-        Verb::Processor => read(body).map(Reply::Processor),
-        Verb::DeadLetters => read(body).map(Reply::DeadLetters),
-        Verb::Busiest => read(body).map(Reply::Busiest),
-        Verb::Contexts => read(body).map(Reply::Contexts),
-        Verb::Status => read(body).map(Reply::Status),
-        Verb::ClusterStatus => read(body).map(Reply::Cluster),
-        Verb::Operations => read(body).map(Reply::Operations),
-        Verb::Backup => backup::decode(body).map(Reply::Backup).map_err(|error| not_evener(&error)),
-        Verb::Read | Verb::ReadBy | Verb::Tail => Err(not_evener("a page of events is sent line by line")),
-        _ => read(body).map(Reply::Operation),
-    }
 }
 
 fn appended_answer(line: &[u8]) -> Result<Result<Appended, ApiError>, ApiError> {
@@ -90,7 +89,7 @@ pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     serde_json::from_slice(body).map_err(|error| not_evener(&error.to_string()))
 }
 
-fn text(value: &impl Serialize) -> Vec<u8> {
+fn text<T: Serialize>(value: &T) -> Vec<u8> {
     serde_json::to_vec(value).expect("answers are plain values")
 }
 

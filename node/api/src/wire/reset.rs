@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use super::fields::{rest, value, wrong};
 use crate::{
     error::ApiError,
-    model::reset::{PRODUCER_TIME, ResetAt, ResetRequest},
+    model::reset::{ResetOptions, ResetRequest},
 };
 
 #[derive(schemars::JsonSchema)]
@@ -20,36 +20,28 @@ pub(super) struct Fields {
     producer_time: Option<bool>,
 }
 
-/// Reads a reset.
-///
-/// # Errors
-///
-/// A field is unknown, missing or invalid.
-pub(super) fn read(mut fields: Map<String, Value>) -> Result<ResetRequest, ApiError> {
+/// Removes the options from the fields of a reset.
+pub(super) fn take_options(fields: &mut Map<String, Value>) -> Result<ResetOptions, ApiError> {
     let mut flag = |name: &str| match fields.remove(name) {
         None | Some(Value::Null) => Ok(false),
         Some(Value::Bool(flag)) => Ok(flag),
         Some(_) => Err(wrong(&format!("`{name}` must be true or false"))),
     };
-    let (as_new, producer_time) = (flag("as_new")?, flag("producer_time")?);
-    let mut reset: ResetRequest = rest(fields)?;
-    if producer_time {
-        let ResetAt::Time(time) = &reset.to else { return Err(wrong("`producer_time` needs a time in `to`")) };
-        reset.to = ResetAt::producer_time(time);
-    }
-    Ok(if as_new { reset.as_new() } else { reset })
+    Ok(ResetOptions { as_new: flag("as_new")?, producer_time: flag("producer_time")? })
 }
 
-/// Writes a reset.
+/// Returns the fields of the options. Older nodes refuse them, so only those that are set are sent.
+pub(super) fn options(ResetOptions { as_new, producer_time }: ResetOptions) -> impl Iterator<Item = (String, Value)> {
+    let flags = [("as_new", as_new), ("producer_time", producer_time)];
+    flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name.to_owned(), Value::Bool(true)))
+}
+
+/// Reads the other fields of a reset.
+pub(super) fn read(fields: Map<String, Value>) -> Result<ResetRequest, ApiError> {
+    rest(fields)
+}
+
+/// Writes a reset without its options.
 pub(super) fn write(reset: &ResetRequest) -> Map<String, Value> {
-    let (mut reset, as_new) = reset.clone().unwrapped();
-    // Older nodes refuse these fields, so only those that are set are sent.
-    let mut flags = Vec::from_iter(as_new.then_some("as_new"));
-    if let ResetAt::Time(time) = &reset.to
-        && let Some(time) = time.strip_prefix(PRODUCER_TIME)
-    {
-        reset.to = ResetAt::Time(time.to_owned());
-        flags.push("producer_time");
-    }
-    value(reset).into_iter().chain(flags.into_iter().map(|name| (name.to_owned(), Value::Bool(true)))).collect()
+    value(reset)
 }

@@ -3,9 +3,9 @@
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
-use super::{append, fields::Common, read, reply::AppendedBody as Appended, snapshot};
+use super::{append, fields::Common, read, reply::AppendedBody as Appended, request::Encoding, snapshot};
 use crate::{
-    api::{Verb, verbs},
+    api::{self, Verb, ask, verbs},
     error::ApiError,
     model::schema::{CloudEvent, End, SnapshotLine},
 };
@@ -13,10 +13,6 @@ use crate::{
 // In this file, the types that the table names stand for their forms in JSON.
 type SegmentId = u32;
 type Position = u64;
-mod api {
-    pub(super) use crate::api::{ClusterReport as Cluster, StatusReport as Status, *};
-    pub(super) type Page = super::Line;
-}
 
 /// A line of a read, or the data of an event of a tail.
 #[derive(JsonSchema)]
@@ -29,19 +25,15 @@ enum Line {
     Error(ApiError),
 }
 
-macro_rules! schemas {
-    ($($section:ident {$(
-        $verb:ident: $effect:ident($role:ident) $method:ident $route:literal, $words:literal, $about:literal
-        $(asks $(($($arguments:tt)*))? -> $variant:ident($reply:ty))? $(json $request:ident -> $answer:ty)? $({
-            $(#[$doc:meta])*
-            takes: $([$($path:tt)*])? $({ $($field:ident: $type:ty),* })? $(by $body:ident: $body_type:ty)?,
-            kind: $($rest:tt)*
-        })?;
-    )*})*) => {
-        /// Returns the schema of the fields of a change or a `json` verb.
-        fn listed_request(verb: Verb, all: &mut SchemaGenerator) -> Option<Schema> {
+macro_rules! schemas_of_changes {
+    ($($section:ident {$($verb:ident {
+        $(#[$doc:meta])*
+        takes: $([$name:ident: $name_type:ty])? $({ $($field:ident: $type:ty),* })? $(by $body:ident: $body_type:ty)?,
+        kind: $kind:ident, counts: $counts:literal $(, method: $call:ident)?;
+    })*})*) => {
+        fn change(verb: Verb, all: &mut SchemaGenerator) -> Schema {
             match verb {
-                $($($(Verb::$verb => Some(api::$request::json_schema(all)),)? $(Verb::$verb => {
+                $($(Verb::$verb => {
                     #[derive(JsonSchema)]
                     #[schemars(deny_unknown_fields)]
                     #[allow(dead_code, reason = "only its schema is used")]
@@ -51,16 +43,29 @@ macro_rules! schemas {
                         #[schemars(flatten)]
                         common: Common,
                     }
-                    Some(Body::json_schema(all))
-                })?)*)*
-                _ => None,
+                    Body::json_schema(all)
+                })*)*
+                _ => Schema::default(),
+            }
+        }
+    };
+}
+
+crate::changes!(schemas_of_changes);
+
+macro_rules! schemas {
+    ($($verb:ident: $effect:ident($role:ident) $method:ident $path:literal, $words:literal, $about:literal
+        $(, $request:ty => $reply:ty)?;)*) => {
+        fn listed_request(verb: Verb, all: &mut SchemaGenerator) -> Schema {
+            match verb {
+                $($(Verb::$verb => <$request as Encoding>::schema(all),)?)*
+                _ => change(verb, all),
             }
         }
 
         fn listed_reply(verb: Verb, all: &mut SchemaGenerator) -> Schema {
             match verb {
-                $($($(Verb::$verb => all.subschema_for::<$reply>(),)?)*)*
-                $($($(Verb::$verb => all.subschema_for::<$answer>(),)?)*)*
+                $($(Verb::$verb => all.subschema_for::<$reply>(),)?)*
                 _ => all.subschema_for::<api::Operation>(),
             }
         }
@@ -73,10 +78,11 @@ verbs!(schemas);
 pub fn reply(verb: Verb, all: &mut SchemaGenerator) -> Value {
     match verb {
         Verb::AppendMany => json!({"oneOf": [all.subschema_for::<Appended>(), all.subschema_for::<ApiError>()]}),
-        Verb::ReadBy => reply(Verb::Read, all),
+        Verb::Append => all.subschema_for::<Appended>().into(),
+        Verb::Read | Verb::ReadBy | Verb::Tail => all.subschema_for::<Line>().into(),
         Verb::Backup => {
             json!({"type": "string", "description": "A line of JSON that describes the part, then its bytes",
-            "x-first-line": listed_reply(verb, all)})
+            "x-first-line": all.subschema_for::<api::BackupPart>()})
         }
         _ => listed_reply(verb, all).into(),
     }
@@ -91,7 +97,7 @@ pub fn request(verb: Verb, all: &mut SchemaGenerator) -> Value {
         Verb::SaveSnapshot => all.subschema_for::<snapshot::Body<'_>>(),
         Verb::Backup => all.subschema_for::<api::BackupRequest>(),
         Verb::Operations => api::OperationFilter::json_schema(all),
-        _ => listed_request(verb, all).unwrap_or_default(),
+        _ => listed_request(verb, all),
     });
     // The operation has a summary, and this may be the description of a flattened part.
     schema.as_object_mut().and_then(|schema| schema.remove("description"));

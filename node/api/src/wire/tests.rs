@@ -5,7 +5,7 @@ use evener_core::{
     command::Selection,
     criteria::{Criteria, Criterion},
     event::DataKind,
-    id::{ComponentId, Position, Revision, SegmentId},
+    id::{ComponentId, ContextId, Position, Revision, SegmentId},
     letter::{LetterEdit, Payload},
     processor::{DefinitionEdit, Handler, OnError},
     tracking::Tracking,
@@ -151,15 +151,18 @@ fn every_request_arrives_as_it_was_sent() {
 }
 
 #[test]
-fn every_verb_has_a_request_or_is_not_implemented_yet() {
+fn every_change_has_a_sample() {
     let sent: Vec<Verb> = samples().iter().map(|request| Call::of(request).0).collect();
-    for row in TABLE.iter().filter(|row| row.verb != Verb::Read && crate::api::JsonRequest::parser(row.verb).is_none())
-    {
-        assert_ne!(sent.contains(&row.verb), row.is_not_yet(), "{:?}", row.verb);
-        if row.is_not_yet() {
-            let error = Call { path: vec!["p".into()], ..Call::default() }.parse(row.verb).unwrap_err();
-            assert_eq!((error.code.as_ref(), error.status()), ("EV0900", 501));
-        }
+    for row in TABLE.iter().filter(|row| row.verb.kind().is_some()) {
+        assert!(sent.contains(&row.verb), "{:?}", row.verb);
+    }
+}
+
+#[test]
+fn every_verb_has_a_request() {
+    for row in TABLE {
+        let parsed = Call { path: vec!["p".into()], ..Call::default() }.to_request(row.verb);
+        assert!(parsed.err().is_none_or(|error| error.code != "EV0900"), "{:?}", row.verb);
     }
 }
 

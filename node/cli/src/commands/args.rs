@@ -21,9 +21,10 @@ use super::{
     output::{Format, some},
 };
 use evener::{
+    ResetOptions,
     client::{Client, Credentials},
     codes,
-    engine::{Ask, Change, Consistency, Operation, OperationState, Read, What, ask},
+    engine::{Ask, Change, Consistency, MakeChange, Operation, OperationState, Read, What, ask},
     error::{ApiError, Class},
     printable::printable,
     settings::Value,
@@ -130,6 +131,8 @@ pub(super) struct ChangeArgs {
     /// Operation id: a command repeated with the same id takes effect once
     #[arg(long, value_name = "UUID")]
     pub operation: Option<Uuid>,
+    #[arg(skip)]
+    pub reset: ResetOptions,
     #[command(flatten)]
     pub server: Server,
 }
@@ -149,6 +152,7 @@ impl ChangeArgs {
     ) -> Result<(), ApiError> {
         let operation = self.operation.unwrap_or_else(Uuid::new_v4);
         let change = Change { operation, principal: None, reason: self.reason, dry_run: self.dry_run, what };
+        let change = MakeChange { change, reset: self.reset };
         let operation =
             self.server.get(action, change).map_err(|error| with_repeat_hint(error, "--operation", &operation))?;
         let format = self.server.format();
@@ -212,7 +216,7 @@ impl DestructiveArgs {
             return Ok(());
         }
         let trial = Change { dry_run: true, ..Change::new(what.clone()) };
-        let trial = server.get(action, trial)?;
+        let trial = server.get(action, MakeChange { change: trial, reset: self.changing.reset })?;
         if trial.changed == Some(0) {
             return Ok(());
         }

@@ -91,7 +91,7 @@ impl Args {
 
 /// Asks for confirmation, erases events and shows the outcome.
 pub(super) fn erase(mut request: Erase, wait: bool, args: DestructiveArgs) -> Result<(), ApiError> {
-    let ChangeArgs { reason, dry_run, operation, server } = args.changing;
+    let ChangeArgs { reason, dry_run, operation, server, .. } = args.changing;
     let (id, client) = (operation.unwrap_or_else(Uuid::new_v4), server.client_with(PATIENCE)?);
     (request.operation, request.reason, request.dry_run) = (Some(id), reason, dry_run);
     let erasure = block_on(async {

@@ -8,6 +8,7 @@ use std::{
 use futures::future::{BoxFuture, join_all};
 
 use super::*;
+use crate::api::{Adapter, Answers};
 use crate::codes;
 use crate::{
     api::Page,
@@ -310,7 +311,7 @@ impl Answers for Contended {
 #[tokio::test(start_paused = true)]
 async fn p10_a_decision_is_made_a_limited_number_of_times() {
     let contended = Arc::new(Contended::default());
-    let node = Node::over(contended.clone(), "n", Duration::ZERO);
+    let node = Node::over(Arc::new(Adapter(contended.clone())), "n", Duration::ZERO);
     let error = node.decide("a", |_: &Account| [Credited { cents: 1 }]).await.unwrap_err();
     assert_eq!(contended.0.load(SeqCst), DECISION_ATTEMPTS_MAX);
     assert!(error.to_string().starts_with("decided 32 times, and others appended first each time: the stream a"));

@@ -215,21 +215,21 @@ impl IntoFuture for Append {
 impl Node {
     async fn append_traced(&self, mut request: Request, begun: Instant) -> Result<Appended, ApiError> {
         cloudevent::identify_append(&mut request);
-        let span = AppendSpan::begin(None, &mut request, &self.0.answers.limits());
+        let span = AppendSpan::begin(None, &mut request, &self.0.service.limits());
         let answer = self.append_prepared(&request, begun, None).await;
         span.end(&answer);
         answer
     }
 
     /// Appends, and waits for the inline handlers. `failed` is the error of an attempt that was made at `begun`.
-    async fn append_prepared(
+    pub(super) async fn append_prepared(
         &self,
         request: &Request,
         begun: Instant,
         failed: Option<&ApiError>,
     ) -> Result<Appended, ApiError> {
         let mut failed = failed.map(|error| future::err(error.clone()).boxed());
-        let attempt = || failed.take().unwrap_or_else(|| self.0.answers.append(request));
+        let attempt = || failed.take().unwrap_or_else(|| self.0.service.append(request));
         self.0.inline.wait(request, self.retrying_since(begun, attempt).await?).await
     }
 }

@@ -24,7 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Node, wait};
 use crate::{
-    api::{Page, Read, Reply, Request, ask},
+    api::{AnyReply, AnyRequest, Page, Read, ReadEvents, ask},
     codes,
     error::ApiError,
     event::LogEvent,
@@ -151,7 +151,7 @@ impl Node {
         let (limit, appended) = (Some(PAGE_EVENTS), Arc::new(Notify::new()));
         let mut driver = Driver {
             // Not this handle, which ends the task when it is dropped.
-            node: Self::over(self.0.answers.clone(), &name, self.0.retry_time),
+            node: Self::over(self.0.service.clone(), &name, self.0.retry_time),
             name: Arc::clone(&name),
             runner,
             backoff: definition.backoff,
@@ -229,18 +229,18 @@ impl InlineProcessors {
 
     /// Returns this reply once all of them have handled the events that the request has appended, or errors for those
     /// appends whose events they cannot handle.
-    pub(super) async fn after(&self, request: &Request, reply: Reply) -> Result<Reply, ApiError> {
+    pub(super) async fn after(&self, request: &AnyRequest, reply: AnyReply) -> Result<AnyReply, ApiError> {
         match (request, reply) {
-            (Request::Append(request), Reply::Appended(appended)) => {
-                self.wait(request, appended).await.map(Reply::Appended)
+            (AnyRequest::Append(ask::Append(request)), AnyReply::Append(appended)) => {
+                self.wait(request, appended).await.map(AnyReply::Append)
             }
-            (Request::AppendMany(requests), Reply::Many(mut answers)) => {
+            (AnyRequest::AppendMany(ask::AppendMany(requests)), AnyReply::AppendMany(mut answers)) => {
                 for (request, answer) in requests.iter().zip(&mut answers) {
                     if let Ok(appended) = answer {
                         *answer = self.wait(request, *appended).await;
                     }
                 }
-                Ok(Reply::Many(answers))
+                Ok(AnyReply::AppendMany(answers))
             }
             (_, reply) => Ok(reply),
         }
@@ -328,7 +328,7 @@ impl Driver {
 
     async fn handle_until(&mut self, to: Position) -> Result<(), ApiError> {
         while self.read.from < to {
-            let page = self.node.with_stubs(Request::Read(Read { to: Some(to), ..self.read.clone() })).await?;
+            let page = self.node.with_stubs(ReadEvents::read(Read { to: Some(to), ..self.read.clone() })).await?;
             if let Err((cause, _)) = self.handle_page(page, 1, drop).await {
                 let message =
                     format!("{} failed to handle the event at position {}: {cause}", self.name, self.read.from);
@@ -342,7 +342,7 @@ impl Driver {
     async fn follow(mut self, progress: watch::Sender<Progress>) {
         let mut failures = 0_u32;
         loop {
-            let page = match self.node.with_stubs(Request::Tail(self.read.clone())).await {
+            let page = match self.node.with_stubs(ReadEvents::tail(self.read.clone())).await {
                 Ok(page) => page,
                 Err(error) if error.is(&codes::STOPPING) => return,
                 Err(error) => {

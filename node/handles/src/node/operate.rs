@@ -12,9 +12,12 @@ use evener_core::{
 
 use super::Node;
 use crate::{
-    api::{BusySequence, Change, DeadLetter, Operation, Processor, What, ask, verbs},
+    api::{BusySequence, Change, DeadLetter, MakeChange, Operation, Processor, What, ask},
     error::ApiError,
-    model::{promotion::Promotion, reset::ResetRequest},
+    model::{
+        promotion::Promotion,
+        reset::{ResetOptions, ResetRequest},
+    },
 };
 
 /// A handle on a processor of the cluster.
@@ -44,33 +47,28 @@ pub(super) struct Manner {
     dry_run: bool,
 }
 
+impl Manner {
+    /// Returns a change with a new operation id, which its retries share.
+    fn change(&self, what: What) -> Change {
+        Change { reason: self.reason.clone(), dry_run: self.dry_run, ..Change::new(what) }
+    }
+}
+
 impl Node {
     pub(super) async fn change(&self, what: What, manner: &Manner) -> Result<Operation, ApiError> {
-        let Manner { reason, dry_run } = manner.clone();
-        // The operation id is created once, so that a retry is applied once.
-        let change = Change { reason, dry_run, ..Change::new(what) };
-        self.get(change).await
+        self.get(manner.change(what)).await
     }
 }
 
 /// Generates the methods of the handles that make changes.
 macro_rules! methods {
-    (
-        events { $($events:tt)* }
-        processors { $($processors:tt)* }
-        dead_letters { $($dead_letters:tt)* }
-        $($others:tt)*
-    ) => {
+    (processors { $($processors:tt)* } dead_letters { $($dead_letters:tt)* } $($others:tt)*) => {
         methods!(ProcessorHandle { $($processors)* });
         methods!(DeadLetters { $($dead_letters)* });
     };
-    ($handle:ident {$(
-        $verb:ident: $effect:ident($role:ident) $method:ident $path:literal, $words:literal, $about:literal
-        $(asks $(($($arguments:tt)*))? -> $variant:ident $reply:tt)?
-        $(json $request:ident -> $answer:ty)? $({ $($change:tt)* })?;
-    )*}) => {
+    ($handle:ident { $($verb:ident $change:tt)* }) => {
         impl $handle {
-            $($(method!($verb { $($change)* });)?)*
+            $(method!($verb $change);)*
         }
     };
 }
@@ -95,7 +93,7 @@ macro_rules! method {
     ($verb:ident $change:tt) => {};
 }
 
-verbs!(methods);
+evener_api::changes!(methods);
 
 impl ProcessorHandle {
     pub(super) fn new(node: Node, name: String) -> Self {
@@ -112,6 +110,15 @@ impl ProcessorHandle {
     pub fn dry_run(mut self) -> Self {
         self.manner.dry_run = true;
         self
+    }
+
+    /// Does what [`reset`](Self::reset) does, with options.
+    ///
+    /// # Errors
+    /// If the change is refused, or the cluster does not answer.
+    pub async fn reset_with(&self, mut request: ResetRequest, options: ResetOptions) -> Result<Operation, ApiError> {
+        let reset = request.take_options(options);
+        self.node.get(MakeChange { change: self.manner.change(What::Reset(self.name.clone(), request)), reset }).await
     }
 
     /// Returns its status by segment.

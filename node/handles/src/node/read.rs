@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Node, operate::timestamp};
 use crate::{
-    api::{Consistency, Erased, Page, PageSize, Read, Request, TimeRange, history::History},
+    api::{Consistency, Erased, Page, PageSize, Read, ReadEvents, history::History},
     client,
     error::ApiError,
     event::PackedEvents,
@@ -28,11 +28,7 @@ type PageTask = AbortOnDropHandle<Result<Page<PackedEvents>, ApiError>>;
 #[must_use = "nothing is read until this is awaited"]
 pub struct Reading {
     node: Node,
-    read: Read,
-    times: TimeRange,
-    erased: Erased,
-    /// The history of the pages so far, if it is tracked.
-    history: Option<History>,
+    request: ReadEvents,
     /// The answer of a remote server, once it has begun.
     remote: Option<client::Reading>,
     /// The marker of the first page, if it reads backwards.
@@ -48,10 +44,7 @@ impl Reading {
     pub(super) fn new(node: Node, criteria: Criteria) -> Self {
         Self {
             node,
-            read: Read { criteria, ..Read::default() },
-            times: TimeRange::default(),
-            erased: Erased::Fail,
-            history: None,
+            request: ReadEvents::read(Read { criteria, ..Read::default() }),
             remote: None,
             marker: None,
             ahead: None,
@@ -62,75 +55,75 @@ impl Reading {
 
     /// Starts at this position; by default at the first event.
     pub fn from(mut self, from: Position) -> Self {
-        self.read.from = from;
+        self.request.read.from = from;
         self
     }
 
     /// Ends before this position; by default after the last event that is acknowledged when the read begins.
     pub fn to(mut self, to: Position) -> Self {
-        self.read.to = Some(to);
+        self.request.read.to = Some(to);
         self
     }
 
     /// Starts with the first event that was recorded at this time or later.
     pub fn since(mut self, time: SystemTime) -> Self {
-        self.read.since = Some(timestamp(time));
+        self.request.read.since = Some(timestamp(time));
         self
     }
 
     /// Ends before the first event that was recorded at this time or later.
     pub fn until(mut self, time: SystemTime) -> Self {
-        self.read.until = Some(timestamp(time));
+        self.request.read.until = Some(timestamp(time));
         self
     }
 
     /// Returns only events whose `time`, which their producer gave them, is this one or later. An event without one
     /// counts by when it was recorded. These times have no index, so the node reads all events that match otherwise.
     pub fn time_since(mut self, time: SystemTime) -> Self {
-        self.times.since = Some(time);
+        self.request.times.since = Some(time);
         self
     }
 
     /// Returns only events whose `time` is before this one. See [`time_since`](Self::time_since).
     pub fn time_until(mut self, time: SystemTime) -> Self {
-        self.times.until = Some(time);
+        self.request.times.until = Some(time);
         self
     }
 
     /// Limits the number of events; by default there is no limit.
     pub fn limit(mut self, limit: u64) -> Self {
-        self.read.limit = Some(limit);
+        self.request.read.limit = Some(limit);
         self
     }
 
     /// Restricts it to this stream.
     pub fn stream(mut self, stream: impl Into<String>) -> Self {
-        self.read.stream = Some(stream.into());
+        self.request.read.stream = Some(stream.into());
         self
     }
 
     /// Begins with the newest snapshot of the stream that has this name, and continues with the events after it. If
     /// there is none that can be read, all events are returned. See [`Node::snapshot`].
     pub fn snapshot(mut self, name: impl Into<String>) -> Self {
-        self.read.snapshot = Some(name.into());
+        self.request.read.snapshot = Some(name.into());
         self
     }
 
     /// Sets what happens at an erased event; by default the read fails with [`ERASED`](crate::codes::ERASED).
     pub fn erased(mut self, erased: Erased) -> Self {
-        self.erased = erased;
+        self.request.erased = erased;
         self
     }
 
     /// Reads the newest events first.
     pub fn backwards(mut self) -> Self {
-        self.read.backwards = true;
+        self.request.read.backwards = true;
         self
     }
 
     /// Reads this node's state without asking the majority; the newest events may be missing.
     pub fn local(mut self) -> Self {
-        self.read.consistency = Consistency::Local;
+        self.request.read.consistency = Consistency::Local;
         self
     }
 
@@ -142,7 +135,7 @@ impl Reading {
     /// Fails with [`HISTORY_CHANGED`](crate::codes::HISTORY_CHANGED) unless the store continues this history of an
     /// earlier read. Pass [`History::EMPTY`] on the first read.
     pub fn in_history(mut self, history: History) -> Self {
-        self.history = Some(history);
+        self.request.history = Some(history);
         self
     }
 
@@ -150,11 +143,11 @@ impl Reading {
     /// page, or it may remain empty.
     #[must_use]
     pub fn history(&self) -> History {
-        self.remote.as_ref().map(client::Reading::history).or(self.history).unwrap_or_default()
+        self.remote.as_ref().map(client::Reading::history).or(self.request.history).unwrap_or_default()
     }
 
     pub(super) fn in_context(mut self, context: ContextId) -> Self {
-        self.read.context = context;
+        self.request.read.context = context;
         self
     }
 
@@ -197,26 +190,20 @@ impl Reading {
             return Ok(None);
         }
         if let Some(client) = &self.node.0.client {
-            let read = || {
-                client
-                    .read(self.read.clone())
-                    .within(self.times)
-                    .erased(self.erased)
-                    .in_history(self.history.unwrap_or_default())
-            };
+            let read = || client::Reading::new(client.clone(), self.request.clone());
             return self.remote.get_or_insert_with(read).page().await;
         }
-        let ahead = self.ahead.take().filter(|((read, of), _)| (read, *of) == (&self.read, size));
+        let ahead = self.ahead.take().filter(|((read, of), _)| (read, *of) == (&self.request.read, size));
         let page = match OptionFuture::from(ahead.map(|(_, task)| task)).await {
             Some(Ok(page)) => page?,
             Some(Err(_)) | None => self.fetch(size).await?,
         };
-        let mut page = self.erased.select(page, &self.read, self.times)?;
-        let is_last = page.end || self.read.limit == Some(page.events.len() as u64);
-        if let Some(history) = self.history.or_else(|| initial_history(&self.node).filter(|_| !is_last)) {
-            self.history = Some(continued(&self.node, history, self.read.context, page.to).await?);
+        let mut page = self.request.select(page)?;
+        let is_last = page.end || self.request.read.limit == Some(page.events.len() as u64);
+        if let Some(history) = self.request.history.or_else(|| initial_history(&self.node).filter(|_| !is_last)) {
+            self.request.history = Some(continued(&self.node, history, self.request.read.context, page.to).await?);
         }
-        let Read { from, to, limit, backwards, consistency, continues, snapshot, .. } = &mut self.read;
+        let Read { from, to, limit, backwards, consistency, continues, snapshot, .. } = &mut self.request.read;
         // The first page is linearizable; the others continue in its view.
         (*consistency, *continues, *snapshot) = (Consistency::Local, true, None);
         if *backwards {
@@ -235,14 +222,14 @@ impl Reading {
             // Started here: a task may not run before the caller waits again.
             let first_poll = (&mut next).now_or_never();
             let task = tokio::spawn(async { if let Some(page) = first_poll { page } else { next.await } });
-            self.ahead = Some(((self.read.clone(), size), AbortOnDropHandle::new(task)));
+            self.ahead = Some(((self.request.read.clone(), size), AbortOnDropHandle::new(task)));
         }
         Ok(Some(page))
     }
 
     fn fetch(&self, size: PageSize) -> impl Future<Output = Result<Page<PackedEvents>, ApiError>> + use<> {
-        let (node, request) = (self.node.clone(), Request::Read(self.erased.to_fetch(&self.read, self.times)));
-        async move { node.retrying(|| node.0.answers.packed_page(&request, size)).await }
+        let (node, request) = (self.node.clone(), ReadEvents { size, ..self.request.to_fetch() });
+        async move { node.get(request).await }
     }
 }
 
@@ -263,15 +250,15 @@ impl IntoFuture for Reading {
 
 impl Node {
     /// Answers a read or a tail with the stubs of erased events.
-    pub(crate) async fn with_stubs(&self, request: Request) -> Result<Page, ApiError> {
-        self.retrying(|| self.0.answers.packed_page(&request, PageSize::SMALL)).await?.unpack()
+    pub(crate) async fn with_stubs(&self, request: ReadEvents) -> Result<Page, ApiError> {
+        self.get(request.with_stubs()).await?.unpack()
     }
 }
 
 /// Returns the history that a reader begins with if its store can be replaced between two pages. That of an embedded
 /// node cannot.
 pub(super) fn initial_history(node: &Node) -> Option<History> {
-    (!node.is_embedded() && node.0.answers.has_histories()).then_some(History::EMPTY)
+    node.0.checks_history.then_some(History::EMPTY)
 }
 
 /// Checks a history after a page was read, and extends it to `end`.
@@ -281,7 +268,7 @@ pub(super) fn continued(
     context: ContextId,
     end: Position,
 ) -> BoxFuture<'_, Result<History, ApiError>> {
-    Box::pin(history.continued(end, context, move |read| node.with_stubs(Request::Read(read))))
+    Box::pin(history.continued(end, context, move |read| node.with_stubs(ReadEvents::read(read))))
 }
 
 /// Returns a page of a client, with at most `limit` events. A client reads everything that was requested into one page,
@@ -292,14 +279,14 @@ pub(crate) async fn limited_page(node: &Node, read: Read, limit: u64) -> Result<
         None => {
             let (context, consistency) = (read.context, read.consistency);
             let newest = Read { context, consistency, limit: Some(1), backwards: true, ..Read::default() };
-            node.with_stubs(Request::Read(newest)).await?.to
+            node.with_stubs(ReadEvents::read(newest)).await?.to
         }
     };
     let (from, backwards) = (read.from, read.backwards);
     // Another server may answer than before, and have less of the log.
     let consistency = if read.continues { Consistency::Linearizable } else { read.consistency };
     let read = Read { to: Some(to), limit: Some(limit), consistency, ..read };
-    let page = node.with_stubs(Request::Read(read)).await?;
+    let page = node.with_stubs(ReadEvents::read(read)).await?;
     let continues = if backwards { page.next > from } else { page.next < to };
     Ok(Page { to, end: !continues || page.events.is_empty(), ..page })
 }

@@ -1,11 +1,14 @@
 //! The retries of a handle's requests.
 
-use futures::future::BoxFuture;
+use evener_core::{
+    append::{self, Appended},
+    limits::Limits,
+};
 use tokio::time::Instant;
 
 use super::Node;
 use crate::{
-    api::{Answers, JsonRequest, Reply, Request, retry::Retry},
+    api::{AnyReply, AnyRequest, Pending, Service, retry::Retry},
     error::ApiError,
 };
 
@@ -27,15 +30,20 @@ impl Node {
     }
 }
 
-/// Answers requests as [`Node::ask`] does.
-pub(super) struct Retrying(pub Node);
+/// Answers requests with retries, and waits for the inline processors after an append.
+pub(super) struct Retrying<'n>(pub &'n Node);
 
-impl Answers for Retrying {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
-        Box::pin(self.0.ask(request))
+impl Service for Retrying<'_> {
+    fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
+        let Self(node) = self;
+        Box::pin(async { node.0.inline.after(request, node.retrying(|| node.0.service.serve(request)).await?).await })
     }
 
-    fn call_json<'r>(&'r self, request: &'r JsonRequest) -> BoxFuture<'r, Result<serde_json::Value, ApiError>> {
-        Box::pin(self.0.retrying(|| self.0.0.answers.call_json(request)))
+    fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended> {
+        Box::pin(self.0.append_prepared(request, Instant::now(), None))
+    }
+
+    fn limits(&self) -> Limits {
+        self.0.0.service.limits()
     }
 }

@@ -18,7 +18,7 @@ use super::{
     read::{continued, initial_history},
 };
 use crate::{
-    api::{Erased, Page, Read, Request, history::History},
+    api::{Erased, Page, Read, ReadEvents, history::History},
     client,
     error::ApiError,
     event::Stored,
@@ -59,38 +59,39 @@ pub struct Tail {
 impl Tail {
     pub(super) fn new(node: Node, from: Position) -> Self {
         let read = Read { from, limit: Some(PAGE_EVENTS), ..Read::default() };
-        let cursor = Cursor { history: initial_history(&node), node, read, erased: Erased::Skip, remote: None };
+        let request = ReadEvents { history: initial_history(&node), ..ReadEvents::tail(read) };
+        let cursor = Cursor { node, request, remote: None };
         Self { cursor, ready: VecDeque::new(), fetch: Mutex::default(), has_ended: false }
     }
 
     /// Restricts it to matching events.
     pub fn matching(mut self, criteria: Criteria) -> Self {
-        self.cursor().read.criteria = criteria;
+        self.cursor().request.read.criteria = criteria;
         self
     }
 
     /// Restricts it to this stream.
     pub fn stream(mut self, stream: impl Into<String>) -> Self {
-        self.cursor().read.stream = Some(stream.into());
+        self.cursor().request.read.stream = Some(stream.into());
         self
     }
 
     /// Sets what happens at an erased event; by default it is skipped.
     pub fn erased(mut self, erased: Erased) -> Self {
-        self.cursor().erased = erased;
+        self.cursor().request.erased = erased;
         self
     }
 
     /// Sets the context to read: `default` if none is set.
     pub fn context(mut self, name: impl ContextRef) -> Self {
-        self.cursor().read.context = name.id_and_name().0;
+        self.cursor().request.read.context = name.id_and_name().0;
         self
     }
 
     /// Fails with [`HISTORY_CHANGED`](crate::codes::HISTORY_CHANGED) unless the store continues this history of an
     /// earlier tail or read. Pass [`History::EMPTY`] on the first run.
     pub fn in_history(mut self, history: History) -> Self {
-        self.cursor().history = Some(history);
+        self.cursor().request.history = Some(history);
         self
     }
 
@@ -98,14 +99,14 @@ impl Tail {
     /// while [`next`](Self::next) waits, so that a program can store it from time to time, and resume there.
     #[must_use]
     pub fn position(&self) -> Position {
-        self.ready.front().map_or(self.cursor.read.from, |stored| stored.position)
+        self.ready.front().map_or(self.cursor.request.read.from, |stored| stored.position)
     }
 
     /// Returns the history to store with the [`position`](Self::position). On an embedded node it remains empty unless
     /// [`in_history`](Self::in_history) was called.
     #[must_use]
     pub fn history(&self) -> History {
-        self.cursor.history.unwrap_or_default()
+        self.cursor.request.history.unwrap_or_default()
     }
 
     /// Waits for the next event and returns it.
@@ -146,17 +147,14 @@ impl Stream for Tail {
 /// The place from which the next page is read.
 struct Cursor {
     node: Node,
-    read: Read,
-    erased: Erased,
-    history: Option<History>,
+    request: ReadEvents,
     /// The answer of a remote server, which sends events as they arrive.
     remote: Option<client::Reading>,
 }
 
 impl Cursor {
     fn fetch(&mut self) -> Fetch {
-        let (node, read) = (self.node.clone(), self.read.clone());
-        let mut copy = Self { node, read, erased: self.erased, history: self.history, remote: self.remote.take() };
+        let mut copy = Self { node: self.node.clone(), request: self.request.clone(), remote: self.remote.take() };
         // In a task, since a stream that is not polled must not keep a transaction of a database open.
         let task = AbortOnDropHandle::new(tokio::spawn(async move {
             let events = copy.advance().await;
@@ -174,24 +172,25 @@ impl Cursor {
 
     async fn advance(&mut self) -> Result<Vec<Stored>, ApiError> {
         let page = self.next_page().await?;
-        (self.read.from, self.read.continues) = (page.next.max(self.read.from), true);
+        (self.request.read.from, self.request.read.continues) = (page.next.max(self.request.read.from), true);
         Ok(page.events)
     }
 
     async fn next_page(&mut self) -> Result<Page, ApiError> {
         if let Some(client) = &self.node.0.client {
-            let history = self.history.unwrap_or_default();
-            let read =
-                || client.tail(Read { limit: None, ..self.read.clone() }).erased(self.erased).in_history(history);
-            let remote = self.remote.get_or_insert_with(read);
+            let remote = self.remote.get_or_insert_with(|| {
+                let mut request = self.request.clone();
+                request.read.limit = None;
+                client::Reading::new(client.clone(), request)
+            });
             let page = remote.page().await?;
-            self.history = Some(remote.history());
+            self.request.history = Some(remote.history());
             // The server has passed this page, so it has to be asked for again.
             return page.expect("a tail without a limit has no end").unpack().inspect_err(|_| self.remote = None);
         }
-        let page = self.erased.apply(self.node.with_stubs(Request::Tail(self.read.clone())).await?)?;
-        if let Some(history) = self.history {
-            self.history = Some(continued(&self.node, history, self.read.context, page.to).await?);
+        let page = self.request.erased.apply(self.node.with_stubs(self.request.clone()).await?)?;
+        if let Some(history) = self.request.history {
+            self.request.history = Some(continued(&self.node, history, self.request.read.context, page.to).await?);
         }
         if page.events.is_empty() && page.end {
             tokio::time::sleep(POLL_DELAY).await;

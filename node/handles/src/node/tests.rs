@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::*;
+use crate::api::{Adapter, Answers};
 use crate::codes;
 use crate::{
     api::{
@@ -45,7 +46,7 @@ impl Answers for Script {
 
 fn node(answers: impl IntoIterator<Item = Result<Reply, ApiError>>) -> (Node, Arc<Script>) {
     let script = Arc::new(Script { answers: Mutex::new(answers.into_iter().collect()), ..Script::default() });
-    (Node::over(script.clone(), "a", RETRY_TIME), script)
+    (Node::over(Arc::new(Adapter(script.clone())), "a", RETRY_TIME), script)
 }
 
 fn appended(first: u64) -> Result<Reply, ApiError> {

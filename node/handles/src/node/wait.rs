@@ -6,7 +6,7 @@ use evener_core::id::{ContextId, Position};
 
 use super::Node;
 use crate::{
-    api::{Read, Request},
+    api::{Read, ReadEvents},
     error::ApiError,
 };
 
@@ -44,5 +44,5 @@ pub(super) async fn caught_up(node: &Node, processor: &str, to: Option<Position>
 pub(super) async fn head(node: &Node, context: ContextId) -> Result<Position, ApiError> {
     // A page beyond the head has it as its marker, and needs no event, which may be archived.
     let read = Read { context, from: Position(u64::MAX >> 1), limit: Some(0), ..Read::default() };
-    Ok(node.with_stubs(Request::Read(read)).await?.marker)
+    Ok(node.with_stubs(ReadEvents::read(read)).await?.marker)
 }

@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, join_all};
+use evener_core::{
+    append::{self, Appended},
+    limits::Limits,
+};
+use futures::future::join_all;
 
 use super::EventStore;
 use crate::{
-    api::{Answers, Page, PageSize, Reply, Request, Tracked, mismatch, retry::RETRY_TIME},
+    api::{AnyReply, AnyRequest, Erased, Pending, ReadEvents, Service, Tracked, ask},
     codes,
     error::ApiError,
-    event::PackedEvents,
     node::Node,
 };
 
@@ -31,30 +34,41 @@ impl Node {
     /// # }
     /// ```
     pub fn on(store: impl EventStore + 'static) -> Self {
-        Self::over(Arc::new(StoreAnswers(store)), "store", RETRY_TIME)
+        Self::of_store(Arc::new(StoreService(Box::new(store))))
     }
 }
 
 /// A store that answers the requests of a node, as far as they concern events.
-struct StoreAnswers<S>(S);
+struct StoreService(Box<dyn EventStore>);
 
-impl<S: EventStore + 'static> Answers for StoreAnswers<S> {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
+impl Service for StoreService {
+    fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
         Box::pin(async move {
-            match request {
-                Request::Append(request) => self.0.append(request).await.map(Reply::Appended),
-                Request::AppendMany(requests) => {
-                    let answers = requests.into_iter().map(|request| self.0.append(request));
-                    Ok(Reply::Many(join_all(answers).await))
+            match request.clone() {
+                AnyRequest::Append(request) => self.0.append(request.0).await.map(AnyReply::Append),
+                AnyRequest::AppendMany(requests) => {
+                    let answers = requests.0.into_iter().map(|request| self.0.append(request));
+                    Ok(AnyReply::AppendMany(join_all(answers).await))
                 }
-                Request::Read(read) => self.0.read(read).await.map(Reply::Page),
-                Request::Tail(read) => self.0.tail(read).await.map(Reply::Page),
-                Request::Tracked(context, source) => {
+                AnyRequest::Read(ReadEvents { read, is_tail, erased, .. }) => {
+                    let page = match (is_tail, erased) {
+                        (false, Erased::Stubs) => self.0.read_with_stubs(read),
+                        (true, Erased::Stubs) => self.0.tail_with_stubs(read),
+                        (false, _) => self.0.read(read),
+                        (true, _) => self.0.tail(read),
+                    };
+                    Ok(AnyReply::Read(page.await?.pack()))
+                }
+                AnyRequest::Tracked(ask::Tracked(context, source)) => {
                     let position = self.0.tracked(context, source.clone()).await?;
-                    Ok(Reply::Tracked(Tracked { source, position }))
+                    Ok(AnyReply::Tracked(Tracked { source, position }))
                 }
-                Request::SaveSnapshot(snapshot) => self.0.save_snapshot(snapshot).await.map(Reply::SavedSnapshot),
-                _ => {
+                AnyRequest::SaveSnapshot(snapshot) => {
+                    self.0.save_snapshot(snapshot.0).await.map(AnyReply::SaveSnapshot)
+                }
+                other => {
+                    // The other verbs have their own error.
+                    other.into_released()?;
                     let why = "this event store only stores events; it has no processors or operations";
                     let hint = "use a node of a cluster; on a database, the store's `run` runs processors";
                     Err(ApiError::new(&codes::INVALID_CHANGE, why).hint(hint))
@@ -63,21 +77,11 @@ impl<S: EventStore + 'static> Answers for StoreAnswers<S> {
         })
     }
 
-    fn packed_page<'r>(
-        &'r self,
-        request: &'r Request,
-        _: PageSize,
-    ) -> BoxFuture<'r, Result<Page<PackedEvents>, ApiError>> {
-        Box::pin(async move {
-            match request.clone() {
-                Request::Read(read) => self.0.read_with_stubs(read).await.map(Page::pack),
-                Request::Tail(read) => self.0.tail_with_stubs(read).await.map(Page::pack),
-                _ => Err(mismatch()),
-            }
-        })
+    fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended> {
+        self.0.append(request.clone())
     }
 
-    fn has_histories(&self) -> bool {
-        true
+    fn limits(&self) -> Limits {
+        Limits::DEFAULT
     }
 }

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 
 use super::{EventStore, event_store::without_stubs};
 use crate::{
-    api::{Erased, Page, Read, Request, SaveSnapshot, SavedSnapshot, ask},
+    api::{Erased, Page, Read, ReadEvents, SaveSnapshot, SavedSnapshot, ask},
     cloudevent,
     error::ApiError,
     node::{Node, limited_page},
@@ -34,13 +34,13 @@ impl EventStore for Node {
         Box::pin(async move {
             match read.limit.filter(|limit| *limit > 0 && self.is_client()) {
                 Some(limit) => limited_page(self, read, limit).await,
-                None => self.with_stubs(Request::Read(read)).await,
+                None => self.with_stubs(ReadEvents::read(read)).await,
             }
         })
     }
 
     fn tail_with_stubs(&self, read: Read) -> BoxFuture<'_, Result<Page, ApiError>> {
-        Box::pin(self.with_stubs(Request::Tail(read)))
+        Box::pin(self.with_stubs(ReadEvents::tail(read)))
     }
 
     fn head(&self, context: ContextId) -> BoxFuture<'_, Result<Position, ApiError>> {

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::source::rewrites;
 use crate::{
-    api::{Answers, Ask, BackupPart, BackupRequest, VerifiedChunk, VerifiedFiles, ask},
+    api::{Adapter, Answers, Ask, BackupPart, BackupRequest, VerifiedChunk, VerifiedFiles, ask},
     codes,
     error::ApiError,
 };
@@ -238,7 +238,7 @@ async fn until_sealed(answers: &dyn Answers, request: BackupRequest, end: u64) {
 }
 
 async fn ask(answers: &dyn Answers, request: BackupRequest) -> Result<BackupPart, ApiError> {
-    ask::Backup(request).send(answers).await
+    ask::Backup(request).send(&Adapter(answers)).await
 }
 
 fn none_answered(found: &Comparison) -> ApiError {

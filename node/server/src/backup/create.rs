@@ -34,7 +34,7 @@ use super::{
     tar_file::{TarFile, check_new, is_tar},
 };
 use crate::{
-    api::{Answers, Ask, BackupRequest, Cut, ask},
+    api::{Adapter, Answers, Ask, BackupPurpose, BackupRequest, BackupStep, Cut},
     codes,
     error::ApiError,
 };
@@ -153,8 +153,8 @@ pub(super) async fn backup_in(
 
 /// Tells the cluster of a backup, for its verdict. The backup is good even if this fails.
 pub(super) async fn report_completed(answers: &dyn Answers, done: &Backup) {
-    let report = BackupRequest { last: Some(done.cut.entry), offset: BackupRequest::COMPLETED, ..Default::default() };
-    drop(ask::Backup(report).send(answers).await);
+    let part = BackupRequest { last: Some(done.cut.entry), ..Default::default() };
+    drop(BackupStep { purpose: BackupPurpose::Completed, part }.send(&Adapter(answers)).await);
 }
 
 async fn backup_to_tar(answers: &dyn Answers, tar: TarFile, rate: u64) -> Result<Backup, ApiError> {

@@ -30,7 +30,7 @@ use super::{
     pruning::{self, Collection, is_name, new_name, prune, read_kept},
 };
 use crate::{
-    api::{Answers, Ask, ask},
+    api::{Adapter, Answers, Ask, ask},
     codes,
     error::ApiError,
 };
@@ -69,7 +69,7 @@ pub(super) async fn add(
     let failed = |error: io::Error| {
         ApiError::new(&codes::FILE, format!("failed to keep backups in {}: {error}", directory.display()))
     };
-    let cluster = ask::ClusterStatus.send(answers).await?;
+    let cluster = ask::ClusterStatus.send(&Adapter(answers)).await?;
     let next = directory.join(NEXT);
     check_target(&next)?;
     let _lock =

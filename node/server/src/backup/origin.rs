@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use super::BackupOptions;
 use crate::{
-    api::{Answers, Ask, ask},
+    api::{Adapter, Answers, Ask, ask},
     codes,
     error::ApiError,
 };
@@ -34,7 +34,7 @@ impl Origin {
         if options.servers.is_empty() {
             return Ok(None);
         }
-        let status = ask::ClusterStatus.send(answers).await?;
+        let status = ask::ClusterStatus.send(&Adapter(answers)).await?;
         let members = status.members.iter().flat_map(|member| [member.http.as_str(), member.peer.as_str()]);
         // Many machines reach a bucket, and each has its own loopback addresses.
         let machine = fs::read_to_string("/proc/sys/kernel/hostname").ok().filter(|_| is_for_bucket);

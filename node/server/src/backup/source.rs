@@ -15,7 +15,7 @@ use super::{
     chunk_copy::{ChunkCopy, FOOTER_END_BYTES, footer_hash},
 };
 use crate::{
-    api::{Answers, Ask, BackupPart, BackupRequest, Cut, Rewrites, ask},
+    api::{Adapter, Answers, Ask, BackupPart, BackupPurpose, BackupRequest, BackupStep, Cut, Rewrites, ask},
     codes,
     error::ApiError,
 };
@@ -48,8 +48,8 @@ pub(super) struct Source<'a> {
 
 /// Asks a node what the erasures up to entry `last`, or all of them, have rewritten.
 pub(super) async fn rewrites(answers: &dyn Answers, last: Option<u64>) -> Result<(BackupPart, Rewrites), ApiError> {
-    let request = BackupRequest { last, offset: BackupRequest::REWRITES, ..BackupRequest::default() };
-    let part = ask::Backup(request).send(answers).await?;
+    let step = BackupStep { purpose: BackupPurpose::Rewrites, part: BackupRequest { last, ..Default::default() } };
+    let part = step.send(&Adapter(answers)).await?;
     let found = if part.bytes.is_empty() { Ok(Rewrites::default()) } else { serde_json::from_slice(&part.bytes) };
     Ok((part, found.map_err(|error| odd(&error.to_string()))?))
 }
@@ -81,7 +81,7 @@ impl<'a> Source<'a> {
 
     /// Returns the next bytes of a chunk.
     pub(super) async fn part(&self, first: LogIndex, offset: u64) -> Result<BackupPart, ApiError> {
-        let part = ask::Backup(BackupRequest { offset, ..self.request(first) }).send(self.answers).await?;
+        let part = ask::Backup(BackupRequest { offset, ..self.request(first) }).send(&Adapter(self.answers)).await?;
         let fits = part.end <= chunk_file_bytes_max(self.first.chunk_bytes);
         if fits && (part.chunk, part.offset) == (first.0, offset) { Ok(part) } else { Err(odd(OTHER_PART)) }
     }
@@ -133,7 +133,8 @@ impl<'a> Source<'a> {
                 break;
             }
             // This also starts the repair.
-            let checked = ask::Backup(BackupRequest { verify: true, ..self.request(first) }).send(self.answers).await;
+            let checked =
+                ask::Backup(BackupRequest { verify: true, ..self.request(first) }).send(&Adapter(self.answers)).await;
             if !checked.is_ok_and(|part| part.verified.is_none_or(|it| it.damage.is_none())) {
                 sleep(REPAIR_WAIT).await;
             }

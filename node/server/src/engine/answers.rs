@@ -3,10 +3,9 @@
 
 use evener_core::{
     append::{self, Appended},
-    id::{ContextId, Position},
     limits::Limits,
 };
-use futures::future::{BoxFuture, FutureExt, join_all};
+use futures::future::{FutureExt, join_all};
 use tokio::{runtime::Handle, time::timeout};
 
 use super::{
@@ -16,8 +15,8 @@ use super::{
 };
 use crate::{
     api::{
-        Answers, BorrowedEvent, ClusterReport, Erased, HISTORY_OPERATIONS_MAX, JsonRequest, Page, PageSize, Reply,
-        Request, StatusReport, mismatch,
+        self, Answer, AnyReply, AnyRequest, Erased, HISTORY_OPERATIONS_MAX, MakeChange, Operation, Page, Pending,
+        ReadEvents, Reply, Request, Service, StatusReport, ask,
     },
     error::{ApiError, Class},
     event::PackedEvents,
@@ -46,67 +45,26 @@ impl Engine {
 
     /// Answers one request.
     pub async fn call(&self, request: Request) -> Result<Reply, ApiError> {
-        match request {
-            Request::Append(request) => self.append(&request).await.map(Reply::Appended),
-            Request::AppendMany(requests) => self.append_many(&requests).await,
-            Request::Read(request) => {
-                Erased::Fail.apply(read::read(self, &request, PageSize::SMALL).await?.unpack()?).map(Reply::Page)
-            }
-            Request::Tail(request) => {
-                Erased::Skip.apply(read::tail(self, &request, PageSize::SMALL).await?.unpack()?).map(Reply::Page)
-            }
-            Request::SaveSnapshot(request) => snapshots::save(self, request).await.map(Reply::SavedSnapshot),
-            Request::Tracked(context, source) => read::tracked(self, context, source).await.map(Reply::Tracked),
-            Request::Processors => {
-                let reported = self.reported_by_owners(None).await;
-                let mut all = lag::processors(self, &reported).await;
-                all.extend(applications::processors(self).await.into_iter().map(|(_, shown)| shown));
-                all.sort_by(|a, b| a.name.cmp(&b.name));
-                Ok(Reply::Processors(all))
-            }
-            Request::Processor(name) => {
-                if let Some((_, mut found)) = applications::processor(self, &name).await {
-                    found.history = applications::history(self, &name).await;
-                    found.history.truncate(HISTORY_OPERATIONS_MAX);
-                    return Ok(Reply::Processor(Box::new(found)));
-                }
-                // This is how clients wait for a processor.
-                self.cluster().await_progress();
-                let reported = self.reported_by_owners(Some(&name)).await;
-                self.found(|| lag::find(self, &name)).await?;
-                let mut found = lag::processor(self, &name, &reported).await?;
-                found.history = operations::history(self, &name);
-                Ok(Reply::Processor(found))
-            }
-            Request::Busiest(name) => busiest::list(self, &name).await.map(Reply::Busiest),
-            Request::DeadLetters(name, sequence) => {
-                self.found(|| letters::list(self, &name, sequence.as_deref())).await.map(Reply::DeadLetters)
-            }
-            Request::Contexts => Ok(Reply::Contexts(node_status::contexts(&self.cluster().state()))),
-            Request::Status => Ok(Reply::Status(Box::new(node_status::status(self)))),
-            Request::ClusterStatus => Ok(Reply::Cluster(Box::new(node_status::cluster(self).await.status))),
-            Request::Operations(filter) => {
-                operations::check(&filter)?;
-                if let Some(all) = applications::operations(self, &filter).await {
-                    return Ok(Reply::Operations(all));
-                }
-                self.found(|| operations::list(self, &filter)).await.map(Reply::Operations)
-            }
-            Request::Operation(id) => match self.found(|| operations::one(self, id)).await {
-                Ok(found) => Ok(Reply::Operation(found)),
-                Err(unknown) => applications::operation(self, id).await.map(Reply::Operation).ok_or(unknown),
-            },
-            Request::Backup(request) => backup::part(self, request).await.map(Reply::Backup),
-            Request::Change(request) if applications::is_for_application(self, &request) => {
-                Box::pin(applications::change(self, request)).await.map(Reply::Operation)
-            }
-            Request::Change(request) => change::change(self, request).await.map(Reply::Operation),
-        }
+        self.serve(&request.into()).await?.into_released()
     }
 
-    async fn append_many(&self, requests: &[append::Request]) -> Result<Reply, ApiError> {
-        let answers = requests.iter().map(|request| self.append(request));
-        Ok(Reply::Many(self.cluster().together(join_all(answers)).await))
+    /// Records the position of a source under conditions, without events. Only UmaDB's protocol allows that.
+    pub(crate) async fn track(&self, request: &append::Request) -> Result<Appended, ApiError> {
+        self.cluster().append(request).await.map_err(|error| self.api_error(error))
+    }
+
+    /// Checks that new events of the cluster would arrive here.
+    ///
+    /// # Errors
+    /// If this node has been without a leader or a majority for several seconds, so others may have newer events.
+    pub fn check_follows_log(&self) -> Result<(), ApiError> {
+        read::check_follows_log(self)
+    }
+
+    /// Returns whether readers are given a history. During an upgrade they are not, because the node on which they
+    /// resume might refuse it.
+    pub(crate) fn has_histories(&self) -> bool {
+        read::has_histories(self)
     }
 
     /// Collects what the owners of segments report about one processor, or about all.
@@ -146,73 +104,140 @@ impl Engine {
     }
 }
 
-impl Answers for Engine {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
-        Box::pin(self.call(request))
+impl Service for Engine {
+    fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
+        request.answer(self)
     }
 
-    fn call_json<'r>(&'r self, request: &'r JsonRequest) -> BoxFuture<'r, Result<serde_json::Value, ApiError>> {
-        Box::pin(request.answer(self))
-    }
-
-    fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
+    fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended> {
         Box::pin(self.append(request))
-    }
-
-    fn track<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Result<Appended, ApiError>> {
-        Box::pin(async { self.cluster().append(request).await.map_err(|error| self.api_error(error)) })
-    }
-
-    fn applied_head(&self, context: ContextId) -> Option<Position> {
-        Some(self.cluster().events().head(context))
-    }
-
-    fn append_borrowed<'r>(
-        &'r self,
-        requests: &'r [append::Request<BorrowedEvent<'r>>],
-    ) -> BoxFuture<'r, Result<Reply, ApiError>> {
-        Box::pin(self.append_all(requests).map(|answers| Ok(Reply::Many(answers))))
-    }
-
-    fn call_ref<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, Result<Reply, ApiError>> {
-        match request {
-            Request::Append(request) => Box::pin(async { self.append(request).await.map(Reply::Appended) }),
-            Request::AppendMany(requests) => Box::pin(self.append_many(requests)),
-            other => Box::pin(self.call(other.clone())),
-        }
-    }
-
-    fn packed_page<'r>(
-        &'r self,
-        request: &'r Request,
-        size: PageSize,
-    ) -> BoxFuture<'r, Result<Page<PackedEvents>, ApiError>> {
-        match request {
-            Request::Read(request) => Box::pin(read::read(self, request, size)),
-            Request::Tail(request) => Box::pin(read::tail(self, request, size)),
-            _ => Box::pin(async { Err(mismatch()) }),
-        }
-    }
-
-    fn status_report(&self) -> BoxFuture<'_, Result<StatusReport, ApiError>> {
-        Box::pin(async {
-            Ok(Literal::<StatusReport> { status: node_status::status(self), security: self.security() }.build())
-        })
-    }
-
-    fn cluster_report(&self) -> BoxFuture<'_, Result<ClusterReport, ApiError>> {
-        Box::pin(node_status::cluster(self).map(Ok))
-    }
-
-    fn check_follows_log(&self) -> Result<(), ApiError> {
-        read::check_follows_log(self)
-    }
-
-    fn has_histories(&self) -> bool {
-        read::has_histories(self)
     }
 
     fn limits(&self) -> Limits {
         self.cluster().state().limits
+    }
+}
+
+impl Answer<ask::Append> for Engine {
+    async fn answer(&self, request: &ask::Append) -> Result<Appended, ApiError> {
+        self.append(&request.0).await
+    }
+}
+
+impl Answer<ask::AppendMany> for Engine {
+    async fn answer(&self, requests: &ask::AppendMany) -> Result<Vec<Result<Appended, ApiError>>, ApiError> {
+        Ok(self.cluster().together(join_all(requests.0.iter().map(|request| self.append(request)))).await)
+    }
+}
+
+impl Answer<ReadEvents> for Engine {
+    async fn answer(&self, request: &ReadEvents) -> Result<Page<PackedEvents>, ApiError> {
+        let ReadEvents { ref read, is_tail, erased, size, .. } = *request;
+        let page = if is_tail { read::tail(self, read, size).await? } else { read::read(self, read, size).await? };
+        if erased == Erased::Stubs { Ok(page) } else { request.select(page) }
+    }
+}
+
+impl Answer<ask::SaveSnapshot> for Engine {
+    async fn answer(&self, request: &ask::SaveSnapshot) -> Result<api::SavedSnapshot, ApiError> {
+        snapshots::save(self, request.0.clone()).await
+    }
+}
+
+impl Answer<ask::Tracked> for Engine {
+    async fn answer(&self, ask::Tracked(context, source): &ask::Tracked) -> Result<api::Tracked, ApiError> {
+        read::tracked(self, *context, source.clone()).await
+    }
+}
+
+impl Answer<ask::Processors> for Engine {
+    async fn answer(&self, _: &ask::Processors) -> Result<Vec<api::Processor>, ApiError> {
+        let reported = self.reported_by_owners(None).await;
+        let mut all = lag::processors(self, &reported).await;
+        all.extend(applications::processors(self).await.into_iter().map(|(_, shown)| shown));
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(all)
+    }
+}
+
+impl Answer<ask::Processor> for Engine {
+    async fn answer(&self, ask::Processor(name): &ask::Processor) -> Result<Box<api::Processor>, ApiError> {
+        if let Some((_, mut found)) = applications::processor(self, name).await {
+            found.history = applications::history(self, name).await;
+            found.history.truncate(HISTORY_OPERATIONS_MAX);
+            return Ok(Box::new(found));
+        }
+        // This is how clients wait for a processor.
+        self.cluster().await_progress();
+        let reported = self.reported_by_owners(Some(name)).await;
+        self.found(|| lag::find(self, name)).await?;
+        let mut found = lag::processor(self, name, &reported).await?;
+        found.history = operations::history(self, name);
+        Ok(found)
+    }
+}
+
+impl Answer<ask::Busiest> for Engine {
+    async fn answer(&self, ask::Busiest(name): &ask::Busiest) -> Result<Vec<api::BusySequence>, ApiError> {
+        busiest::list(self, name).await
+    }
+}
+
+impl Answer<ask::DeadLetters> for Engine {
+    async fn answer(&self, request: &ask::DeadLetters) -> Result<Vec<api::DeadLetter>, ApiError> {
+        let ask::DeadLetters(name, sequence) = request;
+        self.found(|| letters::list(self, name, sequence.as_deref())).await
+    }
+}
+
+impl Answer<ask::Contexts> for Engine {
+    async fn answer(&self, _: &ask::Contexts) -> Result<Vec<api::Context>, ApiError> {
+        Ok(node_status::contexts(&self.cluster().state()))
+    }
+}
+
+impl Answer<api::GetStatus> for Engine {
+    async fn answer(&self, _: &api::GetStatus) -> Result<Box<StatusReport>, ApiError> {
+        Ok(Box::new(Literal::<StatusReport> { status: node_status::status(self), security: self.security() }.build()))
+    }
+}
+
+impl Answer<api::GetCluster> for Engine {
+    async fn answer(&self, _: &api::GetCluster) -> Result<Box<api::ClusterReport>, ApiError> {
+        Ok(Box::new(node_status::cluster(self).await))
+    }
+}
+
+impl Answer<ask::Operations> for Engine {
+    async fn answer(&self, ask::Operations(filter): &ask::Operations) -> Result<Vec<Operation>, ApiError> {
+        operations::check(filter)?;
+        if let Some(all) = applications::operations(self, filter).await {
+            return Ok(all);
+        }
+        self.found(|| operations::list(self, filter)).await
+    }
+}
+
+impl Answer<ask::Operation> for Engine {
+    async fn answer(&self, &ask::Operation(id): &ask::Operation) -> Result<Operation, ApiError> {
+        match self.found(|| operations::one(self, id)).await {
+            Ok(found) => Ok(found),
+            Err(unknown) => applications::operation(self, id).await.ok_or(unknown),
+        }
+    }
+}
+
+impl Answer<api::BackupStep> for Engine {
+    async fn answer(&self, step: &api::BackupStep) -> Result<api::BackupPart, ApiError> {
+        backup::part(self, *step).await
+    }
+}
+
+impl Answer<MakeChange> for Engine {
+    async fn answer(&self, request: &MakeChange) -> Result<Operation, ApiError> {
+        if applications::is_for_application(self, &request.change) {
+            return Box::pin(applications::change(self, request.change.clone())).await;
+        }
+        change::change(self, request).await
     }
 }

@@ -54,7 +54,7 @@ impl Engine {
     }
 
     /// Answers appends that have arrived together, and whose events have their ids.
-    pub(super) async fn append_all(&self, requests: &[Request<impl EventContent + Clone>]) -> Vec<Answer> {
+    pub(crate) async fn append_all(&self, requests: &[Request<impl EventContent + Clone>]) -> Vec<Answer> {
         self.cluster().together(join_all(requests.iter().map(|request| self.append_identified(request)))).await
     }
 

@@ -9,7 +9,7 @@ use evener_store::journal::ChunkPart;
 
 use super::local::Engine;
 use crate::{
-    api::{BackupPart, BackupRequest, Cut, Rewrites, VerifiedChunk, VerifiedFiles},
+    api::{BackupPart, BackupPurpose, BackupRequest, BackupStep, Cut, Rewrites, VerifiedChunk, VerifiedFiles},
     codes,
     error::{ApiError, is_of_archive},
     text::describe::time_text,
@@ -18,9 +18,12 @@ use crate::{
 /// Bytes of one part: `backup_part_bytes_max`. Enough that requests cost little, and little enough that a read delays
 /// no append.
 const PART_BYTES_MAX: usize = 1 << 20;
+/// An offset beyond the end of every chunk, which JavaScript can still read in a reply.
+const NO_BYTES: u64 = 1 << 52;
 
 /// Returns the next part of a backup.
-pub(super) async fn part(engine: &Engine, request: BackupRequest) -> Result<BackupPart, ApiError> {
+pub(super) async fn part(engine: &Engine, step: BackupStep) -> Result<BackupPart, ApiError> {
+    let BackupStep { purpose, part: request } = step;
     let cluster = engine.cluster();
     let (last, cut) = match request.last {
         Some(last) => (LogIndex(last), None),
@@ -32,11 +35,12 @@ pub(super) async fn part(engine: &Engine, request: BackupRequest) -> Result<Back
         }
     };
     // A new backup needs the state of its cut; any other request needs one that includes `last`.
-    let describe = || (request.offset == BackupRequest::REWRITES).then(|| rewrites(cluster, last));
+    let describe = || (purpose == BackupPurpose::Rewrites).then(|| rewrites(cluster, last));
     let at_cut = cut.as_ref().and_then(|_| describe());
     cluster.wait_on_disk(last).await.map_err(|error| engine.api_error(error))?;
     let (id, chunk_bytes) = (cluster.id().0, cluster.chunk_bytes());
     let BackupRequest { chunk, offset, verify, others, .. } = request;
+    let offset = if purpose == BackupPurpose::Copy { offset } else { NO_BYTES };
     let others = match others {
         Some(offset) => Some(verify_other_files(engine, offset).await?),
         None => None,
@@ -47,7 +51,7 @@ pub(super) async fn part(engine: &Engine, request: BackupRequest) -> Result<Back
             ApiError::new(&codes::BAD_BODY, message).hint("ask for the chunk that `next` of the last part names")
         );
     };
-    if offset == BackupRequest::COMPLETED {
+    if purpose == BackupPurpose::Completed {
         let now = cluster.wall_time();
         engine.monitor().last_backup.merge(vec![now.0], now).await;
     }
@@ -139,7 +143,7 @@ mod tests {
     #[tokio::test]
     async fn p10_surplus_requests_are_refused_with_their_limit_and_a_retry_hint() {
         let engine = alone().await;
-        let last = part(&engine, BackupRequest::default()).await.unwrap().cut.map(|cut| cut.entry);
+        let last = part(&engine, BackupRequest::default().into()).await.unwrap().cut.map(|cut| cut.entry);
         let copy = BackupRequest { last, ..BackupRequest::default() };
         for (request, limit) in [
             (copy, "backup_reads_waiting_max = 64"),
@@ -147,12 +151,12 @@ mod tests {
             (BackupRequest { others: Some(0), ..copy }, "verifications_waiting_max = 32"),
         ] {
             // On one thread, all of them arrive before the first one runs.
-            let answers = unconstrained(join_all((0..100).map(|_| part(&engine, request)))).await;
+            let answers = unconstrained(join_all((0..100).map(|_| part(&engine, request.into())))).await;
             assert!(answers[..33].iter().all(Result::is_ok), "{request:?}");
             let refused = answers[99].as_ref().expect_err(limit);
             assert!(refused.is(&codes::OVERLOADED) && refused.message.contains(limit), "{refused}");
             assert!(refused.may_repeat() && refused.retry_after_ms.is_some(), "{refused}");
-            part(&engine, request).await.expect("a retry succeeds");
+            part(&engine, request.into()).await.expect("a retry succeeds");
         }
     }
 }

@@ -31,7 +31,7 @@ use super::{
     versions,
 };
 use crate::{
-    api::{Change, Operation, OperationState, What},
+    api::{Change, MakeChange, Operation, OperationState, What},
     codes,
     error::ApiError,
     model::start::CreateRequest,
@@ -45,15 +45,16 @@ use position_at::position_at;
 pub(super) use reset::reset_waits_for;
 
 /// Makes a change, or in a dry run describes what it would do.
-pub(super) async fn change(engine: &Engine, change: Change) -> Result<Operation, ApiError> {
+pub(super) async fn change(engine: &Engine, request: &MakeChange) -> Result<Operation, ApiError> {
+    let change = &request.change;
     let (id, events, position) = {
         let state = engine.cluster().state();
         let what = &change.what;
         (change.operation, letters::given_up(&state, what), change_log::passes_over(&state, what))
     };
-    match make(engine, &change).await {
+    match make(engine, request).await {
         Ok(done) => {
-            change_log::changed(&change, &done, position);
+            change_log::changed(change, &done, position);
             let Done { state, why, changed, losses } = done;
             let why = why.into_iter().chain(losses).reduce(|why, loss| format!("{why}; {loss}"));
             Ok(Operation { operation: id, state, why, changed, events, dry_run: change.dry_run, note: None })
@@ -93,7 +94,7 @@ impl Done {
 }
 
 /// Converts a change to its command and performs it.
-async fn make(engine: &Engine, change: &Change) -> Result<Done, ApiError> {
+async fn make(engine: &Engine, MakeChange { change, reset }: &MakeChange) -> Result<Done, ApiError> {
     use command::Change as To;
     let command = match change.what.clone() {
         What::Create(request) => return create(engine, *request, change).await,
@@ -111,7 +112,7 @@ async fn make(engine: &Engine, change: &Change) -> Result<Done, ApiError> {
         What::Release(name, segment) => To::Release(name, segment),
         What::Unpin(name, segment) => To::Unpin(name, segment),
         What::SkipEvent(name, segment, position) => To::SkipEvent(name, segment, position),
-        What::Reset(name, request) => return reset::reset(engine, name, &request, change).await,
+        What::Reset(name, request) => return reset::reset(engine, name, &request, *reset, change).await,
         What::Split(name, segment) => To::Split(name, segment),
         What::Merge(name, segment) => To::Merge(name, segment),
         What::Move(name, segment, node) => {

@@ -54,9 +54,9 @@ impl ClientListener {
         let (listener, advertised) = bind(&runtime, &settings.listen, settings.advertise.as_ref()).await?;
         let scheme = if tls.is_some() { "https" } else { "http" };
         let url = format!("{scheme}://{advertised}");
-        let mut gate = Gate::open(Arc::new(cell.clone()), remote, metrics.clone(), health, Hosts::of(settings));
+        let mut gate = Gate::open(cell, remote, metrics.clone(), health, Hosts::of(settings));
         if tls.is_some() {
-            threads.spawn(gate.secure(cell, security));
+            threads.spawn(gate.secure(security));
         }
         let tls = tls.map(|config| Tls::new(Arc::unwrap_or_clone(config), security));
         let gate = Arc::new(gate);

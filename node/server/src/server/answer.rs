@@ -7,14 +7,14 @@ use axum::{
 };
 
 use crate::{
-    api::{Operation, OperationState, Reply, Verb},
+    api::{AnyReply, Operation, OperationState, Verb},
     error::ApiError,
     wire,
 };
 
 /// Returns the response with an answer.
-pub(super) fn reply(verb: Verb, answer: &Reply) -> Response {
-    let body = wire::encode(answer).expect("pages of events are streamed");
+pub(super) fn reply(verb: Verb, answer: &AnyReply) -> Response {
+    let body = wire::encode_reply(answer).expect("pages of events are streamed");
     let kind = match verb {
         Verb::AppendMany => "application/x-ndjson",
         Verb::Backup => "application/octet-stream",

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{Caller, answer::reply, traces};
 use crate::{
-    api::{Reply, Request, Verb, mismatch},
+    api::{AnyReply, AnyRequest, Verb, ask, mismatch},
     cloudevent,
     error::ApiError,
     wire::{self, Call},
@@ -17,13 +17,13 @@ use crate::{
 
 /// Answers an append.
 pub(super) async fn answer(caller: &Caller, headers: &HeaderMap, call: &Call) -> Result<Response, ApiError> {
-    let Request::Append(append) = call.parse(Verb::Append)? else { return Err(mismatch()) };
+    let AnyRequest::Append(ask::Append(append)) = call.to_request(Verb::Append)? else { return Err(mismatch()) };
     let warnings = cloudevent::likely_mistakes(&append.events);
-    let answer = Reply::Appended(traces::append(caller, headers, append).await?);
+    let answer = AnyReply::Append(traces::append(caller, headers, append).await?);
     if warnings.is_empty() {
         return Ok(reply(Verb::Append, &answer));
     }
-    let mut body: Value = wire::read_answer(&wire::encode(&answer).ok_or_else(mismatch)?)?;
+    let mut body: Value = wire::read_answer(&wire::encode_reply(&answer).ok_or_else(mismatch)?)?;
     body["warnings"] = warnings.into();
     Ok(Json(body).into_response())
 }

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{body::Budget, connections::Origin, hosts::Hosts};
 use crate::{
-    api::{Answers, SecretText},
+    api::{SecretText, Service},
     codes,
     engine::EngineCell,
     error::ApiError,
@@ -31,7 +31,9 @@ use guard::Guard;
 
 /// The gate of one node.
 pub(crate) struct Gate {
-    answers: Arc<dyn Answers>,
+    /// The engine, or what a test puts in its place.
+    service: Arc<dyn Service>,
+    cell: EngineCell,
     remote: RemotePrograms,
     health: Health,
     /// Checks tokens; `None` if the node is not secure.
@@ -48,19 +50,25 @@ pub(crate) struct Gate {
 impl Gate {
     /// Returns a gate that admits everyone.
     pub(crate) fn open(
-        answers: Arc<dyn Answers>,
+        cell: EngineCell,
         remote: RemotePrograms,
         metrics: Metrics,
         health: Health,
         hosts: Hosts,
     ) -> Self {
         let (budget, stop) = (Budget::default(), CancellationToken::new());
-        Self { answers, remote, health, guard: None, is_open: true, metrics, hosts, budget, stop }
+        let service = Arc::new(cell.clone());
+        Self { service, cell, remote, health, guard: None, is_open: true, metrics, hosts, budget, stop }
+    }
+
+    #[cfg(test)]
+    pub(super) fn serving(self, service: impl Service + 'static) -> Self {
+        Self { service: Arc::new(service), ..self }
     }
 
     /// Makes the gate require tokens. Returns the task that keeps them current and reports denied requests.
-    pub(crate) fn secure(&mut self, cell: EngineCell, settings: &SecuritySettings) -> impl Future<Output = ()> + use<> {
-        let guard = Arc::new(Guard::new(cell, settings.token_stale_max, self.metrics.denied.clone()));
+    pub(crate) fn secure(&mut self, settings: &SecuritySettings) -> impl Future<Output = ()> + use<> {
+        let guard = Arc::new(Guard::new(self.cell.clone(), settings.token_stale_max, self.metrics.denied.clone()));
         (self.guard, self.is_open) = (Some(guard.clone()), settings.insecure_clients);
         let stop = self.stop.clone();
         async move {

@@ -39,7 +39,7 @@ use axum::{
 };
 
 use crate::{
-    api::{Answers, TABLE, Verb, VerbEntry},
+    api::{Service, TABLE, Verb, VerbEntry},
     codes,
     error::ApiError,
     wire::{Call, binding, protobuf::is_grpc},
@@ -122,20 +122,10 @@ async fn answered(caller: Caller, verb: Verb, mut call: Call, request: Request) 
             let begun = stream::tail(&caller, &call, &parts.headers).await;
             Ok(begun.unwrap_or_else(|error| event_source::failed(&parts.headers, &error)))
         }
-        Verb::Status => {
-            call.parse(verb)?;
-            Ok(axum::Json(caller.status_report().await?).into_response())
+        _ => {
+            let answer = caller.serve(&call.to_request(verb)?).await?;
+            Ok(([("cache-control", "no-store")], reply(verb, &answer)).into_response())
         }
-        Verb::ClusterStatus => {
-            call.parse(verb)?;
-            Ok(axum::Json(caller.cluster_report().await?).into_response())
-        }
-        _ => match call.parse_json(verb)? {
-            Some(request) => {
-                Ok(([("cache-control", "no-store")], axum::Json(caller.call_json(&request).await?)).into_response())
-            }
-            None => caller.call(call.parse(verb)?).await.map(|answer| reply(verb, &answer)),
-        },
     }
 }
 

@@ -6,7 +6,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Caller, body::Share};
 use crate::{
-    api::{Answers, Consistency, Erased, Page, PageSize, Read, Request, TimeRange, history::History},
+    api::{Consistency, Page, Read, ReadEvents, history::History},
     codes,
     error::ApiError,
     event::PackedEvents,
@@ -18,16 +18,11 @@ const ROOM_BYTES: usize = 2 << 20;
 /// The remaining pages of a read or a tail.
 pub(super) struct Pages {
     caller: Caller,
-    read: Read,
-    times: TimeRange,
-    erased: Erased,
-    left: Option<u64>,
+    /// What is left to read.
+    pub request: ReadEvents,
     /// The marker of a backwards read. Later pages are of a range that ends earlier.
     marker: Option<Position>,
-    tail: bool,
-    /// The history that the client has seen, if it keeps track of it.
-    history: Option<History>,
-    /// Whether this node is known to continue that history. It cannot change while the node runs.
+    /// Whether this node is known to continue the client's history. It cannot change while the node runs.
     is_checked: bool,
     _place: OwnedSemaphorePermit,
 }
@@ -48,32 +43,18 @@ pub(super) struct Written<T> {
 }
 
 impl Pages {
-    /// Returns the pages of a read.
-    pub(super) fn of_read(caller: &Caller, read: Read) -> Result<Self, ApiError> {
-        let place = caller.budget().stream()?;
-        let (caller, left, times) = (caller.clone(), read.limit, TimeRange::default());
-        Ok(Self {
-            caller,
-            left,
-            marker: None,
-            read,
-            times,
-            erased: Erased::Fail,
-            tail: false,
-            history: None,
-            is_checked: false,
-            _place: place,
-        })
-    }
-
-    /// Returns the pages of a tail: it sends what this node has, so it reads locally.
-    pub(super) fn of_tail(caller: &Caller, read: Read) -> Result<Self, ApiError> {
-        if read.until.is_some() {
-            let why = "a tail has no `until`: read the events instead, or set `to`";
-            return Err(ApiError::new(&codes::BAD_QUERY, why));
+    /// Returns the pages of a read or a tail. They fail unless this node continues the request's history, which each
+    /// page extends.
+    pub(super) fn new(caller: &Caller, mut request: ReadEvents) -> Result<Self, ApiError> {
+        if request.is_tail {
+            if request.read.until.is_some() {
+                let why = "a tail has no `until`: read the events instead, or set `to`";
+                return Err(ApiError::new(&codes::BAD_QUERY, why));
+            }
+            // It sends what this node has.
+            request.read.consistency = Consistency::Local;
         }
-        let read = Read { consistency: Consistency::Local, ..read };
-        Ok(Self { tail: true, erased: Erased::Skip, ..Self::of_read(caller, read)? })
+        Ok(Self { caller: caller.clone(), request, marker: None, is_checked: false, _place: caller.budget().stream()? })
     }
 
     /// Gives up its place among the streams for one among the tails of other protocols.
@@ -82,25 +63,11 @@ impl Pages {
         Ok(Self { _place: place, ..self })
     }
 
-    /// Makes the pages fail unless this node continues the history, and extends it with each page.
-    pub(super) fn in_history(self, history: Option<History>) -> Self {
-        Self { history, ..self }
-    }
-
-    /// Selects the events by their producers' times.
-    pub(super) fn within(self, times: TimeRange) -> Self {
-        Self { times, ..self }
-    }
-
-    /// Sets what happens at an erased event, if the client has chosen that.
-    pub(super) fn erased(self, erased: Option<Erased>) -> Self {
-        Self { erased: erased.unwrap_or(self.erased), ..self }
-    }
-
     /// Makes the pages fail if they begin beyond the head, for a protocol that resumes after an event and has no
     /// history.
-    pub(super) fn resumed(self) -> Self {
-        Self { history: Some(History::of_length(self.read.from)), ..self }
+    pub(super) fn resumed(mut self) -> Self {
+        self.request.history = Some(History::of_length(self.request.read.from));
+        self
     }
 
     /// Returns the next page as `write` writes it, which also returns its number of bytes. If the budget has no room
@@ -112,30 +79,30 @@ impl Pages {
     ) -> Result<Written<T>, ApiError> {
         loop {
             let page = self.fetch_in_history(wait).await?;
-            let left = self.left.map(|left| left.saturating_sub(page.events.len() as u64));
+            let left = self.request.read.limit.map(|left| left.saturating_sub(page.events.len() as u64));
             let last = page.end || left == Some(0);
             let place = Page { events: PackedEvents::default(), snapshot: None, ..page };
-            let (page, bytes) = write(page, last, self.history)?;
+            let (page, bytes) = write(page, last, self.request.history)?;
             let Some(share) = self.caller.budget().answer_share(bytes) else {
                 drop(page);
                 self.caller.budget().room(ROOM_BYTES).await?;
                 wait = Wait::Not;
                 continue;
             };
-            self.left = left;
+            self.request.read.limit = left;
             self.advance_past(&place);
             return Ok(Written { page, last, share });
         }
     }
 
     async fn fetch_in_history(&mut self, wait: Wait) -> Result<Page<PackedEvents>, ApiError> {
-        let Some(history) = self.history else { return self.fetch(wait).await };
-        let (caller, context) = (&self.caller, self.read.context);
+        let Some(history) = self.request.history else { return self.fetch(wait).await };
+        let (caller, context) = (&self.caller, self.request.read.context);
         if !self.is_checked {
             match history.check(context, |read| decoded_page(caller, read)).await {
                 // A tail outlasts the loss of a majority if it gets its first page. The next one repeats the check.
-                Err(error) if error.is(&codes::NO_LEADER) && self.tail && wait == Wait::Not => {
-                    return Ok(Page { next: self.read.from, ..Page::default() });
+                Err(error) if error.is(&codes::NO_LEADER) && self.request.is_tail && wait == Wait::Not => {
+                    return Ok(Page { next: self.request.read.from, ..Page::default() });
                 }
                 checked => checked?,
             }
@@ -143,54 +110,54 @@ impl Pages {
         }
         let page = self.fetch(wait).await?;
         if caller.has_histories() {
-            self.history = Some(history.extended(page.to, context, |read| decoded_page(caller, read)).await?);
+            self.request.history = Some(history.extended(page.to, context, |read| decoded_page(caller, read)).await?);
         }
         Ok(page)
     }
 
     async fn fetch(&self, wait: Wait) -> Result<Page<PackedEvents>, ApiError> {
-        let wanted = Read { limit: self.left, ..self.read.clone() };
-        let read = self.erased.to_fetch(&wanted, self.times);
-        let request = if self.tail && wait == Wait::ForEvents { Request::Tail(read) } else { Request::Read(read) };
-        let page = match (self.caller.packed_page(&request, PageSize::SMALL).await, &request) {
+        let waits = self.request.is_tail && wait == Wait::ForEvents;
+        let request = || ReadEvents { is_tail: waits, ..self.request.to_fetch() };
+        let page = match self.caller.get(request()).await {
             // A node that is catching up may not know the context yet, and this error ends a tail for good.
-            (Err(error), Request::Read(read)) if self.tail && error.is(&codes::UNKNOWN_CONTEXT) => {
-                let fresh = Request::Read(Read { consistency: Consistency::Linearizable, ..read.clone() });
-                self.caller.packed_page(&fresh, PageSize::SMALL).await?
+            Err(error) if self.request.is_tail && !waits && error.is(&codes::UNKNOWN_CONTEXT) => {
+                let mut fresh = request();
+                fresh.read.consistency = Consistency::Linearizable;
+                self.caller.get(fresh).await?
             }
-            (page, _) => page?,
+            page => page?,
         };
-        let mut page = self.erased.select(page, &wanted, self.times)?;
+        let mut page = self.request.select(page)?;
         // Otherwise the client would take a node that is cut off for an idle cluster. The first page is always sent, so
         // a client that repeats the tail outlasts the loss of a majority.
-        let has_waited = matches!(request, Request::Tail(_)) && page.events.is_empty() && !page.end;
+        let has_waited = waits && page.events.is_empty() && !page.end;
         if has_waited {
             self.caller.check_follows_log()?;
         }
-        if let Some(since) = self.read.since.filter(|_| self.tail) {
+        if let Some(since) = self.request.read.since.filter(|_| self.request.is_tail) {
             // It may be a time in the future.
             page.events = page.events.since(since);
         }
         // A tail continues after the existing events.
-        let end = if self.tail { self.read.to.is_some_and(|to| page.next >= to) } else { page.end };
+        let end = if self.request.is_tail { self.request.read.to.is_some_and(|to| page.next >= to) } else { page.end };
         Ok(Page { end, marker: self.marker.unwrap_or(page.marker), ..page })
     }
 
     /// Continues after this page.
     fn advance_past(&mut self, page: &Page<PackedEvents>) {
-        let read = &mut self.read;
+        let read = &mut self.request.read;
         (read.consistency, read.continues) = (Consistency::Local, true);
         if read.backwards {
             self.marker = Some(page.marker);
             read.to = Some(page.next);
         } else {
             read.from = page.next;
-            read.to = if self.tail { read.to } else { Some(page.to) };
+            read.to = if self.request.is_tail { read.to } else { Some(page.to) };
         }
     }
 }
 
 /// Returns a page with its stubs.
 pub(super) async fn decoded_page(caller: &Caller, read: Read) -> Result<Page, ApiError> {
-    caller.packed_page(&Request::Read(read), PageSize::SMALL).await?.unpack()
+    caller.get(ReadEvents::read(read).with_stubs()).await?.unpack()
 }

@@ -22,14 +22,11 @@ use super::{
     pages::{Pages, Wait, Written},
 };
 use crate::{
-    api::{Page, Request, Verb, history::History, mismatch},
+    api::{AnyRequest, Page, Verb, history::History, mismatch},
     cloudevent::likely_mistakes,
     codes,
     error::ApiError,
-    wire::{
-        Call, append, appended_line, binding, query,
-        read::{erased_of_body, erased_of_query, history_of_body, history_of_query, times_of_body, times_of_query},
-    },
+    wire::{Call, append, appended_line, binding, query},
 };
 
 /// Size of a piece that is passed to a connection.
@@ -69,11 +66,8 @@ pub(super) async fn append_many(caller: &Caller, headers: &HeaderMap, call: &Cal
 
 /// Streams the events of a read; the last page has the position to continue from. An error ends the stream.
 pub(super) async fn read(caller: &Caller, verb: Verb, call: &Call) -> Result<Response, ApiError> {
-    let Request::Read(read) = call.parse(verb)? else { return Err(mismatch()) };
-    let history = if verb == Verb::Read { history_of_query(&call.query)? } else { history_of_body(&call.body)? };
-    let times = if verb == Verb::Read { times_of_query(&call.query)? } else { times_of_body(&call.body)? };
-    let erased = if verb == Verb::Read { erased_of_query(&call.query)? } else { erased_of_body(&call.body)? };
-    let (mut pages, form) = (Pages::of_read(caller, read)?.in_history(history).within(times).erased(erased), &LINES);
+    let AnyRequest::Read(request) = call.to_request(verb)? else { return Err(mismatch()) };
+    let (mut pages, form) = (Pages::new(caller, request)?, &LINES);
     // The first page is fetched before the answer begins, so that its error has its own status.
     let (page, last) = next(&mut pages, Wait::Not, form).await?;
     let rest = stream::unfold((!last).then_some(pages), move |pages| async move {
@@ -89,17 +83,18 @@ pub(super) async fn read(caller: &Caller, verb: Verb, call: &Call) -> Result<Res
 
 /// Streams events as they arrive.
 pub(super) async fn tail(caller: &Caller, call: &Call, headers: &HeaderMap) -> Result<Response, ApiError> {
-    let Request::Tail(mut read) = call.parse(Verb::Tail)? else { return Err(mismatch()) };
+    let AnyRequest::Read(mut request) = call.to_request(Verb::Tail)? else { return Err(mismatch()) };
+    let read = &mut request.read;
     if read.backwards {
         return Err(query::bad("backwards", "is not supported when following new events"));
     }
     if read.snapshot.is_some() {
         return Err(query::bad("snapshot", "is not supported when following new events"));
     }
-    if times_of_query(&call.query)?.is_bounded() {
+    if request.times.is_bounded() {
         return Err(query::bad("time_since", "and 'time_until' are not supported when following new events"));
     }
-    let mut history = history_of_query(&call.query)?;
+    let mut history = request.history;
     let form = match history {
         Some(_) => &EVENTS_WITH_HISTORY,
         None if is_of_browser(headers) => &EVENTS_FOR_BROWSER,
@@ -110,9 +105,8 @@ pub(super) async fn tail(caller: &Caller, call: &Call, headers: &HeaderMap) -> R
         let length = (next > read.from).then_some(History::of_length(next));
         (read.from, history) = (next, seen.or(history.filter(|given| given.has_hash())).or(length));
     }
-    let mut pages = Pages::of_tail(caller, read)?
-        .in_history(Some(history.unwrap_or_default()))
-        .erased(erased_of_query(&call.query)?);
+    request.history = Some(history.unwrap_or_default());
+    let mut pages = Pages::new(caller, request)?;
     // Existing events are sent at once; the answer begins even if there are none.
     let (page, last) = next(&mut pages, Wait::Not, form).await?;
     let rest = stream::unfold((!last).then(|| step(pages, form)), move |step_under_way| async move {

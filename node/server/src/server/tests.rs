@@ -2,6 +2,7 @@
 
 mod client_reads;
 mod clients;
+mod serving;
 mod small;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -13,54 +14,17 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::{
-    api::{Read, Reply, Request as Asked},
+    api::{Adapter, Answers, Read, Reply, Request as Asked},
     client::{Client, Line},
     cloudevent,
+    engine::{Engine, EngineCell},
     metrics::Metrics,
     process::health::{Check, Health},
     runners::remote::RemotePrograms,
 };
+use serving::{gate, serve_router};
+pub(super) use serving::{router, serve_engine, serve_small, serve_with_remote};
 pub(crate) use small::{Small, http_client};
-
-/// Serves `small`, or anything else that answers, and returns its address.
-pub(crate) async fn serve_small(small: Arc<dyn Answers>) -> String {
-    serve_router(router(small)).await
-}
-
-/// Serves `small` with programs that handle events.
-pub(super) async fn serve_with_remote(small: Arc<dyn Answers>) -> (String, RemotePrograms) {
-    let remote = RemotePrograms::default();
-    (serve_router(super::router(gate(small, remote.clone()))).await, remote)
-}
-
-async fn serve_router(router: Router) -> String {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    tokio::spawn(serve(
-        listener,
-        None,
-        router,
-        CONNECTIONS_MAX,
-        super::Http2::DEFAULT,
-        Metrics::default(),
-        CancellationToken::new(),
-    ));
-    format!("http://{address}")
-}
-
-/// All routes over `small`.
-pub(super) fn router(small: Arc<dyn Answers>) -> Router {
-    super::router(gate(small, RemotePrograms::default()))
-}
-
-fn gate(small: Arc<dyn Answers>, remote: RemotePrograms) -> Gate {
-    let trouble = Some("no leader".to_owned());
-    let health: Health = Arc::new(move || {
-        let storage = Check { name: "storage", vital: true, trouble: None, note: None };
-        vec![storage, Check { name: "leader", vital: false, trouble: trouble.clone(), note: None }]
-    });
-    Gate::open(small, remote, Metrics::default(), health, Hosts::default())
-}
 
 struct Http(String, reqwest::Client);
 

@@ -7,7 +7,7 @@ use evener_core::append::{Appended, Request};
 
 use super::Caller;
 use crate::{
-    api::Answers,
+    api::Service,
     error::ApiError,
     trace::{self, AppendSpan, TraceContext},
 };

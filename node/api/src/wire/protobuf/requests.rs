@@ -18,7 +18,7 @@ use super::{
     generated::evener::{self, expectation},
 };
 use crate::{
-    api::{Consistency, Erased, Read, TimeRange, history::History},
+    api::{Consistency, ReadEvents},
     cloudevent::rfc3339,
 };
 
@@ -35,7 +35,7 @@ pub fn append(request: &Request) -> Bytes {
 }
 
 /// Encodes a read, or a tail.
-pub fn read(read: &Read, (times, erased): (TimeRange, Erased), history: History, is_tail: bool) -> Bytes {
+pub fn read(ReadEvents { read, is_tail, times, erased, history, .. }: &ReadEvents) -> Bytes {
     let consistency = match read.consistency {
         Consistency::Linearizable => evener::Consistency::Linearizable,
         Consistency::Local => evener::Consistency::Local,
@@ -54,7 +54,7 @@ pub fn read(read: &Read, (times, erased): (TimeRange, Erased), history: History,
         since: read.since.map(rfc3339),
         until: read.until.map(rfc3339),
         packed: true,
-        history: Some(history.to_string()),
+        history: Some(history.unwrap_or_default().to_string()),
         time_since,
         time_until,
         erased: Some(erased.word().into()),
@@ -174,6 +174,7 @@ mod tests {
     };
 
     use super::*;
+    use crate::api::Read;
     use crate::{
         cloudevent, codes,
         wire::{
@@ -253,15 +254,9 @@ mod tests {
             stream: Some("s".into()),
             ..Read::default()
         };
-        assert_eq!(
-            values::tail(decoded(&read(&tail, (TimeRange::default(), Erased::Skip), History::EMPTY, true))).unwrap(),
-            tail
-        );
+        assert_eq!(values::tail(decoded(&read(&ReadEvents::tail(tail.clone())))).unwrap(), tail);
         let (until, snapshot) = (Some(Timestamp(1_767_225_600_999)), Some("count.v1".into()));
         let all = Read { until, snapshot, backwards: true, consistency: Consistency::Local, ..tail };
-        assert_eq!(
-            values::read(decoded(&read(&all, (TimeRange::default(), Erased::Fail), History::EMPTY, false))).unwrap(),
-            all
-        );
+        assert_eq!(values::read(decoded(&read(&ReadEvents::read(all.clone())))).unwrap(), all);
     }
 }

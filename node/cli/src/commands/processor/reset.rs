@@ -5,7 +5,7 @@ use evener::{
     codes,
     engine::{Operation, What},
     error::ApiError,
-    reset::{ResetAt, ResetRequest},
+    reset::{ResetAt, ResetOptions, ResetRequest},
 };
 
 use crate::commands::args::{DestructiveArgs, name, outcome_line};
@@ -37,21 +37,21 @@ pub(crate) struct Reset {
 
 impl Reset {
     pub(super) fn run(self) -> Result<(), ApiError> {
-        let Self { name, to, producer_time, as_new, tokens_beyond_head, context, resetting } = self;
+        let Self { name, to, producer_time, as_new, tokens_beyond_head, context, mut resetting } = self;
         let to = match (ResetAt::of_word(&to)?, tokens_beyond_head) {
             (ResetAt::Head, true) => ResetAt::TokensBeyondHead,
             (_, true) => return Err(ApiError::new(&codes::USAGE, "--tokens-beyond-head needs --to head")),
             (to, false) => to,
         };
-        let to = match (to, producer_time) {
-            (ResetAt::Time(time), true) => ResetAt::producer_time(&time),
+        let options = match (&to, producer_time) {
+            (ResetAt::Time(_), true) => ResetOptions::default().producer_time(),
             (_, true) => return Err(ApiError::new(&codes::USAGE, "--producer-time needs a time in --to")),
-            (to, false) => to,
+            (_, false) => ResetOptions::default(),
         };
         let wrong = |error| ApiError::new(&codes::USAGE, format!("--replay-context is not JSON: {error}"));
         let context = context.map(|json| serde_json::from_str(&json).map_err(wrong)).transpose()?;
         let request = ResetRequest { to, context };
-        let request = if as_new { request.as_new() } else { request };
+        resetting.changing.reset = if as_new { options.as_new() } else { options };
         let action = format!("reset {name}{}", if as_new { " as new" } else { "" });
         let more = format!("progress: evener processor show {name}\n");
         let text =

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Basis;
 use crate::{
     aggregate::{self, Aggregate, Format, Unsaved},
-    api::{Request, SaveSnapshot},
+    api::{Ask, SaveSnapshot, ask},
     error::ApiError,
     handler::Event,
     node::{Append, Node},
@@ -127,7 +127,7 @@ impl<A: Aggregate> Basis for OfStream<A> {
                 let (context, stream, name) = (self.context, self.stream.clone(), format.name.to_owned());
                 let request = SaveSnapshot { context, stream, name, position, data_kind: DataKind::Json, data };
                 // Not retried: the next decision tries again, and this one must not wait.
-                node.0.answers.call(Request::SaveSnapshot(request)).await.map(|_| ()).map_err(|error| error.to_string())
+                ask::SaveSnapshot(request).send(&*node.0.service).await.map(|_| ()).map_err(|error| error.to_string())
             }
             Err(error) => Err(format!("it cannot be written as JSON: {error}")),
         };

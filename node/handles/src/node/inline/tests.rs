@@ -40,7 +40,7 @@ async fn an_append_returns_after_its_events_are_handled() {
     let (seen, others) = (Arc::default(), Arc::default());
     node.run_inline(summing(&seen)).await.unwrap();
     assert_eq!(seen.load(Relaxed), 1, "present events are handled before it returns");
-    let other = Node::over(node.0.answers.clone(), "other", Duration::ZERO);
+    let other = Node::over(node.0.service.clone(), "other", Duration::ZERO);
     other.run_inline(summing(&others)).await.unwrap();
     for order in 2..50 {
         node.append("order-2", [Paid { order }]).await.unwrap();
@@ -64,7 +64,7 @@ async fn it_starts_on_a_long_history_while_others_append() {
         seen.fetch_add(1, Relaxed);
     };
     let seen: Arc<AtomicU64> = Arc::default();
-    let others = Node::over(node.0.answers.clone(), "others", Duration::ZERO);
+    let others = Node::over(node.0.service.clone(), "others", Duration::ZERO);
     let appending = async {
         loop {
             others.append("orders", pay(1)).await.unwrap();
@@ -175,7 +175,7 @@ async fn ship(paid: Paid, State(node): State<Node>) -> Result {
 #[tokio::test(start_paused = true)]
 async fn an_inline_handler_may_append() {
     let node = Node::ephemeral().start().await.unwrap();
-    let shop = Node::over(node.0.answers.clone(), "shop", Duration::ZERO);
+    let shop = Node::over(node.0.service.clone(), "shop", Duration::ZERO);
     shop.run_inline(Processor::new("ship").on(ship).with_state(shop.clone())).await.unwrap();
     let appended = tokio::time::timeout(Duration::from_secs(60), shop.append("shop", [Paid { order: 1 }])).await;
     assert!(appended.is_ok_and(|appended| appended.is_ok()), "it does not wait for itself");

@@ -28,7 +28,7 @@ use crate::{
         read::{read, unread},
     },
     error::ApiError,
-    model::reset::{Place, ResetRequest},
+    model::reset::{Place, ResetOptions, ResetRequest},
 };
 
 /// Maximum number of events that a dry run counts: a few seconds of reading.
@@ -55,9 +55,10 @@ pub(super) async fn reset(
     engine: &Engine,
     name: String,
     request: &ResetRequest,
+    options: ResetOptions,
     change: &Change,
 ) -> Result<Done, ApiError> {
-    let to = match request.to.place()? {
+    let to = match request.to.place(options)? {
         Place::Known(to) => to,
         Place::At(time) => ResetTo::At(position_at(engine, processor(engine, &name)?.definition.context, time).await?),
         Place::ProducedAt(time) => {
@@ -66,7 +67,7 @@ pub(super) async fn reset(
         }
     };
     let role = engine.cluster().state().processor(&name).map(|processor| processor.role).unwrap_or_default();
-    let command = request.clone().change(name.clone(), role, to)?;
+    let command = request.clone().change(options, name.clone(), role, to)?;
     let marks = if matches!(command, command::Change::ResetAsNew(..)) { AS_NEW } else { AS_REPLAYS };
     let mut done = perform(engine, command, change).await?;
     if !change.dry_run {

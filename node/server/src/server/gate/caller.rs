@@ -16,20 +16,18 @@ use evener_core::{
     principal::Principal,
     state::Scope,
 };
-use futures::future::BoxFuture;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use super::{Gate, audit, guard::Pass, needs::Rights, visible};
 use crate::{
     api::{
-        Answers, Ask, BorrowedEvent, Change, ClusterReport, Consistency, JsonRequest, Page, PageSize, Read, Reply,
-        Request, Role, StatusReport, Verb, ask, mismatch,
+        AnyReply, AnyRequest, Ask, BorrowedEvent, Consistency, MakeChange, Pending, Read, Role, Service, Verb, ask,
+        mismatch,
     },
     codes,
+    engine::Engine,
     error::ApiError,
-    event::PackedEvents,
-    literal::Literal,
     metrics::Metrics,
     process::health::Check,
     runners::remote::{Abilities, Connection, PROGRAMS_MAX},
@@ -85,6 +83,42 @@ impl Caller {
         let invalid: Vec<_> = parsed.iter().map(|append| append.as_ref().err().cloned()).collect();
         let mut answers = ask::AppendMany(parsed.into_iter().flatten().collect()).send(self.node()).await?.into_iter();
         invalid.into_iter().map(|error| error.map(Err).or_else(|| answers.next()).ok_or_else(mismatch)).collect()
+    }
+
+    /// Does what [`append_each`](Self::append_each) does, without copying the events if all appends are permitted.
+    pub(crate) async fn append_borrowed(
+        &self,
+        requests: &[append::Request<BorrowedEvent<'_>>],
+    ) -> Answer<Vec<Answer<Appended>>> {
+        let permitted =
+            self.check(Role::Append, |rights| requests.iter().try_for_each(|request| rights.append(request)));
+        let Some(engine) = self.engine().filter(|_| permitted.is_ok()) else {
+            return Box::pin(self.append_each(requests.iter().map(|request| Ok(request.owned())).collect())).await;
+        };
+        self.charge(requests.len())?;
+        Ok(Box::pin(engine.append_all(requests)).await)
+    }
+
+    /// Records the position of a source under conditions, without events.
+    pub(crate) async fn track(&self, request: &append::Request) -> Answer<Appended> {
+        let Some(engine) = self.engine() else { return self.append(request).await };
+        self.permit(Role::Append, |rights| rights.append(request)).await?;
+        Box::pin(engine.track(request)).await
+    }
+
+    /// Returns the head of a context as far as this node has applied the log, if it may append there.
+    pub(crate) fn applied_head(&self, context: ContextId) -> Option<Position> {
+        self.head(context).filter(|_| self.has(Role::Append, Scope::Context(context)))
+    }
+
+    /// Checks that new events of the cluster would arrive here.
+    pub(crate) fn check_follows_log(&self) -> Answer<()> {
+        self.engine().map_or(Ok(()), Engine::check_follows_log)
+    }
+
+    /// Returns whether readers are given a history.
+    pub(crate) fn has_histories(&self) -> bool {
+        self.engine().is_some_and(Engine::has_histories)
     }
 
     /// Connects a program to the processor that it offers to handle.
@@ -146,7 +180,7 @@ impl Caller {
     pub(crate) async fn find_context(&self, context: ContextId) -> Answer<()> {
         let roles = [Role::Read, Role::Append, Role::Process, Role::Observe, Role::Operate];
         self.permit(Role::Read, |rights| rights.need(&roles, Scope::Context(context))).await?;
-        let (from, limit) = (self.node().applied_head(context).unwrap_or_default(), Some(0));
+        let (from, limit) = (self.head(context).unwrap_or_default(), Some(0));
         let find = |consistency| ask::Read(Read { context, from, limit, consistency, ..Read::default() });
         if find(Consistency::Local).send(self.node()).await.is_err() {
             find(Consistency::Linearizable).send(self.node()).await?;
@@ -195,8 +229,17 @@ impl Caller {
         &self.0.gate.stop
     }
 
-    fn node(&self) -> &dyn Answers {
-        &*self.0.gate.answers
+    fn node(&self) -> &dyn Service {
+        &*self.0.gate.service
+    }
+
+    /// Returns the engine, unless the node is still starting.
+    fn engine(&self) -> Option<&Engine> {
+        self.0.gate.cell.engine()
+    }
+
+    fn head(&self, context: ContextId) -> Option<Position> {
+        Some(self.engine()?.cluster().events().head(context))
     }
 
     fn pass(&self) -> Option<&Pass> {
@@ -249,23 +292,73 @@ impl Caller {
         self.pass().is_some_and(|pass| pass.guard.is_current(Role::Read))
     }
 
-    /// Checks a read again, since its context or processor may have changed meanwhile, and filters its reply.
-    fn filtered(&self, request: &Request, mut reply: Reply) -> Answer<Reply> {
-        let may_quote = self.may_quote();
-        self.check(request.verb().role(), |rights| {
-            rights.request(request).and_then(|()| visible::filter(rights, may_quote, &mut reply))
-        })?;
+    /// Refuses a plaintext client the verbs that manage access: a token or an invitation would outlast the time in
+    /// which the node is open to everyone.
+    fn check_secure(&self, verb: Verb) -> Answer<()> {
+        let is_open = verb.role() != Role::Admin
+            || matches!(
+                verb,
+                Verb::Join
+                    | Verb::Leave
+                    | Verb::Erase
+                    | Verb::Erasures
+                    | Verb::Retain
+                    | Verb::ConfirmExpiry
+                    | Verb::ResetTime
+                    | Verb::AdoptArchive
+                    | Verb::RepairArchive
+            );
+        if is_open || !matches!(self.0.identity, Identity::Trusted) {
+            return Ok(());
+        }
+        Err(ApiError::new(&codes::NEEDS_TLS, format!("`{}` needs a secure connection", verb.entry().words)))
+    }
+
+    /// Answers a request that is not a change.
+    async fn answer(&self, request: &AnyRequest) -> Answer<AnyReply> {
+        let verb = request.verb();
+        self.check_secure(verb)?;
+        self.permit(verb.role(), |rights| rights.request(request)).await?;
+        if let (Verb::Backup, Some(pass)) = (verb, self.pass()) {
+            Box::pin(pass.audit_backup(self.0.address)).await;
+        }
+        let mut reply = tokio::select! {
+            biased;
+            reply = self.node().serve(request) => reply?,
+            error = self.ended(), if matches!(request, AnyRequest::Read(_)) => return Err(error),
+        };
+        // A read is checked again, since its context or processor may have changed meanwhile.
+        if verb.role() != Role::Append {
+            let may_quote = self.may_quote();
+            self.check(verb.role(), |rights| {
+                rights.request(request).and_then(|()| visible::filter(rights, may_quote, request, &mut reply))
+            })?;
+        }
         Ok(reply)
     }
 
-    async fn change(&self, change: Change) -> Answer<Reply> {
-        let (verb, operation, is_dry_run) = (change.what.verb(), change.operation, change.dry_run);
-        let fields = wire::change::all_fields(&change);
-        let request = Request::Change(change).asked_by(self.principal().map(|name| Principal(name.to_owned())));
-        let permitted = self.permit_now(verb.role(), |rights| rights.request(&request)).await;
-        let (permitted, caller) = (permitted.map_err(|error| error.operation(operation)), self.clone());
+    async fn change(&self, mut request: AnyRequest) -> Answer<AnyReply> {
+        let (verb, principal) = (request.verb(), self.principal().map(str::to_owned));
+        let mut permitted = self.check_secure(verb);
+        if permitted.is_ok() {
+            permitted = self.permit_now(verb.role(), |rights| rights.request(&request)).await;
+        }
+        match &mut request {
+            AnyRequest::Change(MakeChange { change, .. }) => {
+                change.principal = principal.map(Principal);
+                permitted = permitted.map_err(|error| error.operation(change.operation));
+            }
+            AnyRequest::Erase(erase) => {
+                erase.principal = principal;
+                // The audit events and the erasure get the same id.
+                erase.operation.get_or_insert_with(uuid::Uuid::new_v4);
+            }
+            _ => {}
+        }
+        let (fields, caller) = (wire::fields_of(&request), self.clone());
+        let has_effect = ["dry_run", "has_more_parts"].iter().all(|name| fields[name] != true);
         let make = async move {
-            match caller.node().call(request).await {
+            match caller.node().serve(&request).await {
                 // Its message describes another caller's change.
                 Err(error) if error.is(&codes::OTHER_CHANGE) && !caller.has(Role::Admin, Scope::Cluster) => {
                     Err(ApiError { message: codes::OTHER_CHANGE.title.into(), ..error })
@@ -273,7 +366,7 @@ impl Caller {
                 answer => answer,
             }
         };
-        self.audited(verb, (!is_dry_run).then_some(fields), permitted, make).await
+        self.audited(verb, has_effect.then_some(fields), permitted, make).await
     }
 
     /// Makes a change if it is permitted. A secure node records it beforehand, so that a crash leaves no change without
@@ -306,139 +399,20 @@ impl Caller {
     }
 }
 
-impl Answers for Caller {
-    fn call(&self, request: Request) -> BoxFuture<'_, Answer<Reply>> {
-        Box::pin(async move {
-            if let Request::Change(change) = request {
-                return Box::pin(self.change(change)).await;
-            }
-            let verb = request.verb();
-            self.permit(verb.role(), |rights| rights.request(&request)).await?;
-            if let (Verb::Backup, Some(pass)) = (verb, self.pass()) {
-                Box::pin(pass.audit_backup(self.0.address)).await;
-            }
-            let reply = self.node().call_ref(&request).await?;
-            if verb.role() == Role::Append { Ok(reply) } else { self.filtered(&request, reply) }
-        })
+impl Service for Caller {
+    fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
+        if request.verb().entry().is_change() {
+            Box::pin(self.change(request.clone()))
+        } else {
+            Box::pin(self.answer(request))
+        }
     }
 
-    fn call_json<'r>(&'r self, request: &'r JsonRequest) -> BoxFuture<'r, Answer<Value>> {
-        Box::pin(async move {
-            let mut owned = request.clone();
-            if let JsonRequest::Erase(erase) = &mut owned {
-                erase.principal = self.principal().map(str::to_owned);
-                // The audit events and the erasure get the same id.
-                erase.operation.get_or_insert_with(uuid::Uuid::new_v4);
-            }
-            let (verb, fields) = owned.parts();
-            let is_of_erasures = matches!(
-                verb,
-                Verb::Erase
-                    | Verb::Erasures
-                    | Verb::Retain
-                    | Verb::ConfirmExpiry
-                    | Verb::ResetTime
-                    | Verb::AdoptArchive
-                    | Verb::RepairArchive
-            );
-            let rule = |rights: &Rights<'_>| rights.json_request(verb.role(), request);
-            let permitted = match self.0.identity {
-                // A token or an invitation would outlast the time in which the node is open to everyone.
-                Identity::Trusted if verb.role() == Role::Admin && !is_of_erasures => {
-                    Err(ApiError::new(&codes::NEEDS_TLS, format!("`{}` needs a secure connection", verb.entry().words)))
-                }
-                _ if verb.entry().is_change() => self.permit_now(verb.role(), rule).await,
-                _ => self.permit(verb.role(), rule).await,
-            };
-            let has_no_effect = ["dry_run", "has_more_parts"].iter().any(|it| fields.get(*it) == Some(&true.into()));
-            let fields = Some(fields).filter(|_| verb.entry().is_change() && !has_no_effect);
-            let caller = self.clone();
-            let answer = async move { caller.node().call_json(&owned).await };
-            let mut reply = self.audited(verb, fields, permitted, answer).await?;
-            if !verb.entry().is_change() {
-                let may_quote = self.may_quote();
-                self.check(verb.role(), |rights| {
-                    rule(rights).map(|()| visible::filter_json(rights, may_quote, request, &mut reply))
-                })?;
-            }
-            Ok(reply)
-        })
-    }
-
-    fn append<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Answer<Appended>> {
+    fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended> {
         Box::pin(async move {
             self.permit(Role::Append, |rights| rights.append(request)).await?;
             self.node().append(request).await
         })
-    }
-
-    fn track<'r>(&'r self, request: &'r append::Request) -> BoxFuture<'r, Answer<Appended>> {
-        Box::pin(async move {
-            self.permit(Role::Append, |rights| rights.append(request)).await?;
-            self.node().track(request).await
-        })
-    }
-
-    fn append_borrowed<'r>(
-        &'r self,
-        requests: &'r [append::Request<BorrowedEvent<'r>>],
-    ) -> BoxFuture<'r, Answer<Reply>> {
-        if self.check(Role::Append, |rights| requests.iter().try_for_each(|request| rights.append(request))).is_err() {
-            let owned = requests.iter().map(|request| Ok(request.owned())).collect();
-            return Box::pin(async { self.append_each(owned).await.map(Reply::Many) });
-        }
-        match self.charge(requests.len()) {
-            Ok(()) => self.node().append_borrowed(requests),
-            Err(error) => Box::pin(async { Err(error) }),
-        }
-    }
-
-    fn packed_page<'r>(&'r self, request: &'r Request, size: PageSize) -> BoxFuture<'r, Answer<Page<PackedEvents>>> {
-        Box::pin(async move {
-            self.permit(Role::Read, |rights| rights.request(request)).await?;
-            let page = tokio::select! {
-                biased;
-                page = self.node().packed_page(request, size) => page?,
-                error = self.ended() => return Err(error),
-            };
-            self.check(Role::Read, |rights| rights.request(request)).map(|()| page)
-        })
-    }
-
-    fn status_report(&self) -> BoxFuture<'_, Result<StatusReport, ApiError>> {
-        Box::pin(async move {
-            self.permit(Role::Observe, |rights| rights.request(&Request::Status)).await?;
-            let report: Literal<StatusReport> = self.node().status_report().await?.into();
-            match self.filtered(&Request::Status, Reply::Status(Box::new(report.status)))? {
-                Reply::Status(status) => Ok(Literal::<StatusReport> { status: *status, ..report }.build()),
-                _ => Err(mismatch()),
-            }
-        })
-    }
-
-    fn cluster_report(&self) -> BoxFuture<'_, Answer<ClusterReport>> {
-        Box::pin(async move {
-            self.permit(Role::Observe, |rights| rights.request(&Request::ClusterStatus)).await?;
-            let mut report: Literal<ClusterReport> = self.node().cluster_report().await?.into();
-            let sees = |rights: &Rights<'_>, name: &str| rights.processor(&[Role::Observe], name);
-            report.workers.retain(|worker| self.check(Role::Observe, |rights| sees(rights, &worker.processor)).is_ok());
-            match self.filtered(&Request::ClusterStatus, Reply::Cluster(Box::new(report.status)))? {
-                Reply::Cluster(status) => Ok(Literal::<ClusterReport> { status: *status, ..report }.build()),
-                _ => Err(mismatch()),
-            }
-        })
-    }
-
-    fn applied_head(&self, context: ContextId) -> Option<Position> {
-        self.node().applied_head(context).filter(|_| self.has(Role::Append, Scope::Context(context)))
-    }
-
-    fn check_follows_log(&self) -> Answer<()> {
-        self.node().check_follows_log()
-    }
-
-    fn has_histories(&self) -> bool {
-        self.node().has_histories()
     }
 
     fn limits(&self) -> Limits {

@@ -8,7 +8,7 @@ use evener_core::{
 };
 
 use crate::{
-    api::{JsonRequest, Request, What},
+    api::{AnyRequest, What, ask},
     codes,
     engine::gateway::{context_of, permits},
     error::ApiError,
@@ -42,39 +42,36 @@ impl Rights<'_> {
     }
 
     /// Checks a request.
-    pub(super) fn request(&self, request: &Request) -> Result<(), ApiError> {
+    pub(super) fn request(&self, request: &AnyRequest) -> Result<(), ApiError> {
         let role = request.verb().role();
         match request {
-            Request::Append(append) => self.append(append),
-            Request::AppendMany(appends) => appends.iter().try_for_each(|append| self.append(append)),
-            Request::Read(read) | Request::Tail(read) => self.need(&[role], Scope::Context(read.context)),
-            Request::Tracked(context, _) => self.need(&[role], Scope::Context(*context)),
+            AnyRequest::Append(append) => self.append(&append.0),
+            AnyRequest::AppendMany(appends) => appends.0.iter().try_for_each(|append| self.append(append)),
+            AnyRequest::Read(it) => self.need(&[role], Scope::Context(it.read.context)),
+            AnyRequest::Tracked(ask::Tracked(context, _)) => self.need(&[role], Scope::Context(*context)),
             // Its answer tells which events the stream has.
-            Request::SaveSnapshot(save) => {
-                [role, Role::Read].into_iter().try_for_each(|role| self.need(&[role], Scope::Context(save.context)))
+            AnyRequest::SaveSnapshot(save) => {
+                [role, Role::Read].into_iter().try_for_each(|role| self.need(&[role], Scope::Context(save.0.context)))
             }
             // Readers wait for a processor to catch up, and its programs compare their definitions with it.
-            Request::Processor(name) => self.processor(&[role, Role::Read, Role::Process], name),
-            Request::DeadLetters(name, _) | Request::Busiest(name) => self.processor(&[role], name),
-            Request::Contexts => self.need(&[role, Role::Read], Scope::Anything),
-            Request::ClusterStatus => self.need(&[role, Role::Backup], Scope::Anything),
-            Request::Processors | Request::Status | Request::Operation(_) => self.need(&[role], Scope::Anything),
+            AnyRequest::Processor(ask::Processor(name)) => self.processor(&[role, Role::Read, Role::Process], name),
+            AnyRequest::DeadLetters(ask::DeadLetters(name, _)) | AnyRequest::Busiest(ask::Busiest(name)) => {
+                self.processor(&[role], name)
+            }
+            AnyRequest::Contexts(_) => self.need(&[role, Role::Read], Scope::Anything),
+            AnyRequest::ClusterStatus(_) => self.need(&[role, Role::Backup], Scope::Anything),
+            AnyRequest::Processors(_) | AnyRequest::Status(_) | AnyRequest::Operation(_) => {
+                self.need(&[role], Scope::Anything)
+            }
             // A filtered page would look like the last one.
-            Request::Operations(filter) => match &filter.processor {
+            AnyRequest::Operations(filter) => match &filter.0.processor {
                 Some(name) if !self.has(&[role], Scope::Cluster) => self.processor(&[role], name),
                 _ => self.need(&[role], Scope::Cluster),
             },
-            Request::Backup(_) => self.need(&[role], Scope::Cluster),
-            Request::Change(change) => self.change(role, &change.what),
-        }
-    }
-
-    /// Checks the request of a `json` verb.
-    pub(super) fn json_request(&self, role: Role, request: &JsonRequest) -> Result<(), ApiError> {
-        match request {
-            JsonRequest::WhoAmI(_) => self.need(Role::ALL, Scope::Anything),
-            JsonRequest::Handling(event) => self.need(&[role], Scope::Context(event.context_id())),
-            JsonRequest::Why(why) => self.processor(&[role], &why.name),
+            AnyRequest::Change(it) => self.change(role, &it.change.what),
+            AnyRequest::WhoAmI(_) => self.need(Role::ALL, Scope::Anything),
+            AnyRequest::Handling(event) => self.need(&[role], Scope::Context(event.context_id())),
+            AnyRequest::Why(why) => self.processor(&[role], &why.name),
             _ => self.need(&[role], Scope::Cluster),
         }
     }

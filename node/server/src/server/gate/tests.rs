@@ -45,8 +45,8 @@ impl Secure {
         let (engine, cell) = (alone().await, EngineCell::default());
         cell.set(engine.clone());
         let (remote, metrics, hosts) = Default::default();
-        let mut gate = Gate::open(Arc::new(cell.clone()), remote, metrics, cell.health(), hosts);
-        tokio::spawn(gate.secure(cell, settings));
+        let mut gate = Gate::open(cell.clone(), remote, metrics, cell.health(), hosts);
+        tokio::spawn(gate.secure(settings));
         let node = Self { engine, stop: gate.stop.clone(), router: router(gate) };
         node.token(json!({"name": "admin", "roles": ["admin"]})).await;
         for name in ["orders", "wages"] {

@@ -1,11 +1,10 @@
 //! Removes from a reply what its caller may not see: other contexts, and texts that may quote events.
 
 use evener_core::{access::Role, id::ContextId, state::Scope};
-use serde_json::Value;
 
 use super::needs::Rights;
 use crate::{
-    api::{JsonRequest, Operation, Processor, Reply, Status},
+    api::{AnyReply, AnyRequest, Operation, Processor, Status},
     codes,
     engine::{gateway::context_of, roles_of},
     error::ApiError,
@@ -19,70 +18,75 @@ const HIDDEN: &str = "the cause is shown only with the role read";
 const READING: &[Role] = &[Role::Read, Role::Process];
 
 /// Filters a reply. If `may_quote` is false, no text that may quote events is left, whatever the caller's roles.
-pub(super) fn filter(rights: &Rights<'_>, may_quote: bool, reply: &mut Reply) -> Result<(), ApiError> {
+pub(super) fn filter(
+    rights: &Rights<'_>,
+    may_quote: bool,
+    request: &AnyRequest,
+    reply: &mut AnyReply,
+) -> Result<(), ApiError> {
     let view = View { rights, may_quote, is_unlimited: rights.token.grant.contexts.is_empty() };
     match reply {
-        Reply::Processors(all) => {
+        AnyReply::Processors(all) => {
             all.retain(|processor| view.sees(&processor.name));
             all.iter_mut().for_each(|processor| view.processor(processor));
         }
-        Reply::Processor(processor) => view.processor(processor),
-        Reply::Contexts(all) => all.retain(|context| rights.has(Role::ALL, Scope::ContextName(&context.name))),
-        Reply::Status(status) => view.status(status),
-        Reply::Cluster(cluster) => {
+        AnyReply::Processor(processor) => view.processor(processor),
+        AnyReply::Contexts(all) => all.retain(|context| rights.has(Role::ALL, Scope::ContextName(&context.name))),
+        AnyReply::Status(report) => view.status(&mut report.status),
+        AnyReply::ClusterStatus(report) => {
+            report.workers.retain(|worker| rights.processor(&[Role::Observe], &worker.processor).is_ok());
+            let cluster = &mut report.status;
             cluster.head = view.head(cluster.head);
             cluster.unowned.retain(|segment| view.sees(&segment.processor));
             cluster.members.iter_mut().for_each(|member| member.capabilities.retain(|name| view.sees(name)));
         }
-        Reply::Operations(all) => all.retain_mut(|operation| view.operation(operation)),
-        Reply::Operation(operation) => {
+        AnyReply::Operations(all) => all.retain_mut(|operation| view.operation(operation)),
+        AnyReply::Operation(operation) => {
             if !view.operation(operation) {
                 let message = format!("there is no operation {}", operation.operation);
                 return Err(ApiError::new(&codes::UNKNOWN_OPERATION, message));
             }
         }
-        Reply::Appended(_)
-        | Reply::Many(_)
-        | Reply::Page(_)
-        | Reply::SavedSnapshot(_)
-        | Reply::Tracked(_)
-        | Reply::DeadLetters(_)
-        | Reply::Busiest(_)
-        | Reply::Backup(_) => {}
-    }
-    Ok(())
-}
-
-/// Filters the reply of a `json` verb, as [`filter`] does.
-pub(super) fn filter_json(rights: &Rights<'_>, may_quote: bool, request: &JsonRequest, reply: &mut Value) {
-    fn items(list: &mut Value) -> impl Iterator<Item = &mut Value> {
-        list.as_array_mut().into_iter().flatten()
-    }
-    let view = View { rights, may_quote, is_unlimited: rights.token.grant.contexts.is_empty() };
-    let quotes: Vec<&mut Value> = match request {
-        JsonRequest::Why(why) if !view.reads(&why.name) => items(reply).map(|it| &mut it["detail"]).collect(),
-        JsonRequest::Actors(_) => {
-            let reads = |actor: &Value| {
-                let [kind, name] = ["kind", "name"].map(|field| actor[field].as_str().unwrap_or_default());
-                view.reads(processor_of(kind, name))
-            };
-            let actors = items(reply).flat_map(|node| items(&mut node["actors"]));
-            actors.filter(|actor| !reads(actor)).map(|actor| &mut actor["last_error"]).collect()
+        AnyReply::Why(all) => {
+            if !matches!(request, AnyRequest::Why(why) if view.reads(&why.name)) {
+                all.iter_mut().for_each(|explanation| hide(&mut explanation.detail));
+            }
         }
-        JsonRequest::WhoAmI(_) => {
-            let names = reply["processors"].as_object().into_iter().flatten().map(|(name, _)| name.clone());
-            *reply = serde_json::json!(roles_of(rights.state, Some(rights.token), names));
-            return;
+        AnyReply::Actors(nodes) => {
+            let actors = nodes.iter_mut().flat_map(|node| &mut node.actors).flatten();
+            actors.filter(|it| !view.reads(processor_of(&it.kind, &it.name))).for_each(|it| hide(&mut it.last_error));
+        }
+        AnyReply::WhoAmI(roles) => {
+            *roles = roles_of(rights.state, Some(rights.token), roles.processors.keys().cloned())
         }
         // Another version of a processor may belong to another context.
-        JsonRequest::Handling(_) => {
-            let is_readable = |it: &Value| it["processor"].as_str().is_some_and(|name| view.reads(name));
-            *reply = items(reply).map(Value::take).filter(is_readable).collect();
-            return;
-        }
-        _ => return,
-    };
-    quotes.into_iter().filter(|text| text.is_string()).for_each(|text| *text = HIDDEN.into());
+        AnyReply::Handling(all) => all.retain(|it| view.reads(&it.processor)),
+        // The role that these need allows everything in them.
+        AnyReply::Append(_)
+        | AnyReply::AppendMany(_)
+        | AnyReply::Read(_)
+        | AnyReply::SaveSnapshot(_)
+        | AnyReply::Tracked(_)
+        | AnyReply::DeadLetters(_)
+        | AnyReply::Busiest(_)
+        | AnyReply::Backup(_)
+        | AnyReply::Change(_)
+        | AnyReply::AdoptArchive(_)
+        | AnyReply::RepairArchive(_)
+        | AnyReply::Erase(_)
+        | AnyReply::Erasures(_)
+        | AnyReply::Retain(_)
+        | AnyReply::ConfirmExpiry(_)
+        | AnyReply::ResetTime(_)
+        | AnyReply::Health(_)
+        | AnyReply::Overview(_)
+        | AnyReply::Settings(_)
+        | AnyReply::Tokens(_)
+        | AnyReply::CreateToken(_)
+        | AnyReply::RevokeToken(_)
+        | AnyReply::Invite(_) => {}
+    }
+    Ok(())
 }
 
 /// Returns the processor that an actor belongs to; empty if there is none.

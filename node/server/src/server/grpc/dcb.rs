@@ -35,7 +35,7 @@ use super::{
     events::{head, messages},
 };
 use crate::{
-    api::{Answers, Page, Read, Role, ask},
+    api::{Page, Read, ReadEvents, Role, Service as _, ask},
     cloudevent::{self, derived_id, unique_tags},
     codes,
     error::{ApiError, Class},
@@ -79,7 +79,7 @@ impl Dcb for Service {
         let caller = caller(&request);
         let SubscribeRequest { query, after, batch_size } = request.into_inner();
         let read = Read { from: Position(after.unwrap_or(0)), criteria: criteria(query), ..Read::default() };
-        let pages = Pages::of_tail(&caller, read).map_err(|error| status(&error))?.resumed();
+        let pages = Pages::new(&caller, ReadEvents::tail(read)).map_err(|error| status(&error))?.resumed();
         let answers = answers(pages, Wait::ForEvents, None, batch_size);
         Ok(Response::new(answers.map_ok(|answer| SubscribeResponse { events: answer.events }).boxed()))
     }
@@ -121,9 +121,9 @@ impl Session {
         // The range of such a read may end before the head.
         let known = if read.to.is_some() { Some(head(&self.0, ContextId::DEFAULT).await?) } else { None };
         let answers = if subscribe.unwrap_or(false) && !backwards {
-            answers(Pages::of_tail(&self.0, read)?, Wait::ForEvents, known, batch_size)
+            answers(Pages::new(&self.0, ReadEvents::tail(read))?, Wait::ForEvents, known, batch_size)
         } else {
-            answers(Pages::of_read(&self.0, read)?, Wait::Not, known, batch_size)
+            answers(Pages::new(&self.0, ReadEvents::read(read))?, Wait::Not, known, batch_size)
         };
         if limit.is_none() {
             return Ok(answers);

@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{caller, messages::Received};
 use crate::{
-    api::{Answers, Erased, Page, Read, Reply, Role, TimeRange, ask, history::History, mismatch},
+    api::{Page, Read, ReadEvents, Role, ask, history::History, mismatch},
     codes,
     error::ApiError,
     event::PackedEvents,
@@ -96,23 +96,21 @@ impl Events for Service {
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let caller = caller(&request);
-        let (packed, seen) = (request.get_ref().packed, history(request.get_ref().history.as_deref())?);
-        let ReadRequest { time_since, time_until, .. } = request.get_ref();
-        let times = TimeRange::parse(time_since.as_deref(), time_until.as_deref()).map_err(|error| status(&error))?;
-        let erased = erased(request.get_ref().erased.as_deref())?;
-        let pages = values::read(request.into_inner()).and_then(|read| Pages::of_read(&caller, read));
-        let pages = pages.map_err(|error| status(&error))?.in_history(seen).within(times).erased(erased);
+        let ReadRequest { packed, ref history, ref time_since, ref time_until, ref erased, .. } = *request.get_ref();
+        let times = [time_since.as_deref(), time_until.as_deref()];
+        let options = ReadEvents::read(Read::default()).with_texts(history.as_deref(), times, erased.as_deref());
+        let pages = pages(&caller, options, values::read(request.into_inner())).map_err(|error| status(&error))?;
+        let by_time = pages.request.times.is_bounded();
         Ok(Response::new(messages_with_history(pages, Wait::Not, move |page, last, history| {
-            Ok(ReadResponse { history, by_time: times.is_bounded(), ..values::read_response(page, last, packed)? })
+            Ok(ReadResponse { history, by_time, ..values::read_response(page, last, packed)? })
         })))
     }
 
     async fn tail(&self, request: Request<TailRequest>) -> Result<Response<Self::TailStream>, Status> {
         let caller = caller(&request);
-        let (packed, seen) = (request.get_ref().packed, history(request.get_ref().history.as_deref())?);
-        let erased = erased(request.get_ref().erased.as_deref())?;
-        let pages = values::tail(request.into_inner()).and_then(|read| Pages::of_tail(&caller, read));
-        let pages = pages.map_err(|error| status(&error))?.in_history(seen).erased(erased);
+        let TailRequest { packed, ref history, ref erased, .. } = *request.get_ref();
+        let options = ReadEvents::tail(Read::default()).with_texts(history.as_deref(), [None; 2], erased.as_deref());
+        let pages = pages(&caller, options, values::tail(request.into_inner())).map_err(|error| status(&error))?;
         Ok(Response::new(messages_with_history(pages, Wait::ForEvents, move |page, _, history| {
             Ok(TailResponse { history, ..values::tail_response(page, packed)? })
         })))
@@ -156,22 +154,19 @@ impl Events for Service {
     }
 }
 
-fn erased(word: Option<&str>) -> Result<Option<Erased>, Status> {
-    word.map(str::parse).transpose().map_err(|error| status(&error))
-}
-
-fn history(text: Option<&str>) -> Result<Option<History>, Status> {
-    text.map(str::parse).transpose().map_err(|error| status(&error))
+fn pages(
+    caller: &Caller,
+    options: Result<ReadEvents, ApiError>,
+    read: Result<Read, ApiError>,
+) -> Result<Pages, ApiError> {
+    Pages::new(caller, ReadEvents { read: read?, ..options? })
 }
 
 /// Returns the answer to each of these appends.
 async fn append_all(caller: &Caller, requests: Vec<AppendRequest>) -> Vec<Result<Appended, ApiError>> {
     let count = requests.len();
     let answers = match requests.iter().map(values::borrowed_append).collect::<Option<Vec<_>>>() {
-        Some(borrowed) => match caller.append_borrowed(&borrowed).await {
-            Ok(Reply::Many(answers)) => Ok(answers),
-            other => Err(other.err().unwrap_or_else(mismatch)),
-        },
+        Some(borrowed) => caller.append_borrowed(&borrowed).await,
         None => caller.append_each(requests.iter().map(values::append).collect()).await,
     };
     answers.unwrap_or_else(|error| vec![Err(error); count])

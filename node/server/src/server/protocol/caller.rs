@@ -10,7 +10,7 @@ use evener_core::{
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use crate::{
-    api::{Answers, Ask, Page, Read, Role, retry::Retry},
+    api::{Ask, Page, Read, ReadEvents, Role, Service, retry::Retry},
     codes,
     error::ApiError,
     server::{
@@ -50,13 +50,13 @@ impl Caller {
 
     /// Begins a read.
     pub async fn read(&self, read: Read) -> Result<Pages, ApiError> {
-        let pages = self.retry().run(|| ready(pages::Pages::of_read(&self.gated, read.clone()))).await?;
+        let pages = self.retry().run(|| ready(pages::Pages::new(&self.gated, ReadEvents::read(read.clone())))).await?;
         Ok(Pages { rest: Some(pages), wait: Wait::Not, retry_time: self.retry_time, _share: None })
     }
 
     /// Begins a read that waits for new events. It fails if this node is cut off.
     pub fn tail(&self, read: Read) -> Result<Pages, ApiError> {
-        let pages = pages::Pages::of_tail(&self.gated, read)?.into_protocol_tail()?;
+        let pages = pages::Pages::new(&self.gated, ReadEvents::tail(read))?.into_protocol_tail()?;
         Ok(Pages { rest: Some(pages), wait: Wait::ForEvents, retry_time: Duration::ZERO, _share: None })
     }
 
@@ -116,7 +116,7 @@ impl Pages {
     /// Makes it return the stubs of erased events. Otherwise a read fails at one, and a tail leaves it out.
     #[must_use]
     pub fn with_stubs(mut self) -> Self {
-        self.rest = self.rest.map(|pages| pages.erased(Some(crate::api::Erased::Stubs)));
+        self.rest.iter_mut().for_each(|pages| pages.request.erased = crate::api::Erased::Stubs);
         self
     }
 

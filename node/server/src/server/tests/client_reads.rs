@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::{
-    api::{Page, PageSize},
+    api::{self, AnyReply, AnyRequest, Page, Pending},
     event::PackedEvents,
 };
 
@@ -103,27 +103,27 @@ async fn a_node_that_stops_ends_its_streams_of_appends_without_an_unknown_outcom
 }
 
 /// A log whose first event was written by a newer build.
-struct Newer(Small);
+struct Newer(Adapter<Box<Small>>);
 
-impl Answers for Newer {
-    fn call(&self, request: Asked) -> BoxFuture<'_, Result<Reply, ApiError>> {
-        self.0.call(request)
-    }
-
-    fn packed_page<'r>(
-        &'r self,
-        request: &'r Asked,
-        size: PageSize,
-    ) -> BoxFuture<'r, Result<Page<PackedEvents>, ApiError>> {
+impl api::Service for Newer {
+    fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
         const FLAGS: usize = 45;
         Box::pin(async move {
-            let page = self.0.packed_page(request, size).await?;
+            let AnyReply::Read(page) = self.0.serve(request).await? else { panic!("this test only reads") };
             let mut bytes = page.events.into_bytes().to_vec();
             if bytes.first() == Some(&0) {
                 bytes[FLAGS] = 0xff;
             }
-            Ok(Page { events: PackedEvents::from_bytes(bytes.into()).unwrap(), ..page })
+            Ok(AnyReply::Read(Page { events: PackedEvents::from_bytes(bytes.into()).unwrap(), ..page }))
         })
+    }
+
+    fn append<'r>(&'r self, request: &'r evener_core::append::Request) -> Pending<'r, evener_core::append::Appended> {
+        self.0.append(request)
+    }
+
+    fn limits(&self) -> evener_core::limits::Limits {
+        api::Service::limits(&self.0)
     }
 }
 
@@ -131,7 +131,8 @@ impl Answers for Newer {
 async fn no_reader_continues_after_a_page_that_it_cannot_decode() {
     let small = Small::default();
     small.append(&request(0..5).events).unwrap();
-    let url = serve_small(Arc::new(Newer(small))).await;
+    let gate = gate(Newer(Adapter(Box::new(small))), RemotePrograms::default());
+    let url = serve_router(crate::server::router(gate)).await;
     let (node, mut lines) = (Node::connect(&url).unwrap(), Client::connect(&url).unwrap().read(Read::default()));
     let (mut reading, mut tail) = (node.read(Criteria::ANY), node.tail(Position(0)));
     for _ in 0..2 {

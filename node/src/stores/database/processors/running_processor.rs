@@ -23,7 +23,7 @@ use crate::{
     error::ApiError,
     model::{
         promotion::Promotion,
-        reset::{Place, ResetRequest},
+        reset::{Place, ResetOptions, ResetRequest},
     },
     stores::database::page,
 };
@@ -75,8 +75,17 @@ impl RunningProcessor {
     /// # Errors
     /// If there is no such position, or the database cannot be used.
     pub async fn reset(&self, request: ResetRequest) -> Result<u64, ApiError> {
+        self.reset_with(request, ResetOptions::default()).await
+    }
+
+    /// Does what [`reset`](Self::reset) does, with options.
+    ///
+    /// # Errors
+    /// The same as [`reset`](Self::reset).
+    pub async fn reset_with(&self, mut request: ResetRequest, options: ResetOptions) -> Result<u64, ApiError> {
+        let options = request.take_options(options);
         let definition = self.table.definition();
-        let to = match request.to.place()? {
+        let to = match request.to.place(options)? {
             Place::Known(to) => to,
             Place::At(time) => ResetTo::At(page::position_at(&*self.table.database, definition.context, time).await?),
             Place::ProducedAt(time) => {
@@ -87,7 +96,7 @@ impl RunningProcessor {
         };
         let reset = |name, state: &State| {
             let role = state.processors.get(&self.table.id).map(|processor| processor.role).unwrap_or_default();
-            match request.change(name, role, to)? {
+            match request.change(options, name, role, to)? {
                 Change::ResetAsNew(..) if !state.drains() => {
                     let message = "a program of an earlier release runs the processor, and would deliver replays";
                     Err(ApiError::new(&codes::OUTDATED, message).hint("upgrade all its programs first"))

@@ -1,22 +1,20 @@
 //! Tests of UmaDB's protocol over a node that is alone, as its clients use it.
 
-use std::sync::Arc;
-
 use futures::{StreamExt, future::BoxFuture};
 use tonic::transport::Channel;
 
 use super::*;
 use crate::{
-    api::{Answers, Reply, Request as Asked},
-    engine::{Engine, tests::alone},
-    server::tests::serve_small,
+    api::{Adapter, Answers, Reply, Request as Asked},
+    engine::Engine,
+    server::tests::serve_engine,
     wire::protobuf::generated::umadb::{AppendCondition, Query, QueryItem, TrackingInfo, dcb_client::DcbClient},
 };
 
 type Client = DcbClient<Channel>;
 
 async fn connect() -> Client {
-    let url = serve_small(Arc::new(alone().await)).await;
+    let url = serve_engine(|engine| engine).await;
     DcbClient::new(Channel::from_shared(url).unwrap().connect_lazy())
 }
 
@@ -172,12 +170,8 @@ async fn p3_an_append_that_the_cluster_resends_is_stored_once() {
                 Answers::call(&self.0, request).await
             })
         }
-
-        fn applied_head(&self, context: ContextId) -> Option<Position> {
-            self.0.applied_head(context)
-        }
     }
-    let url = serve_small(Arc::new(Resends(alone().await))).await;
+    let url = serve_engine(|engine| Adapter(Box::new(Resends(engine)))).await;
     let mut client = DcbClient::new(Channel::from_shared(url).unwrap().connect_lazy());
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|tag| event("t", &[tag], b""));
     assert_eq!(guarded(&mut client, &[&a], Some("x"), None).await, Ok(1));
@@ -256,7 +250,7 @@ async fn p10_invalid_events_are_refused_with_their_append() {
 
 #[tokio::test]
 async fn p10_a_type_that_is_not_utf_8_is_refused() {
-    let url = serve_small(Arc::new(alone().await)).await;
+    let url = serve_engine(|engine| engine).await;
     let channel = Channel::from_shared(url).unwrap().connect_lazy();
     let mut raw = tonic::client::Grpc::new(channel.clone());
     raw.ready().await.unwrap();

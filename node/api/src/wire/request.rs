@@ -1,0 +1,231 @@
+//! The requests of all verbs over HTTP.
+
+use evener_core::{context, id::ContextId};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{Map, Value};
+
+use super::{
+    Call, append, backup, change,
+    fields::{value, wrong},
+    operations,
+    query::{self, Query},
+    read, snapshot,
+};
+use crate::{
+    api::{self, AnyRequest, BackupRequest, Verb, ask, verbs},
+    error::ApiError,
+};
+
+/// The encoding of one type of request.
+pub(super) trait Encoding: Sized {
+    fn parse(verb: Verb, call: &Call) -> Result<Self, ApiError>;
+
+    fn write(&self, verb: Verb) -> Call;
+
+    /// Returns its fields, for the audit trail.
+    fn fields(&self) -> Value {
+        Value::Null
+    }
+
+    fn schema(_: &mut SchemaGenerator) -> Schema {
+        Schema::default()
+    }
+}
+
+/// The usual encoding. A field is in the path if the route names it, else in the body of a POST, else in the query,
+/// where it is a string unless it is `dry_run`.
+impl<R: Serialize + DeserializeOwned + JsonSchema> Encoding for R {
+    fn parse(verb: Verb, call: &Call) -> Result<Self, ApiError> {
+        serde_json::from_value(call.fields(verb)?)
+            .map_err(|error| wrong(&format!("failed to read the request: {error}")))
+    }
+
+    fn write(&self, verb: Verb) -> Call {
+        Call::of_fields(verb, value(self))
+    }
+
+    fn fields(&self) -> Value {
+        value(self).into()
+    }
+
+    fn schema(all: &mut SchemaGenerator) -> Schema {
+        Self::json_schema(all)
+    }
+}
+
+/// Implements other encodings, each from a function that parses and one that writes.
+macro_rules! encodings {
+    ($($type:ty: $parse:expr, $write:expr;)*) => {$(
+        impl Encoding for $type {
+            fn parse(_: Verb, call: &Call) -> Result<Self, ApiError> {
+                let parse: fn(&Call, &mut Query) -> Result<Self, ApiError> = $parse;
+                let mut query = Query::parse(&call.query)?;
+                let request = parse(call, &mut query)?;
+                query.finish().map(|()| request)
+            }
+
+            fn write(&self, _: Verb) -> Call {
+                let write: fn(&Self) -> Call = $write;
+                write(self)
+            }
+        }
+    )*};
+}
+
+encodings! {
+    ask::SaveSnapshot: |call, _| snapshot::parse(&call.body).map(Self), |it| Call::of_body(snapshot::write(&it.0));
+    ask::Tracked:
+        |call, query| Ok(Self(query.text("context")?.as_deref().map_or(ContextId::DEFAULT, context::of), call.name()?)),
+        |Self(id, source)| Call::of_name(source).with("context", (*id != ContextId::DEFAULT).then(|| id.to_string()));
+    ask::Processors: |_, _| Ok(Self), |_| Call::default();
+    ask::Processor: |call, _| call.name().map(Self), |it| Call::of_name(&it.0);
+    ask::DeadLetters:
+        |call, query| Ok(Self(call.name()?, query.any_text("sequence")?)),
+        |Self(name, sequence)| Call::of_name(name).with("sequence", sequence.clone());
+    ask::Busiest: |call, _| call.name().map(Self), |it| Call::of_name(&it.0);
+    ask::Contexts: |_, _| Ok(Self), |_| Call::default();
+    api::GetStatus: |_, _| Ok(Self {}), |_| Call::default();
+    api::GetCluster: |_, _| Ok(Self {}), |_| Call::default();
+    ask::Operation: |call, _| change::operation_id(&call.name()?).map(Self), |it| Call::of_name(&it.0.to_string());
+}
+
+impl Encoding for ask::Operations {
+    fn parse(_: Verb, call: &Call) -> Result<Self, ApiError> {
+        operations::parse(&call.query).map(Self)
+    }
+
+    fn write(&self, _: Verb) -> Call {
+        Call { query: operations::write(&self.0), ..Call::default() }
+    }
+}
+
+macro_rules! requests {
+    ($($verb:ident: $effect:ident($role:ident) $method:ident $path:literal, $words:literal, $about:literal
+        $(, $request:ty => $reply:ty)?;)*) => {
+        impl Call {
+            /// Parses a request that was sent to the route of `verb`.
+            pub fn to_request(&self, verb: Verb) -> Result<AnyRequest, ApiError> {
+                let (context, body) = (|| append::context_of(&self.query), &self.body);
+                Ok(match verb {
+                    $($(Verb::$verb => AnyRequest::$verb(<$request as Encoding>::parse(verb, self)?),)?)*
+                    Verb::Append => AnyRequest::Append(ask::Append(append::parse_in(context()?, body)?)),
+                    Verb::AppendMany => {
+                        let context = context()?;
+                        let lines = append::lines(body).map(|line| append::parse_in(context, line));
+                        AnyRequest::AppendMany(ask::AppendMany(lines.collect::<Result<_, _>>()?))
+                    }
+                    Verb::Read | Verb::Tail => AnyRequest::Read(read::parse_query(&self.query, verb == Verb::Tail)?),
+                    Verb::ReadBy => AnyRequest::Read(read::parse_body(context()?, body)?),
+                    Verb::Backup => {
+                        let request: BackupRequest = super::json(body)?;
+                        Query::parse(&self.query)?.finish()?;
+                        AnyRequest::Backup(request.into())
+                    }
+                    _ => AnyRequest::Change(change::parse_request(verb, self)?),
+                })
+            }
+
+            /// Encodes a request for the route of its verb. The options of a read are sent only over gRPC.
+            #[must_use]
+            pub fn of_request(request: &AnyRequest) -> Self {
+                match request {
+                    $($(AnyRequest::$verb(request) => <$request as Encoding>::write(request, Verb::$verb),)?)*
+                    AnyRequest::Append(it) => Self::of_body(append::write(&it.0).into_bytes()),
+                    AnyRequest::AppendMany(all) => {
+                        Self::of_body(all.0.iter().map(|it| append::write(it) + "\n").collect::<String>().into_bytes())
+                    }
+                    AnyRequest::Read(it) if it.is_tail => Self { query: read::to_query(&it.read), ..Self::default() },
+                    AnyRequest::Read(it) => Self::of_body(read::to_body(&it.read)),
+                    AnyRequest::Backup(step) => Self::of_body(backup::write(&step.into_released())),
+                    AnyRequest::Change(request) => change::write_request(request),
+                }
+            }
+        }
+
+        /// Returns the fields of a request that changes something, for the audit trail.
+        #[must_use]
+        pub fn fields_of(request: &AnyRequest) -> Value {
+            match request {
+                $($(AnyRequest::$verb(request) => <$request as Encoding>::fields(request),)?)*
+                AnyRequest::Change(request) => change::all_fields(request),
+                _ => Value::Null,
+            }
+        }
+    };
+}
+
+verbs!(requests);
+
+impl Call {
+    fn of_body(body: Vec<u8>) -> Self {
+        Self { body, ..Self::default() }
+    }
+
+    fn of_name(name: &str) -> Self {
+        Self { path: vec![name.to_owned()], ..Self::default() }
+    }
+
+    fn with(mut self, parameter: &str, text: Option<String>) -> Self {
+        text.iter().for_each(|text| query::push(&mut self.query, parameter, text));
+        self
+    }
+
+    fn fields(&self, verb: Verb) -> Result<Value, ApiError> {
+        let mut fields: Map<String, Value> = super::json(&self.body)?;
+        let mut query = Query::parse(&self.query)?;
+        if query.flag("dry_run")? {
+            fields.insert("dry_run".into(), true.into());
+        }
+        let path = verb.entry().parameters().map(str::to_owned).zip(self.path.iter().cloned());
+        fields.extend(query.rest()?.into_iter().chain(path).map(|(name, text)| (name, text.into())));
+        Ok(fields.into())
+    }
+
+    fn of_fields(verb: Verb, mut fields: Map<String, Value>) -> Self {
+        let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        fields.retain(|_, value| !value.is_null());
+        let path = verb.entry().parameters().filter_map(|name| fields.remove(name)).map(text).collect();
+        let mut call = Self { path, ..Self::default() };
+        if verb.entry().method == "POST" {
+            call.body = Value::from(fields).to_string().into_bytes();
+        } else {
+            fields.into_iter().for_each(|(name, value)| query::push(&mut call.query, &name, &text(value)));
+        }
+        call
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::{
+        ResetAt, ResetOptions, ResetRequest,
+        api::{BackupPurpose, BackupStep, Change, CreateToken, ListTokens, MakeChange, RevokeToken, Role, What},
+    };
+
+    fn reset(request: ResetRequest, reset: ResetOptions) -> AnyRequest {
+        AnyRequest::Change(MakeChange { change: Change::new(What::Reset("p".into(), request)), reset })
+    }
+
+    #[test]
+    fn a_request_arrives_as_it_was_sent() {
+        let reason = Some("leaked & 100% gone".to_owned());
+        let backup = |purpose| AnyRequest::Backup(BackupStep { purpose, part: BackupRequest::default() });
+        let (at, plain) = (ResetRequest::to(ResetAt::Time("2026-01-31T08:00:00Z".into())), ResetOptions::default());
+        for request in [
+            AnyRequest::Tokens(ListTokens {}),
+            AnyRequest::RevokeToken(RevokeToken { name: "7".into(), reason, dry_run: true }),
+            AnyRequest::CreateToken(CreateToken { roles: vec![Role::Read], rate: Some(5), ..CreateToken::default() }),
+            backup(BackupPurpose::Rewrites),
+            backup(BackupPurpose::Completed),
+            reset(at.clone(), plain.as_new().producer_time()),
+            // The context is the user's, whatever it contains.
+            reset(ResetRequest { context: Some(json!({"evener/as-new": 1})), ..at }, plain),
+        ] {
+            assert_eq!(Call::of_request(&request).to_request(request.verb()), Ok(request));
+        }
+    }
+}
