@@ -7,7 +7,7 @@ use evener_core::{
     command::RefusalReason,
     id::NodeId,
 };
-use evener_store::events::ReadError;
+use evener_store::{archive::Unavailable, events::ReadError};
 
 use crate::liveness::leadership::NoDecision;
 
@@ -46,6 +46,10 @@ pub enum ErrorReason {
     Damaged,
     /// The events that the refusal lists as stored are erased.
     OnlyStubs,
+    /// The archive cannot be read now.
+    Archive,
+    /// A member does not support the command yet.
+    OlderMember,
 }
 
 /// Why a request to the cluster failed, or why its outcome is unknown.
@@ -137,7 +141,8 @@ impl From<ReadError> for Error {
         while let Some(cause) = at {
             (why, at) = (format!("{why}: {cause}"), cause.source());
         }
-        Self::new(Class::Refused, format!("this node cannot check the request: {why}; ask another node"))
+        let message = format!("this node cannot check the request: {why}; ask another node");
+        Self { reason: Unavailable::of(&error).map(|_| ErrorReason::Archive), ..Self::new(Class::Refused, message) }
     }
 }
 

@@ -13,6 +13,7 @@ use evener_core::{
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
+    archive::Unavailable,
     checkpoint::{Checkpoint, SavedCheckpoint},
     chunk::{CHUNK_HEADER_BYTES, chunk_file, chunk_file_bytes_max, damaged_frame, decode_header},
     disk::Disk,
@@ -43,6 +44,8 @@ pub struct LogReport {
     pub damage: Vec<Damaged>,
     /// Invalid bytes at the end of the last chunk: damage, or a torn write.
     pub tail: Option<Damaged>,
+    /// The entries of `damage` that only mean that the archive could not be read.
+    pub unavailable: Vec<Damage>,
 }
 
 /// Damage, and the events that it affects.
@@ -88,7 +91,7 @@ pub fn verify_log_after(
     let mut verification = Verification { replaced, ..Verification::new(disk, chunk_bytes, apply) };
     for (number, first) in firsts.iter().enumerate() {
         if let Err(error) = verification.chunk(*first, number + 1 == firsts.len()) {
-            verification.lost(Damage::new(chunk_file(*first), 0, format!("the file cannot be read: {error}")));
+            verification.unreadable(*first, &error);
         }
     }
     Ok(verification.report)
@@ -111,13 +114,27 @@ pub fn verify_chunk(disk: &dyn Disk, first: LogIndex, chunk_bytes: u64) -> Vec<D
 
 /// Reads and checks a chunk that is in another file than its own.
 pub(crate) fn verify_chunk_in(disk: &dyn Disk, file: String, first: LogIndex, chunk_bytes: u64) -> Vec<Damage> {
+    verify_file(disk, file, first, chunk_bytes).0
+}
+
+/// Does what [`verify_chunk`] does, but does not take an outage of the archive for damage.
+///
+/// # Errors
+///
+/// The chunk is archived, and the archive is [`Unavailable`].
+pub fn verify_available_chunk(disk: &dyn Disk, first: LogIndex, chunk_bytes: u64) -> io::Result<Vec<Damage>> {
+    match verify_file(disk, chunk_file(first), first, chunk_bytes) {
+        (_, Err(error)) if Unavailable::of(&error).is_some() => Err(error),
+        (damage, _) => Ok(damage),
+    }
+}
+
+fn verify_file(disk: &dyn Disk, file: String, first: LogIndex, chunk_bytes: u64) -> (Vec<Damage>, io::Result<()>) {
     let mut apply = |_, _: &Frame| Ok(None);
     let mut verification = Verification { file: Some(file), ..Verification::new(disk, chunk_bytes, &mut apply) };
-    if let Err(error) = verification.chunk(first, true) {
-        verification.lost(Damage::new(chunk_file(first), 0, format!("the file cannot be read: {error}")));
-    }
+    let read = verification.chunk(first, true).inspect_err(|error| verification.unreadable(first, error));
     let LogReport { damage, tail, .. } = verification.report;
-    damage.into_iter().chain(tail).map(|damaged| damaged.damage).collect()
+    (damage.into_iter().chain(tail).map(|damaged| damaged.damage).collect(), read)
 }
 
 /// Returns the XXH3-128 of `bytes`.
@@ -191,6 +208,12 @@ impl<'a, 'b> Verification<'a, 'b> {
 
     fn file_of(&self, chunk: LogIndex) -> String {
         self.file.clone().unwrap_or_else(|| chunk_file(chunk))
+    }
+
+    fn unreadable(&mut self, chunk: LogIndex, error: &io::Error) {
+        let damage = Damage::new(chunk_file(chunk), 0, format!("the file cannot be read: {error}"));
+        self.report.unavailable.extend(Unavailable::of(error).map(|_| damage.clone()));
+        self.lost(damage);
     }
 
     fn chunk(&mut self, first: LogIndex, is_last: bool) -> io::Result<()> {

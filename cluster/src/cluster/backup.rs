@@ -12,7 +12,7 @@ use evener_store::{
     archive::Unavailable,
     chunk::chunk_file,
     journal::ChunkPart,
-    verify::{hash_file, verify_chunk},
+    verify::{hash_file, verify_available_chunk},
 };
 use tokio::{
     sync::oneshot,
@@ -209,7 +209,7 @@ impl Cluster {
         let hash = hash_file(&*self.disk, &chunk_file(part.chunk), part.end)
             .inspect_err(|_| _ = self.start_repair(part.chunk))?;
         // Frames after the part may be incomplete, because they are being written.
-        let damage = verify_chunk(&*self.disk, part.chunk, self.chunk_bytes());
+        let damage = verify_available_chunk(&*self.disk, part.chunk, self.chunk_bytes())?;
         let damage = damage.into_iter().find(|damage| damage.offset < part.end);
         // The usual text of damage has advice for a node that cannot start.
         let describe = |Damage { file, offset, found, .. }| {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Cluster;
 use crate::{
-    error::{Class, Error},
+    error::{Class, Error, ErrorReason},
     net::message::Kind,
     peers::requests::ReadAt,
     propose::proposal::Group,
@@ -106,7 +106,7 @@ impl Cluster {
             return Ok(());
         }
         let why = format!("the cluster is at feature level {level}, and this needs level {needed}");
-        Err(Error::new(Class::Refused, why + ": upgrade all members first"))
+        Err(Error::new(Class::Refused, why + ": upgrade all members first").reason(ErrorReason::OlderMember))
     }
 
     /// Returns an error if this node has stopped.

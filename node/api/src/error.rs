@@ -319,12 +319,6 @@ impl From<RefusalReason> for ApiError {
     }
 }
 
-/// Returns whether a failure was caused by the archive. Reports of damage and errors of peers keep only its text.
-#[doc(hidden)]
-pub fn is_of_archive(message: &str) -> bool {
-    message.contains(&evener_store::archive::Unavailable(String::new()).to_string())
-}
-
 #[cfg(test)]
 mod tests {
     use evener_core::{append::Expected, id::Revision};

@@ -52,6 +52,20 @@ pub struct Standstill {
     pub retry_at: Option<Timestamp>,
 }
 
+/// The cause of a standstill that has a remedy of its own.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Blocker {
+    /// The log has no room for more letters.
+    Limit,
+    /// The token in the program's database is beyond the head.
+    TokenBeyondHead,
+    /// One that only a later release knows.
+    #[serde(other)]
+    Other,
+}
+
 /// A processor for which the program on this node requests a different number of segments than it was created with.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct SegmentsWanted {
@@ -87,6 +101,8 @@ struct Board {
     restarts: Mutex<u64>,
     /// By the actor that reports them.
     standstills: Mutex<BTreeMap<String, Vec<Standstill>>>,
+    /// The same, each with the epoch of its claim.
+    blockers: Mutex<BTreeMap<String, Vec<(u64, Blocker)>>>,
     /// The events that the error and the standstills of each actor may quote.
     quoted: Mutex<BTreeMap<String, Vec<LogEvent>>>,
     /// By the processor for which this node's program has handlers.
@@ -120,6 +136,17 @@ impl StatusBoard {
         }
     }
 
+    /// Replaces the blockers that an actor reports.
+    pub fn set_blockers(&self, actor: &str, blockers: Vec<(u64, Blocker)>) {
+        self.0.blockers.lock().insert(actor.to_owned(), blockers);
+    }
+
+    /// Returns all blockers on this node, each with the epoch of its claim.
+    #[must_use]
+    pub fn blockers(&self) -> Vec<(u64, Blocker)> {
+        self.0.blockers.lock().values().flatten().copied().collect()
+    }
+
     /// Sets the number of segments that the program of this node requests.
     pub fn set_segments_wanted(&self, processor: &str, wanted: u32) {
         self.0.segments_wanted.lock().insert(processor.to_owned(), wanted);
@@ -129,6 +156,7 @@ impl StatusBoard {
     pub fn remove(&self, name: &str) {
         self.0.actors.lock().remove(name);
         self.0.standstills.lock().remove(name);
+        self.0.blockers.lock().remove(name);
         self.0.quoted.lock().remove(name);
     }
 

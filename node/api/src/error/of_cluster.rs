@@ -2,7 +2,7 @@
 
 use evener_core::append::Refusal;
 
-use super::{ApiError, is_of_archive, only_stubs};
+use super::{ApiError, only_stubs};
 use crate::codes;
 
 impl From<evener_cluster::Error> for ApiError {
@@ -16,9 +16,7 @@ impl From<evener_cluster::Error> for ApiError {
         let refused = refused.or_else(|| why.map(|why| Self::from(*why)));
         let error = match (refused, class) {
             (Some(refused), _) => refused,
-            (None, Theirs::Refused | Theirs::Overloaded) if is_of_archive(&message) => {
-                Self::new(&codes::BUCKET, message)
-            }
+            (None, _) if reason == Some(ErrorReason::Archive) => Self::new(&codes::BUCKET, message),
             (None, _) if reason == Some(ErrorReason::ConditionBudget) => {
                 Self::new(&codes::LIMIT, message).hint("a condition searches only the events from its marker on")
             }
@@ -28,7 +26,7 @@ impl From<evener_cluster::Error> for ApiError {
             (None, Theirs::Invalid) => Self::new(&codes::INVALID_CHANGE, message),
             (None, Theirs::Conflict) => Self::new(&codes::EXISTS, message),
             // The level rises a moment after the last member is upgraded, so a client may still repeat the request.
-            (None, Theirs::Refused) if message.ends_with("upgrade all members first") => {
+            (None, _) if reason == Some(ErrorReason::OlderMember) => {
                 Self::new(&codes::STOPPING, message).hint("`evener cluster status` shows the version of each member")
             }
             // Another node may accept what this one refuses because it is not the leader or has stopped.
@@ -38,9 +36,7 @@ impl From<evener_cluster::Error> for ApiError {
                 let code = match reason {
                     Some(ErrorReason::DiskReserve) => &codes::DISK_RESERVE,
                     Some(ErrorReason::NoLeader) => &codes::NO_LEADER,
-                    Some(ErrorReason::ConditionBudget | ErrorReason::Damaged | ErrorReason::OnlyStubs) | None => {
-                        &codes::OVERLOADED
-                    }
+                    _ => &codes::OVERLOADED,
                 };
                 Self::new(code, message)
             }

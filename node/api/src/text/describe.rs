@@ -110,7 +110,7 @@ pub(crate) fn limit_exceeded(exceeded: &LimitExceeded) -> String {
 #[must_use]
 pub fn halt(halt: &Halt) -> String {
     match halt {
-        // Other nodes, including released ones, match "a limit is reached" to add a hint.
+        // Released nodes match "a limit is reached" to add a hint.
         Halt::Limit(reached) => format!("a limit is reached: {}", limit_reached(reached)),
         Halt::HandOverPostponed => "its move is postponed: the handler is taking too long".into(),
         Halt::WorkerFailed(cause) => format!("its worker failed: {cause}"),

@@ -46,6 +46,7 @@ fn snapshot(data_kind: DataKind, data: &[u8]) -> SaveSnapshot {
     SaveSnapshot { context: ContextId::SYSTEM, stream, name, position: Position(7), data_kind, data: data.to_vec() }
 }
 
+#[allow(deprecated, reason = "released programs send these")]
 fn samples() -> Vec<Request> {
     let name = || "a processor/ü".to_owned();
     let definition =

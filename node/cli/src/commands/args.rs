@@ -238,8 +238,9 @@ pub(super) fn confirm(action: &str, losses: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Returns what a dry run says after its outcome.
-fn warning(trial: &Operation) -> Option<&str> {
+/// Returns what a dry run says after its outcome. Released command lines split the text here too, so these words are
+/// part of the protocol.
+pub(super) fn warning(trial: &Operation) -> Option<&str> {
     Some(trial.why.as_deref()?.split_once("nothing was changed; ")?.1)
 }
 

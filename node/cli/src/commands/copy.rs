@@ -210,6 +210,7 @@ impl Args {
 
 /// Replaces hints about flags that this command does not have.
 fn with_own_flags(error: ApiError) -> ApiError {
+    const OF_CREDENTIALS: [&str; 3] = [codes::UNAUTHORIZED.id, codes::UNTRUSTED_SERVER.id, codes::BAD_CREDENTIALS.id];
     match error.code.as_ref() {
         code if code == codes::NO_SERVER.id => {
             error.hint("check that a server of the store answers at the URL in the message")
@@ -218,7 +219,7 @@ fn with_own_flags(error: ApiError) -> ApiError {
             "create it in the destination, `evener context create NAME --server DESTINATION`, or name one with \
              --into",
         ),
-        _ if error.hint.contains("--ca") || error.hint.contains("--token-file") => error.hint(
+        code if OF_CREDENTIALS.contains(&code) => error.hint(
             "give each cluster its CA and token: --source-ca, --source-token-file, --destination-ca and \
              --destination-token-file",
         ),

@@ -205,8 +205,7 @@ fn outcome_line(verb: &str, name: &str, operation: &Operation) -> String {
         };
         let hint = if verb == "retry" { take_up(name) + "\n" } else { String::new() };
         // The server adds a reason if no retry would run.
-        let note = operation.why.as_deref().and_then(|why| why.split_once("nothing was changed; "));
-        let hint = note.map_or(hint, |(_, note)| format!("{note}\n"));
+        let hint = super::args::warning(operation).map_or(hint, |note| format!("{note}\n"));
         return format!("it would {what} of {name}; nothing was changed\n{hint}");
     }
     let lost = lost.map(|lost| format!("{lost} of ")).unwrap_or_default();

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_core::{
     command::{Command, HandOver, Outcome},
-    coordinator::{Coordinator, Effect, Hook, Input, PREPARING, ProcessorView, STALLED, SegmentStatus, WorkerId},
+    coordinator::{Coordinator, Effect, Halt, Hook, Input, PREPARING, ProcessorView, STALLED, SegmentStatus, WorkerId},
     id::{Epoch, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
     processor::{Definition, Handler, Processor},
     segment::{Segment, SegmentSet},
@@ -39,7 +39,7 @@ use super::{
 use crate::{
     event::LogEvent,
     handler::{Reset, Runner},
-    status::Standstill,
+    status::{Blocker, Standstill},
     text::describe,
 };
 use evener_store::events::BLOCK_BYTES_MAX;
@@ -486,14 +486,21 @@ impl State {
 
     fn publish(&mut self) {
         let (mut busy, mut open, mut count, mut reason, mut still) = (false, 0, 0, None, Vec::new());
+        let mut blockers = Vec::new();
         for segment in self.machine.segments() {
             count += 1;
             open += segment.unfinished as u64;
             busy |= segment.unfinished > 0;
             let why = segment.reason.as_ref().map(describe::halt);
+            let beyond_head = self.database.reason(segment.epoch);
+            if beyond_head.is_some() {
+                blockers.push((segment.epoch.0, Blocker::TokenBeyondHead));
+            } else if matches!(segment.reason, Some(Halt::Limit(_))) {
+                blockers.push((segment.epoch.0, Blocker::Limit));
+            }
             if [STALLED, PREPARING].contains(&segment.phase) {
                 still.push(self.standstill(&segment, why.clone().unwrap_or_default(), segment.until));
-            } else if let Some(reason) = self.database.reason(segment.epoch) {
+            } else if let Some(reason) = beyond_head {
                 still.push(self.standstill(&segment, reason, None));
             } else if let Some((cause, _)) = &self.refusal {
                 still.push(self.standstill(&segment, format!("the log refuses its progress: {cause}"), None));
@@ -509,6 +516,7 @@ impl State {
         self.arguments.services.set_busy(self.arguments.id, !self.machine.is_settled());
         let refusal = self.refusal.as_ref().map(|(cause, _)| format!("the log refuses its progress: {cause}"));
         let reason = refusal.or(reason);
+        self.row.set_blockers(blockers);
         self.row.set_standstills(still);
         self.row.set_phase(self.arguments.services.wall(), phase, open, reason);
     }

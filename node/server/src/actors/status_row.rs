@@ -2,7 +2,7 @@
 
 use evener_core::time::Timestamp;
 
-use crate::status::{ActorStatus, Standstill, StatusBoard};
+use crate::status::{ActorStatus, Blocker, Standstill, StatusBoard};
 
 /// An actor's row.
 #[derive(Debug)]
@@ -10,6 +10,7 @@ pub(super) struct StatusRow {
     board: StatusBoard,
     shown: ActorStatus,
     standstills: Vec<Standstill>,
+    blockers: Vec<(u64, Blocker)>,
 }
 
 impl StatusRow {
@@ -24,7 +25,7 @@ impl StatusRow {
             ..ActorStatus::default()
         };
         board.publish(shown.clone());
-        Self { board: board.clone(), shown, standstills: Vec::new() }
+        Self { board: board.clone(), shown, standstills: Vec::new(), blockers: Vec::new() }
     }
 
     /// Publishes the actor's phase, queue length and last error.
@@ -46,6 +47,14 @@ impl StatusRow {
         if self.standstills != standstills {
             self.board.set_standstills(&self.shown.name, standstills.clone());
             self.standstills = standstills;
+        }
+    }
+
+    /// Publishes what blocks the claims with these epochs.
+    pub(super) fn set_blockers(&mut self, blockers: Vec<(u64, Blocker)>) {
+        if self.blockers != blockers {
+            self.board.set_blockers(&self.shown.name, blockers.clone());
+            self.blockers = blockers;
         }
     }
 

@@ -33,13 +33,9 @@ mod tests;
 
 use std::{fs, path::Path, sync::Arc};
 
-use evener_store::{Disk, FileDisk, chunk::CHUNK_DIR, error::OpenError};
+use evener_store::{Disk, FileDisk, archive::Unavailable, chunk::CHUNK_DIR, error::OpenError};
 
-use crate::{
-    api::Answers,
-    codes,
-    error::{ApiError, is_of_archive},
-};
+use crate::{api::Answers, codes, error::ApiError};
 
 use manifest::{MANIFEST, Manifest};
 use tar_file::TarFile;
@@ -106,7 +102,7 @@ fn open_backup(directory: &Path) -> Result<Option<OpenBackup>, ApiError> {
 /// Converts the error of reading a directory.
 fn not_read(error: OpenError) -> ApiError {
     match &error {
-        _ if is_of_archive(&error.to_string()) => without_archive(&error.to_string()),
+        _ if Unavailable::of(&error).is_some() => without_archive(&error.to_string()),
         OpenError::Locked { .. } => ApiError::new(&codes::DATA_LOCKED, error.to_string())
             .hint("stop the node first; on running nodes, use `evener cluster verify` or `evener backup`"),
         OpenError::Damaged(_) => ApiError::new(&codes::DAMAGED, error.to_string()),

@@ -36,13 +36,7 @@ use super::{
     stopped_node::StoppedNode,
     without_archive,
 };
-use crate::{
-    api::Cut,
-    codes,
-    error::{ApiError, is_of_archive},
-    model::reset,
-    text::describe::time_text,
-};
+use crate::{api::Cut, codes, error::ApiError, model::reset, text::describe::time_text};
 
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -253,7 +247,7 @@ pub(super) fn open_node(node: &mut StoppedNode, archive: &Archive) -> Result<Ope
     let report = node.report.take().ok_or_else(|| no_backup(directory))?;
     // The log alone is restored.
     if let Some(damaged) = report.log.damage.iter().find(|damaged| damaged.damage.file.starts_with(CHUNK_DIR)) {
-        if is_of_archive(&damaged.damage.found) {
+        if report.log.unavailable.contains(&damaged.damage) {
             return Err(without_archive(&format!("{}: {}", damaged.damage.file, damaged.damage.found)));
         }
         let message = format!("{} is damaged: {}; nothing was restored", directory.display(), damaged.damage);

@@ -14,11 +14,7 @@ use super::{
     stopped_node::StoppedNode,
     without_archive,
 };
-use crate::{
-    api::Cut,
-    codes,
-    error::{ApiError, is_of_archive},
-};
+use crate::{api::Cut, codes, error::ApiError};
 
 /// Verifies a backup, or the data directory of a stopped node. Nothing in it changes.
 ///
@@ -61,7 +57,7 @@ fn report_of_node(disk: &dyn Disk, found: Option<DirectoryReport>) -> Result<Rep
         return Err(ApiError::new(&codes::FILE, message).hint(hint));
     };
     let DirectoryReport { identity, mut log, events, checkpoints, torn, .. } = found;
-    let unread: Vec<_> = log.damage.extract_if(.., |damaged| is_of_archive(&damaged.damage.found)).collect();
+    let unread: Vec<_> = log.damage.extract_if(.., |damaged| log.unavailable.contains(&damaged.damage)).collect();
     let mut report = Report::new(disk.name(), "node", log, next_for_node);
     if let Some(first) = unread.first() {
         let note = format!("{} of the archived chunks could not be verified: {}", unread.len(), first.damage.found);

@@ -81,7 +81,8 @@ impl Engine {
         let there = |peers::Report { status, .. }: &peers::Report| {
             (status.node.clone(), status.standstills.clone(), status.segments_wanted.clone())
         };
-        let mut of = OfProcessors::default();
+        let blockers = reported.values().flat_map(|report| report.blockers()).chain(self.board().blockers()).collect();
+        let mut of = OfProcessors { blockers, ..OfProcessors::default() };
         for (node, standstills, wanted) in reported.values().map(AsRef::as_ref).map(there).chain([here]) {
             of.standstills.extend(standstills);
             of.segments_wanted.extend(wanted.into_iter().map(|wanted| (node.clone(), wanted)));

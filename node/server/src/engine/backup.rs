@@ -5,13 +5,13 @@ use std::io;
 
 use evener_cluster::Cluster;
 use evener_core::id::LogIndex;
-use evener_store::journal::ChunkPart;
+use evener_store::{archive::Unavailable, journal::ChunkPart};
 
 use super::local::Engine;
 use crate::{
     api::{BackupPart, BackupPurpose, BackupRequest, BackupStep, Cut, Rewrites, VerifiedChunk, VerifiedFiles},
     codes,
-    error::{ApiError, is_of_archive},
+    error::ApiError,
     text::describe::time_text,
 };
 
@@ -107,11 +107,6 @@ async fn read_chunk(
     let (cluster, refused) = (engine.cluster(), |error| engine.api_error(error));
     if verify {
         let found = cluster.verify_chunk_queued(chunk, offset, last).await.map_err(refused)?.map_err(unreadable)?;
-        if let Some((part, _, Some(why))) = &found
-            && is_of_archive(why)
-        {
-            return Err(ApiError::new(&codes::BUCKET, format!("failed to read chunk {} from the archive", part.chunk)));
-        }
         return Ok(
             found.map(|(part, hash, damage)| (part, Some(VerifiedChunk { hash: format!("{hash:032x}"), damage })))
         );
@@ -129,7 +124,7 @@ async fn verify_other_files(engine: &Engine, offset: u64) -> Result<VerifiedFile
 
 fn unreadable(error: io::Error) -> ApiError {
     let message = format!("failed to read the log: {error}");
-    ApiError::new(if is_of_archive(&message) { &codes::BUCKET } else { &codes::UNREADABLE }, message)
+    ApiError::new(if Unavailable::of(&error).is_some() { &codes::BUCKET } else { &codes::UNREADABLE }, message)
 }
 
 #[cfg(test)]

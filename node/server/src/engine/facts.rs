@@ -5,17 +5,18 @@ use std::time::Duration;
 use evener_core::{
     claim::BarCause,
     health::{NodeFacts, ProcessorFacts, SegmentFacts, Wait},
-    id::FeatureLevel,
+    id::{FeatureLevel, SegmentId},
     processor::{Handler, OnError},
     state::State,
     time::Timestamp,
     version::Role,
 };
 
-use super::{node_status::BEING_ASSIGNED, peers::Report};
+use super::{local::OfProcessors, node_status::why_unassignable, peers::Report};
 use crate::{
     api::{Processor, Security, Segment},
     model::reset::time,
+    status::Blocker,
 };
 
 pub(super) fn of_node(Report { status, details }: &Report, now: Timestamp) -> NodeFacts {
@@ -41,8 +42,12 @@ pub(super) fn of_node(Report { status, details }: &Report, now: Timestamp) -> No
     }
 }
 
-#[doc(hidden)]
-pub(super) fn of_processor(state: &State, shown: &Processor, now: Timestamp) -> ProcessorFacts {
+pub(super) fn of_processor(
+    state: &State,
+    shown: &Processor,
+    reported: &OfProcessors,
+    now: Timestamp,
+) -> ProcessorFacts {
     let facts = ProcessorFacts { name: shown.name.clone(), dead: shown.set_aside.dead, ..ProcessorFacts::default() };
     let Some(known) = state.processor(&shown.name) else { return facts };
     let lacks_worker = known.definition.handler == Handler::Remote
@@ -55,19 +60,21 @@ pub(super) fn of_processor(state: &State, shown: &Processor, now: Timestamp) -> 
     let is_replay_stuck = shown.replay.as_ref().is_some_and(|replay| replay.events_per_second == Some(0.0));
     // An event has not waited for this processor since before it was created or reset.
     let running = now.since(known.replay.as_ref().map_or(known.created, |replay| replay.started));
+    let full = state.full_nodes();
+    let unassignable = |id| why_unassignable(state, known, known.segments.get(&SegmentId(id))?, &full);
     let wait = |segment: &Segment| {
-        let reason = segment.reason.as_deref().unwrap_or_default();
+        let blocker = reported.blockers.get(&segment.epoch);
         match (segment.state.as_str(), segment.waits_with) {
             ("caught-up", _) => Wait::Events,
             ("paused", _) => Wait::Resume,
             ("replaced", _) => Wait::Replaced,
             ("leaderless", _) => Wait::Leader,
-            ("unowned", _) if reason != BEING_ASSIGNED => Wait::Owner(reason.into()),
-            ("unowned" | "moving", _) => Wait::Move,
+            ("unowned", _) => unassignable(segment.id).map_or(Wait::Move, Wait::Owner),
+            ("moving", _) => Wait::Move,
             ("flooded", _) => Wait::Flood,
             ("stalled" | "preparing", _) if lacks_worker => Wait::Worker,
-            ("stalled", _) if reason.contains("token beyond head: ") => Wait::Reset,
-            ("stalled", None) if reason.contains("a limit is reached") => Wait::Room,
+            ("stalled", _) if blocker == Some(&Blocker::TokenBeyondHead) => Wait::Reset,
+            ("stalled", None) if blocker == Some(&Blocker::Limit) => Wait::Room,
             ("stalled", Some(position)) if blames_event => Wait::Event(position),
             ("stalled", _) => Wait::Callable,
             ("running", _) if known.role == Role::Present => Wait::Handler,

@@ -119,7 +119,7 @@ pub(super) async fn processor(
         let oldest = lag.oldest.map(|oldest| now.since(oldest).as_secs_f64());
         segment.lag_seconds = oldest.unwrap_or(0.0);
         if let Some(still) = reported.standstills.iter().find(|still| is_of(still, name, segment)) {
-            show_standstill(segment, still);
+            show_standstill(segment, still, reported.blockers.get(&still.epoch));
         }
         if segment.state.is_empty() {
             let replays = segment.replay_until.is_some();
@@ -360,7 +360,7 @@ fn is_of(still: &Standstill, processor: &str, segment: &Segment) -> bool {
 }
 
 /// Shows the standstill that its owner reports, unless the applied state has a reason (paused, moving or stalled).
-fn show_standstill(segment: &mut Segment, still: &Standstill) {
+fn show_standstill(segment: &mut Segment, still: &Standstill, blocker: Option<&Blocker>) {
     if !segment.state.is_empty() {
         return;
     }
@@ -368,7 +368,7 @@ fn show_standstill(segment: &mut Segment, still: &Standstill) {
     segment.attempt = None;
     segment.retry_at = still.retry_at.map(time_text);
     let name = &still.processor;
-    let see = match still.reason.contains("a limit is reached") || still.state == "flooded" {
+    let see = match blocker == Some(&Blocker::Limit) || still.state == "flooded" {
         true => format!("; see the set-aside sequences: `evener dead-letter list {name}`"),
         false => String::new(),
     };

@@ -22,7 +22,7 @@ use crate::{
     api::Security,
     error::ApiError,
     metrics::Metrics,
-    status::{SegmentsWanted, Standstill, StatusBoard},
+    status::{Blocker, SegmentsWanted, Standstill, StatusBoard},
     text::describe::time_text,
 };
 
@@ -85,6 +85,8 @@ impl fmt::Debug for Engine {
 pub(super) struct OfProcessors {
     /// Segments that are stalled.
     pub(super) standstills: Vec<Standstill>,
+    /// What blocks them, by the epochs of their claims.
+    pub(super) blockers: BTreeMap<u64, Blocker>,
     /// Nodes by name, and the processors for which their programs request another number of segments.
     pub(super) segments_wanted: Vec<(String, SegmentsWanted)>,
 }

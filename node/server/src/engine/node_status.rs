@@ -33,7 +33,7 @@ use crate::{
 /// The most actors that a node reports to the others.
 const ACTORS_MAX: usize = 256;
 /// Why a segment has no owner, if nothing prevents it from having one.
-pub(super) const BEING_ASSIGNED: &str = "the balancer will assign it with its next plan";
+const BEING_ASSIGNED: &str = "the balancer will assign it with its next plan";
 
 /// Returns where this node's log is stored.
 pub(super) fn storage(engine: &Engine) -> NodeStorage {
@@ -86,6 +86,7 @@ pub(super) fn report(engine: &Engine) -> Report {
         workers,
         gateway: engine.gateway().report(),
         actors: Literal::<NodeActors> { node: status.node.clone(), actors: Some(actors), omitted }.build(),
+        blockers: Some(engine.board().blockers()),
         settings: monitor.values.clone(),
     };
     Report { status, details: Some(details) }
@@ -264,10 +265,20 @@ pub(super) fn unowned(state: &State) -> Vec<Unowned> {
 
 /// Returns why a segment has no owner. `full` are the nodes that own as many segments as they take.
 pub(super) fn why_unowned(state: &State, processor: &Processor, share: &Share, full: &BTreeSet<NodeId>) -> String {
+    why_unassignable(state, processor, share, full).unwrap_or_else(|| BEING_ASSIGNED.to_owned())
+}
+
+/// Returns why no node can take a segment, if none can.
+pub(super) fn why_unassignable(
+    state: &State,
+    processor: &Processor,
+    share: &Share,
+    full: &BTreeSet<NodeId>,
+) -> Option<String> {
     let able: Vec<NodeId> = state.sessions.keys().copied().filter(|node| state.can_run(*node, processor)).collect();
     if able.is_empty() {
         let is_any_active = state.sessions.values().any(|session| !session.draining);
-        return match processor.definition.handler {
+        return Some(match processor.definition.handler {
             Handler::Embedded => without_program(state, processor),
             Handler::Exec(_) if is_any_active => {
                 "no active node runs handler programs: start nodes with --allow-exec".to_owned()
@@ -276,24 +287,24 @@ pub(super) fn why_unowned(state: &State, processor: &Processor, share: &Share, f
                 "no active node sends webhooks: start nodes with --webhook-hosts".to_owned()
             }
             _ => "no active node (all are down or draining)".to_owned(),
-        };
+        });
     }
     let now = state.recorded;
     let barred = |node: &NodeId| share.claim.bars.iter().find(|bar| bar.node == *node && now < bar.until);
     let bars: Vec<&Bar> = able.iter().filter_map(barred).collect();
     if bars.len() == able.len() {
-        return why_barred(state, &bars);
+        return Some(why_barred(state, &bars));
     }
     if able.iter().all(|node| full.contains(node) || barred(node).is_some()) {
         let full: Vec<String> =
             able.iter().filter(|node| full.contains(node)).map(|node| state.name_of(*node)).collect();
-        return format!(
+        return Some(format!(
             "the nodes that can run it own as many segments as `processing.segments_max` allows ({}): raise it, or \
              start another node",
             full.join(", ")
-        );
+        ));
     }
-    BEING_ASSIGNED.to_owned()
+    None
 }
 
 /// Describes what to do about a processor whose handlers no program has.

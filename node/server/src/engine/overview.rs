@@ -64,7 +64,8 @@ async fn overview(engine: &Engine) -> Overview {
     let (mut reports, monitor) = (reports(engine).await, engine.monitor());
     reports.extend(engine.status_of(|state, node| !state.sessions.contains_key(&node)).await);
     let of_applications = applications::processors(engine).await;
-    let mut processors = lag::processors(engine, &engine.reported_by_owners(None).await).await;
+    let owners = engine.reported_by_owners(None).await;
+    let mut processors = lag::processors(engine, &owners).await;
     let (first_event, now, log) =
         (first_event(engine).await, engine.cluster().wall_time(), engine.cluster().log_time());
     let reported = reports.values().filter_map(|report| report.details.as_ref()?.last_backup).collect();
@@ -93,7 +94,10 @@ async fn overview(engine: &Engine) -> Overview {
         held,
         log_ahead: engine.cluster().log_time_ahead(),
         members,
-        processors: processors.iter().map(|it| facts::of_processor(&engine.cluster().state(), it, log)).collect(),
+        processors: processors
+            .iter()
+            .map(|it| facts::of_processor(&engine.cluster().state(), it, &owners, log))
+            .collect(),
         backup_age: last_backup.map(|time| now.since(Timestamp(time))),
         log_age: first_event.map(|time| now.since(time)),
     };

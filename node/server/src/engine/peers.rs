@@ -12,7 +12,10 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::Instant};
 
 use super::gateway::GatewayReport;
-use crate::api::{NodeActors, Status, Vitals, Worker};
+use crate::{
+    api::{NodeActors, Status, Vitals, Worker},
+    status::Blocker,
+};
 
 /// Time for which a status is cached: the page's refresh interval.
 const REMEMBERED: Duration = Duration::from_secs(1);
@@ -30,6 +33,17 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// Returns what blocks its claims, by their epochs.
+    pub(super) fn blockers(&self) -> Vec<(u64, Blocker)> {
+        // Releases without the field begin a reason with these words.
+        const RELEASED: [(&str, Blocker); 2] =
+            [("a limit is reached: ", Blocker::Limit), ("token beyond head: ", Blocker::TokenBeyondHead)];
+        self.details.as_ref().and_then(|details| details.blockers.clone()).unwrap_or_else(|| {
+            let blocker = |reason: &str| Some(RELEASED.iter().find(|(words, _)| reason.starts_with(words))?.1);
+            self.status.standstills.iter().filter_map(|still| Some((still.epoch, blocker(&still.reason)?))).collect()
+        })
+    }
+
     pub(super) fn gateway(&self) -> Option<&GatewayReport> {
         self.details.as_ref().map(|details| &details.gateway)
     }
@@ -47,6 +61,7 @@ pub(crate) struct Details {
     pub workers: Vec<Worker>,
     pub gateway: GatewayReport,
     pub actors: NodeActors,
+    pub blockers: Option<Vec<(u64, Blocker)>>,
     pub settings: BTreeMap<String, String>,
 }
 
@@ -114,10 +129,12 @@ pub(crate) fn write(mut report: Report) -> Bytes {
             return json.into();
         }
         let mut dropped = halve(&mut report.status.standstills);
-        if let Some(Details { workers, actors, gateway, .. }) = report.details.as_mut().filter(|_| dropped == 0) {
+        if let Some(Details { workers, actors, gateway, blockers, .. }) =
+            report.details.as_mut().filter(|_| dropped == 0)
+        {
             dropped = actors.actors.as_mut().map_or(0, halve);
             actors.omitted += dropped;
-            dropped += halve(workers);
+            dropped += halve(workers) + blockers.as_mut().map_or(0, halve);
             if dropped == 0 {
                 dropped = halve(&mut gateway.processors);
             }

@@ -205,5 +205,6 @@ pub(super) fn unread(error: ReadError) -> ApiError {
         why = format!("{why}: {source}");
         at = source;
     }
-    ApiError::new(if crate::error::is_of_archive(&why) { &codes::BUCKET } else { &codes::UNREADABLE }, why)
+    let is_outage = evener_store::archive::Unavailable::of(&error).is_some();
+    ApiError::new(if is_outage { &codes::BUCKET } else { &codes::UNREADABLE }, why)
 }

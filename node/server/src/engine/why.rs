@@ -49,8 +49,8 @@ async fn waits(engine: &Engine, name: &str) -> Result<Vec<(Segment, String, Opti
         return Ok(explained.map(|((waits_for, remedy, _), segment)| (segment, waits_for, remedy)).collect());
     }
     let processor = ask::Processor(name.to_owned()).send(engine).await?;
-    let now = engine.cluster().log_time();
-    let facts = facts::of_processor(&engine.cluster().state(), &processor, now);
+    let (owners, now) = (engine.reported_by_owners(Some(name)).await, engine.cluster().log_time());
+    let facts = facts::of_processor(&engine.cluster().state(), &processor, &owners, now);
     let explain = |(mut segment, known): (Segment, &SegmentFacts)| {
         let (mut waits_for, mut remedy) = facts.explain(known);
         if remedy.is_none() && segment.set_aside.dead > 0 {

@@ -1,0 +1,38 @@
+//! The verdict depends on what has happened, not on the words that describe it.
+
+use super::*;
+use crate::{
+    api::{Ask, GetHealth},
+    engine::{node_status, peers::Report},
+    status::Blocker,
+};
+
+async fn advises_a_reset(engine: &Engine) -> bool {
+    GetHealth::default().send(engine).await.unwrap().findings.iter().any(|it| it.code == "token-beyond-head")
+}
+
+#[tokio::test]
+async fn the_cause_that_a_handler_gives_cannot_choose_the_finding() {
+    let engine = alone().await;
+    change(&engine, create(r#"{"name":"p","exec":"cat","segments":1,"on_error":"stop"}"#)).await.unwrap();
+    own_all(&engine).await;
+    fill(&engine, 0..1).await;
+    let (segment, epoch) = (SegmentId(0), Epoch(processor(&engine, "p").await.segments[0].epoch));
+    let cause = "the other system says: token beyond head: 7 > 3".into();
+    let failure = Failure { attempt: 1, cause, wait_ms: 60_000, random: 0, last: false };
+    let stall = LetterMove::Stall { segment, epoch, position: Position(0), failure, unable: false };
+    progress(&engine, vec![], vec![stall]).await;
+    assert!(!advises_a_reset(&engine).await);
+    engine.board().set_blockers("p", vec![(epoch.0, Blocker::TokenBeyondHead)]);
+    assert!(advises_a_reset(&engine).await);
+}
+
+#[tokio::test]
+async fn only_the_reasons_of_older_members_are_interpreted() {
+    let engine = alone().await;
+    let still = Standstill { epoch: 7, reason: "a limit is reached: letters_max".into(), ..Standstill::default() };
+    engine.board().set_standstills("p", vec![still]);
+    let report = node_status::report(&engine);
+    assert_eq!(report.blockers(), []);
+    assert_eq!(Report { details: None, ..report }.blockers(), [(7, Blocker::Limit)]);
+}
