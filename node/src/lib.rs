@@ -120,6 +120,7 @@
 //! | settings | [`Node::from_env`], [`NodeBuilder::set`], [`settings::Settings`] |
 //! | using a cluster as a client | [`Node::connect`] |
 //! | events in PostgreSQL, or in several stores | [`stores`] |
+//! | connecting Evener to another product | [`integration`] |
 //! | errors of the cluster | [`error::ApiError`], [`codes`] |
 //!
 //! [`Append::expecting`]: node::Append::expecting
@@ -134,6 +135,8 @@ extern crate self as evener;
 use evener_api::{api, model};
 
 pub mod stores;
+
+pub mod integration;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener::engine::{Host, Role};
+use evener::{engine::Role, integration::gateway::Host};
 use futures::{
     StreamExt,
     stream::{self, BoxStream},

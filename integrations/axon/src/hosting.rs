@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evener::engine::{Applications, Host};
+use evener::integration::gateway::{Applications, Host};
 use tokio::{
     sync::{Mutex, watch},
     time::{Instant, sleep},

@@ -4,10 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use evener::{
     Node,
-    engine::{
-        Host,
-        gateway::{Gateway, Instruction, ReportedProcessor},
-    },
+    integration::gateway::{Gateway, Host, Instruction, ReportedProcessor},
 };
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::{Instant, sleep, timeout};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use evener::{RawEvent, cloudevent, event::Stored, wire};
+use evener::{RawEvent, event::Stored, integration::cloudevent};
 use hyper::http::{HeaderMap, HeaderName, HeaderValue, header::CONTENT_TYPE};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json, value::RawValue};
@@ -145,7 +145,7 @@ impl Message {
             let kind = HeaderValue::from_bytes(kind).map_err(|_| "the content type has control characters")?;
             headers.try_insert(CONTENT_TYPE, kind).map_err(|_| "too many headers")?;
         }
-        let append = wire::binding::append(&headers, self.body.clone().unwrap_or_default());
+        let append = cloudevent::append_of_message(&headers, self.body.clone().unwrap_or_default());
         let append = append.map_err(|error| error.message)?;
         let fields: Option<BTreeMap<&str, [&RawValue; 1]>> = serde_json::from_slice(&append).ok();
         let [event] = fields.and_then(|mut fields| fields.remove("events")).ok_or("the body is not one event")?;

@@ -2,9 +2,10 @@
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener::{
-    ContextId, Node, RawEvent, cloudevent,
+    ContextId, Node, RawEvent,
     codes::{self, Code},
     error::ApiError,
+    integration::cloudevent,
     stores::EventStore,
 };
 use serde_json::json;

@@ -8,7 +8,9 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 use evener::{
     error::ApiError,
-    stores::database::{Access, Changes, Database, Events, Header, ProgramRow, Signals, Transaction, Version, failure},
+    integration::database::{
+        Access, Changes, Database, Events, Header, ProgramRow, Signals, Transaction, Version, failure,
+    },
 };
 use evener_core::{
     id::{NodeId, Position},

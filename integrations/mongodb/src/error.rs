@@ -3,7 +3,7 @@
 use evener::{
     codes,
     error::ApiError,
-    stores::database::{failure, refusal},
+    integration::database::{failure, refusal},
 };
 use mongodb::error::{Error, ErrorKind, WriteFailure};
 

@@ -7,7 +7,7 @@ use evener::{
     ContextId, Criteria, Position, Revision,
     error::ApiError,
     event::Stored,
-    stores::database::{Events, Found, Keys, NewEvents, Search, Summary},
+    integration::database::{Events, Found, Keys, NewEvents, Search, Summary},
 };
 use mongodb::{
     bson::{DateTime, Document, doc},

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use evener::stores::database::Signals;
+use evener::integration::database::Signals;
 use futures::StreamExt;
 use mongodb::{
     Database,

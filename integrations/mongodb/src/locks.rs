@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use evener::{error::ApiError, stores::database::failure};
+use evener::{error::ApiError, integration::database::failure};
 use futures::TryStreamExt;
 use mongodb::{
     Database,

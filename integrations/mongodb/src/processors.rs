@@ -5,7 +5,7 @@
 
 use std::{io, time::Duration};
 
-use evener::stores::database::{CRITERIA_KEPT, Changes, Header, ProgramRow, Version, VersionChanges, VersionRow};
+use evener::integration::database::{CRITERIA_KEPT, Changes, Header, ProgramRow, Version, VersionChanges, VersionRow};
 use evener_core::{
     id::{Epoch, LogIndex, NodeId, Position},
     processor::Definition,

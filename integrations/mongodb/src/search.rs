@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use evener::{Criterion, Position, event::Stored, stores::database::Search};
+use evener::{Criterion, Position, event::Stored, integration::database::Search};
 use mongodb::{
     bson::{Document, doc},
     error::Result,

@@ -6,10 +6,10 @@ use evener::{
     ContextId, Position, codes,
     error::ApiError,
     handler::Ready,
+    integration::database::{DatabaseStore, append_within, checked, snapshots},
     stores::{
         EventStore, Page, Read, RunningProcessor, SaveSnapshot, SavedSnapshot,
         append::{Appended, Request},
-        database::{DatabaseStore, append_within, checked, snapshots},
     },
 };
 use futures::future::BoxFuture;

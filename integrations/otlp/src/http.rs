@@ -2,7 +2,7 @@
 
 use std::{error::Error, sync::Arc, thread, time::Duration};
 
-use evener::trace;
+use evener::integration::trace;
 use opentelemetry_otlp::OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT;
 use reqwest::blocking::Client;
 use rustls::{

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use evener::trace::{PARENT, Propagator, STATE, TraceContext};
+use evener::integration::trace::{PARENT, Propagator, STATE, TraceContext};
 use opentelemetry::{Context, propagation::TextMapPropagator, trace::TraceContextExt};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use tracing::Span;

@@ -1,6 +1,10 @@
 //! The exporter of a process.
 
-use evener::{codes, error::ApiError, masking::masked_urls, trace};
+use evener::{
+    codes,
+    error::ApiError,
+    integration::{masked_urls, trace},
+};
 use opentelemetry::{Key, KeyValue, trace::TracerProvider};
 use opentelemetry_otlp::{SpanExporter, WithHttpConfig};
 use opentelemetry_sdk::{Resource, trace::SdkTracerProvider};

@@ -2,8 +2,6 @@
 //!
 //! [`DatabaseStore`] has all the rules: it groups and evaluates appends, pages reads, and drives processors. A database
 //! only finds, locks and writes records, through [`Database`], [`Transaction`] and [`Events`].
-//!
-//! This module serves Evener's own stores, and may change in any release.
 
 mod events;
 mod rows;

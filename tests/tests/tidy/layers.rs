@@ -34,7 +34,16 @@ const LIBRARY: Allowed = Allowed::AllExcept(&[
     "hdrhistogram",
     "indicatif",
 ]);
-const INTEGRATION: Allowed = Allowed::AllExcept(&["evener-cli", "evener-tests", "bincode", "openraft", "ractor"]);
+const INTEGRATION: Allowed = Allowed::AllExcept(&[
+    "evener-api",
+    "evener-server",
+    "evener-handles",
+    "evener-cli",
+    "evener-tests",
+    "bincode",
+    "openraft",
+    "ractor",
+]);
 
 pub(crate) const LAYERS: &[Layer] = &[
     Layer { package: "evener-core", folder: "core", allowed: Allowed::Only(&["serde", "uuid", "xxhash-rust"]) },

@@ -42,8 +42,12 @@ fn metadata() -> Metadata {
 
 /// Returns every Rust file of the repository, by its path from the root.
 fn files() -> BTreeMap<String, String> {
+    files_in(&["core", "store", "cluster", "node", "tests"])
+}
+
+fn files_in(folders: &[&str]) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
-    let mut folders: Vec<PathBuf> = ["core", "store", "cluster", "node", "tests"].map(|name| top().join(name)).into();
+    let mut folders: Vec<PathBuf> = folders.iter().map(|name| top().join(name)).collect();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).unwrap() {
             let path = entry.unwrap().path();
@@ -152,6 +156,22 @@ fn ring_is_the_only_tls_back_end() {
 fn a_crate_behind_the_facade_logs_under_its_name() {
     refused("node/server/src/a.rs", "fn a() { tracing::warn!(\"b\") }", "2: names `tracing::warn`");
     fine("node/server/src/a.rs", "fn a() { crate::log::warn!(\"b\") }");
+}
+
+#[test]
+fn integrations_use_no_hidden_module() {
+    const HIDDEN: &str = "actors backup client cloudevent definition logs masking metrics security storage trace wire \
+                          engine::ask engine::gateway engine::Applications engine::Engine engine::Host \
+                          stores::database";
+    let hidden = |file: &str, text: &str| {
+        let names = Source::new(file, text, Kind::Product).unwrap().names.into_iter();
+        let mut paths = names.filter(|named| named.kind == Kind::Product).map(|named| named.path.join("::"));
+        paths.find(|path| HIDDEN.split(' ').any(|module| path.starts_with(&format!("evener::{module}"))))
+    };
+    for (file, text) in files_in(&["integrations"]).iter().filter(|(file, _)| file.contains("/src/")) {
+        assert_eq!(hidden(file, text), None, "{file} must use `evener::integration`");
+    }
+    assert!(hidden("a.rs", "use evener::{Node, wire::binding};").is_some());
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Events of the aggregate store, to and from their stored form.
 
-use evener::{RawEvent, cloudevent, event::Stored};
+use evener::{RawEvent, event::Stored, integration::cloudevent};
 use evener_core::event::DataKind;
 use jiff::Timestamp;
 use serde_json::Value;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use evener::cloudevent::is_forbidden;
+use evener::integration::cloudevent::is_forbidden;
 use serde_json::{Map, Value, json};
 
 use crate::proto::{MetaDataValue, SerializedObject, meta_data_value::Data};

@@ -1,7 +1,7 @@
 //! Reversible escaping. Axon's names may be any text and its tags any bytes, but CloudEvents forbids some characters.
 //! The escape character is a rare one, so that ordinary names are stored as they are.
 
-use evener::cloudevent::is_forbidden;
+use evener::integration::cloudevent::is_forbidden;
 
 /// Precedes the two hexadecimal digits of a byte.
 const ESCAPE: char = '␛';

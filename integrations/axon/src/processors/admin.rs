@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use evener::engine::{
-    Change, OperationState, Role, What,
-    gateway::{ReportedProcessor, ReportedSegment},
+use evener::{
+    engine::{Change, OperationState, Role, What},
+    integration::gateway::{ReportedProcessor, ReportedSegment},
 };
 use futures::stream::{self, Iter};
 use tonic::{Request, Response, Status};

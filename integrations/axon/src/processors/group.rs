@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use evener::engine::gateway::{ReportedProcessor, ReportedSegment, Segment};
+use evener::integration::gateway::{ReportedProcessor, ReportedSegment, Segment};
 use tokio::time::Instant;
 use uuid::Uuid;
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener::engine::gateway::Instruction;
+use evener::integration::gateway::Instruction;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;

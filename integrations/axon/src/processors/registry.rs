@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use evener::{
     ContextId,
-    engine::gateway::{ReportedProcessor, processor_name},
+    integration::gateway::{ReportedProcessor, processor_name},
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;

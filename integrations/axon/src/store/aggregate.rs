@@ -4,8 +4,9 @@
 
 use evener::{
     Position,
-    engine::{Read, SaveSnapshot, ask},
+    engine::{Read, SaveSnapshot},
     event::Stored,
+    integration::ask,
 };
 use evener_core::event::DataKind;
 use futures::{StreamExt, TryStreamExt, future::ok, stream};

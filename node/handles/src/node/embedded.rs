@@ -74,7 +74,6 @@ impl Node {
     }
 
     /// Returns the handle through which a gateway serves applications; `None` for a client.
-    #[doc(hidden)]
     #[must_use]
     pub fn applications(&self) -> Option<Applications> {
         Some(self.0.running.as_ref()?.engine.applications())
