@@ -49,6 +49,8 @@ pub(crate) enum Input {
     Append(Vec<Frame>, Done),
     /// Remove all frames after this one.
     Truncate(Option<LogIndex>, Done),
+    /// Replace the bytes after the last frame with zeros.
+    ClearTail(Done),
     /// Save the vote.
     Vote(Bytes, Done),
     /// Hide frames up to this one; if the log ends before it, the log starts over after it.
@@ -181,6 +183,11 @@ impl Writer {
         self.watermark.committed
     }
 
+    /// Returns the end of the last chunk after all queued writes, unless a footer follows.
+    pub(crate) fn open_end(&self) -> Option<FrameLocation> {
+        self.log.chunks.last().filter(|chunk| chunk.phase == Phase::Open).map(|chunk| chunk.end_location())
+    }
+
     /// Checks that the writer has not stopped.
     pub(crate) fn check(&self) -> io::Result<()> {
         self.failed.as_ref().map_or(Ok(()), |reason| Err(stopped_error(reason)))
@@ -224,6 +231,7 @@ impl Writer {
             }
             Input::Append(_, done)
             | Input::Truncate(_, done)
+            | Input::ClearTail(done)
             | Input::Vote(_, done)
             | Input::Hide(_, done)
             | Input::Checkpoint(done)
@@ -233,6 +241,10 @@ impl Writer {
             }
             Input::Append(frames, done) => self.append(frames, done),
             Input::Truncate(last, done) => self.truncate(last, done, &mut effects),
+            Input::ClearTail(done) => {
+                let ops = self.open_end().map_or_else(Vec::new, |end| shortening_ops(end, self.chunk_bytes));
+                self.enqueue(ops, OnDone::Nothing, Some(done));
+            }
             Input::Vote(vote, done) => self.vote(vote, done, &mut effects),
             Input::Hide(hidden, done) => self.hide(hidden, done, &mut effects),
             Input::Seal { chunk, footer, hash } => self.seal(chunk, footer, hash),
@@ -512,10 +524,12 @@ pub(crate) fn truncation_ops(lowered: Watermark, truncation: &crate::log::Trunca
         ops.push(Op::Remove { file: chunk_file(*chunk) });
         ops.push(Op::SyncDir { dir: CHUNK_DIR.into() });
     }
-    if let Some(FrameLocation { chunk, offset }) = truncation.shortened {
-        ops.push(Op::Truncate { file: chunk_file(chunk), len: offset });
-        ops.push(create(chunk, chunk_bytes));
-        ops.push(Op::SyncData { file: chunk_file(chunk) });
-    }
+    ops.extend(truncation.shortened.into_iter().flat_map(|end| shortening_ops(end, chunk_bytes)));
     ops
+}
+
+/// Returns the operations after which a chunk has only zeros from this location on.
+fn shortening_ops(FrameLocation { chunk, offset }: FrameLocation, chunk_bytes: u64) -> Vec<Op> {
+    let file = chunk_file(chunk);
+    vec![Op::Truncate { file: file.clone(), len: offset }, create(chunk, chunk_bytes), Op::SyncData { file }]
 }

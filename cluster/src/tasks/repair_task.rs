@@ -6,6 +6,7 @@ use evener_core::id::LogIndex;
 use evener_store::{ChunkInfo, Damage, Frame, chunk::chunk_file, disk::Form, log_match, repair::copy_file};
 use tokio::{sync::Notify, time::timeout};
 
+use super::scrub_task;
 use crate::{
     blocking,
     catch_up::{
@@ -32,7 +33,12 @@ pub(crate) async fn run(node: Cluster) {
         let mut unrepaired = BTreeSet::new();
         for chunk in node.journal.damaged_chunks() {
             match repair(&node, chunk).await {
-                Ok(()) => tracing::warn!(file = chunk_file(chunk), "repaired a damaged chunk of the log"),
+                Ok(()) => {
+                    if is_open(&node, chunk) {
+                        scrub_task::clear_tail(&node, u64::MAX).await;
+                    }
+                    tracing::warn!(file = chunk_file(chunk), "repaired a damaged chunk of the log");
+                }
                 Err(Failure::Retry(left)) if waits_too_long(&node, chunk) => return node.fail(left.why),
                 Err(Failure::Retry(left)) => drop(unrepaired.insert(left)),
                 Err(Failure::Stop(why)) => return node.fail(why),

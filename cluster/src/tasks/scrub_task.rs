@@ -18,6 +18,8 @@ const LOAD_BYTES_MIN: u64 = 256 << 10;
 const LOADS_PER_SECOND_MAX: u64 = 16;
 /// The maximum index bytes verified per request: the default chunk size, so it takes about as long as one chunk.
 const VERIFIED_BYTES: u64 = 64 << 20;
+/// The bytes after the last frame that are checked in each pass. The unused rest of a chunk is too large for that.
+const TAIL_BYTES: u64 = 64 << 10;
 
 /// Checks the files until the node stops.
 pub(crate) async fn run(node: Cluster) {
@@ -26,6 +28,7 @@ pub(crate) async fn run(node: Cluster) {
     }
     loop {
         chunks(&node).await;
+        clear_tail(&node, TAIL_BYTES).await;
         sleep(PASS_PAUSE).await;
         let paced = async || {
             pace(&node, checkpoints(&node).await?.0).await;
@@ -84,6 +87,15 @@ async fn chunks(node: &Cluster) {
         let journal = node.journal.clone();
         // Damage is recorded by the journal, and repaired by `repair_task`.
         let _ = blocking::run(move || journal.verify_chunk(chunk.first)).await;
+    }
+}
+
+/// Clears the open chunk after its last frame, unless so many bytes there are zeros.
+pub(super) async fn clear_tail(node: &Cluster, search_bytes: u64) {
+    let journal = node.journal.clone();
+    // A read fails if the chunk is sealed meanwhile. A failed write stops the journal, which reports it.
+    if let Err(error) = blocking::write(move |done| journal.clear_tail(search_bytes, done)).await {
+        tracing::debug!(%error, "failed to check the bytes after the last frame");
     }
 }
 

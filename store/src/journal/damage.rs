@@ -7,11 +7,12 @@ use evener_core::id::LogIndex;
 use super::{Inner, Journal};
 use crate::{
     chunk::chunk_file,
-    disk::{Done, Op},
+    disk::{Done, Form, Op},
     error::Damage,
-    frame::Frame,
+    frame::{Frame, FrameLocation},
     patch::Patch,
     repair,
+    scan::Scan,
     writer::Input,
 };
 
@@ -79,6 +80,15 @@ impl Journal {
         }
     }
 
+    /// Clears the open chunk after its last frame, unless the next `search_bytes` are zeros. A start would take foreign
+    /// bytes there for a torn write or for damage. Blocks while it reads.
+    pub fn clear_tail(&self, search_bytes: u64, done: Done) {
+        match self.inner.has_foreign_tail(search_bytes) {
+            Ok(true) => self.step(Input::ClearTail(done)),
+            result => done(result.map(drop)),
+        }
+    }
+
     /// Submits operations on files of the writer. A failure stops the journal, as that of any other write does.
     pub(super) fn submit_repair(&self, ops: Vec<Op>, done: Done) {
         let journal = Arc::downgrade(&self.inner);
@@ -119,6 +129,20 @@ impl Inner {
             on_damage();
         }
         read
+    }
+
+    fn has_foreign_tail(&self, search_bytes: u64) -> io::Result<bool> {
+        let Some(end) = self.writer.lock().open_end() else { return Ok(false) };
+        let file = chunk_file(end.chunk);
+        let Some(len) = self.disk.len(&file)? else { return Ok(false) };
+        if self.disk.form(&file)? != Form::Plain {
+            return Ok(false);
+        }
+        let mut scan = Scan::new(&*self.disk, end.chunk, len.min(end.offset.saturating_add(search_bytes)));
+        scan.location = end;
+        let Some(offset) = scan.last_written()? else { return Ok(false) };
+        // Frames may have been appended meanwhile.
+        Ok(self.writer.lock().open_end().is_some_and(|now| now <= FrameLocation { offset, ..end }))
     }
 
     fn verify_synced(&self, first: LogIndex) -> io::Result<()> {

@@ -405,3 +405,23 @@ async fn no_cluster_is_created_on_the_rest_of_another_log() {
     let error = cluster.start(config).await.unwrap_err().to_string();
     assert!(error.contains("interrupted") && error.contains("empty the directory"), "{error}");
 }
+
+/// A misdirected write can leave them, with or without damaging a frame.
+#[tokio::test(start_paused = true)]
+async fn p8_foreign_bytes_after_the_last_frame_are_cleared_while_the_node_runs() {
+    for damages_frame in [true, false] {
+        let cluster = TestCluster::bootstrapped(1, 3).await;
+        cluster.append(1, 0).await.unwrap();
+        pass(Duration::from_secs(2)).await;
+        let (node, disk) = (&cluster.nodes[&2], &cluster.disks[&2]);
+        let open = node.journal.chunks().pop().unwrap();
+        let (file, offset) = (evener_store::chunk::chunk_file(open.first), open.bytes - u64::from(damages_frame));
+        disk.perform(vec![Op::Write { file, offset, bytes: vec![0xa5; 100].into() }]).unwrap();
+        let damage = || evener_store::verify::verify_chunk(disk, open.first, node.chunk_bytes());
+        assert_ne!(damage(), []);
+        pass(Duration::from_secs(12)).await;
+        assert_eq!(damage(), []);
+        cluster.append(2, 1).await.unwrap();
+        cluster.assert_whole(2, 2).await;
+    }
+}
