@@ -429,7 +429,7 @@ impl Machine {
                 process.killed.cancel();
                 // Its tasks have no disk and no network any more; this ends them.
                 tokio::spawn(async move {
-                    process.actors.kill().await;
+                    tokio::join!(process.actors.kill(), process.cluster.kill());
                     process.cluster.shutdown().await;
                 });
             }
