@@ -1,0 +1,408 @@
+//! The progress of a claimed segment in the database, and the transactions of its handlers.
+
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use evener_core::{
+    checkpoint::{Changes, Checkpoint, ClaimError, Origin, Save, beyond_head, survey},
+    id::{Epoch, Position},
+    processor::Processor,
+    replay::Committed,
+    segment::Segment,
+    worker::Report,
+};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    OpenTransaction, Store,
+    store::{Cause, ClaimRule, CommitError, Tables},
+};
+use crate::handler::{Delivery, Error, Result, Verdict};
+
+/// How long a handler waits for a database that does not answer, before another node is asked to handle the event. Most
+/// databases restart or fail over faster than this.
+const DATABASE_WAIT: Duration = Duration::from_secs(10);
+/// The wait between two requests to such a database.
+const DATABASE_RETRY: Duration = Duration::from_millis(250);
+
+/// Passes the processor and its log, as this node has applied it, to a function; does nothing if it was deleted.
+pub(crate) type ProcessorState = Arc<dyn Fn(&mut dyn FnMut(&Processor, Origin<'_>)) + Send + Sync>;
+
+/// See the [module](self).
+#[doc(hidden)]
+pub struct SegmentCheckpoint {
+    processor: Arc<str>,
+    state: ProcessorState,
+    known: Mutex<Known>,
+    /// What a program that is not a node writes in the transaction. The node that owns the segment does all else.
+    given: Option<Given>,
+}
+
+struct Given {
+    save: Save,
+    /// Whether the outcome of the transaction is unknown.
+    is_unknown: AtomicBool,
+}
+
+struct Known {
+    checkpoint: Checkpoint,
+    /// The events of the latest transaction, unless it handles a letter.
+    events: Vec<(u64, Position)>,
+    /// Whether that is being committed. If it still is when the next one begins, its outcome is unknown.
+    is_committing: bool,
+    /// Why its outcome was unknown, until the database has told it.
+    lost: Option<String>,
+}
+
+/// Why handlers had no effect, or perhaps none.
+#[doc(hidden)]
+pub enum Failure {
+    /// A handler failed.
+    Handler(Error),
+    /// The database could not be used; no handler is at fault.
+    Unable(Cause),
+    /// The database does not have the rows on which the transaction is based.
+    Fenced(Cause),
+    /// It is not known whether the database has committed.
+    Unknown(Cause),
+}
+
+impl SegmentCheckpoint {
+    #[doc(hidden)]
+    pub fn new(processor: Arc<str>, state: ProcessorState, segment: Segment, epoch: Epoch) -> Self {
+        let checkpoint = Checkpoint::new(segment, epoch);
+        let known = Known { checkpoint, events: Vec::new(), is_committing: false, lost: None };
+        Self { processor, state, known: Mutex::new(known), given: None }
+    }
+
+    /// Makes the checkpoint of a program that is not a node, which writes this with the event or the hook.
+    pub(crate) fn given(processor: Arc<str>, save: Save) -> Self {
+        let given = Given { save, is_unknown: AtomicBool::new(false) };
+        Self { processor, given: Some(given), ..Self::default() }
+    }
+
+    /// Returns whether it is one of a program that is not a node.
+    pub(crate) const fn is_given(&self) -> bool {
+        self.given.is_some()
+    }
+
+    /// Returns whether a program that is not a node does not know if its transaction was committed.
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.given.as_ref().is_some_and(|given| given.is_unknown.load(Relaxed))
+    }
+
+    /// Learns what the worker reports to the log, before it handles later events.
+    #[doc(hidden)]
+    pub fn report(&self, report: &Report) {
+        if report.letters.is_empty() {
+            return;
+        }
+        let checkpoint = &mut self.known.lock().checkpoint;
+        checkpoint.report(report);
+        // Without a database there is no claim that does it.
+        if checkpoint.is_crowded() && !checkpoint.is_claimed() {
+            (self.state)(&mut |processor, _| checkpoint.forget_passed(processor));
+        }
+    }
+
+    /// Handles events in one transaction, except those of which the database has the effects already.
+    pub(in super::super) async fn handle<'a>(
+        &'a self,
+        store: &'a dyn Store,
+        deliveries: Vec<Delivery>,
+        call: impl FnOnce(Vec<Delivery>) -> BoxFuture<'static, Result> + Send + 'a,
+    ) -> Verdict {
+        let transact = |mut deliveries: Vec<Delivery>, save: Save| -> BoxFuture<'a, Result<(), Failure>> {
+            Box::pin(async move {
+                let call = |transaction: OpenTransaction| {
+                    deliveries.iter_mut().for_each(|delivery| delivery.transaction = transaction.clone());
+                    call(deliveries)
+                };
+                self.transact(store, &save, call).await
+            })
+        };
+        match &self.given {
+            Some(given) => given.verdict(transact(deliveries, given.save.clone()).await),
+            None => self.handle_by(store, deliveries, transact).await,
+        }
+    }
+
+    /// Handles events, except those of which the database has the effects already, with a function that commits their
+    /// effects together with the progress.
+    #[doc(hidden)]
+    pub async fn handle_by<'a>(
+        &self,
+        store: &dyn Tables,
+        mut deliveries: Vec<Delivery>,
+        transact: impl FnOnce(Vec<Delivery>, Save) -> BoxFuture<'a, Result<(), Failure>> + Send,
+    ) -> Verdict {
+        let mut events: Vec<_> = deliveries.iter().map(event_of).collect();
+        if let Err(verdict) = self.retain_unhandled(store, &mut events).await {
+            return verdict;
+        }
+        deliveries.retain(|delivery| !self.has_handled(event_of(delivery)));
+        let Some(is_letter) = deliveries.first().map(|delivery| delivery.is_set_aside) else { return Verdict::Handled };
+        let save = match events.as_slice() {
+            [(hash, position)] if is_letter => self.begin(&[], |checkpoint| checkpoint.save_letter(*hash, *position)),
+            events => self.begin(events, |checkpoint| checkpoint.save(events)),
+        };
+        let result = transact(deliveries, save.clone()).await;
+        self.end(&save, &result);
+        match result {
+            Ok(()) => Verdict::Handled,
+            Err(Failure::Handler(error)) => error.into(),
+            Err(Failure::Unable(cause) | Failure::Fenced(cause)) => {
+                Verdict::unable(describe("cannot be used", &*cause))
+            }
+            Err(Failure::Unknown(cause)) => {
+                self.known.lock().lost = Some(describe("did not commit", &*cause));
+                self.retain_unhandled(store, &mut events).await.err().unwrap_or(Verdict::Handled)
+            }
+        }
+    }
+
+    /// Prepares a replay from `from` on, in one transaction with its hook. Its claim fences off all handlers that may
+    /// still run.
+    pub(in super::super) async fn prepare_replay<'a>(
+        &'a self,
+        store: &'a dyn Store,
+        from: Position,
+        hook: impl FnOnce(OpenTransaction) -> BoxFuture<'static, Result> + Send + 'a,
+    ) -> Result {
+        let transact = |save: Save| -> BoxFuture<'a, Result<(), Failure>> {
+            Box::pin(async move { self.transact(store, &save, hook).await })
+        };
+        match &self.given {
+            Some(given) => self.replay_result(transact(given.save.clone()).await),
+            None => self.prepare_replay_by(store, from, transact).await,
+        }
+    }
+
+    /// Prepares a replay with a function that commits the effects of its hook together with the progress.
+    #[doc(hidden)]
+    pub async fn prepare_replay_by<'a>(
+        &self,
+        store: &dyn Tables,
+        from: Position,
+        transact: impl FnOnce(Save) -> BoxFuture<'a, Result<(), Failure>> + Send,
+    ) -> Result {
+        self.claim(store).await.map_err(|cause| Error::retry(self.unusable(&*cause)))?;
+        let save = self.begin(&[], |checkpoint| checkpoint.save_replay(from));
+        let result = transact(save.clone()).await;
+        self.end(&save, &result);
+        self.replay_result(result)
+    }
+
+    /// Fences all earlier handlers, and returns what the database has committed beyond the log. Its claim must be on
+    /// all events of the processor.
+    pub(crate) async fn survey(&self, store: &dyn Tables) -> Result<Committed> {
+        let failed = |cause: Cause| Error::retry(self.unusable(&*cause));
+        self.claim(store).await.map_err(failed)?;
+        let found = Mutex::new(Committed::default());
+        let rule: ClaimRule<'_> = &|rows, records| {
+            // Copied, so that nothing is applied late because many letters are compared.
+            let mut seen = None;
+            (self.state)(&mut |processor, _| seen = Some(processor.clone()));
+            *found.lock() = survey(&seen.ok_or("the processor was deleted")?, rows, records);
+            Ok(Changes::default())
+        };
+        patiently(|| store.claim(&self.processor, Segment::ROOT, rule)).await.map_err(failed)?;
+        Ok(found.into_inner())
+    }
+
+    /// Returns the parts of the segment whose tokens in the database are beyond the head, each with the reason to show;
+    /// `None` if the database cannot be used. Claims nothing.
+    #[doc(hidden)]
+    pub async fn beyond_head(&self, store: &dyn Tables) -> Option<Vec<(Segment, String)>> {
+        let (segment, found) = (self.known.lock().checkpoint.segment(), Mutex::new(Vec::new()));
+        let rule: ClaimRule<'_> = &|rows, _| {
+            (self.state)(&mut |processor, log| *found.lock() = beyond_head(processor, log, rows));
+            Ok(Changes::default())
+        };
+        patiently(|| store.claim(&self.processor, segment, rule)).await.ok()?;
+        Some(found.into_inner().into_iter().map(|(part, error)| (part, self.unusable(&error))).collect())
+    }
+
+    fn replay_result(&self, result: Result<(), Failure>) -> Result {
+        let failed = |cause: Cause| Error::retry(self.unusable(&*cause));
+        result.map_err(|failure| match failure {
+            Failure::Handler(error) => error,
+            Failure::Unable(cause) | Failure::Fenced(cause) | Failure::Unknown(cause) => failed(cause),
+        })
+    }
+
+    /// Describes why nothing can be handled.
+    fn unusable(&self, cause: &(dyn std::error::Error + Send + Sync + 'static)) -> String {
+        match cause.downcast_ref::<ClaimError>() {
+            Some(error @ ClaimError::BeyondHead { .. }) => {
+                format!(
+                    "{error}; to continue, run `evener processor reset {} --to head --tokens-beyond-head`",
+                    self.processor
+                )
+            }
+            _ => describe("cannot be used", cause),
+        }
+    }
+
+    fn has_handled(&self, (hash, position): (u64, Position)) -> bool {
+        self.known.lock().checkpoint.has_handled(hash, position)
+    }
+
+    /// Removes the events of which the database has the effects.
+    ///
+    /// # Errors
+    /// If the database cannot be asked, or does not have the effects of an earlier transaction with an unknown outcome.
+    async fn retain_unhandled(&self, store: &dyn Tables, events: &mut Vec<(u64, Position)>) -> Result<(), Verdict> {
+        self.claim(store).await.map_err(|cause| Verdict::unable(self.unusable(&*cause)))?;
+        let mut known = self.known.lock();
+        events.retain(|(hash, position)| !known.checkpoint.has_handled(*hash, *position));
+        match known.lost.take() {
+            Some(cause) if !events.is_empty() => Err(Verdict::retry(cause)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Asks the database about the segment, unless the answer is known. Waits a while if there is none.
+    async fn claim(&self, store: &dyn Tables) -> Result<(), Cause> {
+        let segment = {
+            let mut known = self.known.lock();
+            let Known { checkpoint, events, is_committing, .. } = &mut *known;
+            if *is_committing {
+                checkpoint.forget(events);
+            } else if checkpoint.is_crowded() {
+                checkpoint.forget(&[]);
+            }
+            if checkpoint.is_claimed() {
+                return Ok(());
+            }
+            checkpoint.segment()
+        };
+        let rule: ClaimRule<'_> = &|rows, records| {
+            let mut known = self.known.lock();
+            // Copied, so that nothing is applied late because many letters are compared.
+            let mut seen = None;
+            (self.state)(&mut |processor, log| {
+                seen = Some((processor.clone(), log.cluster, log.restores.to_vec()));
+            });
+            let Some((processor, cluster, restores)) = seen else { return Err("the processor was deleted".into()) };
+            let log = Origin { cluster, restores: &restores };
+            known.checkpoint.claim(&processor, log, rows, records).map_err(Cause::from)
+        };
+        let claimed = patiently(|| store.claim(&self.processor, segment, rule)).await;
+        let mut known = self.known.lock();
+        let Known { checkpoint, events, is_committing, .. } = &mut *known;
+        match claimed {
+            Ok(()) => *is_committing = false,
+            // The rule may have been applied, and its changes not.
+            Err(_) => checkpoint.forget(if *is_committing { events } else { &[] }),
+        }
+        claimed
+    }
+
+    /// Returns what the transaction of these events writes.
+    fn begin(&self, events: &[(u64, Position)], save: impl FnOnce(&Checkpoint) -> Save) -> Save {
+        let mut known = self.known.lock();
+        known.events = events.to_vec();
+        save(&known.checkpoint)
+    }
+
+    /// Notes that the transaction is about to be committed, if it is not known when.
+    #[doc(hidden)]
+    pub fn commits(&self) {
+        self.known.lock().is_committing = true;
+    }
+
+    fn end(&self, save: &Save, result: &Result<(), Failure>) {
+        let mut known = self.known.lock();
+        known.is_committing = matches!(result, Err(Failure::Fenced(_) | Failure::Unknown(_)));
+        if result.is_ok() {
+            known.checkpoint.saved(save);
+        }
+    }
+
+    /// Calls handlers in a transaction, and commits their effects together with the progress.
+    async fn transact(
+        &self,
+        store: &dyn Store,
+        save: &Save,
+        call: impl FnOnce(OpenTransaction) -> BoxFuture<'static, Result> + Send,
+    ) -> Result<(), Failure> {
+        let place = OpenTransaction::new(patiently(|| store.begin()).await.map_err(Failure::Unable)?);
+        let result = call(place.clone()).await;
+        let transaction = place.take();
+        if let Err(error) = result {
+            if let Some(transaction) = transaction {
+                store.roll_back(transaction).await;
+            }
+            return Err(Failure::Handler(error));
+        }
+        let Some(transaction) = transaction else {
+            let kept = "the handler has returned, but its `Checkpoint` is still in use: drop it before returning";
+            return Err(Failure::Handler(Error::retry(kept)));
+        };
+        self.commits();
+        store.commit(transaction, &self.processor, save).await.map_err(|error| match error {
+            CommitError::Fenced => Failure::Fenced("another node has claimed the segment".into()),
+            CommitError::Failed(cause) => Failure::Handler(Error::retry(describe("failed to save", &*cause))),
+            CommitError::Unknown(cause) => Failure::Unknown(cause),
+        })
+    }
+}
+
+impl Given {
+    /// Returns the verdict of a program that is not a node.
+    fn verdict(&self, result: Result<(), Failure>) -> Verdict {
+        match result {
+            Ok(()) => Verdict::Handled,
+            Err(Failure::Handler(error)) => error.into(),
+            Err(Failure::Unable(cause) | Failure::Fenced(cause)) => Verdict::unable(cause.to_string()),
+            Err(Failure::Unknown(cause)) => {
+                self.is_unknown.store(true, Relaxed);
+                Verdict::unable(cause.to_string())
+            }
+        }
+    }
+}
+
+/// Returns the hash of an event's sequence, and its position.
+fn event_of(delivery: &Delivery) -> (u64, Position) {
+    (delivery.guard.sequence(), delivery.stored.position)
+}
+
+fn describe(what: &str, cause: &(dyn std::error::Error + Send + Sync)) -> String {
+    format!("the checkpoint database {what}: {cause}")
+}
+
+/// Repeats a request to the database that fails, for a while.
+async fn patiently<'a, T>(request: impl Fn() -> BoxFuture<'a, Result<T, Cause>>) -> Result<T, Cause> {
+    let begun = Instant::now();
+    loop {
+        match request().await {
+            Err(cause) if !cause.is::<ClaimError>() && begun.elapsed() < DATABASE_WAIT => {
+                sleep(DATABASE_RETRY).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+impl fmt::Debug for SegmentCheckpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SegmentCheckpoint").field("processor", &self.processor).finish_non_exhaustive()
+    }
+}
+
+impl Default for SegmentCheckpoint {
+    /// Makes the checkpoint of a delivery whose processor has no database.
+    fn default() -> Self {
+        Self::new("".into(), Arc::new(|_| {}), Segment::ROOT, Epoch(0))
+    }
+}

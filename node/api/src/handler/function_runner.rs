@@ -1,0 +1,327 @@
+//! Runs the functions of a program as the handlers of a processor.
+
+use std::{
+    any::Any,
+    collections::BTreeMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
+
+use evener_core::{
+    criteria::{Criteria, Criterion},
+    letter::truncate,
+    replay::ReplayPhase,
+    sequence::PAYLOAD_NAME_BYTES_MAX,
+};
+use futures::{FutureExt, future::BoxFuture};
+
+use super::{
+    BATCH_EVENTS_MAX, Delivery, Error, MissingComponent, Reset, Result, Runner, Verdict, batch::BatchCall,
+    checkpoint::Store, reset::Hooks,
+};
+use crate::event::LogEvent;
+
+/// The call of a handler with an event and the state of the processor. An event that was stored as one may be several
+/// now: then it is called with the number of each, and returns whether more follow.
+pub(super) type Call<S> = Arc<dyn Fn(&Delivery, &S, usize) -> (BoxFuture<'static, Result>, bool) + Send + Sync>;
+
+/// A handler and its events.
+pub(super) struct BoundHandler<S> {
+    /// The event types it handles; `None` for all.
+    pub names: Option<&'static [&'static str]>,
+    pub call: Call<S>,
+    /// Whether it is not called for replayed events.
+    pub no_replay: bool,
+}
+
+/// A handler of batches and its events.
+pub(super) struct BoundBatch<S> {
+    /// The event types it handles.
+    pub names: &'static [&'static str],
+    pub call: BatchCall<S>,
+    /// Whether replayed events are left out of its batches.
+    pub no_replay: bool,
+}
+
+/// A handler's call, and whether it is not made for replayed events.
+type OptionalCall = (Call<()>, bool);
+
+/// Runs the handler functions of a processor.
+pub(super) struct FunctionRunner {
+    by_type: BTreeMap<&'static str, Arc<[OptionalCall]>>,
+    /// The handlers of all other types.
+    others: Arc<[OptionalCall]>,
+    /// The handler of batches, which is the only one if there is one.
+    batch: Option<BoundBatch<()>>,
+    hooks: Hooks<()>,
+    /// The database in which the processor stores its progress, if its handlers take a `Checkpoint`.
+    store: Option<Arc<dyn Store>>,
+    emits_in_replay: bool,
+    /// Names the sequences of events, if the processor's policy is a function.
+    sequence: Option<SequenceFunction>,
+    /// Decides about events that fail, if the program does.
+    decide: Option<FailurePolicy>,
+    /// The events of a segment that are handled at the same time.
+    concurrency: usize,
+    /// The runners of its components. Then it has no handlers of its own.
+    components: BTreeMap<String, Arc<Self>>,
+    /// Which events the program handles, with all components.
+    criteria: Arc<Criteria>,
+}
+
+/// Decides what happens to an event whose handler has failed with this error, at this attempt.
+pub(super) type FailurePolicy = Arc<dyn Fn(Error, u32, &LogEvent) -> Error + Send + Sync>;
+
+/// Names the sequence of an event.
+pub(super) type SequenceFunction = Arc<dyn Fn(&LogEvent) -> Option<String> + Send + Sync>;
+
+impl FunctionRunner {
+    pub(super) fn new(
+        handlers: Vec<BoundHandler<()>>,
+        batch: Option<BoundBatch<()>>,
+        hooks: Hooks<()>,
+        store: Option<Arc<dyn Store>>,
+        emits_in_replay: bool,
+    ) -> Self {
+        let of = |wanted: Option<&str>| -> Arc<[OptionalCall]> {
+            let takes = |names: Option<&[&str]>| names.is_none_or(|names| wanted.is_some_and(|w| names.contains(&w)));
+            let taking = handlers.iter().filter(|handler| takes(handler.names));
+            taking.map(|handler| (handler.call.clone(), handler.no_replay)).collect()
+        };
+        let named = handlers.iter().filter_map(|handler| handler.names).flatten();
+        let by_type = named.map(|name| (*name, of(Some(name)))).collect();
+        Self {
+            by_type,
+            others: of(None),
+            batch,
+            hooks,
+            store,
+            emits_in_replay,
+            sequence: None,
+            decide: None,
+            concurrency: 1,
+            components: BTreeMap::new(),
+            criteria: Arc::default(),
+        }
+    }
+
+    /// Sets which events the program handles: by default all.
+    pub(super) fn of_program(self, criteria: Arc<Criteria>) -> Self {
+        Self { criteria, ..self }
+    }
+
+    /// Sets the function that names the sequences of events.
+    pub(super) fn sequenced_by(self, sequence: Option<SequenceFunction>) -> Self {
+        Self { sequence, ..self }
+    }
+
+    /// Sets the function that decides about events that fail.
+    pub(super) fn deciding(self, decide: Option<FailurePolicy>) -> Self {
+        Self { decide, ..self }
+    }
+
+    /// Sets how many events of a segment are handled at the same time.
+    pub(super) fn concurrent(self, concurrency: usize) -> Self {
+        Self { concurrency, ..self }
+    }
+
+    /// Sets the runners of its components.
+    pub(super) fn with_components(self, components: BTreeMap<String, Arc<Self>>) -> Self {
+        Self { components, ..self }
+    }
+}
+
+impl Runner for FunctionRunner {
+    fn run(&self, delivery: Delivery) -> BoxFuture<'static, Verdict> {
+        if self.batch.is_some() {
+            return self.run_batch(vec![delivery]);
+        }
+        if !self.knows(&delivery.stored) {
+            return not_known(&delivery);
+        }
+        if !self.components.is_empty() {
+            return MissingComponent.run(delivery);
+        }
+        let calls = self.by_type.get(delivery.stored.kind()).unwrap_or(&self.others).clone();
+        let decide = self.decide.clone();
+        let Some(store) = self.store.clone() else {
+            return Box::pin(async move {
+                let called = caught("handler", call_all(&calls, &delivery)).await;
+                called.map_err(decided(&decide, &delivery)).map_or_else(Verdict::from, |()| delivery.emitted.verdict())
+            });
+        };
+        let progress = delivery.checkpoint.clone();
+        let call = move |mut deliveries: Vec<Delivery>| -> BoxFuture<'static, Result> {
+            Box::pin(async move {
+                let delivery = deliveries.swap_remove(0);
+                caught("handler", call_all(&calls, &delivery)).await.map_err(decided(&decide, &delivery))?;
+                match delivery.emitted.verdict() {
+                    Verdict::Handled => Ok(()),
+                    _ => Err(Error::set_aside(
+                        "a handler with a `Checkpoint` cannot emit events, since the log and its database do not \
+                         commit together: emit them from another processor",
+                    )),
+                }
+            })
+        };
+        Box::pin(async move { progress.handle(&*store, vec![delivery], call).await })
+    }
+
+    fn component(&self, name: &str) -> Option<Arc<dyn Runner>> {
+        Some(self.components.get(name)?.clone())
+    }
+
+    fn knows(&self, event: &LogEvent) -> bool {
+        let items = &self.criteria.0;
+        let has_tags = items.iter().any(|item| !item.tags.is_empty());
+        // Only tags need a decoded event.
+        let tags: &[String] = if has_tags { &event.event.tags } else { &[] };
+        self.criteria.matches(event.kind(), tags)
+    }
+
+    fn handles(&self, kind: &str) -> bool {
+        let knows_kind = |item: &Criterion| item.types.is_empty() || item.types.iter().any(|known| known == kind);
+        if !self.criteria.is_any() && !self.criteria.0.iter().any(knows_kind) {
+            return true;
+        }
+        match &self.batch {
+            Some(batch) => batch.names.contains(&kind),
+            None => !self.others.is_empty() || self.by_type.contains_key(kind),
+        }
+    }
+
+    fn sequence(&self, event: &LogEvent) -> Option<String> {
+        self.sequence.as_ref()?(event)
+    }
+
+    fn emits_in_replay(&self) -> bool {
+        self.emits_in_replay
+    }
+
+    fn concurrency(&self) -> usize {
+        self.concurrency
+    }
+
+    fn batch_events_max(&self) -> usize {
+        if self.batch.is_some() { BATCH_EVENTS_MAX } else { 1 }
+    }
+
+    fn run_batch(&self, mut deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {
+        let Some(BoundBatch { call, no_replay, .. }) = &self.batch else {
+            debug_assert_eq!(deliveries.len(), 1, "it takes one event at a time");
+            return self.run(deliveries.swap_remove(0));
+        };
+        if let Some(unknown) = deliveries.iter().find(|delivery| !self.knows(&delivery.stored)) {
+            return not_known(unknown);
+        }
+        let progress = deliveries.first().map(|first| first.checkpoint.clone()).unwrap_or_default();
+        deliveries.retain(|delivery| !(*no_replay && delivery.replaying));
+        // A node expects a connected program to commit the progress that it was given, even without a call.
+        if deliveries.is_empty() && !progress.is_given() {
+            return Box::pin(std::future::ready(Verdict::Handled));
+        }
+        let (call, decide) = (call.clone(), self.decide.clone());
+        let call = move |deliveries: Vec<Delivery>| -> BoxFuture<'static, Result> {
+            Box::pin(async move {
+                if deliveries.is_empty() {
+                    return Ok(());
+                }
+                let called = caught("handler", async { call(&deliveries, &()).await }).await;
+                match &deliveries[..] {
+                    [only] => called.map_err(decided(&decide, only)),
+                    // The batch is halved until the event that fails is alone.
+                    _ => called,
+                }
+            })
+        };
+        match self.store.clone() {
+            Some(store) => Box::pin(async move { progress.handle(&*store, deliveries, call).await }),
+            None => Box::pin(call(deliveries).map(|result| result.map_or_else(Verdict::from, |()| Verdict::Handled))),
+        }
+    }
+
+    fn has_hooks(&self) -> bool {
+        // Without a hook, what the database records as handled is still moved back.
+        self.hooks.before.is_some() || self.hooks.after.is_some() || self.store.is_some()
+    }
+
+    fn store(&self) -> Option<Arc<dyn Store>> {
+        self.store.clone()
+    }
+
+    fn run_hook(&self, phase: ReplayPhase, reset: Reset) -> BoxFuture<'static, Result> {
+        let hook = self.hooks.of(phase).cloned();
+        let call = move |reset: Reset| -> BoxFuture<'static, Result> {
+            match hook {
+                Some(hook) => Box::pin(caught("hook", async move { hook(reset, &()).await })),
+                None => Box::pin(std::future::ready(Ok(()))),
+            }
+        };
+        match self.store.clone().filter(|_| phase == ReplayPhase::Preparing) {
+            Some(store) => Box::pin(async move {
+                let (progress, from) = (reset.checkpoint.clone(), reset.from);
+                let call = |transaction| call(reset.within(transaction));
+                progress.prepare_replay(&*store, from, call).await
+            }),
+            None => call(reset),
+        }
+    }
+}
+
+/// Returns the function that turns the error of a handler into the one that determines what happens to its event.
+fn decided<'d>(decide: &'d Option<FailurePolicy>, delivery: &'d Delivery) -> impl FnOnce(Error) -> Error + 'd {
+    move |error| match decide {
+        Some(decide) if error.is_retry() => decide(error, delivery.attempt, &delivery.stored),
+        _ => error,
+    }
+}
+
+/// Returns the verdict on an event that only the program of another node handles, as during a rolling upgrade.
+fn not_known(delivery: &Delivery) -> BoxFuture<'static, Verdict> {
+    let kind = delivery.stored.kind();
+    let cause = format!(
+        "the program of this node has no handler for {kind}, and that of another member has, even if it is down: start \
+         that, or remove it from the cluster"
+    );
+    Box::pin(std::future::ready(Verdict::NoHandler { cause }))
+}
+
+/// Calls the handlers of an event, in order.
+async fn call_all(calls: &[OptionalCall], delivery: &Delivery) -> Result {
+    for (call, no_replay) in calls {
+        let (mut number, mut more) = (0, !(*no_replay && delivery.replaying));
+        while more {
+            let (handling, others) = call(delivery, &(), number);
+            handling.await?;
+            (number, more) = (number + 1, others);
+        }
+    }
+    Ok(())
+}
+
+/// Runs a function of the program; its panic is a failure.
+async fn caught<T>(what: &str, running: impl Future<Output = Result<T>>) -> Result<T> {
+    // Unwind safety: a handler shares state only through types that detect or tolerate a panic, such as locks.
+    let result = AssertUnwindSafe(running).catch_unwind().await;
+    result.unwrap_or_else(|panic| Err(Error::retry(format!("the {what} panicked: {}", message(&*panic)))))
+}
+
+/// Returns the message of a panic.
+pub(crate) fn message(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<&'static str>().copied();
+    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("(without a message)")
+}
+
+/// Returns the name that a function of this program gives the sequence of an event. It is empty if the function panics:
+/// the other events must not wait for that.
+#[doc(hidden)]
+pub fn sequence_of(runner: &dyn Runner, event: &LogEvent) -> String {
+    match catch_unwind(AssertUnwindSafe(|| runner.sequence(event))) {
+        Ok(name) => truncate(&name.unwrap_or_default(), PAYLOAD_NAME_BYTES_MAX),
+        Err(panic) => {
+            let (position, panic) = (event.position, message(&*panic));
+            crate::log::error!(%position, panic, "the function that names sequences panicked; this event gets no name");
+            String::new()
+        }
+    }
+}

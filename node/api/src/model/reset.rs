@@ -1,0 +1,219 @@
+//! A reset request: what `POST /processors/NAME/reset` takes.
+
+use evener_core::{command::Change, id::Position, replay::ResetTo, rfc3339, time::Timestamp, version::Role};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::{codes, error::ApiError};
+
+/// The key under which [`ResetRequest::as_new`] wraps the context. Programs build a request from its fields, so it
+/// cannot gain one. Neither the HTTP request nor the log has the wrapper.
+const AS_NEW: &str = "evener/as-new";
+/// The prefix by which [`ResetAt::producer_time`] marks its time: another variant would break exhaustive matches.
+pub(crate) const PRODUCER_TIME: &str = "evener/producer-time:";
+
+/// The request to reset a processor.
+///
+/// Every event that the processor had passed is a replay afterwards, even one that it skipped or that precedes its
+/// start. Only events that were set aside are not. [`as_new`](Self::as_new) turns that off.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, schemars::JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ResetRequest {
+    /// The place to which the processor is reset.
+    pub to: ResetAt,
+    /// Any JSON: handlers of replayed events and the hooks of the replay receive it.
+    ///
+    /// [`as_new`](Self::as_new) keeps its flag here too, so use [`with_context`](Self::with_context) to combine them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub context: Option<Value>,
+}
+
+/// The place to which a processor is reset.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, schemars::JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ResetAt {
+    /// The first event of the log.
+    Beginning,
+    /// The next event: everything that is not handled yet is skipped.
+    Head,
+    /// The end of the running replay: each segment continues where it was before the reset.
+    ReplayEnd,
+    /// This position.
+    Position(u64),
+    /// Only those tokens in programs' databases that are beyond the head because a backup was restored: they move to
+    /// where the restored log ended. All others stay.
+    TokensBeyondHead,
+    /// The first event that was recorded at this time or later: RFC 3339.
+    Time(#[schemars(extend("format" = "date-time"))] String),
+}
+
+impl ResetRequest {
+    /// Returns a reset without a context.
+    #[must_use]
+    pub const fn to(to: ResetAt) -> Self {
+        Self { to, context: None }
+    }
+
+    /// Sets the context, which is any JSON.
+    #[must_use]
+    pub fn with_context(self, context: impl Into<Value>) -> Self {
+        let (plain, as_new) = self.unwrapped();
+        let request = Self { context: Some(context.into()), ..plain };
+        if as_new { request.as_new() } else { request }
+    }
+
+    /// Delivers the events as new instead of as replays: `no_replay` handlers receive them, and emitted events are
+    /// stored unless they were stored before. The hooks of a replay still run, and only they receive the context.
+    ///
+    /// ```
+    /// use evener::{ResetAt, ResetRequest};
+    ///
+    /// let request = ResetRequest::to(ResetAt::Position(40)).as_new();
+    /// ```
+    #[must_use]
+    pub fn as_new(self) -> Self {
+        let (Self { to, context }, _) = self.unwrapped();
+        Self { to, context: Some(json!({AS_NEW: context})) }
+    }
+
+    /// Returns the request with the operator's own context, and whether it delivers events as new.
+    pub(crate) fn unwrapped(mut self) -> (Self, bool) {
+        match self.context.as_mut().and_then(|context| context.get_mut(AS_NEW)).map(Value::take) {
+            Some(context) => (Self { context: Some(context).filter(|context| !context.is_null()), ..self }, true),
+            None => (self, false),
+        }
+    }
+
+    /// Returns the change of the processor with this name and role. `to` is the place that the request means.
+    ///
+    /// # Errors
+    /// If it asks to deliver events as new, and none would be.
+    #[doc(hidden)]
+    pub fn change(self, name: String, role: Role, to: ResetTo) -> Result<Change, ApiError> {
+        let (Self { context, .. }, as_new) = self.unwrapped();
+        let context = context.map(|context| context.to_string());
+        let (message, hint) = match to {
+            _ if !as_new => return Ok(Change::Reset(name, to, context)),
+            _ if role != Role::Present => (
+                format!("{name} is not the current version, so it cannot handle events as new"),
+                "promote it first, or reset the current version",
+            ),
+            ResetTo::Beginning | ResetTo::At(_) => return Ok(Change::ResetAsNew(name, to, context)),
+            ResetTo::Head | ResetTo::ReplayEnd | ResetTo::TokensBeyondHead => (
+                "this reset delivers no event again, so it cannot deliver any as new".to_owned(),
+                "reset to the beginning, a position or a time",
+            ),
+        };
+        Err(ApiError::new(&codes::INVALID_CHANGE, message).hint(hint))
+    }
+}
+
+impl ResetAt {
+    /// Returns the place of the first event whose `time`, which its producer gave it, is this one or later: RFC 3339.
+    /// All events after it in the log are handled, whatever their times.
+    #[must_use]
+    pub fn producer_time(time: &str) -> Self {
+        Self::Time(format!("{PRODUCER_TIME}{time}"))
+    }
+
+    /// Parses the value of `--to` on the command line.
+    ///
+    /// # Errors
+    /// If it is neither a place, nor a position, nor a time.
+    pub fn of_word(word: &str) -> Result<Self, ApiError> {
+        match (word, word.parse()) {
+            ("beginning", _) => Ok(Self::Beginning),
+            ("head", _) => Ok(Self::Head),
+            ("replay-end", _) => Ok(Self::ReplayEnd),
+            (_, Ok(position)) => Ok(Self::Position(position)),
+            _ if rfc3339::check(word).is_ok() => Ok(Self::Time(word.to_owned())),
+            _ => {
+                let words = ["beginning", "head", "replay-end"].map(str::to_owned).into_iter();
+                let message = format!(
+                    "--to is '{word}': it must be beginning, head, replay-end, a position, or a time such as \
+                     2026-01-31T08:00:00Z"
+                );
+                let error = ApiError::new(&codes::USAGE, message);
+                Err(match crate::settings::nearest(&word.to_ascii_lowercase(), words) {
+                    Some(near) => error.hint(format!("did you mean --to {near}?")),
+                    None => error,
+                })
+            }
+        }
+    }
+
+    /// Returns the place, or the time from which it follows.
+    ///
+    /// # Errors
+    ///
+    /// If the time is malformed.
+    #[doc(hidden)]
+    pub fn place(&self) -> Result<Place, ApiError> {
+        Ok(match self {
+            Self::Beginning => Place::Known(ResetTo::Beginning),
+            Self::Head => Place::Known(ResetTo::Head),
+            Self::ReplayEnd => Place::Known(ResetTo::ReplayEnd),
+            Self::TokensBeyondHead => Place::Known(ResetTo::TokensBeyondHead),
+            Self::Position(position) => Place::Known(ResetTo::At(Position(*position))),
+            Self::Time(text) => match text.strip_prefix(PRODUCER_TIME) {
+                Some(text) => Place::ProducedAt(text.to_owned()),
+                None => Place::At(time(text)?),
+            },
+        })
+    }
+}
+
+/// A place, or the time from which it follows.
+#[doc(hidden)]
+pub enum Place {
+    Known(ResetTo),
+    At(Timestamp),
+    ProducedAt(String),
+}
+
+/// Parses a time in the format of RFC 3339.
+///
+/// # Errors
+///
+/// The text is not such a time.
+pub fn time(text: &str) -> Result<Timestamp, ApiError> {
+    let wrong = |why: String| ApiError::new(&codes::INVALID_CHANGE, format!("the time '{text}' {why}"));
+    rfc3339::check(text).map_err(|error| wrong(error.to_string()))?;
+    let time: jiff::Timestamp = text.parse().map_err(|error| wrong(format!("cannot be read: {error}")))?;
+    Ok(Timestamp(u64::try_from(time.as_millisecond()).unwrap_or(0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_misspelt_place_is_not_taken_for_a_time() {
+        let wrong = |word: &str| ResetAt::of_word(word).expect_err("it is no place");
+        assert_eq!(wrong("Begining").hint.as_ref(), "did you mean --to beginning?");
+        assert_eq!(wrong("replay_end").hint.as_ref(), "did you mean --to replay-end?");
+        assert!(wrong("10k").is(&codes::USAGE) && wrong("").message.contains("a position, or a time"));
+        assert_eq!(ResetAt::of_word("7").unwrap(), ResetAt::Position(7));
+        assert!(matches!(ResetAt::of_word("2026-01-31T08:00:00Z"), Ok(ResetAt::Time(_))));
+    }
+
+    #[test]
+    fn a_reset_as_new_keeps_its_context_and_is_refused_if_nothing_would_be_new() {
+        let (plain, to) = (|| ResetRequest::to(ResetAt::Beginning), ResetTo::Beginning);
+        for request in [plain().as_new().with_context(1), plain().with_context(1).as_new().as_new()] {
+            let change = request.change("p".into(), Role::Present, to).unwrap();
+            assert_eq!(change, Change::ResetAsNew("p".into(), to, Some("1".into())));
+        }
+        for (role, to) in [(Role::Next, to), (Role::Previous, to), (Role::Present, ResetTo::Head)] {
+            assert!(plain().as_new().change("p".into(), role, to).unwrap_err().is(&codes::INVALID_CHANGE));
+        }
+    }
+
+    #[test]
+    fn a_time_is_read_as_milliseconds() {
+        assert_eq!(time("1970-01-01T00:00:01.5Z").unwrap(), Timestamp(1_500));
+        assert_eq!(time("1969-01-01T00:00:00Z").unwrap(), Timestamp(0), "before every event");
+        let error = time("yesterday").unwrap_err();
+        assert!(error.is(&codes::INVALID_CHANGE) && error.message.contains("'yesterday' does not have the form"));
+    }
+}

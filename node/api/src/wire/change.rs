@@ -1,0 +1,129 @@
+//! Changes in JSON. Each may have an operation id, a reason, and a dry-run flag.
+
+use evener_core::id::{Position, SegmentId};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use uuid::Uuid;
+
+use super::{
+    Call, definition, definition_edit,
+    fields::{Common, plain, rest, value},
+    letter_edit::{self, take_data, with_data},
+    promotion,
+    query::Query,
+    reset, selection,
+};
+use crate::{
+    api::{Change, Verb, What, verbs},
+    codes,
+    error::ApiError,
+};
+
+/// Generates the functions that read and write the body of each change.
+macro_rules! bodies {
+    ($($section:ident {$(
+        $verb:ident: $effect:ident($role:ident) $method:ident $route:literal, $words:literal, $about:literal
+        $(asks $(($($arguments:tt)*))? -> $variant:ident $reply:tt)? $(json $request:ident -> $answer:ty)? $({
+            $(#[$doc:meta])*
+            takes: $([$path:ident: $path_type:ty])? $({ $($field:ident: $type:ty),* })?
+                $(by $body:ident: $body_type:ty)?,
+            kind: $kind:ident, counts: $counts:literal $(, method: $call:ident)?;
+        })?;
+    )*})*) => {
+        fn read(verb: Verb, call: &Call, fields: Map<String, Value>) -> Result<What, ApiError> {
+            match verb {
+                $($($(Verb::$verb => {
+                    $(let $path = call.name()?;)?
+                    $(
+                        #[derive(Deserialize)]
+                        #[serde(deny_unknown_fields)]
+                        struct Fields {
+                            $($field: $type),*
+                        }
+                        let Fields { $($field),* } = rest(fields)?;
+                    )?
+                    $(let $body = $body::read(fields)?;)?
+                    Ok(What::$verb($($path,)? $($($field),*)? $($body)?))
+                })?)*)*
+                _ => Err(ApiError::not_yet(verb.entry().words)),
+            }
+        }
+
+        /// Returns the path parameter, if the change has one, and its fields.
+        fn fields_of(what: &What) -> (Option<&String>, Map<String, Value>) {
+            match what {
+                $($($(What::$verb($($path,)? $($($field),*)? $($body)?) => {
+                    let fields: &[(&str, Value)] = &[$($((stringify!($field), plain($field))),*)?];
+                    let fields = fields.iter().filter(|(_, value)| !value.is_null()).cloned();
+                    let fields: Map<_, _> = fields.map(|(name, value)| ((*name).to_owned(), value)).collect();
+                    $(let fields = Map::from_iter($body::write($body).into_iter().chain(fields));)?
+                    (None$(.or(Some($path)))?, fields)
+                })?)*)*
+            }
+        }
+    };
+}
+
+verbs!(bodies);
+
+/// Returns the JSON schema of each field of the body of a change, except those that all changes have.
+#[deprecated(since = "0.2.0", note = "read the schema from `/openapi.json`")]
+#[must_use]
+pub fn properties(verb: Verb) -> Value {
+    let inlined = schemars::generate::SchemaSettings::default().with(|settings| settings.inline_subschemas = true);
+    let schema = super::schema::request(verb, &mut inlined.into_generator());
+    let mut fields = schema["properties"].as_object().cloned().unwrap_or_default();
+    fields.retain(|name, _| verb.entry().is_change() && !["operation", "reason", "dry_run"].contains(&name.as_str()));
+    fields.into()
+}
+
+/// Parses a change.
+pub fn parse(verb: Verb, call: &Call) -> Result<Change, ApiError> {
+    let mut fields: Map<String, Value> = super::json(&call.body)?;
+    take_data(&call.body, &mut fields);
+    let common = common(&mut fields, &call.query)?;
+    let what = read(verb, call, fields)?;
+    let operation = common.operation.unwrap_or_else(Uuid::new_v4);
+    Ok(Change { operation, principal: None, reason: common.reason, dry_run: common.dry_run, what })
+}
+
+/// Encodes a change.
+#[must_use]
+pub fn write(change: &Change) -> Call {
+    let common = Common { operation: Some(change.operation), reason: change.reason.clone(), dry_run: change.dry_run };
+    let (name, fields) = fields_of(&change.what);
+    let mut body = value(common);
+    body.extend(fields);
+    Call { path: name.into_iter().cloned().collect(), body: with_data(body), ..Call::default() }
+}
+
+/// Returns all fields of a change as an object, with its path parameter as `name`.
+pub fn all_fields(change: &Change) -> Value {
+    let (name, mut fields) = fields_of(&change.what);
+    fields.extend(value(Common { operation: Some(change.operation), reason: change.reason.clone(), dry_run: false }));
+    fields.extend(name.map(|name| ("name".to_owned(), plain(name))));
+    fields.into()
+}
+
+/// Parses an operation id.
+pub fn operation_id(text: &str) -> Result<Uuid, ApiError> {
+    let wrong = |_| ApiError::new(&codes::BAD_QUERY, format!("'{text}' is not an operation id: it must be a UUID"));
+    text.parse().map_err(wrong)
+}
+
+/// Removes the common fields from the body; for a `DELETE` they may be in the query.
+fn common(fields: &mut Map<String, Value>, query: &str) -> Result<Common, ApiError> {
+    let mut taken = Map::new();
+    for name in ["operation", "reason", "dry_run"] {
+        taken.extend(fields.remove_entry(name));
+    }
+    let mut common: Common = rest(taken)?;
+    let mut query = Query::parse(query)?;
+    if let Some(id) = query.text("operation")? {
+        common.operation = Some(operation_id(&id)?);
+    }
+    common.reason = query.text("reason")?.or(common.reason);
+    common.dry_run |= query.flag("dry_run")?;
+    query.finish()?;
+    Ok(common)
+}

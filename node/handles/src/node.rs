@@ -1,0 +1,387 @@
+//! The handle on a node: append, read, follow, wait, and operate.
+//!
+//! A [`Node`] sends its requests to an implementation of `Answers`: the node in this process, or a client of remote
+//! servers. Both support the same requests.
+
+mod append;
+mod context;
+mod decide;
+mod inline;
+mod operate;
+mod read;
+mod retrying;
+mod snapshots;
+mod tail;
+mod wait;
+mod work;
+
+#[cfg(feature = "server")]
+mod deprecated;
+#[cfg_attr(not(feature = "server"), path = "node/not_embedded.rs")]
+mod embedded;
+#[cfg(feature = "server")]
+mod lifecycle;
+#[cfg(feature = "server")]
+mod start;
+
+use std::{sync::Arc, time::Duration};
+
+use evener_core::{
+    append::Appended,
+    criteria::Criteria,
+    id::{ContextId, Position},
+};
+
+use crate::{
+    RawEvent,
+    aggregate::{Aggregate, Decide, Decision, DecisionError},
+    api::{Answers, Ask, Context, Operation, OperationFilter, Reply, Request, ask},
+    client::{Client, Credentials},
+    error::ApiError,
+    handler::Event,
+};
+
+pub use append::{Any, Append, Expecting, NoStream};
+pub use context::ContextHandle;
+pub use decide::{DECISION_ATTEMPTS_MAX, Loaded};
+#[doc(hidden)]
+#[allow(deprecated, reason = "it is exported for earlier programs")]
+#[cfg(feature = "server")]
+pub use deprecated::Outside;
+#[doc(hidden)]
+#[cfg(feature = "server")]
+pub use evener_server::node::environment::Environment;
+pub use operate::{DeadLetters, ProcessorHandle, caused_by, failed_before, of_type, sequence};
+pub use read::Reading;
+pub(crate) use read::limited_page;
+pub use snapshots::StreamSnapshots;
+#[cfg(feature = "server")]
+pub use start::NodeBuilder;
+pub use tail::Tail;
+
+use decide::Turns;
+use embedded::Embedded;
+use inline::InlineProcessors;
+
+/// The name of the context that is used if none is named.
+const DEFAULT: &str = "default";
+
+/// A handle on a node of the cluster, in this process or remote. Clones refer to the same node.
+#[derive(Clone)]
+pub struct Node(Arc<Inner>);
+
+struct Inner {
+    answers: Arc<dyn Answers>,
+    /// The `source` of appended events.
+    source: String,
+    /// How long requests are retried; zero for a client, which retries by itself.
+    retry_time: Duration,
+    /// The client, if this is not a node of the cluster.
+    client: Option<Client>,
+    /// The turns of decisions that have conflicted.
+    turns: Turns,
+    /// The processors for which its appends wait.
+    inline: InlineProcessors,
+    /// The node, if it runs in this process.
+    running: Option<Embedded>,
+}
+
+impl Inner {
+    fn new(answers: Arc<dyn Answers>, source: String, retry_time: Duration) -> Self {
+        let (turns, inline) = (Turns::default(), InlineProcessors::default());
+        Self { answers, source, retry_time, client: None, running: None, turns, inline }
+    }
+}
+
+impl Node {
+    /// Returns a handle on the cluster of these servers, `URL[,URL…]`, without joining it. If a server fails, the next
+    /// one is tried, for up to about 15 s; if a failed request may have taken effect, its error has the class unknown
+    /// ([`Class::Unknown`](crate::error::Class::Unknown)).
+    ///
+    /// For `https://` servers it takes the CA and the token [from the environment](Credentials::from_env).
+    ///
+    /// # Errors
+    /// If a URL is not an `http://` or `https://` address, or the credentials cannot be read. Nothing is sent yet.
+    pub fn connect(urls: &str) -> Result<Self, ApiError> {
+        Self::connect_with(urls, Credentials::from_env())
+    }
+
+    /// Returns a handle as [`connect`](Self::connect) does, with these credentials instead of the environment's.
+    ///
+    /// # Errors
+    /// Those of [`connect`](Self::connect).
+    pub fn connect_with(urls: &str, credentials: Credentials) -> Result<Self, ApiError> {
+        let client = Client::connect_with(urls, credentials)?;
+        let (answers, source) = (Arc::new(client.clone()), "/evener/client".to_owned());
+        Ok(Self(Arc::new(Inner { client: Some(client), ..Inner::new(answers, source, Duration::ZERO) })))
+    }
+
+    pub(crate) fn over(answers: Arc<dyn Answers>, name: &str, retry_time: Duration) -> Self {
+        Self(Arc::new(Inner::new(answers, format!("/evener/{name}"), retry_time)))
+    }
+
+    /// Returns whether it sends its requests to remote servers.
+    pub(crate) fn is_client(&self) -> bool {
+        self.0.client.is_some()
+    }
+
+    /// Returns whether the node runs in this process.
+    fn is_embedded(&self) -> bool {
+        self.0.running.is_some()
+    }
+
+    /// Appends events to a stream: all or none. Nothing happens until it is awaited. It completes once the events are
+    /// synced on a majority of the nodes; if the cluster is busy or has no leader, it is retried with the same ids for
+    /// up to 15 s.
+    ///
+    /// On failure, the [`class`](crate::error::Class) of the [`ApiError`] says what to do: a condition that does not
+    /// hold is a `Conflict`, and after `Unknown` the events may or may not be stored. [Name](Append::named) an append
+    /// that must be retried across restarts.
+    ///
+    /// ```
+    /// # use evener::prelude::*;
+    /// # #[derive(Event, Serialize, Deserialize)]
+    /// # #[event(name = "account.credited.v1", key = account)]
+    /// # struct Credited { account: String, cents: i64 }
+    /// # async fn example(node: Node) -> Result {
+    /// let credited = Credited { account: "7".into(), cents: 100 };
+    /// let appended = node
+    ///     .append("account-7", [credited])
+    ///     .expecting(Revision(3))
+    ///     .tagged(["tenant=blue"])
+    ///     .await?;
+    /// println!("the next event will have position {}", appended.next);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn append<E: Event>(&self, stream: impl Into<String>, events: impl IntoIterator<Item = E>) -> Append {
+        Append::of(self.clone(), stream.into(), events)
+    }
+
+    /// Appends raw events, each with its own id and stream: all or none, as [`Self::append`] does.
+    pub fn append_raw(&self, events: impl IntoIterator<Item = RawEvent>) -> Append {
+        Append::raw(self.clone(), events.into_iter().collect())
+    }
+
+    /// Reads an aggregate: its newest snapshot, and the events of its stream after it.
+    ///
+    /// # Errors
+    /// If an event cannot be decoded, or the node cannot answer.
+    pub async fn load<A: Aggregate>(&self, stream: impl Into<String>) -> Result<Loaded<A>, ApiError> {
+        self.context(DEFAULT).load(stream).await
+    }
+
+    /// Reads an aggregate, decides on it, and appends the events of the decision to its stream, unless other events
+    /// were appended there in the meantime. In that case it reads them and decides again, at most
+    /// [`DECISION_ATTEMPTS_MAX`] times. So the function must have no side effects. [`Aggregate`] has an example.
+    ///
+    /// # Errors
+    /// [`DecisionError::Refused`] with the function's own error, and [`DecisionError::Failed`] if an event cannot be
+    /// decoded, another writer appended first on every attempt, or the node cannot answer.
+    pub async fn decide<A: Aggregate, D: Decision>(
+        &self,
+        stream: impl Into<String>,
+        decide: impl Fn(&A) -> D,
+    ) -> Result<Appended, DecisionError<D::Refusal>> {
+        self.context(DEFAULT).decide(stream, decide).await
+    }
+
+    /// Decides on one to four aggregates, each of which is derived from the events with one tag. The events of the
+    /// decision are appended unless another event that one of the aggregates is derived from was appended in the
+    /// meantime; then it decides again, as [`Self::decide`] does. So a limit on one aggregate holds whatever others do
+    /// to it, and decisions on different aggregates never wait for each other.
+    ///
+    /// ```
+    /// use evener::prelude::*;
+    ///
+    /// #[derive(Event, Serialize, Deserialize)]
+    /// #[event(name = "student.subscribed.v1", key = course, tags(course, student))]
+    /// struct Subscribed { course: String, student: String }
+    ///
+    /// #[derive(Default)]
+    /// struct Subscriptions(usize); // of a course, or of a student
+    ///
+    /// impl Aggregate for Subscriptions {
+    ///     type Event = Subscribed;
+    ///     fn evolve(&mut self, _: Subscribed) {
+    ///         self.0 += 1;
+    ///     }
+    /// }
+    ///
+    /// async fn subscribe(node: &Node, course: &str, student: &str) -> Result {
+    ///     let tag = evener::tag_of::<Subscribed>();
+    ///     let tags = [tag.course(course), tag.student(student)];
+    ///     node.decide_by_tags(tags, |of_course: &Subscriptions, of_student: &Subscriptions| {
+    ///         if of_course.0 >= 30 {
+    ///             return Err("the course is full");
+    ///         }
+    ///         if of_student.0 >= 5 {
+    ///             return Err("the student has five courses");
+    ///         }
+    ///         Ok([Subscribed { course: course.into(), student: student.into() }])
+    ///     }).await?;
+    ///     Ok(())
+    /// }
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result {
+    /// # let node = Node::ephemeral().start().await?;
+    /// # for course in ["a", "b", "c", "d", "e"] {
+    /// #     subscribe(&node, course, "ada").await?;
+    /// # }
+    /// # assert_eq!(subscribe(&node, "f", "ada").await.unwrap_err().to_string(), "the student has five courses");
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// The events have the tags that their type defines. They belong to no stream, so their type should define a `key`
+    /// as well, which orders them when they are handled.
+    ///
+    /// # Errors
+    /// The same as [`Self::decide`]. Also fails if an event of the decision has no tags, or if a tag matches
+    /// nothing and is a misspelling of one that the events of the decision have, such as `course:2` for `course=2`.
+    pub async fn decide_by_tags<F: Decide<Shape, N>, Shape, const N: usize>(
+        &self,
+        tags: [impl Into<String>; N],
+        decide: F,
+    ) -> Result<Appended, DecisionError<<F::Decision as Decision>::Refusal>> {
+        self.context(DEFAULT).decide_by_tags(tags, decide).await
+    }
+
+    /// Reads all matching events from the beginning, unless [limited](Reading::limit). It sees every event that any
+    /// node acknowledged before.
+    ///
+    /// ```
+    /// # use evener::prelude::*;
+    /// # async fn example(node: Node) -> Result {
+    /// let seen = node.read(Criteria::ANY).stream("account-7").limit(100).await?;
+    /// println!("{} events; nothing newer before {}", seen.events.len(), seen.marker);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn read(&self, criteria: Criteria) -> Reading {
+        Reading::new(self.clone(), criteria)
+    }
+
+    /// Returns a handle on the snapshots of a stream: state that a program has derived from its events, so that a later
+    /// read needs only the events after the snapshot.
+    ///
+    /// ```
+    /// # use evener::prelude::*;
+    /// # #[derive(Event, Serialize, Deserialize)]
+    /// # #[event(name = "account.credited.v1")]
+    /// # struct Credited { cents: i64 }
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result {
+    /// # let node = Node::ephemeral().start().await?;
+    /// node.append("account-7", [Credited { cents: 100 }, Credited { cents: 50 }]).await?;
+    /// let account = node.snapshot("account-7");
+    /// account.save("balance.v1", Position(1), &150).await?; // it includes the event at position 1
+    ///
+    /// node.append("account-7", [Credited { cents: 5 }]).await?;
+    /// let read = account.read("balance.v1").await?;
+    /// assert_eq!(read.snapshot.expect("it was saved").json::<i64>()?, 150);
+    /// assert_eq!(read.events.len(), 1);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn snapshot(&self, stream: impl Into<String>) -> StreamSnapshots {
+        StreamSnapshots::new(self.clone(), stream.into())
+    }
+
+    /// Follows events starting at a position; `Position(0)` is the first event.
+    pub fn tail(&self, from: Position) -> Tail {
+        Tail::new(self.clone(), from)
+    }
+
+    /// Returns a handle on a context: a separate event store, independent of all other contexts.
+    pub fn context(&self, name: impl Into<String>) -> ContextHandle {
+        ContextHandle::new(self.clone(), name.into())
+    }
+
+    /// Returns a handle on a processor of the cluster: its status and its operations.
+    pub fn processor(&self, name: impl Into<String>) -> ProcessorHandle {
+        ProcessorHandle::new(self.clone(), name.into())
+    }
+
+    /// Returns a handle on the sequences that a processor has set aside.
+    pub fn dead_letters(&self, name: impl Into<String>) -> DeadLetters {
+        DeadLetters::new(self.clone(), name.into())
+    }
+
+    /// Returns the latest position that appends to the default context have recorded for a source, or `None` if there
+    /// is none. See [`Append::tracking`].
+    ///
+    /// # Errors
+    /// If the cluster does not answer.
+    pub async fn tracked(&self, source: impl Into<String>) -> Result<Option<u64>, ApiError> {
+        Ok(self.get(ask::Tracked(ContextId::DEFAULT, source.into())).await?.position)
+    }
+
+    /// Lists the contexts, with the number of events in each.
+    ///
+    /// # Errors
+    /// If the node cannot answer.
+    pub async fn contexts(&self) -> Result<Vec<Context>, ApiError> {
+        self.get(ask::Contexts).await
+    }
+
+    /// Lists the recorded operations, newest first, with outcomes and reasons. The cluster keeps the latest 1,024
+    /// (`operations_max`); one call returns at most [`OPERATIONS_PAGE_MAX`](crate::api::OPERATIONS_PAGE_MAX) at
+    /// once.
+    ///
+    /// # Errors
+    /// If the filter is invalid, or the node cannot answer.
+    pub async fn operations(&self, filter: OperationFilter) -> Result<Vec<Operation>, ApiError> {
+        self.get(ask::Operations(filter)).await
+    }
+
+    /// Waits until a processor has passed every event that is in the log now (read your writes). Events that are set
+    /// aside count as passed. It waits indefinitely if the processor is paused or stalled: wrap it in
+    /// `tokio::time::timeout` if that can happen.
+    ///
+    /// # Errors
+    /// If there is no such processor, or the cluster does not answer.
+    pub async fn caught_up(&self, processor: &str) -> Result<(), ApiError> {
+        wait::caught_up(self, processor, None).await
+    }
+
+    /// Waits like [`Self::caught_up`], but only until the processor has passed every event before `position`, such as
+    /// the `next` of an append.
+    ///
+    /// # Errors
+    /// If there is no such processor, or the cluster does not answer.
+    pub async fn caught_up_to(&self, processor: &str, position: Position) -> Result<(), ApiError> {
+        wait::caught_up(self, processor, Some(position)).await
+    }
+
+    /// Sends any request.
+    ///
+    /// # Errors
+    /// The errors of the request, after retries where those are safe.
+    pub async fn ask(&self, request: Request) -> Result<Reply, ApiError> {
+        let reply = self.retrying(|| self.0.answers.call_ref(&request)).await?;
+        self.0.inline.after(&request, reply).await
+    }
+
+    /// Sends a request, such as [`CreateToken`](crate::engine::CreateToken), and returns its typed reply.
+    ///
+    /// # Errors
+    /// The errors of the request, after retries where those are safe.
+    pub async fn get<A: Ask>(&self, request: A) -> Result<A::Reply, ApiError> {
+        request.send(&retrying::Retrying(self.clone())).await
+    }
+}
+
+/// Waits for Ctrl-C or SIGTERM.
+async fn stop_signal() -> std::io::Result<()> {
+    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    tokio::select! {
+        ctrl_c = tokio::signal::ctrl_c() => ctrl_c,
+        _ = terminate.recv() => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod aggregate_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,182 @@
+//! Running handlers without being a member of the cluster.
+
+use std::{mem, time::Duration};
+
+use evener_core::{
+    processor::{Definition, Handler},
+    version,
+};
+use futures::future::BoxFuture;
+use futures::future::try_join_all;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::{Node, operate::Manner, stop_signal};
+use crate::{
+    api::{self, What, ask},
+    client::program::{Work, batches, handle_events},
+    codes,
+    error::ApiError,
+    handler::{self, Processor, Ready},
+    model::{
+        definition::{differs_for_programs, failure_policy_edit},
+        sequencing::functions,
+    },
+};
+
+/// The wait between attempts to reach the first node.
+const SERVER_WAIT: Duration = Duration::from_secs(1);
+
+impl Node {
+    /// Handles the events of a processor in this program, which is a client of the cluster and not one of its nodes:
+    /// the same code as in a node, with the same guarantees. Returns on Ctrl-C or SIGTERM, once running handlers have
+    /// ended.
+    ///
+    /// The processor is created if it does not exist. If no node can be reached, this waits for one. One address is
+    /// enough, such as a load balancer's: the segments move to the nodes that have programs, and each connection gets
+    /// an equal share. If a program disconnects, its unanswered events count as failed.
+    ///
+    /// As in a node, the [`retry`](Processor::retry) and [`on_error`](Processor::on_error) of the program that has
+    /// started last replace those of an existing processor.
+    ///
+    /// What handlers write through a `Checkpoint` takes effect exactly once here, too: even if the program is killed
+    /// after it has committed and before a node learns of it, or is cut off and commits later. A replay hook runs in
+    /// one of the programs.
+    ///
+    /// If the processor has a function that names sequences ([`Processor::sequence_by`]), each node sends all events of
+    /// the processor to a program, to ask for their names, and handles nothing while none is connected.
+    ///
+    /// ```no_run
+    /// use evener::prelude::*;
+    ///
+    /// async fn print(event: Raw) {
+    ///     println!("{} at {}", event.event.kind, event.position);
+    /// }
+    ///
+    /// # async fn example() -> Result {
+    /// let cluster = Node::connect("http://node-1:4750,http://node-2:4750,http://node-3:4750")?;
+    /// cluster.work(Processor::new("printer").on_any(print)).await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// If this is a node of the cluster, which takes its processors when it is built, or if the cluster refuses it.
+    pub async fn work(&self, processor: impl Ready) -> handler::Result {
+        let stop = CancellationToken::new();
+        let working = self.work_until(processor.ready(), stop.clone());
+        tokio::pin!(working);
+        tokio::select! {
+            ended = &mut working => return Ok(ended?),
+            signal = stop_signal() => signal?,
+        }
+        stop.cancel();
+        Ok(working.await?)
+    }
+
+    /// Handles events as [`Self::work`] does, until `stop` is cancelled. Boxed, so that the gRPC client is compiled
+    /// here and not in every program.
+    #[inline(never)]
+    #[doc(hidden)]
+    pub fn work_until(&self, processor: Processor, stop: CancellationToken) -> BoxFuture<'_, Result<(), ApiError>> {
+        Box::pin(self.define_and_work(processor, stop))
+    }
+
+    async fn define_and_work(&self, processor: Processor, stop: CancellationToken) -> Result<(), ApiError> {
+        let Some(client) = &self.0.client else {
+            let message =
+                "this node runs the processors that its program gave it: add this one when you build the node";
+            return Err(ApiError::new(&codes::INVALID_CHANGE, message));
+        };
+        let refused = |error: String| ApiError::new(&codes::INVALID_CHANGE, error);
+        let contexts: Vec<_> = processor.named_contexts().to_vec();
+        let emits = processor.emits();
+        let (mut request, runner) = processor.into_parts().map_err(|error| refused(error.to_string()))?;
+        let name = request.definition.name.clone();
+        let functions = functions(&request.definition.sequencing);
+        let batches = batches(&*runner, &request.definition.sequencing);
+        let work = Work { processor: name.as_str().into(), runner, functions, batches, emits };
+        let Some(known) = stop.run_until_cancelled(self.known_processor(&name)).await else { return Ok(()) };
+        let known = known?;
+        // The cluster refuses programs for other processors.
+        if let Some(known) = known.as_ref().filter(|known| known.definition["remote"] == true) {
+            check_compatible(known, &request.definition)?;
+            stop.run_until_cancelled(self.apply_failure_policy(known, &request.definition)).await.transpose()?;
+        }
+        if known.is_none() {
+            for (name, merges) in contexts {
+                let context = self.context(&name);
+                match if merges.is_empty() { context.create().await } else { context.merge(merges).await } {
+                    // An operator may have created it. If not, creating the processor fails.
+                    Err(error) if error.is(&codes::FORBIDDEN) => {}
+                    created => drop(created?),
+                }
+            }
+            request.definition.handler = Handler::Remote;
+            match self.change(What::Create(Box::new(request)), &Manner::default()).await {
+                // Another program has created it meanwhile.
+                Err(error) if error.is(&codes::EXISTS) => {}
+                created => drop(created?),
+            }
+        }
+        let servers = client.servers();
+        let handling = servers.iter().map(|server| handle_events(client, server, work.clone(), stop.clone()));
+        try_join_all(handling).await.map(drop)
+    }
+
+    /// Gives an existing processor the `retry` and `on_error` of this program. Waits for a majority without a timeout.
+    async fn apply_failure_policy(&self, known: &api::Processor, own: &Definition) -> Result<(), ApiError> {
+        // A name without a number stands for the present version, which may be that of a later program.
+        let is_own = known.version == version::split(&own.name).1;
+        let Some(edit) = failure_policy_edit(&known.definition, own).filter(|_| is_own) else { return Ok(()) };
+        let processor = own.name.as_str();
+        let handle = self.processor(processor).because("a program that handles its events has started");
+        loop {
+            match handle.edit(edit.clone()).await {
+                Ok(done) => {
+                    crate::log::warn!(
+                        processor,
+                        differences = done.why,
+                        "this program changes a processor's definition"
+                    );
+                    return Ok(());
+                }
+                Err(error) if error.may_repeat() => {
+                    crate::log::warn!(processor, "waiting for a majority of the cluster: {error}");
+                    sleep(SERVER_WAIT).await;
+                }
+                Err(error) => return Err(error.doing(format!("failed to edit processor {processor}"))),
+            }
+        }
+    }
+
+    /// Returns a processor, if it exists. Waits for the first node that can be reached: this program may have been
+    /// started before the cluster.
+    async fn known_processor(&self, name: &str) -> Result<Option<Box<api::Processor>>, ApiError> {
+        let mut is_waiting = false;
+        loop {
+            match self.get(ask::Processor(name.to_owned())).await {
+                Ok(known) => return Ok(Some(known)),
+                Err(error) if error.is(&codes::UNKNOWN_PROCESSOR) => return Ok(None),
+                Err(error) if error.is(&codes::NO_SERVER) => {
+                    if !mem::replace(&mut is_waiting, true) {
+                        crate::log::warn!(processor = name, "waiting for a node of the cluster: {}", error.message);
+                        if !tracing::dispatcher::has_been_set() {
+                            // Otherwise a program without a log would wait for a wrong address in silence.
+                            eprintln!("{name} waits for a node of the cluster: {}", error.message);
+                        }
+                    }
+                    sleep(SERVER_WAIT).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+/// Checks that a program with the definition `own` can handle the events of an existing processor.
+fn check_compatible(known: &api::Processor, own: &Definition) -> Result<(), ApiError> {
+    let Some(differs) = differs_for_programs(&known.definition, own) else { return Ok(()) };
+    let hint = "change the handlers, or the processor with `evener processor edit` once no earlier program is \
+                connected; or give the processor of this program another version";
+    Err(ApiError::new(&codes::EXISTS, format!("processor {} {differs}", own.name)).hint(hint))
+}

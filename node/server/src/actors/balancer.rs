@@ -1,0 +1,142 @@
+//! The balancer: while this node is the leader, it continuously reconciles the claims with the plan, and compares how
+//! far the nodes have come.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use evener_core::{
+    balance::{CHECK_EVERY, MOVES_MAX, PARTS, plan},
+    command::{Assign, Command},
+    id::NodeId,
+    time::Moment,
+};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::{sync::OwnedSemaphorePermit, task::JoinSet};
+
+use super::{NodeServices, status_row::StatusRow, timer::Timer, watch::watch_as_leader};
+
+/// The delay before planning again after a failed proposal.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// See the [module](self).
+pub(super) struct Balancer;
+
+/// The messages of the balancer.
+pub(super) enum Message {
+    /// The state or the leader may have changed. The permit is the sender's credit.
+    Refresh(Option<OwnedSemaphorePermit>),
+    /// The result of the proposed plan.
+    Proposed(Result<(), String>),
+}
+
+/// The state of the running balancer.
+pub(super) struct State {
+    services: Arc<NodeServices>,
+    proposing: bool,
+    /// When the loads are compared next; `None` while another node is the leader.
+    compares_at: Option<Moment>,
+    /// The last share of each node that was logged.
+    shares: BTreeMap<NodeId, u32>,
+    _tasks: JoinSet<()>,
+    timer: Timer,
+    row: StatusRow,
+}
+
+impl Actor for Balancer {
+    type Msg = Message;
+    type State = State;
+    type Arguments = Arc<NodeServices>;
+
+    async fn pre_start(&self, me: ActorRef<Message>, services: Arc<NodeServices>) -> Result<State, ActorProcessingErr> {
+        let row = StatusRow::new(&services.board, "balancer", "balancer", Some("node"), services.wall());
+        let mut tasks = JoinSet::new();
+        tasks.spawn(watch_as_leader(services.clone(), me, |permit| Message::Refresh(Some(permit))));
+        let (compares_at, shares, timer) = (None, BTreeMap::new(), Timer::default());
+        Ok(State { services, proposing: false, compares_at, shares, _tasks: tasks, timer, row })
+    }
+
+    async fn handle(
+        &self,
+        me: ActorRef<Message>,
+        message: Message,
+        state: &mut State,
+    ) -> Result<(), ActorProcessingErr> {
+        let mut error = None;
+        match message {
+            Message::Refresh(_credit) => {}
+            Message::Proposed(result) => {
+                state.proposing = false;
+                error = result.err();
+            }
+        }
+        state.compare_loads(&me);
+        if error.is_some() {
+            state.wake(&me, RETRY_DELAY);
+        } else if !state.proposing && state.services.leads() {
+            state.balance(&me);
+        }
+        let phase = match state.services.leads() {
+            false => "idle: another node is the leader",
+            true if state.proposing => "moving",
+            true if state.services.cluster().has_reduced_shares() => {
+                "even, with smaller shares for nodes that were behind"
+            }
+            true => "even",
+        };
+        state.row.set_phase(state.services.wall(), phase, 0, error);
+        Ok(())
+    }
+}
+
+impl State {
+    /// Compares how far the nodes have come, if it is time.
+    fn compare_loads(&mut self, me: &ActorRef<Message>) {
+        let (now, cluster) = (self.services.now(), self.services.cluster());
+        // With a single node there is nothing to compare, so no timer runs.
+        if !self.services.leads() || self.services.look(|state, _| state.sessions.len() < 2) {
+            if self.compares_at.take().is_some() {
+                cluster.forget_loads();
+            }
+            return;
+        }
+        if self.compares_at.is_none_or(|at| at <= now) {
+            self.compares_at = Some(now.after(CHECK_EVERY));
+            for (node, parts) in cluster.compare_loads(now) {
+                let name = self.services.look(|state, _| state.members.get(&node).map(|member| member.name.clone()));
+                let name = name.unwrap_or_default();
+                let is_reduced = self.shares.insert(node, parts).unwrap_or(PARTS) > parts;
+                let why = if is_reduced { "it is behind while others are not" } else { "it keeps up" };
+                crate::log::info!(node = name, "its share of the segments becomes {parts}/{PARTS}: {why}");
+            }
+        }
+        self.wake(me, CHECK_EVERY);
+    }
+
+    fn balance(&mut self, me: &ActorRef<Message>) {
+        let now = self.services.log_time();
+        let (generation, view) =
+            self.services.look(|state, _| (state.generation, self.services.cluster().balance_view(state, now)));
+        // Not under the lock of the state, which would stop everything that applies entries.
+        let mut moves = plan(&view);
+        moves.truncate(MOVES_MAX);
+        if let Some(until) = view.next_bar_end() {
+            // The plan may change when a bar ends.
+            self.wake(me, until.since(now) + Duration::from_millis(1));
+        }
+        if moves.is_empty() {
+            return;
+        }
+        self.proposing = true;
+        let (services, me) = (self.services.clone(), me.clone());
+        self._tasks.spawn(async move {
+            let result = services.propose(Command::Assign(Assign { generation, moves })).await;
+            let _ = me.cast(Message::Proposed(result.map(drop).map_err(|error| error.message)));
+        });
+    }
+
+    fn wake(&mut self, me: &ActorRef<Message>, wait: Duration) {
+        let (now, me) = (self.services.now(), me.clone());
+        self.timer.wake_at(now, now.after(wait), move || {
+            let _ = me.cast(Message::Refresh(None));
+        });
+    }
+}

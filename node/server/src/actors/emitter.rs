@@ -1,0 +1,260 @@
+//! Takes the verdicts of handlers, and prepares the events that they emit for the log: their ids, and the checks of an
+//! append.
+
+mod positional_id;
+
+use std::{sync::Arc, time::Duration};
+
+use evener_core::{
+    append::{self, History, Request},
+    command::Right,
+    event::Event,
+    id::{ContextId, FeatureLevel, Position, ProcessorId, SessionId},
+    letter::SequenceKey,
+    limits::Limits,
+    version::split,
+    worker::Fault,
+};
+use evener_store::{
+    events::ReadError,
+    history::{HistorySearch, SHORT_CHECK_PROBES_MAX},
+};
+use parking_lot::Mutex;
+
+pub use self::positional_id::PositionalId;
+use super::NodeServices;
+use crate::{
+    cloudevent,
+    event::LogEvent,
+    handler::{Emitted, Host, LetterHost, NextLetter, Runner, Verdict, fault_of},
+    metrics::HandlerMetrics,
+    text::describe,
+    trace::{self, TraceContext},
+};
+
+/// From this level on, all members recognize an emitted event by the id of its cause.
+const CAUSE_IDS: FeatureLevel = FeatureLevel::DRAINS;
+
+/// A processor on this node, of which handlers run.
+#[derive(Clone)]
+pub(super) struct HandlingNode {
+    pub services: Arc<NodeServices>,
+    pub processor: Arc<str>,
+    pub processor_id: ProcessorId,
+    pub version: u32,
+    /// The name of the component, if the processor has several.
+    pub component: String,
+    pub context: ContextId,
+    pub runner: Arc<dyn Runner>,
+    pub metrics: HandlerMetrics,
+    /// The session in which the events were assigned to this node.
+    pub session: Option<SessionId>,
+    /// Collects the events that fail in a run, which the worker's status may quote.
+    pub failed: Option<Arc<Mutex<Vec<LogEvent>>>>,
+}
+
+impl Host for HandlingNode {
+    async fn lease_held(&self) {
+        self.services.ensure_session(self.session).await;
+    }
+
+    fn accept(&self, event: &LogEvent, replaying: bool, verdict: Verdict, emitted: &mut Emitted) -> Option<Fault> {
+        let verdict = self.emit(event, replaying, verdict, emitted);
+        match &verdict {
+            Verdict::Handled | Verdict::Emitted { .. } => self.metrics.handled(),
+            Verdict::Retry { .. } => self.metrics.failed("retry"),
+            Verdict::SetAside { .. } => self.metrics.failed("set-aside"),
+            Verdict::Skip { .. } => self.metrics.failed("skip"),
+            Verdict::Unable { .. } | Verdict::NoHandler { .. } => self.metrics.failed("unable"),
+            Verdict::Left { .. } => {}
+        }
+        let fault = fault_of(verdict, self.random())?;
+        if let Some(failed) = self.failed.as_ref().filter(|_| !event.is_erased()) {
+            failed.lock().push(event.clone());
+        }
+        Some(fault)
+    }
+
+    fn wants_stubs(&self) -> bool {
+        self.services.look(|state, _| state.storage.stub_readers.contains(&self.processor_id))
+    }
+
+    fn wants(&self, event: &LogEvent) -> bool {
+        self.services.look(|state, _| {
+            let processor = state.processors.get(&self.processor_id);
+            processor.is_some_and(|processor| processor.definition.criteria.matches_event(&event.event))
+        })
+    }
+
+    fn random(&self) -> u16 {
+        self.services.random()
+    }
+
+    fn observe(&self, took: Duration) {
+        self.metrics.observe(took);
+    }
+}
+
+impl LetterHost for HandlingNode {
+    async fn letter(&self, sequence: &SequenceKey, position: Position) -> Result<Arc<LogEvent>, String> {
+        self.services.letter(self.context, self.processor_id, sequence, position).await
+    }
+
+    fn next_letter(&self, right: Right, sequence: &SequenceKey, position: Position) -> Option<NextLetter> {
+        self.services.look(|state, _| {
+            let processor = state.processors.get(&self.processor_id)?;
+            NextLetter::after(processor, self.services.me(), right, sequence, position)
+        })
+    }
+}
+
+impl HandlingNode {
+    /// Moves the events of a verdict into `emitted`, and returns the verdict on the handled event. Events that the log
+    /// would refuse are a failure of the handler.
+    fn emit(&self, event: &LogEvent, replaying: bool, verdict: Verdict, emitted: &mut Emitted) -> Verdict {
+        let Verdict::Emitted { events } = verdict else { return verdict };
+        if replaying && !self.runner.emits_in_replay() {
+            self.metrics.dropped_emits(events.len());
+            return Verdict::Handled;
+        }
+        let (limits, level) = self.services.look(|state, _| (state.limits, state.level));
+        if level < FeatureLevel::PROCESSING {
+            return Verdict::unable(format!(
+                "the cluster is at feature level {level}, and emitted events need level {}: upgrade all members first",
+                FeatureLevel::PROCESSING
+            ));
+        }
+        let Self { processor, version, component, .. } = self;
+        let cause = Cause { processor, version: *version, component, context: self.context, event };
+        let events = match prepare(events, &cause, &limits) {
+            Ok(events) => events,
+            Err(cause) => return Verdict::retry(cause),
+        };
+        match self.unrecognized(events, event.position, level).map(|events| within(events, &limits)) {
+            Ok(Ok(events)) => {
+                emitted.push((event.position, events));
+                Verdict::Handled
+            }
+            Ok(Err(cause)) => Verdict::retry(cause),
+            Err(error) => Verdict::unable(format!("failed to look up the ids of emitted events: {error}")),
+        }
+    }
+
+    /// Returns the events that are not stored under a [`PositionalId`], with the ids under which they are appended.
+    /// This node has applied its claim, and therefore everything that former owners emitted.
+    fn unrecognized(
+        &self,
+        mut events: Vec<Event>,
+        cause: Position,
+        level: FeatureLevel,
+    ) -> Result<Vec<Event>, ReadError> {
+        let (reader, context) = (self.services.cluster().events(), self.context);
+        let is_merged = self
+            .services
+            .look(|state, _| state.contexts.get(&context).is_some_and(|context| !context.merges.is_empty()));
+        if is_merged {
+            // Its sources may use one id for different events, which only their positions tell apart.
+            events.iter_mut().for_each(|event| PositionalId::of(event, context, cause).assign(event));
+            return Ok(events);
+        }
+        let history = HistorySearch::new(reader, SHORT_CHECK_PROBES_MAX);
+        events.retain_mut(|event| {
+            let id = PositionalId::of(event, context, cause);
+            id.reconcile(event, level < CAUSE_IDS, |id| history.event_id(context, id))
+        });
+        history.checked(events)
+    }
+}
+
+/// What emitted events follow from.
+#[derive(Clone, Copy)]
+pub struct Cause<'a> {
+    pub processor: &'a str,
+    pub version: u32,
+    /// The name of the component that handled the event; empty if the processor has no others.
+    pub component: &'a str,
+    /// The context that the processor reads.
+    pub context: ContextId,
+    /// The event that was handled.
+    pub event: &'a LogEvent,
+}
+
+/// Returns the events that a handler emitted as they are appended, or why they cannot be.
+pub fn prepare(mut events: Vec<Event>, cause: &Cause<'_>, limits: &Limits) -> Result<Vec<Event>, String> {
+    for (number, event) in events.iter_mut().enumerate() {
+        identify(event, cause, number);
+        let refused = |error| format!("event {number} that the handler emitted cannot be appended: {error}");
+        cloudevent::without_empty(event);
+        cloudevent::check_emitted(event, cause.context).map_err(refused)?;
+    }
+    let mut request = Request { events, ..Request::default() };
+    // Unlike the context of the handler's span, that of the cause is the same in every attempt.
+    if trace::is_on()
+        && let Some(context) = TraceContext::of_event(&cause.event.event)
+    {
+        context.add_to(&mut request, limits);
+    }
+    within(request.events, limits)
+}
+
+/// Returns the events if they are within the limits of an append. Their ids count towards these.
+fn within(events: Vec<Event>, limits: &Limits) -> Result<Vec<Event>, String> {
+    let request = Request { events, ..Request::default() };
+    let refused =
+        |refusal| format!("the events that the handler emitted cannot be appended: {}", describe::refusal(&refusal));
+    append::within(limits, &request).map_err(refused)?;
+    Ok(request.events)
+}
+
+/// Gives an emitted event the id that follows from the handled event, so that it is recognized if it is emitted again.
+/// The source is part of the id, so the default one is the same on every node. All versions of a processor give the
+/// same id: what the previous version has emitted is not emitted again.
+fn identify(event: &mut Event, cause: &Cause<'_>, number: usize) {
+    let Cause { processor, version, component, context, event: handled } = *cause;
+    let processor = split(processor).0;
+    if event.source.is_empty() {
+        event.source = format!("/evener/processors/{processor}");
+    }
+    let component = if component.is_empty() { "0" } else { component };
+    let handled = match &handled.event {
+        Event { id, given_id: Some(_), .. } => *id,
+        // Positional ids contain it as it is.
+        Event { id, .. } if context != ContextId::DEFAULT => *id,
+        // A copy of the event in another store has this id.
+        Event { id, source, .. } => cloudevent::derived_id(source, &id.to_string()),
+    };
+    let given = format!("{processor}/{version}/{component}/{handled}/{number}");
+    event.id = cloudevent::derived_id(&event.source, &given);
+    event.given_id = Some(given);
+}
+
+#[cfg(test)]
+mod tests {
+    use evener_core::time::Timestamp;
+
+    use super::*;
+    use crate::event::Stored;
+
+    fn id(processor: &str, component: &str, position: u64, event: &Event, number: usize) -> String {
+        let (position, event) = (Position(position), event.clone());
+        let event = &LogEvent::from(Stored { position, revision: None, recorded: Timestamp(0), event });
+        let mut emitted = Event::default();
+        identify(
+            &mut emitted,
+            &Cause { processor, version: 1, component, context: ContextId::default(), event },
+            number,
+        );
+        emitted.given_id.unwrap()
+    }
+
+    #[test]
+    fn p3_the_id_of_an_emitted_event_follows_from_the_handled_event() {
+        let bare = Event { id: uuid::Uuid::from_u128(1), source: "/s".into(), ..Event::default() };
+        let mut event = bare.clone();
+        cloudevent::identify(&mut event);
+        assert_eq!(id("p", "mails", 7, &event, 2), format!("p/1/mails/{}/2", event.id));
+        for same in [id("p", "", 7, &event, 0), id("p@2", "", 8, &event, 0), id("p", "", 7, &bare, 0)] {
+            assert_eq!(same, format!("p/1/0/{}/0", event.id));
+        }
+    }
+}

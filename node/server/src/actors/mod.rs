@@ -1,0 +1,137 @@
+//! The actors of a node: thin wrappers around the state machines of `evener_core`.
+//!
+//! ```text
+//! node ─┬─ balancer          plans, while this node is the leader
+//!       ├─ progress sender   one Advance a tick for all processors
+//!       └─ NAME              a coordinator per processor
+//!           ├─ NAME/0        a worker per segment that has work
+//!           └─ NAME/loans    letters lent to this node
+//! ```
+//!
+//! A message *is* the machine's input. Effects are performed in order before the next input; long-running work has its
+//! own task and its result returns as an input. Each actor publishes its status on the
+//! [`StatusBoard`](crate::status::StatusBoard) and is never queried.
+
+mod announcer;
+mod balancer;
+mod coordinator;
+mod coordinator_message;
+mod database_check;
+mod emitter;
+pub mod failures;
+pub mod handling;
+mod limits;
+mod progress_sender;
+mod reading;
+mod root;
+mod routing;
+mod runners;
+mod scaler;
+mod services;
+mod skips;
+mod status_row;
+mod takeover;
+mod tick;
+mod timer;
+mod watch;
+mod worker;
+
+use std::{sync::Arc, time::Duration};
+
+use evener_core::{coordinator::Bounds, processor::Definition};
+use ractor::{Actor, ActorCell, ActorRef};
+
+pub use emitter::{Cause, PositionalId, prepare as prepare_emitted};
+use runners::Runners;
+pub use services::NodeServices;
+
+use crate::{handler::Runner, runners::remote::RemotePrograms};
+
+/// How long progress is collected before it is sent.
+pub const TICK: Duration = Duration::from_millis(10);
+/// How long an actor that stops waits for each of its children, which then is killed.
+const STOP_WAIT: Duration = Duration::from_secs(1);
+
+/// An embedded processor: its definition and its runner.
+pub type Embedded = (Definition, Arc<dyn Runner>);
+
+/// The configuration of a node's actors.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    /// The bounds of every coordinator.
+    pub bounds: Bounds,
+    /// The settings of handler programs.
+    pub programs: crate::runners::exec::Settings,
+    /// The settings of webhooks.
+    pub webhooks: Arc<crate::runners::webhook::Settings>,
+    /// The programs that are connected to this node.
+    pub remote: RemotePrograms,
+}
+
+/// The running actors of one node.
+#[derive(Clone)]
+pub struct Actors {
+    root: ActorRef<root::Message>,
+    services: Arc<NodeServices>,
+}
+
+impl Actors {
+    /// Starts all actors. Embedded processors must exist in the log already.
+    ///
+    /// # Errors
+    ///
+    /// If the root cannot be started.
+    pub async fn start(services: NodeServices, embedded: Vec<Embedded>, settings: Settings) -> Result<Self, String> {
+        let services = Arc::new(services);
+        let embedded = embedded.into_iter().map(|(definition, runner)| (definition.name, runner)).collect();
+        let runners = Arc::new(Runners { embedded, settings });
+        let arguments = root::Arguments { services: services.clone(), runners };
+        let (root, _) = Actor::spawn(None, root::Root, arguments)
+            .await
+            .map_err(|error| format!("the actors could not be started: {error}"))?;
+        Ok(Self { root, services })
+    }
+
+    /// Drains the node: hands over segments to other nodes if there are any, waits for running handlers, and sends
+    /// their progress to the log. Takes at most `wait`, and ends early if the quorum is lost, since no more progress
+    /// can be stored then and unfinished events are handled again in any case.
+    pub async fn drain(&self, wait: Duration) {
+        let leaving = async {
+            self.services.drain().await;
+            self.services.stopping.send_replace(true);
+            self.services.until_idle().await;
+        };
+        tokio::select! {
+            _ = tokio::time::timeout(wait, leaving) => {}
+            () = self.services.quorum_lost() => {}
+        }
+        self.services.stopping.send_replace(true);
+    }
+
+    /// Stops all actors. Running handlers are cancelled.
+    pub async fn stop(&self) {
+        let _ = self.root.stop_and_wait(None, None).await;
+    }
+
+    /// Waits until all segments are closed: until handler programs have had the time to exit.
+    pub async fn closed(&self) {
+        self.services.handlers.closed().await;
+    }
+
+    /// Ends all actors at once, as if the process had ended.
+    #[cfg(any(test, feature = "testing"))]
+    pub async fn kill(&self) {
+        let _ = self.root.kill_and_wait(None).await;
+    }
+}
+
+/// Stops the children of an actor, in the order in which they were started. Without this they would be killed, and
+/// could not end their work.
+async fn stop_children(actor: ActorCell) {
+    let mut children = actor.get_children();
+    children.sort_by_key(ActorCell::get_id);
+    children.iter().for_each(|child| child.stop(None));
+    for child in children {
+        let _ = child.wait(Some(STOP_WAIT)).await;
+    }
+}

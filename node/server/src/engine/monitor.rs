@@ -1,0 +1,165 @@
+//! What the verdict needs beside the state of the cluster: this node's settings, and its recent measurements.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::OnceLock,
+    time::Duration,
+};
+
+use evener_core::{health::Thresholds, time::Timestamp};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::last_backup::LastBackup;
+use crate::{
+    api::{NodeStorage, Sample},
+    runners::remote::RemotePrograms,
+    settings::{OperatingSettings, SecuritySettings, Settings, values},
+};
+
+/// The number of measurements in `health.window`.
+const READINGS_MAX: usize = 360;
+/// The number of measurements from which the growth of the log is extrapolated.
+const FORECAST_READINGS_MIN: usize = 30;
+/// The bytes beyond the local budget from which uploads count as slower than appends.
+const ARCHIVE_BACKLOG_BYTES: u64 = 1 << 30;
+
+/// See the [module](self).
+#[derive(Default)]
+pub(crate) struct Monitor {
+    pub(super) settings: OperatingSettings,
+    /// Whether the node runs on this machine's disk and clock, and not in a simulation.
+    pub(super) is_real: bool,
+    pub(super) data: String,
+    pub(super) values: BTreeMap<String, String>,
+    pub(super) remote: RemotePrograms,
+    pub(super) last_backup: LastBackup,
+    /// When the first event was stored.
+    pub(super) first_event: OnceLock<Timestamp>,
+    readings: Mutex<VecDeque<Reading>>,
+}
+
+/// One measurement.
+pub(super) struct Reading {
+    pub at: Instant,
+    pub sample: Sample,
+    pub storage: NodeStorage,
+    pub restarts: u64,
+}
+
+impl Monitor {
+    pub(crate) fn new(
+        groups: (&Settings, &SecuritySettings, &OperatingSettings),
+        is_real: bool,
+        remote: RemotePrograms,
+    ) -> Self {
+        let (Settings { data, .. }, _, settings) = groups;
+        let last_backup = if is_real { LastBackup::read(data) } else { LastBackup::default() };
+        let data =
+            std::path::absolute(data).unwrap_or_else(|_| data.clone()).components().as_path().display().to_string();
+        Self {
+            settings: settings.clone(),
+            is_real,
+            data,
+            values: values(groups),
+            remote,
+            last_backup,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn thresholds(&self) -> Thresholds {
+        let OperatingSettings { lag_max, fsync_max, disk_time_min, certificate_time_min, backup_age_max, .. } =
+            self.settings;
+        let ignored = self.settings.health_ignore.clone();
+        Thresholds { lag_max, fsync_max, disk_time_min, certificate_time_min, backup_age_max, ignored }
+    }
+
+    /// Returns the time between two measurements.
+    pub(super) fn interval(&self) -> Duration {
+        self.settings.health_window / READINGS_MAX as u32
+    }
+
+    pub(super) fn record(&self, reading: Reading) {
+        let mut readings = self.readings.lock();
+        if readings.len() == READINGS_MAX {
+            readings.pop_front();
+        }
+        readings.push_back(reading);
+    }
+
+    pub(super) fn samples(&self) -> Vec<Sample> {
+        self.readings.lock().iter().map(|reading| reading.sample.clone()).collect()
+    }
+
+    /// Returns the days in which this node's files grow by so many bytes at their recent rates.
+    pub(super) fn days_left(&self, bytes: u64, now: &NodeStorage) -> Option<f64> {
+        let readings = self.readings.lock();
+        let (first, last) = (readings.front()?, readings.back()?);
+        let grown = |size: fn(&NodeStorage) -> u64| size(&last.storage).saturating_sub(size(&first.storage));
+        let (index, budget) = (grown(|it| it.index_bytes), self.settings.archive_local_bytes.0);
+        let beyond_budget = bytes.checked_sub(budget.saturating_sub(now.local_bytes));
+        let (bytes, grown) = match beyond_budget {
+            _ if now.archive.is_none() => (bytes, grown(|it| it.local_bytes) + index),
+            // The chunks stop growing at their budget, so the index fills the rest.
+            Some(rest) if now.archive_failure.is_none() && now.erasure_failure.is_none() => {
+                let is_behind = now.local_bytes > budget.saturating_add(ARCHIVE_BACKLOG_BYTES);
+                (rest, index + if is_behind { grown(|it| it.local_bytes) } else { 0 })
+            }
+            _ => (bytes, grown(|it| it.log_bytes) + index),
+        };
+        let days = (last.at - first.at).as_secs_f64() / 86_400.0;
+        (readings.len() >= FORECAST_READINGS_MIN && grown > 0).then(|| days * bytes as f64 / grown as f64)
+    }
+
+    /// Returns how many of all restarts of actors were recent.
+    pub(super) fn recent_restarts(&self, all: u64) -> u64 {
+        let readings = self.readings.lock();
+        all.saturating_sub(
+            readings.front().filter(|_| readings.len() == READINGS_MAX).map_or(0, |first| first.restarts),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::literal::Literal;
+
+    #[test]
+    fn only_the_index_fills_a_disk_while_the_archive_keeps_up() {
+        let (monitor, begun) = (Monitor::default(), Instant::now());
+        for day in 0..FORECAST_READINGS_MIN as u64 {
+            let (log_bytes, local_bytes, index_bytes) = ((9 * day) << 20, day << 20, day << 20);
+            let storage =
+                Literal::<NodeStorage> { log_bytes, local_bytes, index_bytes, ..NodeStorage::default().into() }.build();
+            let at = begun + Duration::from_secs(day * 86_400);
+            monitor.record(Reading { at, sample: Sample::default(), storage, restarts: 0 });
+        }
+        let days = |local_gib: u64, archive_failure| {
+            let (archive, local_bytes) = (Some("s3://b".into()), local_gib << 30);
+            let now = Literal::<NodeStorage> { archive, local_bytes, archive_failure, ..NodeStorage::default().into() }
+                .build();
+            monitor.days_left(2_000 << 20, &now).unwrap().round() as u64
+        };
+        assert_eq!([0, 7, 8, 10].map(|local_gib| days(local_gib, None)), [200, 976, 2_000, 1_000]);
+        assert_eq!(days(8, Some("it is down".into())), 200);
+    }
+
+    #[test]
+    fn the_forecast_and_the_restarts_cover_the_window() {
+        let (monitor, begun) = (Monitor::default(), Instant::now());
+        for nth in 1..=2 * READINGS_MAX {
+            let at = begun + monitor.interval() * nth as u32;
+            let storage =
+                Literal::<NodeStorage> { local_bytes: 10 * nth as u64, ..NodeStorage::default().into() }.build();
+            monitor.record(Reading { at, sample: Sample::default(), storage: storage.clone(), restarts: 2 });
+            assert_eq!(
+                monitor.days_left(3 * 86_400, &storage).map(f64::round),
+                (nth >= FORECAST_READINGS_MIN).then_some(3.0)
+            );
+            assert_eq!(monitor.recent_restarts(2), if nth < READINGS_MAX { 2 } else { 0 });
+        }
+        assert_eq!(monitor.samples().len(), READINGS_MAX);
+    }
+}

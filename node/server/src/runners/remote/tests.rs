@@ -1,0 +1,264 @@
+//! Tests of programs that are connected, as the stream uses them.
+
+use evener_core::id::Position;
+use tokio::{task::JoinHandle, time::Instant};
+
+use super::*;
+use crate::handler::sample::delivery;
+
+const ANSWER_WAIT: Duration = Duration::from_secs(30);
+
+struct Node {
+    programs: RemotePrograms,
+    runner: RemoteRunner,
+    locks: SequenceLocks,
+}
+
+impl Node {
+    fn new() -> Self {
+        let programs = RemotePrograms::default();
+        Self { runner: programs.runner("p", "n1", ANSWER_WAIT), programs, locks: SequenceLocks::default() }
+    }
+
+    fn connect(&self, credits: u32) -> Connection {
+        self.connect_for(credits, 0)
+    }
+
+    /// Connects a program that handles this many events of a segment at the same time.
+    fn connect_for(&self, credits: u32, concurrency: u32) -> Connection {
+        self.programs.connect("p", credits, Abilities { concurrency, ..Abilities::default() }).expect("there is room")
+    }
+
+    /// Handles an event. Each position of a segment stands for a sequence.
+    fn handle(&self, delivery: Delivery) -> JoinHandle<Verdict> {
+        let (runner, locks) = (self.runner.clone(), self.locks.clone());
+        let sequence = u64::from(delivery.segment.0) << 32 | delivery.stored.position.0;
+        tokio::spawn(async move {
+            let guard = locks.lock(0, sequence).await;
+            runner.run(Delivery { guard, ..delivery }).await
+        })
+    }
+}
+
+impl Connection {
+    /// Returns the next event for the program, with its number.
+    async fn event(&mut self) -> (u64, Delivery) {
+        match self.next().await.unwrap() {
+            (number, Task::Handle(delivery, _, None, _)) => (number, delivery),
+            (_, other) => panic!("it is an event without a transaction: {other:?}"),
+        }
+    }
+
+    fn handled(&self, number: u64) -> bool {
+        self.answer(number, Reply::Verdict(Verdict::Handled))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_program_that_connects_makes_the_processor_available() {
+    let node = Node::new();
+    let available = tokio::spawn(node.runner.available().unwrap());
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert!(!available.is_finished());
+    let first = node.connect(1);
+    available.await.unwrap();
+    let available = tokio::spawn(node.runner.available().unwrap());
+    drop(first);
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert!(!available.is_finished(), "one that is disconnected handles nothing");
+    let _second = node.connect(1);
+    available.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connected_program_gives_the_verdict() {
+    let node = Node::new();
+    let early = node.handle(delivery(1, 7));
+    let mut program = node.connect(10);
+    let (number, got) = program.event().await;
+    assert_eq!((got.segment, got.stored.position), (SegmentId(1), Position(7)));
+    assert!(program.handled(number) && !program.handled(number));
+    assert_eq!(early.await.unwrap(), Verdict::Handled);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_waits_a_moment_for_a_program_and_then_moves() {
+    let node = Node::new();
+    let begun = Instant::now();
+    let Verdict::Unable { cause, .. } = node.handle(delivery(1, 7)).await.unwrap() else { panic!("it has no program") };
+    assert!(cause.contains("no program for p is connected to node n1"), "{cause}");
+    assert_eq!(begun.elapsed(), CONNECT_WAIT);
+}
+
+#[tokio::test(start_paused = true)]
+async fn p10_a_program_has_no_more_unanswered_events_than_credits() {
+    let node = Node::new();
+    let mut program = node.connect(2);
+    let handled: Vec<_> = (0..5).map(|segment| node.handle(delivery(segment, 7))).collect();
+    let first = program.event().await.0;
+    program.event().await;
+    assert!(timeout(ANSWER_WAIT / 2, program.next()).await.is_err(), "it has two already");
+    program.handled(first);
+    program.event().await;
+    drop(program);
+    let verdicts = futures::future::join_all(handled).await;
+    let count =
+        |wanted: fn(&Verdict) -> bool| verdicts.iter().filter(|verdict| wanted(verdict.as_ref().unwrap())).count();
+    assert_eq!(count(|verdict| *verdict == Verdict::Handled), 1);
+    assert_eq!(count(|verdict| matches!(verdict, Verdict::Retry { .. })), 2, "those that it had");
+    assert_eq!(count(|verdict| matches!(verdict, Verdict::Unable { .. })), 2, "those that waited for it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_gets_no_event_while_a_program_handles_one_of_it() {
+    let node = Node::new();
+    let mut program = node.connect(10);
+    let cancelled = node.handle(delivery(1, 7));
+    let (number, _) = program.event().await;
+    cancelled.abort();
+    let next = node.handle(delivery(1, 8));
+    assert!(timeout(ANSWER_WAIT / 2, program.next()).await.is_err(), "the cancelled event is still handled");
+    assert!(program.handled(number));
+    let (number, got) = program.event().await;
+    assert_eq!(got.stored.position, Position(8));
+    program.handled(number);
+    assert_eq!(next.await.unwrap(), Verdict::Handled);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_program_gets_as_many_events_of_a_segment_as_it_offers_to_handle_and_one_of_each_sequence() {
+    let node = Node::new();
+    let mut first = node.connect_for(10, 2);
+    assert_eq!(node.runner.concurrency(), 2);
+    let cancelled = node.handle(delivery(1, 1));
+    let (number, _) = first.event().await;
+    cancelled.abort();
+    let _ = cancelled.await;
+    let again = node.handle(delivery(1, 1));
+    assert!(timeout(ANSWER_WAIT / 2, first.next()).await.is_err(), "the sequence has an unanswered event");
+    first.handled(number);
+    let beside = node.handle(delivery(1, 2));
+    let numbers = [first.event().await.0, first.event().await.0];
+    let third = node.handle(delivery(1, 3));
+    assert!(timeout(ANSWER_WAIT / 4, first.next()).await.is_err(), "it has two already");
+
+    // One of an earlier version takes its place.
+    first.stop();
+    let mut second = node.connect(10);
+    assert_eq!(node.runner.concurrency(), 1);
+    first.handled(numbers[0]);
+    assert!(timeout(ANSWER_WAIT / 4, second.next()).await.is_err(), "it gets an event only if there is no other");
+    first.handled(numbers[1]);
+    let (number, _) = second.event().await;
+    let fourth = node.handle(delivery(1, 4));
+    assert!(timeout(ANSWER_WAIT / 4, second.next()).await.is_err());
+    second.handled(number);
+    let (number, _) = second.event().await;
+    second.handled(number);
+    for verdict in [again, beside, third, fourth] {
+        assert_eq!(verdict.await.unwrap(), Verdict::Handled);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_program_that_stops_answers_what_it_has_and_others_take_the_rest() {
+    let node = Node::new();
+    let (mut first, mut second) = (node.connect(1), node.connect(1));
+    let handled = [node.handle(delivery(0, 7)), node.handle(delivery(2, 7))];
+    let (number, _) = first.event().await;
+    first.stop();
+    assert!(!first.is_idle());
+    let (other, _) = second.event().await;
+    assert!(first.handled(number) && second.handled(other) && first.is_idle());
+    for verdict in handled {
+        assert_eq!(verdict.await.unwrap(), Verdict::Handled);
+    }
+}
+
+#[tokio::test]
+async fn the_rows_that_a_program_sends_are_limited() {
+    let programs = RemotePrograms::default();
+    let mut connection = programs.connect("p", 1, Abilities { checkpoint: true, ..Abilities::default() }).unwrap();
+    let remote = programs.runner("p", "n1", Duration::from_secs(60)).remote;
+    let segment = evener_core::segment::Segment { id: 0, mask: 0 };
+    let asking = tokio::spawn(async move { remote.ask(Task::Claim(segment, None), None).await.ok() });
+    let (number, _) = connection.next().await.unwrap();
+    let record = evener_core::checkpoint::Record { position: Position(1), hash: 2, handled: false };
+    let part = |rows| CheckpointTables { records: vec![record; rows], ..CheckpointTables::default() };
+    assert!(connection.add_part(number, part(TABLE_ROWS_MAX)) && connection.add_part(number, part(1)));
+    assert_eq!(connection.program.unanswered.lock()[&number].tables.len(), TABLE_ROWS_MAX);
+    assert!(connection.answer(number, Reply::Tables(part(1))));
+    let Some(Reply::Unusable(why)) = asking.await.unwrap() else { panic!("the rows are not complete") };
+    assert!(why.contains("more than 4194304 rows"), "{why}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_program_that_keeps_events_in_order_gets_them_in_rows() {
+    let (node, locks) = (Node::new(), SequenceLocks::default());
+    let row = async || {
+        let mut row = Vec::new();
+        for sequence in 1..=3 {
+            row.push(Delivery { guard: locks.lock(0, sequence).await, ..delivery(1, sequence) });
+        }
+        row
+    };
+    let handle = |row| {
+        let runner = node.runner.clone();
+        tokio::spawn(async move { runner.run_row(row).await.verdicts })
+    };
+    let connect = || node.programs.connect("p", 10, Abilities { in_order: true, ..Abilities::default() }).unwrap();
+    let mut program = connect();
+    assert_eq!((node.runner.row_max(), node.runner.concurrency()), (10, 1), "no more than its credits");
+    let handling = handle(row().await);
+    let numbers = [program.event().await.0, program.event().await.0, program.event().await.0];
+    program.handled(numbers[0]);
+    drop(program);
+    assert_eq!(handling.await.unwrap(), [Verdict::Handled], "the others are handled again");
+
+    let mut program = connect();
+    let handling = handle(row().await);
+    program.event().await;
+    drop(program);
+    let verdicts = handling.await.unwrap();
+    assert!(matches!(&verdicts[..], [Verdict::Retry { .. }]), "{verdicts:?}");
+
+    let _programs = [connect(), node.connect(10)];
+    assert_eq!(node.runner.row_max(), 1, "one does not keep them in order");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_row_repeats_sequences_if_the_program_leaves_events_that_follow_a_failed_one() {
+    let (node, locks) = (Node::new(), SequenceLocks::default());
+    let connect = |checks_after| {
+        let abilities = Abilities { in_order: true, checks_after, ..Abilities::default() };
+        node.programs.connect("p", 100, abilities).unwrap()
+    };
+    let guards = [locks.lock(0, 1).await, locks.lock(0, 2).await];
+    let row = || (0..5).map(|nth| Delivery { guard: guards[nth % 2].clone(), ..delivery(1, nth as u64) }).collect();
+    let handle = || {
+        let (runner, row) = (node.runner.clone(), row());
+        tokio::spawn(async move { runner.run_row(row).await.verdicts })
+    };
+    let mut program = connect(true);
+    assert!(node.runner.row_repeats());
+    let handling = handle();
+    let mut given = Vec::new();
+    for _ in 0..5 {
+        let (number, Task::Handle(.., after)) = program.next().await.unwrap() else { panic!("it is an event") };
+        given.push((number, after));
+    }
+    let first = given[0].0;
+    assert_eq!(given, [(first, 0), (first + 1, 0), (first + 2, first), (first + 3, first + 1), (first + 4, first + 2)]);
+    given.iter().for_each(|(number, _)| assert!(program.handled(*number)));
+    assert_eq!(handling.await.unwrap(), vec![Verdict::Handled; 5]);
+
+    drop(program);
+    let mut earlier = connect(false);
+    assert!(!node.runner.row_repeats());
+    let handling = handle();
+    for _ in 0..2 {
+        let (number, _) = earlier.event().await;
+        earlier.handled(number);
+    }
+    assert_eq!(handling.await.unwrap(), vec![Verdict::Handled; 2], "the others are handled in the next row");
+}
