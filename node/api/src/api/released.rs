@@ -58,7 +58,7 @@ impl<S: Service + 'static> Answers for S {
     }
 
     fn limits(&self) -> Limits {
-        Service::limits(self)
+        Service::limits_in_force(self)
     }
 }
 
@@ -83,7 +83,7 @@ impl<P: std::ops::Deref<Target: Answers> + Send + Sync> Service for Adapter<P> {
         Box::pin(ask::Append(request.clone()).send(self))
     }
 
-    fn limits(&self) -> Limits {
+    fn limits_in_force(&self) -> Limits {
         Answers::limits(&*self.0)
     }
 }

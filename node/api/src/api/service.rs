@@ -28,7 +28,7 @@ pub trait Service: Send + Sync {
     fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended>;
 
     /// Returns the limits in force, as far as they are known here.
-    fn limits(&self) -> Limits;
+    fn limits_in_force(&self) -> Limits;
 }
 
 /// Answers one type of request. The engine implements it for each.

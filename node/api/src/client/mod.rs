@@ -380,7 +380,7 @@ impl Service for Client {
         Box::pin(self.append(request))
     }
 
-    fn limits(&self) -> Limits {
+    fn limits_in_force(&self) -> Limits {
         Limits::DEFAULT
     }
 }

@@ -215,7 +215,7 @@ impl IntoFuture for Append {
 impl Node {
     async fn append_traced(&self, mut request: Request, begun: Instant) -> Result<Appended, ApiError> {
         cloudevent::identify_append(&mut request);
-        let span = AppendSpan::begin(None, &mut request, &self.0.service.limits());
+        let span = AppendSpan::begin(None, &mut request, &self.0.service.limits_in_force());
         let answer = self.append_prepared(&request, begun, None).await;
         span.end(&answer);
         answer

@@ -43,7 +43,7 @@ impl Service for Retrying<'_> {
         Box::pin(self.0.append_prepared(request, Instant::now(), None))
     }
 
-    fn limits(&self) -> Limits {
-        self.0.0.service.limits()
+    fn limits_in_force(&self) -> Limits {
+        self.0.0.service.limits_in_force()
     }
 }

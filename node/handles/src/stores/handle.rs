@@ -81,7 +81,7 @@ impl Service for StoreService {
         self.0.append(request.clone())
     }
 
-    fn limits(&self) -> Limits {
+    fn limits_in_force(&self) -> Limits {
         Limits::DEFAULT
     }
 }

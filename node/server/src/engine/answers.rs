@@ -114,7 +114,7 @@ impl Service for Engine {
         Box::pin(self.append(request))
     }
 
-    fn limits(&self) -> Limits {
+    fn limits_in_force(&self) -> Limits {
         self.cluster().state().limits
     }
 }

@@ -58,8 +58,8 @@ impl Service for EngineCell {
         self.engine().map_or_else(starting, |engine| Service::append(engine, request))
     }
 
-    fn limits(&self) -> Limits {
-        self.engine().map_or(Limits::DEFAULT, Service::limits)
+    fn limits_in_force(&self) -> Limits {
+        self.engine().map_or(Limits::DEFAULT, Service::limits_in_force)
     }
 }
 

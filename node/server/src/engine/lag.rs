@@ -29,7 +29,7 @@ use crate::{
     codes,
     error::ApiError,
     model::definition::Fields,
-    status::{SegmentsWanted, Standstill},
+    status::{Blocker, SegmentsWanted, Standstill},
     text::describe::time_text,
 };
 

@@ -112,7 +112,7 @@ fn route(row: &VerbEntry) -> MethodRouter {
 
 async fn answered(caller: Caller, verb: Verb, mut call: Call, request: Request) -> Result<Response, ApiError> {
     let (parts, body) = request.into_parts();
-    let held = caller.budget().read(verb, &parts.headers, body, || caller.limits()).await?;
+    let held = caller.budget().read(verb, &parts.headers, body, || caller.limits_in_force()).await?;
     call.body = if verb == Verb::Append { binding::append(&parts.headers, held.bytes)? } else { held.bytes };
     match verb {
         Verb::Append => append_one::answer(&caller, &parts.headers, &call).await,

@@ -415,7 +415,7 @@ impl Service for Caller {
         })
     }
 
-    fn limits(&self) -> Limits {
-        self.node().limits()
+    fn limits_in_force(&self) -> Limits {
+        self.node().limits_in_force()
     }
 }

@@ -96,7 +96,7 @@ impl Caller {
     /// Returns the limits in force.
     #[must_use]
     pub fn limits(&self) -> Limits {
-        self.gated.limits()
+        self.gated.limits_in_force()
     }
 
     fn retry(&self) -> Retry {

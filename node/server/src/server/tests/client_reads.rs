@@ -93,7 +93,7 @@ async fn a_tail_continues_after_the_last_event_id() {
 #[tokio::test]
 async fn a_node_that_stops_ends_its_streams_of_appends_without_an_unknown_outcome() {
     let small = Arc::new(Small::default());
-    let gate = gate(small.clone(), RemotePrograms::default());
+    let gate = gate(Adapter(small.clone()), RemotePrograms::default());
     let (stop, url) = (gate.stop.clone(), serve_router(crate::server::router(gate)).await);
     let client = Client::connect(&url).unwrap().with_retry_time(Duration::ZERO);
     client.append(&request(0..1)).await.unwrap();
@@ -122,8 +122,8 @@ impl api::Service for Newer {
         self.0.append(request)
     }
 
-    fn limits(&self) -> evener_core::limits::Limits {
-        api::Service::limits(&self.0)
+    fn limits_in_force(&self) -> evener_core::limits::Limits {
+        api::Service::limits_in_force(&self.0)
     }
 }
 
