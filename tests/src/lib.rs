@@ -11,6 +11,7 @@ pub mod http;
 pub mod manual;
 pub mod mongodb;
 pub mod postgres;
+pub mod progress;
 pub mod receipt;
 pub mod redelivered;
 pub mod test_cluster;

@@ -22,9 +22,9 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::redelivered::Killed;
+use crate::{progress::Progress, redelivered::Killed};
 
-/// How long a test waits for a condition.
+/// How long a test waits for one step, or for any progress.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The nodes of one cluster, and the folder for all their files.
@@ -443,13 +443,15 @@ impl TestCluster {
 
     /// Waits until a processor meets the condition `is`, described by `what`.
     pub async fn wait_for(&self, name: &str, what: &str, is: impl Fn(&Processor) -> bool) -> Processor {
-        let until = Instant::now() + TIMEOUT;
+        let mut progress = Progress::begin();
         loop {
             let processor = self.processor(name).await;
             if is(&processor) {
                 return processor;
             }
-            assert!(Instant::now() < until, "{name} did not become {what} in time: {processor:#?}");
+            let tokens: u64 = processor.segments.iter().map(|segment| segment.token).sum();
+            let continues = progress.continues((tokens, processor.set_aside.letters));
+            assert!(continues, "{name} makes no progress, and is not {what}: {processor:#?}");
             pause().await;
         }
     }

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, fmt::Write, ops::Range, path::Path, time::Durat
 use evener::engine::Processor;
 use evener_tests::{
     postgres::Postgres,
+    progress::Progress,
     test_cluster::{TestCluster, balanced_over, pause},
 };
 use sqlx::{PgPool, SqlitePool};
@@ -49,7 +50,11 @@ impl Database {
 
     /// Waits until this part of the events took effect.
     async fn reach(&self, part: u64, parts: u64) {
-        while (self.entries().await.len() as u64) < EVENTS * part / parts {
+        let mut progress = Progress::begin();
+        while let count = self.entries().await.len() as u64
+            && count < EVENTS * part / parts
+        {
+            assert!(progress.continues(count), "only {count} events have taken effect");
             pause().await;
         }
     }

@@ -17,14 +17,15 @@ const BUILD_OUTPUT: [&str; 7] =
 /// Returns the Python of a virtual environment in which the wheel is installed.
 pub(super) fn python() -> PathBuf {
     static FOLDER: LazyLock<RunFolder> = LazyLock::new(|| {
-        let (folder, build) = (RunFolder::new(), tempfile::tempdir().unwrap());
-        let builder = python_with(build.path(), &["build"]);
-        let source = build.path().join("source");
-        copy_sources(&Path::new(TOP).join("clients/python"), &source);
-        // It builds the source distribution and from that the wheel, so both must be complete.
-        run(Command::new(builder).args(["-m", "build"]).current_dir(&source));
-        python_with(&folder.path, &[file_ending(&source.join("dist"), ".whl").to_str().unwrap()]);
-        folder
+        RunFolder::new("python", |folder| {
+            let build = tempfile::tempdir().unwrap();
+            let builder = python_with(build.path(), &["build"]);
+            let source = build.path().join("source");
+            copy_sources(&Path::new(TOP).join("clients/python"), &source);
+            // It builds the source distribution and from that the wheel, so both must be complete.
+            run(Command::new(builder).args(["-m", "build"]).current_dir(&source));
+            python_with(folder, &[file_ending(&source.join("dist"), ".whl").to_str().unwrap()]);
+        })
     });
     FOLDER.path.join("python/bin/python")
 }
@@ -41,13 +42,14 @@ pub(super) fn python_with(folder: &Path, packages: &[&str]) -> PathBuf {
 /// distinct file names.
 pub(super) fn npm_project() -> &'static Path {
     static FOLDER: LazyLock<RunFolder> = LazyLock::new(|| {
-        let (folder, build) = (RunFolder::new(), tempfile::tempdir().unwrap());
-        copy_sources(&Path::new(TOP).join("clients/typescript"), build.path());
-        run(Command::new("npm").arg("pack").current_dir(&build));
-        fs::write(folder.path.join("package.json"), r#"{"private": true}"#).unwrap();
-        let tarball = file_ending(build.path(), ".tgz");
-        run(Command::new("npm").args(["install", "--no-audit", "--no-fund"]).arg(tarball).current_dir(&folder.path));
-        folder
+        RunFolder::new("npm", |folder| {
+            let build = tempfile::tempdir().unwrap();
+            copy_sources(&Path::new(TOP).join("clients/typescript"), build.path());
+            run(Command::new("npm").arg("pack").current_dir(&build));
+            fs::write(folder.join("package.json"), r#"{"private": true}"#).unwrap();
+            let tarball = file_ending(build.path(), ".tgz");
+            run(Command::new("npm").args(["install", "--no-audit", "--no-fund"]).arg(tarball).current_dir(folder));
+        })
     });
     &FOLDER.path
 }
@@ -56,15 +58,30 @@ pub(super) fn npm_project() -> &'static Path {
 /// the folder once its stdin is closed.
 struct RunFolder {
     path: PathBuf,
-    _remover: Child,
+    _remover: Option<Child>,
 }
 
 impl RunFolder {
-    fn new() -> Self {
+    /// Returns a folder that `fill` has filled. If each test has a process of its own, as with nextest, they share one
+    /// in `EVENER_TEST_CLIENTS`, which the caller creates empty and removes.
+    fn new(name: &str, fill: impl FnOnce(&Path)) -> Self {
+        if let Some(shared) = std::env::var_os("EVENER_TEST_CLIENTS") {
+            let path = Path::new(&shared).join(name);
+            let (lock, done) = (fs::File::create(path.with_extension("lock")).unwrap(), path.with_extension("done"));
+            lock.lock().unwrap();
+            if !done.exists() {
+                fs::create_dir_all(&path).unwrap();
+                fill(&path);
+                fs::write(done, "").unwrap();
+            }
+            return Self { path, _remover: None };
+        }
         let path = tempfile::Builder::new().prefix("evener-client-").tempdir().unwrap().keep();
         let mut remover = Command::new("sh");
         remover.args(["-c", r#"trap '' INT; read -r line; rm -rf "$0""#]).arg(&path).stdin(Stdio::piped());
-        Self { path, _remover: remover.spawn().unwrap() }
+        let folder = Self { path, _remover: Some(remover.spawn().unwrap()) };
+        fill(&folder.path);
+        folder
     }
 }
 

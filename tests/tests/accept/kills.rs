@@ -11,9 +11,10 @@ use evener::{
 };
 use evener_core::coordinator::Bounds;
 use evener_tests::{
+    progress::Progress,
     receipt,
     redelivered::{self, Killed},
-    test_cluster::{TIMEOUT, TestCluster, balanced_over, handled_events, pause, shares},
+    test_cluster::{TestCluster, balanced_over, handled_events, pause, shares},
 };
 
 use super::{EVENER, RECORD};
@@ -106,9 +107,11 @@ async fn import_while_the_leader_is_killed(cluster: &TestCluster, path: &Path) -
 
 /// Waits until half of the events are handled, and returns the node with the most segments.
 async fn owner_half_way(cluster: &TestCluster, folder: &Path) -> String {
-    let until = Instant::now() + TIMEOUT;
-    while handled_events(folder).len() < receipt::EVENTS / 2 {
-        assert!(Instant::now() < until, "half of the events are handled");
+    let mut progress = Progress::begin();
+    while let handled = handled_events(folder).len()
+        && handled < receipt::EVENTS / 2
+    {
+        assert!(progress.continues(handled), "half of the events are handled");
         pause().await;
     }
     let processor = cluster.wait_for("receipts", "owned", |processor| shares(processor).is_some()).await;
