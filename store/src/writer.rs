@@ -183,6 +183,13 @@ impl Writer {
         self.watermark.committed
     }
 
+    /// Returns the vote that the disk must have; `None` while a queued write may still change it.
+    pub(crate) fn saved_vote(&self) -> Option<&VoteRecord> {
+        let may_change =
+            |group: &Group| matches!(group.work, Work::Ops(_, OnDone::Nothing | OnDone::WatermarkLowered(_)));
+        (!self.queue.iter().chain(&self.in_flight).any(may_change)).then_some(&self.vote_record)
+    }
+
     /// Returns the end of the last chunk after all queued writes, unless a footer follows.
     pub(crate) fn open_end(&self) -> Option<FrameLocation> {
         self.log.chunks.last().filter(|chunk| chunk.phase == Phase::Open).map(|chunk| chunk.end_location())

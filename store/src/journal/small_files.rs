@@ -12,8 +12,8 @@ impl Journal {
     pub fn damaged_small_file(&self) -> Option<&'static str> {
         let disk = &*self.inner.disk;
         let is_damage = |error: io::Error| Damage::of(&error).is_some();
-        let vote_record = self.inner.writer.lock().vote_record.clone();
-        if VoteRecord::read(disk).map_or_else(is_damage, |read| read != Some(vote_record)) {
+        let saved = self.inner.writer.lock().saved_vote().cloned();
+        if VoteRecord::read(disk).map_or_else(is_damage, |read| saved.is_some() && read != saved) {
             return Some("vote");
         }
         Watermark::read(disk).map_or_else(is_damage, |read| read.is_none()).then_some("watermark")

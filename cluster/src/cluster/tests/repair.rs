@@ -425,3 +425,12 @@ async fn p8_foreign_bytes_after_the_last_frame_are_cleared_while_the_node_runs()
         cluster.assert_whole(2, 2).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_vote_that_waits_for_a_slow_disk_is_not_taken_for_damage() {
+    let cluster = TestCluster::bootstrapped(1, 1).await;
+    let journal = &cluster.nodes[&1].journal;
+    cluster.disks[&1].set_sync_scheduler(Arc::new(std::mem::forget));
+    journal.save_vote("next".into(), Box::new(drop));
+    assert_eq!(journal.damaged_small_file(), None);
+}
