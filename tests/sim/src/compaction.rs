@@ -76,7 +76,7 @@ impl Clicks {
             if let Ok(log) = read_log(&node, context::of(CLICKS)) {
                 self.cluster.monitor.report(self.check_log(&node, &log));
             }
-            sleep(rng.time(Duration::ZERO, Duration::from_millis(150))).await;
+            self.run.load.pause(rng, Duration::from_millis(30)).await;
         }
         self.retain(rng, None).await;
         let step = async |node: Cluster| node.barrier().await.map(|_| node.state().safeguards.compaction.step);

@@ -58,6 +58,12 @@ pub enum FaultKind {
     FullDisk,
     /// More erasures than the state lists arrive at once, while their audit lags and processes are killed.
     ErasureBurst,
+    /// A remote worker takes up to half of its deadline for some events.
+    SlowWorker,
+    /// A remote worker finishes some events only after its deadline.
+    HungWorker,
+    /// A remote worker disconnects with unanswered events.
+    LeavingWorker,
     /// After a blackout, one node returns alone and gets an append.
     Leaderless,
     /// A handler fails on one node until that is barred from a segment.
@@ -102,6 +108,9 @@ impl FaultKind {
 
     /// The staged faults that run only as scenarios.
     pub const SCRIPTED: [Self; 4] = [Self::Leaderless, Self::BarredOwner, Self::DamagedBackup, Self::UnknownCandidate];
+
+    /// The faults that workers draw themselves, while processes are killed or other faults strike.
+    pub const OF_WORKERS: [Self; 3] = [Self::SlowWorker, Self::HungWorker, Self::LeavingWorker];
 
     /// Returns its name on the command line.
     #[must_use]

@@ -11,8 +11,11 @@ use evener_core::{
 use evener_store::Disk;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{client::read_log, handlers, machine::Machine, operators, plan::Plan, sim_cluster::SimCluster};
+use super::{client::read_log, handlers, machine::Machine, operators, plan::Plan, sim_cluster::SimCluster, workers};
 use crate::oracle::{self, History, LogEvent, Violation, replicas::Replica};
+
+/// The time for which a node may hold its progress back.
+const PROGRESS_WAIT: Duration = Duration::from_millis(500);
 
 /// Checks a cluster whose run is over, and reports to its monitor.
 pub fn check(plan: &Plan, cluster: &SimCluster) {
@@ -58,12 +61,13 @@ fn check_handlings(plan: &Plan, lease: Duration, state: &State, history: &Histor
     let mut violations: Vec<_> =
         versions.iter().flat_map(|first| oracle::marked::check(history, log, &first.name)).collect();
     versions.extend(plan.meddled.then(|| handlers::definition(handlers::VERSIONS[1])));
+    versions.extend(plan.has_workers.then(workers::definition));
     for Definition { name, sequencing, .. } in &versions {
         let replaced = state.defined(name).filter(|version| version.role == Role::Previous);
         let until = replaced.map_or(Position(log.len() as u64), operators::handled_until);
         violations.extend(oracle::handled::check(history, log, name, sequencing, until));
         violations.extend(oracle::delivered::check(history, log, name, sequencing));
-        violations.extend(oracle::repeats::check(history, name, lease));
+        violations.extend(oracle::repeats::check(history, name, lease + PROGRESS_WAIT));
     }
     violations
 }

@@ -14,7 +14,10 @@ use evener_cluster::{
     sim_wire::{SimClock, SimHost, SimNet},
     transport::{BoxFuture, BoxedStream, Listener, Transport},
 };
-use evener_core::{id::FeatureLevel, time::Timestamp};
+use evener_core::{
+    id::{FeatureLevel, NodeId},
+    time::Timestamp,
+};
 use evener_store::{
     Identity,
     disk::{DiskImage, FaultyDisk, GarbledSector, Op},
@@ -25,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     disk_speed::DiskSpeed, freezer::Freezer, handlers::HandlerContext, monitor::Monitor, sim_rng::SimRng, trace::Trace,
+    workers,
 };
 
 /// The power cuts among which one is sought that garbles synced bytes.
@@ -65,6 +69,8 @@ struct Inner {
     level: FeatureLevel,
     starts: u64,
     exits: u64,
+    /// The members whose directories were wiped or replaced.
+    lost_members: Vec<NodeId>,
     data_loss: Option<DataLoss>,
     /// The power was cut, so that its peers still hold their connections to it.
     powered_off: bool,
@@ -161,6 +167,7 @@ impl Machine {
             level: FeatureLevel::CURRENT,
             starts: 0,
             exits: 0,
+            lost_members: Vec::new(),
             data_loss: None,
             powered_off: false,
             leaving: false,
@@ -266,8 +273,15 @@ impl Machine {
 
     /// Kills the process and replaces the content of the disk.
     pub fn restore(&self, image: DiskImage) {
+        let member = Identity::read(&self.disk()).ok().flatten().map(|identity| identity.node);
+        self.inner.lock().lost_members.extend(member);
         self.end_process("is killed, and its directory is replaced", |disk| disk.restore(image));
         self.net.kill(&self.name);
+    }
+
+    /// Returns whether this member's directory was wiped or replaced here.
+    pub fn has_lost(&self, member: NodeId) -> bool {
+        self.inner.lock().lost_members.contains(&member)
     }
 
     /// Kills the process and empties the disk. The new installation has the current build.
@@ -320,7 +334,8 @@ impl Machine {
         disk.record();
         let starting =
             Cluster::start(config, Arc::new(disk.clone()), Arc::new(transport), Arc::new(self.clock.clone()));
-        let settings = Settings::default();
+        let mut settings = Settings::default();
+        settings.programs.answer_wait = workers::ANSWER_WAIT;
         let starting = async {
             let cluster = starting.await.map_err(|error| error.to_string())?;
             let (engine, actors) =

@@ -60,6 +60,8 @@ pub struct Plan {
     pub meddled: bool,
     /// Whether an [application](super::application) with contexts, `Emit`, `Checkpoint` and backups runs too.
     pub application: bool,
+    /// Whether remote workers run too.
+    pub has_workers: bool,
     /// Whether events are erased, and expire.
     pub erases: bool,
     /// The chunks that nodes keep, if older ones are archived.
@@ -117,6 +119,7 @@ impl Plan {
             turnover: membership_rng.pick(&[Turnover::Nobody, Turnover::Joins, Turnover::Leaves, Turnover::Wiped]),
             meddled: membership_rng.once_in(2),
             application: SimRng::new(seed).derive("has application").once_in(3),
+            has_workers: SimRng::new(seed).derive("has workers").once_in(3),
             erases: SimRng::new(seed).derive("erases").once_in(2),
             local_chunks: SimRng::new(seed).derive("archives").pick(&[None, None, Some(0), Some(3)]),
             liveness: LIVENESS,
@@ -150,12 +153,13 @@ impl Plan {
             turnover: Turnover::Nobody,
             meddled: false,
             application: false,
+            has_workers: FaultKind::OF_WORKERS.contains(&kind),
             erases: kind == FaultKind::ErasureBurst,
             local_chunks: kind.local_chunks(),
             liveness: LIVENESS,
             idle: Duration::from_secs(if kind == FaultKind::BarredOwner { 15 } else { 0 }),
             is_busy: false,
-            kinds: vec![kind],
+            kinds: vec![if FaultKind::OF_WORKERS.contains(&kind) { FaultKind::Kill } else { kind }],
             pause_max: Duration::from_secs(2),
             fault_max: Duration::from_secs(2),
             clients: rng.between(3, 5),

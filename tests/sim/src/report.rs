@@ -23,6 +23,8 @@ pub struct Report {
     pub plan: Plan,
     /// The violations of promises.
     pub violations: Vec<Violation>,
+    /// Whether the faults have left the cluster waiting for an operator, as the guarantees allow.
+    pub is_beyond_promises: bool,
     /// The number of acknowledged appends.
     pub acknowledged: u64,
     /// The number of events in the log at the end.
@@ -59,7 +61,8 @@ pub enum Verdict {
     Held,
     /// A promise was broken.
     Broken,
-    /// The run proves nothing: too few faults took effect, or too few appends were acknowledged.
+    /// The run proves nothing: too few faults took effect, too few appends were acknowledged, or the faults were
+    /// beyond the promises.
     Invalid,
 }
 
@@ -67,7 +70,7 @@ impl Report {
     /// Returns the verdict.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
-        match (self.violations.is_empty(), self.is_valid()) {
+        match (self.violations.is_empty(), self.is_valid() && !self.is_beyond_promises) {
             (false, _) => Verdict::Broken,
             (true, false) => Verdict::Invalid,
             (true, true) => Verdict::Held,
@@ -112,6 +115,9 @@ impl std::fmt::Display for Report {
         for violation in self.violations.iter().take(20) {
             writeln!(f, "  {violation}")?;
         }
+        if self.is_beyond_promises {
+            writeln!(f, "  no leader can be elected: a voter with a torn log waits for one that has lost its disk")?;
+        }
         if self.verdict() != Verdict::Held {
             writeln!(f, "  repeat: {}", self.plan.case().command())?;
         }
@@ -135,6 +141,7 @@ mod tests {
         let mut report = Report {
             plan: Plan::new(Case::new(1, 60)),
             violations: Vec::new(),
+            is_beyond_promises: false,
             acknowledged: 120,
             events: 600,
             handled: 0,

@@ -63,6 +63,8 @@ struct Run {
     cluster: SimCluster,
     injector: FaultInjector,
     context: RunContext,
+    workers: Workers,
+    is_beyond_promises: bool,
 }
 
 impl Run {
@@ -73,7 +75,19 @@ impl Run {
         let (machines, history) = (cluster.machines.clone(), cluster.handler_context.history.clone());
         let context =
             RunContext { machines, history, trace, load: cluster.load.clone(), stop: CancellationToken::new() };
-        Self { injector: FaultInjector::new(&cluster, plan.seed), plan, cluster, context }
+        let workers = Workers {
+            run: context.clone(),
+            handlers: cluster.handler_context.clone(),
+            effective_faults: Default::default(),
+        };
+        Self {
+            workers,
+            is_beyond_promises: false,
+            injector: FaultInjector::new(&cluster, plan.seed),
+            plan,
+            cluster,
+            context,
+        }
     }
 
     async fn execute(mut self) -> Report {
@@ -100,9 +114,7 @@ impl Run {
         load.extend(erasures.clone().map(|erasures| tokio::spawn(erasures.run(self.plan.scenario))));
         let restores = Restores::of(&self.plan, &self.context, &self.cluster);
         load.extend(restores.clone().map(|restores| tokio::spawn(restores.run())));
-        let has_workers = self.plan.scenario.is_none() && SimRng::new(self.plan.seed).derive("has workers").once_in(3);
-        let workers = has_workers.then(Workers::default);
-        load.extend(workers.clone().map(|workers| tokio::spawn(workers.start(self.context.clone(), self.plan.seed))));
+        load.extend(self.plan.has_workers.then(|| tokio::spawn(self.workers.clone().start(self.plan.seed))));
         let compacts = self.plan.scenario.is_none() && SimRng::new(self.plan.seed).derive("compacts").once_in(3);
         let clicks = compacts.then(|| Clicks::new(&self.context, &self.cluster, self.plan.seed));
         load.extend(clicks.clone().map(|clicks| tokio::spawn(clicks.run())));
@@ -115,9 +127,13 @@ impl Run {
         // This ends the long pauses of the clients.
         let _last = self.cluster.load.burst();
         let Self { plan, cluster, context, .. } = self;
-        cluster.monitor.report(Box::pin(Settling { plan, cluster, context }.check(load)).await);
+        let unsettled = Box::pin(Settling { plan, cluster, context }.check(load)).await;
+        if !unsettled.is_empty() && cluster.awaits_lost_voter() {
+            self.is_beyond_promises = true;
+            return Ok(());
+        }
+        cluster.monitor.report(unsettled);
         final_check::check(plan, cluster);
-        cluster.monitor.report(workers.and_then(|workers| workers.check(cluster)));
         if let Some(erasures) = erasures.filter(|_| cluster.monitor.violations().is_empty()) {
             cluster.monitor.report(Box::pin(erasures.check()).await);
         }
@@ -180,7 +196,8 @@ impl Run {
     }
 
     fn report(self) -> Report {
-        let Self { plan, cluster, injector, context } = self;
+        let Self { plan, cluster, mut injector, context, workers, is_beyond_promises } = self;
+        injector.effective_faults.merge(workers.effective_faults.lock().clone());
         cluster.trace.record(format_args!("what passed over the wire: {:016x}", cluster.net.trace()));
         let (history, recoveries) = (context.history.lock(), cluster.recoveries.lock().clone());
         let heads = cluster.members().into_iter().map(|(_, process)| process.cluster.events().head(ContextId::DEFAULT));
@@ -192,6 +209,7 @@ impl Run {
             handled: history.handlings.iter().filter(|handling| handling.done).count() as u64,
             effective_faults: injector.effective_faults,
             recoveries,
+            is_beyond_promises,
             virtual_time: cluster.trace.now(),
             trace: cluster.trace.digest(),
         }

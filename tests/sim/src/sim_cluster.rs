@@ -3,10 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_cluster::{
-    Cluster, Config,
+    Cluster, Config, Status,
     sim_wire::{Settings, SimNet},
 };
 use evener_core::session::IN_ZONE;
+use evener_store::lost_tail::LostTail;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -187,6 +188,20 @@ impl SimCluster {
     /// Breaks the connections of a machine, so that the messages that a partition holds never arrive.
     pub fn disconnect(&self, machine: &Machine) {
         self.machines.iter().for_each(|other| self.net.cut(&machine.name, &other.name));
+    }
+
+    /// Returns whether no leader can be elected, as the guarantees allow: a voter has lost its directory, voters with
+    /// torn logs wait for it because it may have had their last entries, and the rest is no majority.
+    #[must_use]
+    pub fn awaits_lost_voter(&self) -> bool {
+        let is_torn = |machine: &Machine| LostTail::read(&machine.disk()).is_ok_and(|tail| tail.is_some());
+        let up: Vec<_> = self.machines.iter().filter_map(|it| Some((it, it.process()?.cluster.status()))).collect();
+        let torn: Vec<_> = up.iter().filter(|(machine, _)| is_torn(machine)).map(|(_, status)| status).collect();
+        torn.iter().any(|Status { voters, .. }| {
+            let lost = voters.iter().filter(|voter| self.machines.iter().any(|it| it.has_lost(**voter))).count();
+            let waiting = torn.iter().filter(|status| voters.contains(&status.node)).count();
+            lost > 0 && (lost + waiting) * 2 >= voters.len()
+        })
     }
 
     /// Returns the machines that are members according to the node that has applied most, with their processes.

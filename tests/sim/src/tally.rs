@@ -57,7 +57,7 @@ impl fmt::Display for Tally {
         writeln!(f, "{runs} seeds in {minutes:.1} min of real time: {hours:.1} simulated hours")?;
         writeln!(f, "effective faults: {faults}")?;
         writeln!(f, "recoveries: {recoveries}")?;
-        writeln!(f, "{} failing seeds; {invalid} with too few faults or appends to prove anything", failures.len())?;
+        writeln!(f, "{} failing seeds; {invalid} invalid ones, which prove nothing", failures.len())?;
         failures.iter().try_for_each(|(case, failure)| writeln!(f, "{case}: {failure}\n  repeat: {}", case.command()))
     }
 }

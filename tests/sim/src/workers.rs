@@ -1,55 +1,102 @@
-//! Two workers of a remote processor. Each is connected to one node at a time, as behind a load balancer, and moves to
-//! another at random. The segments must follow them, and every event must be handled.
+//! Two workers of a remote processor. Each is connected to one node at a time, as behind a load balancer. It is slow,
+//! hangs beyond its deadline, or leaves with unanswered events, and then connects to another node. The segments must
+//! follow the workers, and every event must be handled in order.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use evener::handler::Delivery;
 use evener_core::{
-    command::Change,
-    id::{ContextId, Position},
+    command::{Change, LetterChange, Selection},
     processor::{Definition, Handler},
 };
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::{client::RunContext, handlers, operators, sim_cluster::SimCluster, sim_rng::SimRng};
-use crate::oracle::Violation;
+use super::{
+    client::RunContext,
+    counts::Counts,
+    fault_kind::FaultKind,
+    handlers::{self, HandlerContext},
+    machine::Process,
+    operators,
+    sim_rng::SimRng,
+};
 
+/// The time for which a node waits for a worker's answer.
+pub(super) const ANSWER_WAIT: Duration = Duration::from_secs(2);
 const PROCESSOR: &str = "remote";
 
-/// The positions that the workers have handled.
-#[derive(Clone, Default)]
-pub(super) struct Workers(Arc<Mutex<BTreeSet<Position>>>);
+pub(super) fn definition() -> Definition {
+    Definition { handler: Handler::Remote, ..handlers::definition(PROCESSOR) }
+}
+
+/// The workers of a run. Clones refer to the same ones.
+#[derive(Clone)]
+pub(super) struct Workers {
+    pub run: RunContext,
+    pub handlers: HandlerContext,
+    /// The faults that hit a delivery, counted once per connection.
+    pub effective_faults: Arc<Mutex<Counts<FaultKind>>>,
+}
 
 impl Workers {
-    /// Creates the processor, and starts its workers.
-    pub(super) async fn start(self, run: RunContext, seed: u64) {
+    /// Creates the processor and starts its workers. Returns when their faults have ended.
+    pub(super) async fn start(self, seed: u64) {
         let mut rng = SimRng::new(seed).derive("workers");
-        let definition = Definition { handler: Handler::Remote, ..handlers::definition(PROCESSOR) };
-        operators::propose(&run, &mut rng, Change::Create(Box::new(definition)), u64::MAX).await;
+        operators::propose(&self.run, &mut rng, Change::Create(Box::new(definition())), u64::MAX).await;
         for name in ["first", "second"] {
-            tokio::spawn(self.clone().work(run.clone(), rng.derive(name)));
+            tokio::spawn(self.clone().work(rng.derive(name)));
         }
+        self.run.stop.cancelled().await;
+        sleep(ANSWER_WAIT).await;
+        // The faults may have used up the attempts of an event.
+        let retry = Change::Letters(PROCESSOR.into(), Selection::All, LetterChange::Retry);
+        operators::propose(&self.run, &mut rng, retry, u64::MAX).await;
     }
 
-    async fn work(self, run: RunContext, mut rng: SimRng) {
+    async fn work(self, mut rng: SimRng) {
         loop {
             sleep(Duration::from_millis(100)).await;
-            let Some(process) = rng.pick(&run.machines).process() else { continue };
-            let (time, mut stopped) = (rng.time(Duration::ZERO, Duration::from_secs(6)), process.cluster.stopped());
-            tokio::select! {
-                () = process.settings.remote.work(PROCESSOR, |it| self.0.lock().extend([it.stored.position])) => {}
-                () = process.killed.cancelled() => {}
-                _ = stopped.wait_for(Option::is_some) => {}
-                // After the faults it stays.
-                Some(()) = run.stop.run_until_cancelled(sleep(time)) => {}
+            if let Some(process) = rng.pick(&self.run.machines).process() {
+                self.connect(&process, &mut rng).await;
             }
         }
     }
 
-    /// Checks P5 in a cluster that has settled.
-    pub(super) fn check(&self, cluster: &SimCluster) -> Option<Violation> {
-        let head = cluster.members().first()?.1.cluster.events().head(ContextId::DEFAULT);
-        let missing = (0..head.0).find(|position| !self.0.lock().contains(&Position(*position)))?;
-        Some(Violation { promise: "P5", what: format!("no worker has handled the event at position {missing}") })
+    /// Works for one node, until either of them ends the connection.
+    async fn connect(&self, process: &Process, rng: &mut SimRng) {
+        let (stay, mut stopped) = (rng.time(Duration::ZERO, ANSWER_WAIT * 4), process.cluster.stopped());
+        let mut uncounted = rng.pick(&[None, Some(FaultKind::SlowWorker), Some(FaultKind::HungWorker)]);
+        let (fault, running) = (uncounted, &Mutex::new(BTreeSet::new()));
+        let handle = |delivery: Delivery| {
+            let duration = match fault.filter(|_| !self.run.stop.is_cancelled() && rng.once_in(3)) {
+                Some(FaultKind::SlowWorker) => rng.time(ANSWER_WAIT / 20, ANSWER_WAIT / 2),
+                Some(_) => rng.time(ANSWER_WAIT, ANSWER_WAIT * 2),
+                None => Duration::ZERO,
+            };
+            uncounted.take_if(|_| !duration.is_zero()).into_iter().for_each(|kind| self.count(kind));
+            async move {
+                let (began, key) = (self.run.trace.now(), (delivery.stored.position, delivery.attempt));
+                running.lock().insert(key);
+                sleep(duration).await;
+                running.lock().remove(&key);
+                self.handlers.record(process.cluster.me(), &delivery, began, None, duration >= ANSWER_WAIT);
+            }
+        };
+        tokio::select! {
+            biased;
+            () = process.killed.cancelled() => {}
+            _ = stopped.wait_for(Option::is_some) => {}
+            () = process.settings.remote.work_async(PROCESSOR, handle) => {}
+            // After the faults it stays.
+            Some(()) = self.run.stop.run_until_cancelled(sleep(stay)) => if !running.lock().is_empty() {
+                self.count(FaultKind::LeavingWorker);
+            }
+        }
+    }
+
+    fn count(&self, kind: FaultKind) {
+        self.run.trace.record(format_args!("{kind:?}"));
+        self.effective_faults.lock().add(kind, 1);
     }
 }

@@ -71,7 +71,7 @@ pub struct Handling {
     pub time: LogicalTime,
     /// The virtual time in which it ran.
     pub during: Range<Duration>,
-    /// Whether a remote worker answered after its deadline, or not at all.
+    /// Whether a remote worker answered after its deadline.
     pub is_abandoned: bool,
     /// The node.
     pub node: NodeId,
