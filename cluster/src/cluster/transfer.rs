@@ -51,15 +51,27 @@ impl Cluster {
     }
 
     /// Returns the voter that should be the next leader, among those for which `may_lead` holds: one that is up and not
-    /// the leader, preferably not draining, with the longest known log.
+    /// the leader, preferably with free space and not draining, with the longest known log.
     #[must_use]
     pub fn successor(&self, may_lead: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let (raft_status, leader) = (self.consensus.status(), self.leadership.borrow().leader);
+        let with_room: Vec<_> = raft_status.voters.iter().copied().filter(|voter| self.has_room(*voter)).collect();
         let (state, exited) = (self.applied_state.view.state(), self.links.exited().borrow().clone());
         let is_up = |node: &NodeId| !exited.contains(node) && state.sessions.contains_key(node);
         let is_not_draining = |node: &NodeId| state.sessions.get(node).is_some_and(|session| !session.draining);
-        let rank = |node: &NodeId| (is_not_draining(node), raft_status.matched.get(node).copied().flatten());
+        let rank = |node: &NodeId| {
+            (with_room.contains(node), is_not_draining(node), raft_status.matched.get(node).copied().flatten())
+        };
         let others = raft_status.voters.iter().copied().filter(|node| Some(*node) != leader && may_lead(*node));
         others.filter(is_up).max_by_key(rank)
+    }
+
+    /// Returns whether a member has more free space than its reserve, as far as this node knows. One with a full disk
+    /// cannot store its vote, so a transfer to it would leave the cluster without a leader.
+    pub(crate) fn has_room(&self, member: NodeId) -> bool {
+        if member == self.me() {
+            return !self.disk_status.borrow().low;
+        }
+        !self.heartbeats.low_disks(self.config.lease).0.contains(&member)
     }
 }

@@ -56,6 +56,11 @@ impl Leases {
         }
     }
 
+    /// Returns whether this node counts and renews leases.
+    pub(crate) const fn is_counting(&self) -> bool {
+        self.term.is_some()
+    }
+
     /// Stops counting: this node is no longer the leader.
     pub(crate) fn end_term(&mut self) {
         *self = Self::default();

@@ -9,12 +9,15 @@ use crate::cluster::{Cluster, time::OFFSET_HEARTBEATS};
 
 /// Runs the comparison until the node stops.
 pub(crate) async fn watch(node: Cluster) {
-    let mut transferred = None::<Instant>;
+    let (mut transferred, mut renews_since) = (None::<Instant>, None);
     loop {
         compare(&node);
         let off = node.ahead.lock().is_some_and(clocks::is_off);
         let may_transfer = transferred.is_none_or(|at| at.elapsed() >= node.config.raft.election_max);
-        if off && may_transfer && node.leads() && transfer_away(&node).await {
+        // A session outlasts one slow election, but not two without a renewal between them.
+        renews_since = node.leases.lock().is_counting().then(|| renews_since.unwrap_or_else(Instant::now));
+        let has_renewed = renews_since.is_some_and(|since| since.elapsed() >= node.config.lease / 10);
+        if off && may_transfer && has_renewed && node.leads() && transfer_away(&node).await {
             transferred = Some(Instant::now());
         }
         sleep_until(node.next_tick(node.config.raft.heartbeat / 2)).await;
@@ -49,7 +52,7 @@ fn compare(node: &Cluster) {
     }
 }
 
-/// Transfers leadership to a voter whose clock is correct. Returns whether there is one.
+/// Transfers leadership to a voter with a correct clock and free space. Returns whether there is one.
 async fn transfer_away(node: &Cluster) -> bool {
     let Some(ahead) = *node.ahead.lock() else { return false };
     let lately = Instant::now().checked_sub(node.config.raft.heartbeat * OFFSET_HEARTBEATS);
@@ -57,7 +60,7 @@ async fn transfer_away(node: &Cluster) -> bool {
         lately.map(|lately| node.heartbeats.offsets(&node.consensus.status().voters, lately)).unwrap_or_default();
     // A voter's offset to the majority is its offset to this node plus this node's offset to the majority.
     let right = |voter| offsets.get(&voter).is_some_and(|offset| !clocks::is_off(offset.saturating_add(ahead)));
-    let Some(successor) = node.successor(right) else { return false };
+    let Some(successor) = node.successor(|voter| right(voter) && node.has_room(voter)) else { return false };
     tracing::info!("the clock of this node is off; transferring leadership to {}", node.name_of(successor));
     node.consensus.transfer(successor).await;
     true

@@ -34,7 +34,8 @@ pub(crate) async fn run(node: Cluster) {
         let faster = || {
             let _ = slow_since.filter(|since| since.elapsed() >= SLOW_FOR)?;
             let (_, unresponsive) = node.heartbeats.low_disks(ANSWER_TIMEOUT);
-            let to = node.successor(|voter| voter != node.me() && !unresponsive.contains(&voter))?;
+            let to =
+                node.successor(|voter| voter != node.me() && node.has_room(voter) && !unresponsive.contains(&voter))?;
             Some((to, "the disk of this node cannot keep up with the log"))
         };
         if let Some((to, why)) = with_space.or_else(faster)

@@ -85,3 +85,43 @@ async fn the_status_reports_how_far_the_log_is_ahead() {
     let ahead = cluster.nodes[&1].status().log_ahead;
     assert!(ahead > hour - Duration::from_secs(2) && ahead <= hour, "{ahead:?}");
 }
+
+/// Two elections in a row would take longer than a session lasts without a renewal.
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_with_a_wrong_clock_renews_the_sessions_before_it_transfers_leadership() {
+    let cluster = TestCluster::bootstrapped(1, 3).await;
+    cluster.clocks[&2].set_offset(60_000);
+    pass(Duration::from_secs(2)).await;
+    for disk in cluster.disks.values() {
+        disk.set_sync_scheduler(Arc::new(|job| {
+            tokio::spawn(async move {
+                pass(Duration::from_millis(150)).await;
+                job();
+            });
+        }));
+    }
+    cluster.nodes[&1].transfer(NodeId(2)).await.unwrap();
+    cluster.until("the node with the wrong clock leads", |cluster| cluster.nodes[&2].leads()).await;
+    let (elected, term) = (Instant::now(), cluster.nodes[&2].status().leadership.term);
+    cluster.until("it renews sessions", |cluster| cluster.nodes[&2].leases.lock().is_counting()).await;
+    let has_later_vote = |node: &Cluster| crate::raft::vote_of(&node.journal).0 > term;
+    assert!(!cluster.nodes.values().any(has_later_vote), "the next election has begun before any renewal");
+    cluster.until("it has stepped down", |cluster| !cluster.nodes[&2].leads()).await;
+    for (nth, node) in &cluster.nodes {
+        assert!(node.lease.lock().unwrap().sent > elected, "the session of node {nth} was not renewed");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leadership_is_not_transferred_to_a_node_with_a_full_disk() {
+    let cluster = TestCluster::bootstrapped(1, 3).await;
+    cluster.disks[&3].set_capacity(Some(0));
+    pass(Duration::from_secs(2)).await;
+    let (leader, before) = (&cluster.nodes[&1], cluster.nodes[&1].status().leadership);
+    // Only the full node has the median clock.
+    cluster.clocks[&1].set_offset(60_000);
+    cluster.clocks[&2].set_offset(-60_000);
+    pass(Duration::from_secs(10)).await;
+    assert_eq!(leader.status().leadership, before);
+    assert_eq!(leader.successor(|_| true), Some(NodeId(2)));
+}
