@@ -66,7 +66,9 @@ impl FaultInjector {
         while trace.now() < end {
             let pause = self.rng.time(plan.pause_max / 4, plan.pause_max);
             self.cluster.load.surge_after(pause.min(end.saturating_sub(trace.now()))).await;
-            let upgrades = !self.outdated().is_empty() && self.rng.once_in(2);
+            // Erasures and the archive wait for the upgrade, and need time with faults too.
+            let is_due = trace.now() + plan.safety * 3 / 4 >= end;
+            let upgrades = !self.outdated().is_empty() && (is_due || self.rng.once_in(2));
             let kind = if upgrades { FaultKind::Upgrade } else { self.rng.pick(&plan.kinds) };
             // A short fault ends while the cluster still reacts to its beginning.
             let longest = plan.fault_max / self.rng.pick(&[1, 4]);

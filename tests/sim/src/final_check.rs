@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
     id::{ContextId, Position},
-    processor::Definition,
+    processor::{Definition, OnError},
     state::State,
     version::Role,
 };
@@ -62,12 +62,12 @@ fn check_handlings(plan: &Plan, lease: Duration, state: &State, history: &Histor
         versions.iter().flat_map(|first| oracle::marked::check(history, log, &first.name)).collect();
     versions.extend(plan.meddled.then(|| handlers::definition(handlers::VERSIONS[1])));
     versions.extend(plan.has_workers.then(workers::definition));
-    for Definition { name, sequencing, .. } in &versions {
+    for Definition { name, sequencing, on_error, .. } in &versions {
         let replaced = state.defined(name).filter(|version| version.role == Role::Previous);
         let until = replaced.map_or(Position(log.len() as u64), operators::handled_until);
         violations.extend(oracle::handled::check(history, log, name, sequencing, until));
         violations.extend(oracle::delivered::check(history, log, name, sequencing));
-        violations.extend(oracle::repeats::check(history, name, lease + PROGRESS_WAIT));
+        violations.extend(oracle::repeats::check(history, name, *on_error == OnError::SetAside, lease + PROGRESS_WAIT));
     }
     violations
 }

@@ -9,7 +9,7 @@
 
 use std::{
     cell::RefCell,
-    collections::HashMap,
+    collections::BTreeMap,
     io,
     pin::Pin,
     sync::{
@@ -32,7 +32,7 @@ use tokio::{
 const STEP: Duration = Duration::from_millis(10);
 
 thread_local! {
-    static OWNERS: RefCell<HashMap<task::Id, Freezer>> = RefCell::default();
+    static OWNERS: RefCell<BTreeMap<task::Id, Freezer>> = RefCell::default();
 }
 
 /// Freezes the processes of one machine. Clones refer to the same one.

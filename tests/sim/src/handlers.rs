@@ -138,6 +138,9 @@ impl Runner for Recorder {
         Box::pin(async move {
             let (duration, fails) = behaviour::of(&delivery, own.handler_context.seed);
             let began = own.handler_context.trace.now();
+            if duration > Duration::from_secs(1) && !delivery.is_set_aside {
+                own.handler_context.history.lock().long_calls.push((delivery.epoch, began..began + duration));
+            }
             sleep(duration).await;
             if own.killed.is_cancelled() {
                 // The process was killed: its handler never returns.

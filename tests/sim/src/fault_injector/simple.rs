@@ -39,7 +39,7 @@ impl FaultInjector {
             }
             FaultKind::ShortFreeze => self.freeze(&target, duration).await,
             FaultKind::LongFreeze => self.freeze(&target, self.cluster.config.lease + duration / 2).await,
-            FaultKind::Upgrade => self.upgrade(duration).await,
+            FaultKind::Upgrade => self.upgrade(duration / 4).await,
             FaultKind::WrongYear => self.wrong_year(duration).await,
             FaultKind::SlowDisk => {
                 target.disk_speed.slow_down(u64::from(SLOW_FACTOR));

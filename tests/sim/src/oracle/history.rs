@@ -26,6 +26,8 @@ pub struct History {
     pub progress: Vec<Progress>,
     /// The virtual times at which nodes were killed or frozen, or lost their sessions.
     pub interruptions: Vec<(NodeId, Duration)>,
+    /// The calls that take seconds, with the epochs of their claims, even if they never return.
+    pub long_calls: Vec<(Epoch, Range<Duration>)>,
     now: LogicalTime,
 }
 

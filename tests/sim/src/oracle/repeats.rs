@@ -1,14 +1,17 @@
-//! P5: an event that was handled is handled again only if its node was interrupted before it could report that, and
+//! P5: an event that was handled is handled again only if a node was interrupted before that was reported, and
 //! only once for each interruption. Hand-overs, splits, merges and elections repeat nothing.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{Handling, History, Violation};
 
+/// The time within which the calls of one batch begin.
+const BATCH_TIME: Duration = Duration::from_millis(100);
+
 /// Returns the events that a processor handled too often. A node reports its progress within `report_time_max`, or
-/// loses its session.
+/// loses its session. A processor `lends` sequences if it sets them aside.
 #[must_use]
-pub fn check(history: &History, processor: &str, report_time_max: Duration) -> Vec<Violation> {
+pub fn check(history: &History, processor: &str, lends: bool, report_time_max: Duration) -> Vec<Violation> {
     let mut events: BTreeMap<_, Vec<&Handling>> = BTreeMap::new();
     for handling in history.handlings.iter().filter(|it| it.processor == processor && it.done && !it.is_abandoned) {
         events.entry((handling.generation, handling.position)).or_default().push(handling);
@@ -16,14 +19,28 @@ pub fn check(history: &History, processor: &str, report_time_max: Duration) -> V
     let excess = events.into_iter().filter(|(_, all)| all.len() > 1).filter_map(|((_, position), mut all)| {
         all.sort_by_key(|handling| handling.during.start);
         let mut unused = history.interruptions.clone();
-        let repeated = all[..all.len() - 1].iter().find(|Handling { node, during, .. }| {
-            let unreported = during.start..=during.end + report_time_max;
-            let cause = unused.iter().position(|(of, at)| of == node && unreported.contains(at));
-            cause.map(|nth| unused.remove(nth)).is_none()
-        })?;
+        let repeated = all.windows(2).find(|pair| {
+            let (first, again) = (pair[0], pair[1]);
+            let unreported = first.during.start..=end_of_batch(history, first) + report_time_max;
+            let own = unused.iter().position(|(node, at)| *node == first.node && unreported.contains(at));
+            // Taking a loan back from an interrupted node renews the owner's claim, which fences its progress too.
+            let is_renewed = lends && again.node == first.node && again.epoch > first.epoch;
+            let recently = first.during.start.saturating_sub(report_time_max)..=again.during.start;
+            let borrower = || unused.iter().position(|(_, at)| is_renewed && recently.contains(at));
+            own.or_else(borrower).map(|nth| unused.remove(nth)).is_none()
+        })?[0];
         Some(format!("{processor}: {position} was handled {} times, and no fault followed {repeated:?}", all.len()))
     });
     excess.map(|what| Violation { promise: "P5", what }).collect()
+}
+
+/// Returns when the batch of a delivery may have ended. Its progress is reported only then.
+fn end_of_batch(history: &History, handling: &Handling) -> Duration {
+    let calls = history.long_calls.iter().filter(|(epoch, _)| *epoch == handling.epoch);
+    calls.fold(
+        handling.during.end,
+        |end, (_, call)| if call.start <= end + BATCH_TIME { end.max(call.end) } else { end },
+    )
 }
 
 #[cfg(test)]
@@ -38,7 +55,7 @@ mod tests {
         let mut history = History::default();
         history.handlings.extend(handled.iter().map(|at| handling_during(0, *at..*at)));
         history.interruptions.extend(interruptions.iter().map(|(node, at)| (NodeId(*node), Duration::from_secs(*at))));
-        check(&history, "p", Duration::from_secs(5)).len()
+        check(&history, "p", true, Duration::from_secs(5)).len()
     }
 
     #[test]
