@@ -1,10 +1,8 @@
 //! Aggregates: values that are derived from events, and on which decisions about further events are based.
 //!
 //! Read in this order: the trait [`Aggregate`]; the policy for its [`Snapshots`]; the [`Decision`], which is what a
-//! decision function returns; and the functions of several aggregates ([`Decide`]). [`Node::decide`] reads, decides and
+//! decision function returns; and the functions of several aggregates ([`Decide`]). `Node::decide` reads, decides and
 //! appends.
-//!
-//! [`Node::decide`]: crate::Node::decide
 
 mod decision;
 mod several;
@@ -24,7 +22,7 @@ use crate::{
 };
 
 /// A value that is derived from events, and on which decisions about further events are based: a bank account, or the
-/// seats of a course. It has no code for reading, appending and retrying: [`Node::decide`](crate::Node::decide) does
+/// seats of a course. It has no code for reading, appending and retrying: `Node::decide` does
 /// that.
 ///
 /// ```

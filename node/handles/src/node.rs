@@ -368,7 +368,7 @@ impl Node {
         retrying::Retrying(self).serve(&request.into()).await?.into_released()
     }
 
-    /// Sends a request, such as [`CreateToken`](crate::engine::CreateToken), and returns its typed reply.
+    /// Sends a request, such as [`CreateToken`](crate::api::CreateToken), and returns its typed reply.
     ///
     /// # Errors
     /// The errors of the request, after retries where those are safe.

@@ -1,5 +1,5 @@
 //! The interface to object storage, for the archive and for backups. The crate `evener-s3` implements it; see
-//! [`NodeBuilder::object_storage`](crate::node::NodeBuilder::object_storage).
+//! `NodeBuilder::object_storage`.
 
 #[doc(hidden)]
 pub use evener_store::archive::Archive;

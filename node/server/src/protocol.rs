@@ -1,6 +1,6 @@
 //! What an integration needs to speak another product's gRPC protocol.
 //!
-//! [`NodeBuilder::protocol`](crate::node::NodeBuilder::protocol) serves it on a port of its own, with the node's TLS,
+//! `NodeBuilder::protocol` serves it on a port of its own, with the node's TLS,
 //! tokens and memory budgets. Each request has a [`Caller`] among its extensions. A [`Connection`] is the client side.
 
 mod connection;

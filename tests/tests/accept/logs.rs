@@ -139,3 +139,17 @@ async fn state_changes_are_logged_once_with_cause_and_reason() {
     logged_once(&cluster, &["n1"], &["recovered the log", "fresh=false", "checkpoint=", "events_in_checkpoint=20"])
         .await;
 }
+
+#[tokio::test]
+async fn a_filter_names_modules_below_evener_whichever_crate_they_are_in() {
+    let mut cluster = TestCluster::new(EVENER);
+    let env = [("EVENER_LOG__FORMAT", "json"), ("EVENER_LOG__FILTER", "off,evener::node=info")];
+    cluster.add_node_with("n1", EVENER.as_ref(), &[], &env).await;
+    cluster.run_ok(&["context", "create", "orders"]).await;
+    cluster.stop("n1").await;
+    let log = std::fs::read_to_string(cluster.log("n1")).unwrap();
+    let lines = log.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
+    let mut targets: Vec<_> = lines.map(|line| line["target"].clone()).collect();
+    targets.dedup();
+    assert_eq!(targets, ["evener::node::running_node", "evener::node::lifecycle"], "{log}");
+}

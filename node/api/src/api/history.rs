@@ -18,8 +18,8 @@ use crate::{codes, error::ApiError};
 
 /// A fingerprint of the events that a context had when it was read.
 ///
-/// Store its text next to a position, and pass it to [`Tail::in_history`](crate::node::Tail::in_history) or
-/// [`Reading::in_history`](crate::node::Reading::in_history) when you resume. They fail with
+/// Store its text next to a position, and pass it to `Tail::in_history` or
+/// `Reading::in_history` when you resume. They fail with
 /// [`HISTORY_CHANGED`](codes::HISTORY_CHANGED) if the store has lost any of those events.
 ///
 /// ```no_run

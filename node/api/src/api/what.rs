@@ -126,7 +126,7 @@ macro_rules! changes {
                 }
                 SkipEvent {
                     /// Skips the event that blocks a segment, which must be the one at this position: see
-                    /// [`waits_with`](crate::engine::Segment::waits_with).
+                    /// [`waits_with`](crate::api::Segment::waits_with).
                     takes: [name: String] { segment: SegmentId, position: Position },
                     kind: SkipEvent, counts: "event",
                     method: skip_event;

@@ -16,7 +16,7 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 /// The certificate authority (CA) that a client trusts, and the token that it sends.
 ///
 /// They apply only to `https://` servers: a token is never sent in plaintext. Files are read once, by
-/// [`Node::connect_with`](crate::Node::connect_with).
+/// `Node::connect_with`.
 ///
 /// ```no_run
 /// use evener::{Credentials, Node};

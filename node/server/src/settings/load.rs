@@ -51,7 +51,7 @@ pub struct Loaded {
     pub settings: Settings,
     /// The values of the section `security`.
     pub security: SecuritySettings,
-    /// The values for [`NodeBuilder::operating`](crate::node::NodeBuilder::operating).
+    /// The values for `NodeBuilder::operating`.
     pub operating: OperatingSettings,
     origins: Vec<Origin>,
 }
