@@ -240,6 +240,10 @@ impl Cut {
 fn check_applied(report: LogReport) -> Result<(), RestoreError> {
     match report.damage.into_iter().chain(report.tail).next() {
         Some(damaged) if damaged.damage.found == COMPACTED => Err(RestoreError::Compacted),
+        Some(damaged) if report.unavailable.contains(&damaged.damage) => {
+            let outage = std::io::Error::other(evener_store::archive::Unavailable(damaged.damage.found));
+            Err(OpenError::io(format!("read {}", damaged.damage.file))(outage).into())
+        }
         Some(damaged) => Err(OpenError::Damaged(damaged.damage).into()),
         None => Ok(()),
     }

@@ -28,8 +28,6 @@ const CHECK_AGAIN: Duration = Duration::from_secs(10);
 pub(super) struct DatabaseCheck {
     /// The latest claim of this node when the check began, and its task.
     latest: Option<(Epoch, AbortOnDropHandle<()>)>,
-    /// The highest attempt among the stalled claims in the last view.
-    stall: Option<u32>,
     found: Arc<Mutex<Found>>,
 }
 
@@ -39,15 +37,14 @@ enum Found {
     /// There is none yet.
     #[default]
     Nothing,
-    /// The database matches the log.
+    /// The database matches the log, which it then does as long as the log exists.
     Matches,
     /// Some tokens are beyond the head. These are the affected claims of this node, each with the reason to show.
     BeyondHead(BTreeMap<Epoch, String>),
 }
 
 impl DatabaseCheck {
-    /// Starts a check if the view has a new claim, as after a reset, or a new stall. The coordinator is woken when it
-    /// has ended.
+    /// Starts a check if the view has a new claim, as after a reset. The coordinator is woken when it has ended.
     pub(super) fn update(
         &mut self,
         services: &Arc<NodeServices>,
@@ -55,15 +52,11 @@ impl DatabaseCheck {
         runner: &dyn Runner,
         coordinator: &ActorRef<CoordinatorMessage>,
     ) {
-        // A stall may mean that the database has returned, or was replaced.
-        let stall = view.segments.values().filter_map(|claim| Some(claim.stalled?.1)).max();
-        let has_failed_again = std::mem::replace(&mut self.stall, stall) != stall && stall.is_some();
-        if stall.is_none() && matches!(*self.found.lock(), Found::Matches) {
+        if matches!(*self.found.lock(), Found::Matches) {
             return;
         }
         let is_new = |epoch: &Epoch| self.latest.as_ref().is_none_or(|(checked, _)| checked < epoch);
-        let latest = view.segments.values().map(|claim| claim.epoch).max();
-        let Some(epoch) = latest.filter(|epoch| has_failed_again || is_new(epoch)) else { return };
+        let Some(epoch) = view.segments.values().map(|claim| claim.epoch).max().filter(is_new) else { return };
         let claims: Vec<_> = view.segments.values().map(|claim| (claim.segment, claim.epoch)).collect();
         let checkpoint = services.checkpoint(view.definition.name.as_str().into(), id, Segment::ROOT, epoch);
         let (tables, found, coordinator) = (runner.tables(), self.found.clone(), coordinator.clone());

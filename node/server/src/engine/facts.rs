@@ -12,7 +12,11 @@ use evener_core::{
     version::Role,
 };
 
-use super::{local::OfProcessors, node_status::why_unassignable, peers::Report};
+use super::{
+    local::OfProcessors,
+    node_status::why_unassignable,
+    peers::{BEYOND_HEAD_TAG, Report},
+};
 use crate::{
     api::{Processor, Security, Segment},
     model::reset::time,
@@ -64,6 +68,8 @@ pub(super) fn of_processor(
     let unassignable = |id| why_unassignable(state, known, known.segments.get(&SegmentId(id))?, &full);
     let wait = |segment: &Segment| {
         let blocker = reported.blockers.get(&segment.epoch);
+        let stall = known.segments.get(&SegmentId(segment.id)).and_then(|share| share.stalled.as_ref());
+        let is_tagged = stall.is_some_and(|stall| stall.failure.cause.starts_with(BEYOND_HEAD_TAG));
         match (segment.state.as_str(), segment.waits_with) {
             ("caught-up", _) => Wait::Events,
             ("paused", _) => Wait::Resume,
@@ -73,7 +79,7 @@ pub(super) fn of_processor(
             ("moving", _) => Wait::Move,
             ("flooded", _) => Wait::Flood,
             ("stalled" | "preparing", _) if lacks_worker => Wait::Worker,
-            ("stalled", _) if blocker == Some(&Blocker::TokenBeyondHead) => Wait::Reset,
+            ("stalled", _) if is_tagged || blocker == Some(&Blocker::TokenBeyondHead) => Wait::Reset,
             ("stalled", None) if blocker == Some(&Blocker::Limit) => Wait::Room,
             ("stalled", Some(position)) if blames_event => Wait::Event(position),
             ("stalled", _) => Wait::Callable,

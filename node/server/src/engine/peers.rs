@@ -22,6 +22,10 @@ const REMEMBERED: Duration = Duration::from_secs(1);
 /// The longest wait for an answer. A healthy member needs a few milliseconds.
 const ANSWER_WAIT: Duration = Duration::from_millis(500);
 
+/// The start of the cause of a stall whose token is beyond the head. Stored logs have it, and no other sign of that
+/// cause, so it never changes.
+pub(super) const BEYOND_HEAD_TAG: &str = "token beyond head: ";
+
 /// What a member tells the others.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Report {
@@ -37,7 +41,7 @@ impl Report {
     pub(super) fn blockers(&self) -> Vec<(u64, Blocker)> {
         // Releases without the field begin a reason with these words.
         const RELEASED: [(&str, Blocker); 2] =
-            [("a limit is reached: ", Blocker::Limit), ("token beyond head: ", Blocker::TokenBeyondHead)];
+            [("a limit is reached: ", Blocker::Limit), (BEYOND_HEAD_TAG, Blocker::TokenBeyondHead)];
         self.details.as_ref().and_then(|details| details.blockers.clone()).unwrap_or_else(|| {
             let blocker = |reason: &str| Some(RELEASED.iter().find(|(words, _)| reason.starts_with(words))?.1);
             self.status.standstills.iter().filter_map(|still| Some((still.epoch, blocker(&still.reason)?))).collect()

@@ -1,5 +1,7 @@
 //! The verdict depends on what has happened, not on the words that describe it.
 
+use evener_core::checkpoint::ClaimError;
+
 use super::*;
 use crate::{
     api::{Ask, GetHealth},
@@ -11,17 +13,27 @@ async fn advises_a_reset(engine: &Engine) -> bool {
     GetHealth::default().send(engine).await.unwrap().findings.iter().any(|it| it.code == "token-beyond-head")
 }
 
-#[tokio::test]
-async fn the_cause_that_a_handler_gives_cannot_choose_the_finding() {
+async fn stalled(cause: String) -> (Engine, Epoch) {
     let engine = alone().await;
     change(&engine, create(r#"{"name":"p","exec":"cat","segments":1,"on_error":"stop"}"#)).await.unwrap();
     own_all(&engine).await;
     fill(&engine, 0..1).await;
     let (segment, epoch) = (SegmentId(0), Epoch(processor(&engine, "p").await.segments[0].epoch));
-    let cause = "the other system says: token beyond head: 7 > 3".into();
     let failure = Failure { attempt: 1, cause, wait_ms: 60_000, random: 0, last: false };
     let stall = LetterMove::Stall { segment, epoch, position: Position(0), failure, unable: false };
     progress(&engine, vec![], vec![stall]).await;
+    (engine, epoch)
+}
+
+#[tokio::test]
+async fn the_stall_of_a_token_beyond_the_head_needs_no_report_of_its_owner() {
+    let error = ClaimError::BeyondHead { next: Position(7), head: Position(3), cluster: Default::default() };
+    assert!(advises_a_reset(&stalled(error.to_string()).await.0).await);
+}
+
+#[tokio::test]
+async fn a_cause_that_quotes_a_message_does_not_choose_the_finding() {
+    let (engine, epoch) = stalled("the other system says: token beyond head: 7 > 3".into()).await;
     assert!(!advises_a_reset(&engine).await);
     engine.board().set_blockers("p", vec![(epoch.0, Blocker::TokenBeyondHead)]);
     assert!(advises_a_reset(&engine).await);
