@@ -57,6 +57,10 @@ impl<S: Service + 'static> Answers for S {
         Box::pin(async { Ok(*GetCluster {}.send(self).await?) })
     }
 
+    fn check_follows_log(&self) -> Result<(), ApiError> {
+        self.check_current()
+    }
+
     fn limits(&self) -> Limits {
         Service::limits_in_force(self)
     }
@@ -81,6 +85,10 @@ impl<P: std::ops::Deref<Target: Answers> + Send + Sync> Service for Adapter<P> {
 
     fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended> {
         Box::pin(ask::Append(request.clone()).send(self))
+    }
+
+    fn check_current(&self) -> Result<(), ApiError> {
+        Answers::check_follows_log(&*self.0)
     }
 
     fn limits_in_force(&self) -> Limits {

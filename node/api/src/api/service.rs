@@ -27,6 +27,12 @@ pub trait Service: Send + Sync {
     /// Answers an append. Requests and replies of all kinds are large, and moving them would slow down a short append.
     fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended>;
 
+    /// Checks that new events would arrive here.
+    ///
+    /// # Errors
+    /// If this node has been without a leader or a majority for several seconds, so others may have newer events.
+    fn check_current(&self) -> Result<(), ApiError>;
+
     /// Returns the limits in force, as far as they are known here.
     fn limits_in_force(&self) -> Limits;
 }

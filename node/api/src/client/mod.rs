@@ -380,6 +380,10 @@ impl Service for Client {
         Box::pin(self.append(request))
     }
 
+    fn check_current(&self) -> Result<(), ApiError> {
+        Ok(())
+    }
+
     fn limits_in_force(&self) -> Limits {
         Limits::DEFAULT
     }

@@ -43,6 +43,10 @@ impl Service for Retrying<'_> {
         Box::pin(self.0.append_prepared(request, Instant::now(), None))
     }
 
+    fn check_current(&self) -> Result<(), ApiError> {
+        self.0.0.service.check_current()
+    }
+
     fn limits_in_force(&self) -> Limits {
         self.0.0.service.limits_in_force()
     }

@@ -81,6 +81,10 @@ impl Service for StoreService {
         self.0.append(request.clone())
     }
 
+    fn check_current(&self) -> Result<(), ApiError> {
+        Ok(())
+    }
+
     fn limits_in_force(&self) -> Limits {
         Limits::DEFAULT
     }

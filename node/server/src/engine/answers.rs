@@ -53,14 +53,6 @@ impl Engine {
         self.cluster().append(request).await.map_err(|error| self.api_error(error))
     }
 
-    /// Checks that new events of the cluster would arrive here.
-    ///
-    /// # Errors
-    /// If this node has been without a leader or a majority for several seconds, so others may have newer events.
-    pub fn check_follows_log(&self) -> Result<(), ApiError> {
-        read::check_follows_log(self)
-    }
-
     /// Returns whether readers are given a history. During an upgrade they are not, because the node on which they
     /// resume might refuse it.
     pub(crate) fn has_histories(&self) -> bool {
@@ -112,6 +104,10 @@ impl Service for Engine {
 
     fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended> {
         Box::pin(self.append(request))
+    }
+
+    fn check_current(&self) -> Result<(), ApiError> {
+        read::check_follows_log(self)
     }
 
     fn limits_in_force(&self) -> Limits {

@@ -58,6 +58,10 @@ impl Service for EngineCell {
         self.engine().map_or_else(starting, |engine| Service::append(engine, request))
     }
 
+    fn check_current(&self) -> Result<(), ApiError> {
+        self.engine().map_or(Ok(()), Service::check_current)
+    }
+
     fn limits_in_force(&self) -> Limits {
         self.engine().map_or(Limits::DEFAULT, Service::limits_in_force)
     }

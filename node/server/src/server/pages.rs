@@ -6,7 +6,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Caller, body::Share};
 use crate::{
-    api::{Consistency, Page, Read, ReadEvents, history::History},
+    api::{Consistency, Page, Read, ReadEvents, Service, history::History},
     codes,
     error::ApiError,
     event::PackedEvents,
@@ -132,7 +132,7 @@ impl Pages {
         // a client that repeats the tail outlasts the loss of a majority.
         let has_waited = waits && page.events.is_empty() && !page.end;
         if has_waited {
-            self.caller.check_follows_log()?;
+            self.caller.check_current()?;
         }
         if let Some(since) = self.request.read.since.filter(|_| self.request.is_tail) {
             // It may be a time in the future.

@@ -111,11 +111,6 @@ impl Caller {
         self.head(context).filter(|_| self.has(Role::Append, Scope::Context(context)))
     }
 
-    /// Checks that new events of the cluster would arrive here.
-    pub(crate) fn check_follows_log(&self) -> Answer<()> {
-        self.engine().map_or(Ok(()), Engine::check_follows_log)
-    }
-
     /// Returns whether readers are given a history.
     pub(crate) fn has_histories(&self) -> bool {
         self.engine().is_some_and(Engine::has_histories)
@@ -413,6 +408,10 @@ impl Service for Caller {
             self.permit(Role::Append, |rights| rights.append(request)).await?;
             self.node().append(request).await
         })
+    }
+
+    fn check_current(&self) -> Result<(), ApiError> {
+        self.node().check_current()
     }
 
     fn limits_in_force(&self) -> Limits {

@@ -122,6 +122,10 @@ impl api::Service for Newer {
         self.0.append(request)
     }
 
+    fn check_current(&self) -> Result<(), ApiError> {
+        Ok(())
+    }
+
     fn limits_in_force(&self) -> evener_core::limits::Limits {
         api::Service::limits_in_force(&self.0)
     }
