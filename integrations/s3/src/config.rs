@@ -74,7 +74,8 @@ pub(crate) fn store(
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
     // The library takes the provider of the process. This fails if the program has chosen one, which is then used.
-    #[allow(deprecated, reason = "ring is the only back end")]
+    #[cfg(any(feature = "ring", not(feature = "aws-lc")))]
+    #[allow(deprecated, reason = "the rest of Evener uses ring")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     builder.with_bucket_name(bucket).build().map_err(|error| invalid(format!("failed to set up S3: {error}")))
 }

@@ -17,7 +17,8 @@ use evener::{codes, error::ApiError, object_storage::Bucket};
 
 /// Opens `s3://bucket/prefix` with the `AWS_*` variables of this process. It sends no request yet.
 ///
-/// TLS uses the default `CryptoProvider` of rustls. If the program has installed none, this installs ring.
+/// TLS uses the default `CryptoProvider` of rustls. If the program has installed none, it uses aws-lc; without the
+/// default feature `aws-lc`, or with the feature `ring`, this installs ring.
 ///
 /// # Errors
 ///
