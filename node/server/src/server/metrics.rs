@@ -13,7 +13,7 @@ use super::{
     answer::{failed, typed},
 };
 use crate::{
-    api::{GetOverview, GetStatus, Processor, Room, Security, Service, Status, StatusReport, ask},
+    api::{GetOverview, GetStatus, Processor, Room, Security, Status, StatusReport, ask},
     metrics::{Form, LimitLabels, Metrics, ProcessorLabels, RequestLabels, RouteLabels, SegmentLabels},
 };
 
