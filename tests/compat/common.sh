@@ -1,0 +1,28 @@
+# shellcheck shell=bash
+# Sourced by `run` and `check-api`: changes to the top of the repository, and names the releases to compare with.
+cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit
+work=$PWD/target/compat
+supported=(5052b04 c54c571)
+releases=("$@")
+((${#releases[@]} > 0)) || releases=("${supported[@]}")
+
+# unpack RELEASE
+unpack() {
+    mkdir -p "$work/$1"
+    git archive "$1" | tar -x -C "$work/$1"
+}
+
+# cargo_in SOURCE COMMAND ARGUMENT...
+# Runs Cargo without optimization, in a target directory in which all versions share their dependencies. It starts from
+# the release profile, because each version's dev profile optimizes other packages.
+cargo_in() (
+    cd "$1" || exit
+    export CARGO_TARGET_DIR=$work/target CARGO_PROFILE_RELEASE_{OPT_LEVEL=0,DEBUG=false,LTO=off,CODEGEN_UNITS=16}
+    # Rustdoc JSON is unstable. Builds set this too, because a change of it rebuilds the dependencies.
+    export RUSTC_BOOTSTRAP=1
+    # Otherwise a release would get the flags of its own .cargo folder and of ours, and share nothing with this checkout.
+    export RUSTFLAGS=${RUSTFLAGS:---cfg tokio_unstable}
+    # Cargo compares relative paths and modification times, so it would take another version's crates for these.
+    cargo clean --quiet --locked --release --workspace
+    cargo "$2" --locked --release --config profile.release.package.evener-cli.opt-level=0 "${@:3}"
+)
