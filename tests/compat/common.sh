@@ -20,7 +20,7 @@ cargo_in() (
     export CARGO_TARGET_DIR=$work/target CARGO_PROFILE_RELEASE_{OPT_LEVEL=0,DEBUG=false,LTO=off,CODEGEN_UNITS=16}
     # Rustdoc JSON is unstable. Builds set this too, because a change of it rebuilds the dependencies.
     export RUSTC_BOOTSTRAP=1
-    # Otherwise a release would get the flags of its own .cargo folder and of ours, and share nothing with this checkout.
+    # Otherwise a release would add the flags of its .cargo folder to ours, and share nothing with this checkout.
     export RUSTFLAGS=${RUSTFLAGS:---cfg tokio_unstable}
     # Cargo compares relative paths and modification times, so it would take another version's crates for these.
     cargo clean --quiet --locked --release --workspace
