@@ -7,7 +7,7 @@ use evener_tests::test_cluster::TestCluster;
 use super::{EVENER, previous, rolling_upgrade::install};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn erasures_wait_for_the_upgrade_and_the_previous_cli_sees_no_stub() {
+async fn with_c54c571_erasures_wait_for_the_upgrade_and_the_previous_cli_sees_no_stub() {
     let mut cluster = TestCluster::new(EVENER);
     for (name, binary) in [("n1", previous()), ("n2", EVENER.into())] {
         let script = install(&cluster, name, &binary);
@@ -41,4 +41,53 @@ async fn erasures_wait_for_the_upgrade_and_the_previous_cli_sees_no_stub() {
     }
     let tail = String::from_utf8(old(&["tail", "--from", "0", "--limit", "1"]).stdout).unwrap();
     assert!(tail.contains("kept") && !tail.contains("gone"), "{tail}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_5052b04_a_mixed_cluster_erases_but_newer_options_wait_for_the_upgrade() {
+    let mut cluster = TestCluster::new(EVENER);
+    for (name, binary) in [("n1", previous()), ("n2", EVENER.into())] {
+        let script = install(&cluster, name, &binary);
+        cluster.add_node_with(name, &script, &["--chunk-bytes", "64KiB"], &[]).await;
+    }
+    let urls = [cluster.url("n1"), cluster.url("n2")];
+    let old = |args: &[&str]| Command::new(previous()).args(args).args(["--server", &urls[1]]).output().unwrap();
+    for stream in ["gone-0", "gone-1", "gone-2", "kept"] {
+        cluster.run_ok(&["append", stream, "--type", "t", "--data", &format!(r#""data of {stream}""#)]).await;
+    }
+    let export = cluster.folder().join("export.ndjson");
+    fs::write(&export, old(&["export"]).stdout).unwrap();
+
+    let erase = |stream| ["erase", "--stream", stream, "--reason", "r", "--yes", "--wait", "--timeout", "60s"];
+    for (stream, url) in ["gone-0", "gone-1"].into_iter().zip(&urls) {
+        cluster.run_ok(&[&erase(stream)[..], &["--server", url]].concat()).await;
+    }
+    let erased = old(&erase("gone-2"));
+    assert!(erased.status.success(), "{erased:?}");
+    for url in &urls {
+        let events = cluster.run_ok(&["export", "--server", url]).await;
+        assert!(events.contains("data of kept") && !events.contains("data of gone"), "{events}");
+    }
+
+    let erasures = cluster.folder().join("erasures.json");
+    fs::write(&erasures, cluster.run_ok(&["erasures", "-o", "json", "--server", &urls[1]]).await).unwrap();
+    let newer = [
+        &["erase", "--superseded-snapshots", "--reason", "r", "--yes"][..],
+        &["context", "retain", "default", "1d", "--drop-stubs", "--yes"],
+    ];
+    for (args, url) in newer.iter().flat_map(|args| urls.iter().map(move |url| (*args, url))) {
+        let (_, refusal) = cluster.run_err(&[args, &["--server", url]].concat()).await;
+        assert!(refusal.contains("upgrade all members first"), "{args:?} at {url}: {refusal}");
+    }
+
+    cluster.stop("n1").await;
+    install(&cluster, "n1", EVENER);
+    cluster.start("n1").await;
+    for args in newer {
+        cluster.run_ok(args).await;
+    }
+    cluster.run_ok(&["erase", "--repeat", erasures.to_str().unwrap(), "--yes"]).await;
+    let imported = old(&["import", export.to_str().unwrap()]);
+    assert!(String::from_utf8_lossy(&imported.stderr).contains("EV0112"), "{imported:?}");
+    cluster.run_ok(&["cluster", "verify"]).await;
 }

@@ -1,4 +1,6 @@
-//! This build together with the previous release. `tests/compat/run` prepares that release and runs these tests.
+//! This build together with a previous release. `tests/compat/run` prepares each release and runs these tests.
+//!
+//! A test whose name begins with `with_` and a commit runs only with that release.
 #![allow(clippy::unwrap_used, reason = "a panic in a test is its report")]
 
 mod archive;
