@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 
 /// The subjects that this process has warned about. They must be bounded, as types and processors are.
+#[derive(Default)]
 pub struct OnceEach<T>(Mutex<BTreeSet<T>>);
 
 impl<T: Ord> OnceEach<T> {
