@@ -239,7 +239,8 @@ impl From<BackupRequest> for BackupStep {
 
 impl BackupStep {
     /// Returns the request as it is sent. Servers that do not know its purpose answer it without bytes.
-    pub(crate) const fn into_released(self) -> BackupRequest {
+    #[must_use]
+    pub const fn into_released(self) -> BackupRequest {
         let offset = match self.purpose {
             BackupPurpose::Copy => self.part.offset,
             BackupPurpose::Rewrites => BackupRequest::REWRITES,

@@ -7,6 +7,7 @@ pub mod binding;
 pub mod change;
 mod definition;
 mod definition_edit;
+mod encoding;
 mod fields;
 mod letter_edit;
 pub mod malformed;

@@ -3,7 +3,7 @@
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
-use super::{append, fields::Common, read, reply::AppendedBody as Appended, request::Encoding, snapshot};
+use super::{append, encoding::Encoding, fields::Common, read, reply::AppendedBody as Appended, snapshot};
 use crate::{
     api::{self, Verb, ask, verbs},
     error::ApiError,

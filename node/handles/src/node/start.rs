@@ -169,8 +169,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Serves another [protocol](evener_server::protocol) on a port of its own. `routes` is called once the node has started,
-    /// in the runtime of the port, with the advertised `host:port`. The routes must not keep the node.
+    /// Serves another [protocol](evener_server::protocol) on a port of its own. `routes` is called once the node has
+    /// started, in the runtime of the port, with the advertised `host:port`. The routes must not keep the node.
     pub fn protocol(
         mut self,
         protocol: Protocol,

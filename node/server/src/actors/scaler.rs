@@ -117,7 +117,8 @@ impl State {
             Some(Scaling::Merge(count)) => (|name| Change::Merge(name, None), count),
         };
         let age = seen.oldest.unwrap_or(Duration::ZERO);
-        crate::log::info!(processor = %name, segments = seen.segments, ?step, oldest_event = ?age, "scaling a processor");
+        let segments = seen.segments;
+        crate::log::info!(processor = %name, segments, ?step, oldest_event = ?age, "scaling a processor");
         let why = match seen.segments {
             had if !(scale.min..=scale.max).contains(&had) => {
                 format!("it had {had} segments, and may have {} to {}", scale.min, scale.max)

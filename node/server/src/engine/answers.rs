@@ -5,7 +5,7 @@ use evener_core::{
     append::{self, Appended},
     limits::Limits,
 };
-use futures::future::{FutureExt, join_all};
+use futures::future::join_all;
 use tokio::{runtime::Handle, time::timeout};
 
 use super::{

@@ -18,8 +18,6 @@ use crate::{
 /// Bytes of one part: `backup_part_bytes_max`. Enough that requests cost little, and little enough that a read delays
 /// no append.
 const PART_BYTES_MAX: usize = 1 << 20;
-/// An offset beyond the end of every chunk, which JavaScript can still read in a reply.
-const NO_BYTES: u64 = 1 << 52;
 
 /// Returns the next part of a backup.
 pub(super) async fn part(engine: &Engine, step: BackupStep) -> Result<BackupPart, ApiError> {
@@ -39,8 +37,8 @@ pub(super) async fn part(engine: &Engine, step: BackupStep) -> Result<BackupPart
     let at_cut = cut.as_ref().and_then(|_| describe());
     cluster.wait_on_disk(last).await.map_err(|error| engine.api_error(error))?;
     let (id, chunk_bytes) = (cluster.id().0, cluster.chunk_bytes());
-    let BackupRequest { chunk, offset, verify, others, .. } = request;
-    let offset = if purpose == BackupPurpose::Copy { offset } else { NO_BYTES };
+    // The reply repeats the offset that was sent. Only that of a copy is within the chunk.
+    let BackupRequest { chunk, offset, verify, others, .. } = step.into_released();
     let others = match others {
         Some(offset) => Some(verify_other_files(engine, offset).await?),
         None => None,

@@ -126,7 +126,10 @@ impl Line {
     fn log(self) {
         match self {
             Self::Without((processor, reason), segments) => {
-                crate::log::warn!(%processor, ?segments, reason, "segments have no owner; their events are not handled");
+                crate::log::warn!(
+                    %processor, ?segments, reason,
+                    "segments have no owner; their events are not handled"
+                );
             }
             Self::Owned(processor) => crate::log::info!(%processor, "all segments have an owner again"),
         }
