@@ -3,10 +3,10 @@
 //!
 //! A program has at most as many unanswered events as its credits, and one of each segment unless it offers to handle
 //! several at the same time, or to keep them in order. If it is disconnected, its unanswered events have failed, since
-//! one of them may be the cause. Segments go to the nodes that have programs: see [`placement`].
+//! one of them may be the cause. Segments go to the nodes that have programs: see `placement`.
 //!
 //! A program may write the progress to its own database, in the transactions of its handlers. Then this node decides
-//! what is written, as for its own handlers, and the program only does it: see [`checkpoint`].
+//! what is written, as for its own handlers, and the program only does it: see `checkpoint`.
 
 mod answers;
 mod batch;

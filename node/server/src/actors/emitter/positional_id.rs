@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use crate::{cloudevent, process::once::OnceEach};
 
-/// See the [module](self).
+/// See the module.
 pub struct PositionalId {
     pub id: Uuid,
     given: String,
