@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::{
-    process::Process,
+    process::{Process, until},
     rig::{Rig, event},
 };
 
@@ -34,6 +34,8 @@ pub(crate) async fn kills_lose_repeat_and_reorder_nothing(rig: &mut Rig, broker:
         process.kill();
         process.start();
     }
+    // No progress is due before that, and a broker can take a minute to start on a busy machine.
+    until("the broker", async || std::net::TcpStream::connect(&rig.addresses()[0]).is_ok()).await;
     rig.cluster.wait_for("kills-out", "no dead letters", |processor| processor.set_aside.sequences == 0).await;
     assert!(by_stream(rig.stored("kills", sent.len()).await) == by_stream(sent), "the events differ");
     outbound.stop().await;
