@@ -61,11 +61,12 @@ async fn with_5052b04_a_new_leader_writes_to_the_archive_only_after_the_upgrade(
 async fn empty_bucket() -> (String, watch::Receiver<bool>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (url, (written, was_written)) = (format!("http://{}", listener.local_addr().unwrap()), watch::channel(false));
-    let methods = get(async || "<ListBucketResult/>").fallback(async move || {
+    let methods = get(async || StatusCode::NOT_FOUND).fallback(async move || {
         written.send_replace(true);
         StatusCode::FORBIDDEN
     });
-    tokio::spawn(axum::serve(listener, Router::new().fallback_service(methods)).into_future());
+    let routes = Router::new().route("/events", get(async || "<ListBucketResult/>")).fallback_service(methods);
+    tokio::spawn(axum::serve(listener, routes).into_future());
     (url, was_written)
 }
 
