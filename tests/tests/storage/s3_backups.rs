@@ -32,6 +32,8 @@ async fn kept_backups_share_their_objects_and_leave_no_others() {
         assert!(done["deleted"] == deleted && done["copied"].as_u64() < Some(5_000 * events.count() as u64), "{done}");
         urls.push(done["directory"].as_str().unwrap().to_owned());
     }
+    let again = json(&cluster, &["backup", KEPT, "--keep", "2"]).await;
+    assert!(again["deleted"] == 0 && again["directory"] == urls[2], "the log has not changed: {again}");
     let objects = s3.objects(KEPT).await;
     let manifests = objects.iter().filter(|(name, _)| name.ends_with("backup.json"));
     let manifests: Vec<Value> = manifests.map(|(_, bytes)| serde_json::from_slice(bytes).unwrap()).collect();

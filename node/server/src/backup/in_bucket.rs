@@ -121,7 +121,8 @@ async fn write(answers: &dyn Answers, root: &BucketDisk, options: &BackupOptions
         let message = format!("objects were deleted from {} during the backup", root.name());
         return Err(ApiError::new(&codes::BUCKET, message).hint("run the backup again"));
     }
-    let written = match (own.last().filter(|latest| latest.manifest == manifest), &name) {
+    // Only a manifest that was read has its hash.
+    let written = match (own.last().filter(|latest| latest.manifest.encode() == manifest.encode()), &name) {
         (Some(same), _) => manifest.write(&latest).map(|()| name = Some(same.name.clone())),
         (None, Some(name)) => root.create(&format!("{name}/{MANIFEST}"), &manifest.encode().into()),
         (None, None) => run.replace_single(&manifest),
