@@ -1,8 +1,8 @@
 //! The macros of `tracing`, with targets that begin with `evener::` in every crate behind that facade. Users' log
 //! filters name such targets, so these must not depend on the crate that a module is in.
 
-/// The start of every target.
-pub const FACADE: &str = "evener";
+/// The start of every target. A program without the server uses `evener-client`, whose released targets differ.
+pub const FACADE: &str = if cfg!(feature = "cluster") { "evener" } else { "evener_client::sources" };
 
 /// Returns a module's path without the name of its crate.
 #[must_use]
