@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use evener::{engine::Answers, prelude::*};
+use evener::{engine::GetCluster, prelude::*};
 use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -57,7 +57,7 @@ async fn balancer(nodes: Arc<Mutex<Vec<String>>>) -> String {
 async fn shared_by(cluster: &TestCluster, count: usize) {
     let begun = Instant::now();
     loop {
-        let workers = cluster.client().cluster_report().await.unwrap().workers;
+        let workers = cluster.client().get(GetCluster::default()).await.unwrap().workers;
         if workers.len() == count && workers.iter().all(|worker| worker.segments == 12 / count as u64) {
             cluster.run_ok(&["wait", "balanced"]).await;
             return;

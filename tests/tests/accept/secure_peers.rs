@@ -10,7 +10,7 @@ use std::{
     time::Instant,
 };
 
-use evener::engine::{Answers, Security};
+use evener::engine::{GetStatus, Security};
 use evener_tests::test_cluster::{TIMEOUT, TestCluster, copy_folder, pause};
 use tokio::process::Command;
 use tokio_util::sync::CancellationToken;
@@ -29,7 +29,7 @@ pub(super) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
 }
 
 async fn security(cluster: &TestCluster, name: &str) -> Security {
-    cluster.client_of(&cluster.url(name)).status_report().await.unwrap().security.unwrap()
+    cluster.client_of(&cluster.url(name)).get(GetStatus::default()).await.unwrap().security.unwrap()
 }
 
 /// Checks that every running node accepts an append.

@@ -17,18 +17,6 @@ pub trait Answers: Send + Sync + 'static {
     /// Answers one request.
     fn call(&self, request: Request) -> Pending<'_, Reply>;
 
-    /// Answers [`Request::Status`] with the node's security.
-    #[doc(hidden)]
-    fn status_report(&self) -> Pending<'_, StatusReport> {
-        Box::pin(async move { Ok(*GetStatus {}.send(&Adapter(self)).await?) })
-    }
-
-    /// Answers [`Request::ClusterStatus`] with the versions of the members.
-    #[doc(hidden)]
-    fn cluster_report(&self) -> Pending<'_, ClusterReport> {
-        Box::pin(async move { Ok(*GetCluster {}.send(&Adapter(self)).await?) })
-    }
-
     /// Checks that new events of the cluster would arrive here.
     ///
     /// # Errors
@@ -47,14 +35,6 @@ pub trait Answers: Send + Sync + 'static {
 impl<S: Service + 'static> Answers for S {
     fn call(&self, request: Request) -> Pending<'_, Reply> {
         Box::pin(call(self, request))
-    }
-
-    fn status_report(&self) -> Pending<'_, StatusReport> {
-        Box::pin(async { Ok(*GetStatus {}.send(self).await?) })
-    }
-
-    fn cluster_report(&self) -> Pending<'_, ClusterReport> {
-        Box::pin(async { Ok(*GetCluster {}.send(self).await?) })
     }
 
     fn check_follows_log(&self) -> Result<(), ApiError> {

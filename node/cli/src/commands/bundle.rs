@@ -8,7 +8,7 @@ use std::{
 use evener::{
     client::Client,
     codes,
-    engine::{Answers, GetHealth, GetOverview, ListActors, ListSettings, OperationFilter, ask},
+    engine::{GetCluster, GetHealth, GetOverview, GetStatus, ListActors, ListSettings, OperationFilter, ask},
     error::ApiError,
     masking::MASK,
 };
@@ -63,11 +63,11 @@ async fn collect(client: &Client) -> Result<Vec<Part>, ApiError> {
         (name, answer.map(|answer| json!(answer)))
     }
     Ok(vec![
-        part("status", Ok(client.status_report().await?)),
+        part("status", Ok(client.get(GetStatus::default()).await?)),
         part("client", Ok(json!({"version": evener::VERSION, "os": std::env::consts::OS}))),
         part("health", client.get(GetHealth::default()).await),
         part("overview", client.get(GetOverview::default()).await),
-        part("cluster", client.cluster_report().await),
+        part("cluster", client.get(GetCluster::default()).await),
         part("settings", client.get(ListSettings::default()).await),
         part("actors", client.get(ListActors::default()).await),
         part("contexts", client.get(ask::Contexts).await),

@@ -14,7 +14,7 @@ use super::{
 };
 use evener::{
     codes,
-    engine::{Answers, ClusterReport, GetHealth, Member, Unowned, What},
+    engine::{Answers, ClusterReport, GetCluster, GetHealth, Member, Unowned, What},
     error::ApiError,
     settings::Address,
     storage::{Comparison, Difference, compare},
@@ -94,7 +94,8 @@ impl Command {
 }
 
 fn read_status(server: &Server) -> Result<ClusterReport, ApiError> {
-    block_on(server.client()?.cluster_report()).map_err(|error| error.doing("failed to read the status of the cluster"))
+    let report = block_on(server.client()?.get(GetCluster::default()));
+    report.map(|report| *report).map_err(|error| error.doing("failed to read the status of the cluster"))
 }
 
 fn status(server: &Server) -> Result<(), ApiError> {

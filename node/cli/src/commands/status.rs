@@ -5,7 +5,7 @@ use super::{
     output::{count, maybe, span, table},
 };
 use evener::{
-    engine::{Answers, Security, StatusReport, clock_words},
+    engine::{GetStatus, Security, StatusReport, clock_words},
     error::ApiError,
     status::ActorStatus,
 };
@@ -20,7 +20,7 @@ pub(super) struct Args {
 impl Args {
     /// Shows the status.
     pub(super) fn run(self) -> Result<(), ApiError> {
-        let status = block_on(self.server.client()?.status_report());
+        let status = block_on(self.server.client()?.get(GetStatus::default()));
         let status = status.map_err(|error| error.doing("failed to read the status of the node"))?;
         self.server.format().show(&status, || text(&status))
     }

@@ -22,7 +22,7 @@ use super::{
 use evener::{
     client::Client,
     codes,
-    engine::{Answers, Cluster, ClusterReport, Consistency, Member, Processor, ask},
+    engine::{Cluster, ClusterReport, Consistency, GetCluster, Member, Processor, ask},
     error::ApiError,
     printable::printable,
 };
@@ -207,7 +207,7 @@ async fn enough_voters(client: &Client, wanted: u64) -> Result<Condition, ApiErr
     if let Some(condition) = leaderless(client).await? {
         return Ok(condition);
     }
-    let ClusterReport { status, versions, .. } = client.cluster_report().await?;
+    let ClusterReport { status, versions, .. } = *client.get(GetCluster::default()).await?;
     // A server before 0.2.0 does not say which members answer.
     let answers = |member: &Member| member.alive && (versions.is_empty() || versions.contains_key(&member.name));
     let voters = status.members.iter().filter(|member| member.role != "learner" && answers(member)).count() as u64;
@@ -230,7 +230,7 @@ async fn balanced(client: &Client, names: &[String]) -> Result<Condition, ApiErr
         return Ok(condition);
     }
     let processors = client.get(ask::Processors).await?;
-    let ClusterReport { status: cluster, mut workers, versions, .. } = client.cluster_report().await?;
+    let ClusterReport { status: cluster, mut workers, versions, .. } = *client.get(GetCluster::default()).await?;
     // Segments follow their workers only once all members are upgraded.
     workers.retain(|_| versions.values().all(|version| !version.starts_with("0.1.")));
     if let Some(missing) = names.iter().find(|name| processors.iter().all(|processor| processor.name != **name)) {

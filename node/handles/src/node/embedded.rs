@@ -12,11 +12,7 @@ use evener_server::{
 use tokio::{sync::watch, time::Instant};
 
 use super::{Inner, Node};
-use crate::{
-    api::{self, Answers, Pending, Reply, Service, retry::RETRY_TIME},
-    cloudevent::Identified,
-    error::ApiError,
-};
+use crate::{api::retry::RETRY_TIME, cloudevent::Identified, error::ApiError};
 
 pub(super) struct Embedded {
     node: RunningNode,
@@ -48,15 +44,6 @@ impl Embedded {
     }
 }
 
-/// A service as the released trait, which backups take.
-struct Shared(Arc<dyn Service>);
-
-impl Answers for Shared {
-    fn call(&self, request: api::Request) -> Pending<'_, Reply> {
-        Box::pin(async { self.0.serve(&request.into()).await?.into_released() })
-    }
-}
-
 impl Node {
     pub(super) fn of_running(node: RunningNode, log: Option<Log>) -> Self {
         let inner = Inner::new(Arc::new(node.engine.clone()), format!("/evener/{}", node.name), RETRY_TIME);
@@ -70,7 +57,7 @@ impl Node {
     /// # Errors
     /// If the directory contains other data, the file exists, the destination cannot be written, or no node answers.
     pub async fn backup(&self, target: impl AsRef<Path>) -> Result<Backup, ApiError> {
-        backup::backup(&Shared(self.0.service.clone()), target.as_ref(), backup::BACKUP_RATE).await
+        backup::backup_of(&*self.0.service, target.as_ref(), backup::BACKUP_RATE).await
     }
 
     /// Returns the handle through which a gateway serves applications; `None` for a client.

@@ -182,7 +182,7 @@ async fn ask_for_one_version(
         let verified = parts.iter().flatten().filter_map(|part| Some((part.chunk, part.verified.as_ref()?)));
         let intact: Vec<_> = verified.filter(|(_, verified)| verified.damage.is_none()).collect();
         let Some(&(chunk, _)) = intact.iter().find(|other| **other != intact[0]) else { break };
-        let known = join_all(nodes.iter().map(|(_, answers)| rewrites(*answers, None))).await;
+        let known = join_all(nodes.iter().map(|(_, answers)| async { rewrites(&Adapter(*answers), None).await })).await;
         if !known.iter().flatten().any(|(_, known)| known.chunks.contains_key(&chunk)) {
             break;
         } else if known

@@ -34,7 +34,7 @@ use super::{
     tar_file::{TarFile, check_new, is_tar},
 };
 use crate::{
-    api::{Adapter, Answers, Ask, BackupPurpose, BackupRequest, BackupStep, Cut},
+    api::{Adapter, Answers, Ask, BackupPurpose, BackupRequest, BackupStep, Cut, Service},
     codes,
     error::ApiError,
 };
@@ -92,12 +92,18 @@ pub struct Backup {
 /// The directory holds anything else than a backup of this cluster, the file exists, the disk cannot be written, or no
 /// node answers.
 pub async fn backup(answers: &dyn Answers, target: &Path, rate: u64) -> Result<Backup, ApiError> {
-    update(answers, target, &BackupOptions { rate, ..BackupOptions::default() }).await.map(|outcome| outcome.backup)
+    backup_of(&Adapter(answers), target, rate).await
+}
+
+/// Does what [`backup`] does, for a handle.
+#[doc(hidden)]
+pub async fn backup_of(service: &dyn Service, target: &Path, rate: u64) -> Result<Backup, ApiError> {
+    update(service, target, &BackupOptions { rate, ..BackupOptions::default() }).await.map(|outcome| outcome.backup)
 }
 
 /// Creates or updates a single backup.
 pub(super) async fn update(
-    answers: &dyn Answers,
+    service: &dyn Service,
     target: &Path,
     options: &BackupOptions,
 ) -> Result<BackupOutcome, ApiError> {
@@ -113,52 +119,52 @@ pub(super) async fn update(
         }
     }
     let done = if options.dry_run {
-        return preview(answers, target, if has_manifest { open_backup(target)? } else { None }, options).await;
+        return preview(service, target, if has_manifest { open_backup(target)? } else { None }, options).await;
     } else if is_tar(target) {
-        BackupOutcome::of(backup_to_tar(answers, TarFile::create(target)?, options.rate).await?)
+        BackupOutcome::of(backup_to_tar(service, TarFile::create(target)?, options.rate).await?)
     } else {
-        backup_in(answers, target, &FileDisk::open(target).map_err(not_read)?, options).await?.1
+        backup_in(service, target, &FileDisk::open(target).map_err(not_read)?, options).await?.1
     };
-    report_completed(answers, &done.backup).await;
+    report_completed(service, &done.backup).await;
     Ok(done)
 }
 
 /// Makes the checks of a backup into `target` that continues the `latest` one, and writes nothing.
 pub(super) async fn preview(
-    answers: &dyn Answers,
+    service: &dyn Service,
     target: &Path,
     latest: Option<OpenBackup>,
     options: &BackupOptions,
 ) -> Result<BackupOutcome, ApiError> {
-    let source = Source::open(answers, options.rate).await?;
+    let source = Source::open(service, options.rate).await?;
     let outcome = match latest {
         Some((disk, known)) => Copy::begin(source, &*disk, Some(&known), Medium::Directory).await?.outcome(),
         None => BackupOutcome::of(source.describe(target.display().to_string())),
     };
-    Origin::of(answers, options, false).await?.map_or(Ok(()), |origin| origin.claim(target, true))?;
+    Origin::of(service, options, false).await?.map_or(Ok(()), |origin| origin.claim(target, true))?;
     Ok(BackupOutcome { dry_run: true, ..outcome })
 }
 
 /// Backs up the log to a locked directory, which is `target` or one in it.
 pub(super) async fn backup_in(
-    answers: &dyn Answers,
+    service: &dyn Service,
     target: &Path,
     disk: &dyn Disk,
     options: &BackupOptions,
 ) -> Result<(Manifest, BackupOutcome), ApiError> {
-    let copy = begin_on(answers, disk, options.rate, Medium::Directory).await?;
-    Origin::of(answers, options, false).await?.map_or(Ok(()), |origin| origin.claim(target, false))?;
+    let copy = begin_on(service, disk, options.rate, Medium::Directory).await?;
+    Origin::of(service, options, false).await?.map_or(Ok(()), |origin| origin.claim(target, false))?;
     complete_on(copy).await
 }
 
 /// Tells the cluster of a backup, for its verdict. The backup is good even if this fails.
-pub(super) async fn report_completed(answers: &dyn Answers, done: &Backup) {
+pub(super) async fn report_completed(service: &dyn Service, done: &Backup) {
     let part = BackupRequest { last: Some(done.cut.entry), ..Default::default() };
-    drop(BackupStep { purpose: BackupPurpose::Completed, part }.send(&Adapter(answers)).await);
+    drop(BackupStep { purpose: BackupPurpose::Completed, part }.send(service).await);
 }
 
-async fn backup_to_tar(answers: &dyn Answers, tar: TarFile, rate: u64) -> Result<Backup, ApiError> {
-    let copied = backup_to(answers, &tar, rate, Medium::Tar).await;
+async fn backup_to_tar(service: &dyn Service, tar: TarFile, rate: u64) -> Result<Backup, ApiError> {
+    let copied = backup_to(service, &tar, rate, Medium::Tar).await;
     let done = copied.and_then(|done| tar.finish(&done.cut).map_err(|error| not_written(&tar, &error)).map(|()| done));
     if done.is_err() {
         // The error that ended the backup is reported. If this fails too, the next backup replaces the file.
@@ -186,21 +192,21 @@ pub(super) fn check_target(directory: &Path) -> Result<(), ApiError> {
 
 /// Backs up the log to a directory or a tar file.
 pub(super) async fn backup_to(
-    answers: &dyn Answers,
+    service: &dyn Service,
     disk: &dyn Disk,
     rate: u64,
     medium: Medium,
 ) -> Result<Backup, ApiError> {
-    Ok(complete_on(begin_on(answers, disk, rate, medium).await?).await?.1.backup)
+    Ok(complete_on(begin_on(service, disk, rate, medium).await?).await?.1.backup)
 }
 
 async fn begin_on<'a>(
-    answers: &'a dyn Answers,
+    service: &'a dyn Service,
     disk: &'a dyn Disk,
     rate: u64,
     medium: Medium,
 ) -> Result<Copy<'a>, ApiError> {
-    let (known, source) = (Manifest::read(disk)?, Source::open(answers, rate).await?);
+    let (known, source) = (Manifest::read(disk)?, Source::open(service, rate).await?);
     if known.is_none() && medium == Medium::Directory {
         let empty = Manifest::new(source.first.cluster, source.first.chunk_bytes);
         empty.write(disk).map_err(|error| not_written(disk, &error))?;

@@ -29,7 +29,11 @@ use super::{
     source::Source,
     verify::verify_backup,
 };
-use crate::{api::Answers, codes, error::ApiError};
+use crate::{
+    api::{Adapter, Answers, Service},
+    codes,
+    error::ApiError,
+};
 
 /// Splits the URL of a backup into the prefix that it was made to and, if it is a kept one, its name.
 #[must_use]
@@ -66,9 +70,9 @@ pub async fn backup_with_options(
 ) -> Result<BackupOutcome, ApiError> {
     let root = BucketDisk::open(bucket)?;
     check_target(&root, options.keep.is_some())?;
-    let done = root.checked(write(answers, &root, options).await)?;
+    let done = root.checked(write(&Adapter(answers), &root, options).await)?;
     if !options.dry_run {
-        report_completed(answers, &done.backup).await;
+        report_completed(&Adapter(answers), &done.backup).await;
     }
     Ok(done)
 }
@@ -87,18 +91,18 @@ fn check_target(root: &BucketDisk, keeps: bool) -> Result<(), ApiError> {
     Err(ApiError::new(&codes::OTHER_BACKUP, format!("{} holds {found}", root.name())).hint(hint))
 }
 
-async fn write(answers: &dyn Answers, root: &BucketDisk, options: &BackupOptions) -> Result<BackupOutcome, ApiError> {
+async fn write(service: &dyn Service, root: &BucketDisk, options: &BackupOptions) -> Result<BackupOutcome, ApiError> {
     let failed = |error: io::Error| not_written(root, &error);
     // The manifests are read before the log is cut, so none of the same history is ahead of the cut.
     let (names, single) = (kept(root), read_single(root)?);
-    let (mut own, source) = (read_kept(root, &names), Source::open(answers, options.rate).await?);
+    let (mut own, source) = (read_kept(root, &names), Source::open(service, options.rate).await?);
     own.retain(|backup| backup.manifest.cluster == source.first.cluster);
     let mut name = options.keep.map(|_| new_name(&source.cut.recorded, own.last(), &names));
     let latest = root.of(own.last().map(|latest| latest.name.as_str()));
     let known = own.last().map(|latest| &latest.manifest).or(single.as_ref());
     // A cluster that is refused must not stop a backup that is running.
     let copy = Copy::begin(source, &latest, known, Medium::Bucket).await?;
-    let origin = Origin::of(answers, options, true).await?;
+    let origin = Origin::of(service, options, true).await?;
     if let Some(origin) = &origin {
         origin.check(&root.read_all(&origin.file).map_err(failed)?, &root.name())?;
     }

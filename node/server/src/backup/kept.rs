@@ -30,7 +30,7 @@ use super::{
     pruning::{self, Collection, is_name, new_name, prune, read_kept},
 };
 use crate::{
-    api::{Adapter, Answers, Ask, ask},
+    api::{Adapter, Answers, Ask, Service, ask},
     codes,
     error::ApiError,
 };
@@ -53,12 +53,12 @@ pub async fn backup_and_keep(
     keep: NonZeroUsize,
 ) -> Result<Backup, ApiError> {
     let options = BackupOptions { rate, keep: Some(keep), ..BackupOptions::default() };
-    add(answers, directory, &options).await.map(|outcome| outcome.backup)
+    add(&Adapter(answers), directory, &options).await.map(|outcome| outcome.backup)
 }
 
 /// Adds a backup to those in a directory.
 pub(super) async fn add(
-    answers: &dyn Answers,
+    service: &dyn Service,
     directory: &Path,
     options: &BackupOptions,
 ) -> Result<BackupOutcome, ApiError> {
@@ -69,7 +69,7 @@ pub(super) async fn add(
     let failed = |error: io::Error| {
         ApiError::new(&codes::FILE, format!("failed to keep backups in {}: {error}", directory.display()))
     };
-    let cluster = ask::ClusterStatus.send(&Adapter(answers)).await?;
+    let cluster = ask::ClusterStatus.send(service).await?;
     let next = directory.join(NEXT);
     check_target(&next)?;
     let _lock =
@@ -82,7 +82,7 @@ pub(super) async fn add(
     own.retain(|backup| is_of_cluster(&backup.manifest));
     if options.dry_run {
         let latest = own.last().map(|latest| open_backup(&directory.join(&latest.name))).transpose()?.flatten();
-        let mut done = preview(answers, directory, latest, options).await?;
+        let mut done = preview(service, directory, latest, options).await?;
         done.backup.directory = directory.location(&new_name(&done.backup.cut.recorded, own.last(), &names));
         pruning::preview(&directory, own, options, &mut done);
         return Ok(done);
@@ -96,7 +96,7 @@ pub(super) async fn add(
             shared.and_then(|()| latest.manifest.write(&disk)).map_err(failed)?;
         }
     }
-    let (manifest, mut done) = backup_in(answers, directory, &disk, options).await?;
+    let (manifest, mut done) = backup_in(service, directory, &disk, options).await?;
     // A chunk may have got its footer since, which only extends its file.
     let is_same = |other: &Manifest| other.cut == manifest.cut && other.names().eq(manifest.names());
     let same = own.last().filter(|latest| is_same(&latest.manifest)).map(|latest| latest.name.clone());
@@ -108,7 +108,7 @@ pub(super) async fn add(
     done.backup.directory = directory.location(&name);
     prune(&directory, own, (name, manifest), options, &mut done)?;
     remove_deleted(&directory.join(DELETED)).map_err(failed)?;
-    report_completed(answers, &done.backup).await;
+    report_completed(service, &done.backup).await;
     Ok(done)
 }
 

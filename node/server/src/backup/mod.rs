@@ -35,14 +35,18 @@ use std::{fs, path::Path, sync::Arc};
 
 use evener_store::{Disk, FileDisk, archive::Unavailable, chunk::CHUNK_DIR, error::OpenError};
 
-use crate::{api::Answers, codes, error::ApiError};
+use crate::{
+    api::{Adapter, Answers},
+    codes,
+    error::ApiError,
+};
 
 use manifest::{MANIFEST, Manifest};
 use tar_file::TarFile;
 
 pub use accept_loss::{AcceptedLoss, accept_loss};
 pub use compare::{Comparison, Difference, compare};
-pub use create::{BACKUP_RATE, Backup, backup};
+pub use create::{BACKUP_RATE, Backup, backup, backup_of};
 pub use directory::is_unused;
 pub use evener_cluster::restore::{Losses, RestorePoint, RestoredProcessor};
 pub use kept::backup_and_keep;
@@ -69,8 +73,8 @@ pub async fn backup_with_options(
     options: &BackupOptions,
 ) -> Result<BackupOutcome, ApiError> {
     match options.keep {
-        Some(_) => kept::add(answers, target, options).await,
-        None => create::update(answers, target, options).await,
+        Some(_) => kept::add(&Adapter(answers), target, options).await,
+        None => create::update(&Adapter(answers), target, options).await,
     }
 }
 

@@ -13,7 +13,11 @@ use super::{
     manifest::Manifest,
     restore::{Target, check_backup, open_node, restore_as},
 };
-use crate::{api::Answers, codes, error::ApiError};
+use crate::{
+    api::{Adapter, Answers},
+    codes,
+    error::ApiError,
+};
 
 /// Does what [`backup`](fn@super::backup) does with a directory.
 ///
@@ -21,7 +25,7 @@ use crate::{api::Answers, codes, error::ApiError};
 ///
 /// The disk holds another backup or cannot be written, or no node answers.
 pub async fn backup(answers: &dyn Answers, disk: &dyn Disk, rate: u64) -> Result<Backup, ApiError> {
-    backup_to(answers, disk, rate, Medium::Directory).await
+    backup_to(&Adapter(answers), disk, rate, Medium::Directory).await
 }
 
 /// Verifies the backup on `source`, and restores all of it onto the empty `target`.

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use super::BackupOptions;
 use crate::{
-    api::{Adapter, Answers, Ask, ask},
+    api::{Ask, Service, ask},
     codes,
     error::ApiError,
 };
@@ -27,14 +27,14 @@ pub(super) struct Origin {
 impl Origin {
     /// Asks for the members' addresses; returns `None` if the options name no server.
     pub(super) async fn of(
-        answers: &dyn Answers,
+        service: &dyn Service,
         options: &BackupOptions,
         is_for_bucket: bool,
     ) -> Result<Option<Self>, ApiError> {
         if options.servers.is_empty() {
             return Ok(None);
         }
-        let status = ask::ClusterStatus.send(&Adapter(answers)).await?;
+        let status = ask::ClusterStatus.send(service).await?;
         let members = status.members.iter().flat_map(|member| [member.http.as_str(), member.peer.as_str()]);
         // Many machines reach a bucket, and each has its own loopback addresses.
         let machine = fs::read_to_string("/proc/sys/kernel/hostname").ok().filter(|_| is_for_bucket);

@@ -15,7 +15,7 @@ use super::{
     chunk_copy::{ChunkCopy, FOOTER_END_BYTES, footer_hash},
 };
 use crate::{
-    api::{Adapter, Answers, Ask, BackupPart, BackupPurpose, BackupRequest, BackupStep, Cut, Rewrites, ask},
+    api::{Ask, BackupPart, BackupPurpose, BackupRequest, BackupStep, Cut, Rewrites, Service, ask},
     codes,
     error::ApiError,
 };
@@ -33,7 +33,7 @@ const OTHER_PART: &str = "it is not the requested part";
 
 /// A log up to a cut.
 pub(super) struct Source<'a> {
-    answers: &'a dyn Answers,
+    service: &'a dyn Service,
     /// The answer that began the backup.
     pub first: BackupPart,
     pub cut: Cut,
@@ -47,29 +47,29 @@ pub(super) struct Source<'a> {
 }
 
 /// Asks a node what the erasures up to entry `last`, or all of them, have rewritten.
-pub(super) async fn rewrites(answers: &dyn Answers, last: Option<u64>) -> Result<(BackupPart, Rewrites), ApiError> {
+pub(super) async fn rewrites(service: &dyn Service, last: Option<u64>) -> Result<(BackupPart, Rewrites), ApiError> {
     let step = BackupStep { purpose: BackupPurpose::Rewrites, part: BackupRequest { last, ..Default::default() } };
-    let part = step.send(&Adapter(answers)).await?;
+    let part = step.send(service).await?;
     let found = if part.bytes.is_empty() { Ok(Rewrites::default()) } else { serde_json::from_slice(&part.bytes) };
     Ok((part, found.map_err(|error| odd(&error.to_string()))?))
 }
 
 impl<'a> Source<'a> {
     /// Cuts the log, after waiting for the erasures that have begun. A `rate` of 0 sets no limit.
-    pub(super) async fn open(answers: &'a dyn Answers, rate: u64) -> Result<Self, ApiError> {
+    pub(super) async fn open(service: &'a dyn Service, rate: u64) -> Result<Self, ApiError> {
         let cut_of = |part: &BackupPart| part.cut.clone().ok_or_else(|| odd("the first part has no cut"));
-        let (mut first, mut found) = rewrites(answers, None).await?;
+        let (mut first, mut found) = rewrites(service, None).await?;
         let (erased_until, deadline) = (cut_of(&first)?.entry, Instant::now() + SWEEP_WAIT);
         if found.is_pending {
             while found.is_pending && Instant::now() < deadline {
                 sleep(SWEEP_POLL).await;
-                found = rewrites(answers, Some(erased_until)).await?.1;
+                found = rewrites(service, Some(erased_until)).await?.1;
             }
             // A later cut includes the footers of the rewritten chunks, which identify their versions.
-            first = rewrites(answers, None).await?.0;
+            first = rewrites(service, None).await?.0;
         }
         let (cut, rate) = (cut_of(&first)?, if rate == 0 { u64::MAX } else { rate });
-        Ok(Self { answers, first, cut, rewrites: found, erased_until, copied: 0, rate, begun: Instant::now() })
+        Ok(Self { service, first, cut, rewrites: found, erased_until, copied: 0, rate, begun: Instant::now() })
     }
 
     /// Describes its backup, without the files.
@@ -81,7 +81,7 @@ impl<'a> Source<'a> {
 
     /// Returns the next bytes of a chunk.
     pub(super) async fn part(&self, first: LogIndex, offset: u64) -> Result<BackupPart, ApiError> {
-        let part = ask::Backup(BackupRequest { offset, ..self.request(first) }).send(&Adapter(self.answers)).await?;
+        let part = ask::Backup(BackupRequest { offset, ..self.request(first) }).send(self.service).await?;
         let fits = part.end <= chunk_file_bytes_max(self.first.chunk_bytes);
         if fits && (part.chunk, part.offset) == (first.0, offset) { Ok(part) } else { Err(odd(OTHER_PART)) }
     }
@@ -105,8 +105,8 @@ impl<'a> Source<'a> {
                 break;
             }
             // It may be the result of a later erasure.
-            let (_, mut later) = rewrites(self.answers, None).await?;
-            let (_, mut own) = rewrites(self.answers, Some(self.erased_until)).await?;
+            let (_, mut later) = rewrites(self.service, None).await?;
+            let (_, mut own) = rewrites(self.service, Some(self.erased_until)).await?;
             let own = own.chunks.remove(&first.0).filter(|_| !own.is_pending);
             let versions = later.chunks.remove(&first.0).into_iter().chain(own).flatten();
             self.rewrites.chunks.entry(first.0).or_default().extend(versions);
@@ -133,8 +133,7 @@ impl<'a> Source<'a> {
                 break;
             }
             // This also starts the repair.
-            let checked =
-                ask::Backup(BackupRequest { verify: true, ..self.request(first) }).send(&Adapter(self.answers)).await;
+            let checked = ask::Backup(BackupRequest { verify: true, ..self.request(first) }).send(self.service).await;
             if !checked.is_ok_and(|part| part.verified.is_none_or(|it| it.damage.is_none())) {
                 sleep(REPAIR_WAIT).await;
             }

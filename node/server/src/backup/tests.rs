@@ -33,7 +33,7 @@ use super::{
     *,
 };
 use crate::{
-    api::{Answers, Reply, Request},
+    api::{Adapter, Answers, Reply, Request},
     settings::Size,
 };
 
@@ -73,7 +73,7 @@ fn disk(image: &DiskImage) -> MemoryDisk {
 }
 
 async fn back_up(node: &Node, calls: usize, disk: &MemoryDisk) -> Result<Backup, ApiError> {
-    backup_to(&Limited { node: node.clone(), left: calls.into() }, disk, u64::MAX, Medium::Directory).await
+    backup_to(&Adapter(&Limited { node: node.clone(), left: calls.into() }), disk, u64::MAX, Medium::Directory).await
 }
 
 fn verified(image: &DiskImage) -> Result<Report, ApiError> {
@@ -238,7 +238,7 @@ async fn a_backup_keeps_its_rate_and_has_no_limit_at_zero() {
         let answers = Limited { node, left: usize::MAX.into() };
         for (rate, seconds) in [(1 << 20, 3), (0, 0)] {
             let begun = tokio::time::Instant::now();
-            backup_to(&answers, &disk(&DiskImage::default()), rate, Medium::Directory).await.unwrap();
+            backup_to(&Adapter(&answers), &disk(&DiskImage::default()), rate, Medium::Directory).await.unwrap();
             assert_eq!(begun.elapsed().as_secs(), seconds, "{chunk_bytes:?} at {rate} bytes per second");
         }
     }

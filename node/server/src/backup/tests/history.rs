@@ -136,8 +136,8 @@ async fn p8_damage_on_one_of_several_servers_is_not_taken_for_another_history() 
     append(&node, 0..10).await;
     back_up(&node, usize::MAX, &target).await.unwrap();
     let servers = |parts: usize| PartlyDamaged { node: node.clone(), damaged_parts: parts.into() };
-    let error = backup_to(&servers(usize::MAX), &target, 0, Medium::Directory).await.unwrap_err();
+    let error = backup_to(&Adapter(&servers(usize::MAX)), &target, 0, Medium::Directory).await.unwrap_err();
     assert!(error.is(&codes::UNREADABLE), "{error}");
-    backup_to(&servers(2), &target, 0, Medium::Directory).await.unwrap();
+    backup_to(&Adapter(&servers(2)), &target, 0, Medium::Directory).await.unwrap();
     assert_eq!(verified(&target.image()).unwrap().events, Some(10));
 }
