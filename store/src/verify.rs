@@ -46,6 +46,8 @@ pub struct LogReport {
     pub tail: Option<Damaged>,
     /// The entries of `damage` that only mean that the archive could not be read.
     pub unavailable: Vec<Damage>,
+    /// The entry of `damage` that is a hollow frame which could not be applied.
+    pub hollow: Option<Damage>,
 }
 
 /// Damage, and the events that it affects.
@@ -351,7 +353,9 @@ impl<'a, 'b> Verification<'a, 'b> {
                 sealed.cloned()
             }
             Some(Err(why)) => {
-                self.report.damage.push(Damage::new(self.file_of(chunk), offset, why).with_frame(frame.index).into());
+                let damage = Damage::new(self.file_of(chunk), offset, why).with_frame(frame.index);
+                self.report.hollow = frame.is_hollow().then(|| damage.clone());
+                self.report.damage.push(damage.into());
                 self.applies = false;
                 sealed.cloned()
             }

@@ -12,7 +12,7 @@ use evener_store::{Checkpoint, Frame, FrameKind, Verdict, base::Base, codec::Enc
 use crate::{applied::view::StateView, raft::check_membership};
 
 /// Why a hollow entry cannot be applied.
-pub(crate) const COMPACTED: &str = "the entry was compacted, and no intact base replaces it";
+const COMPACTED: &str = "the entry was compacted, and no intact base replaces it";
 
 /// The state after the entries applied so far, as every node has it.
 #[derive(Default)]

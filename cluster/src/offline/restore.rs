@@ -45,7 +45,7 @@ pub use self::{
     plan::{Losses, Plan},
     rebase::rebase,
 };
-use super::replay::{COMPACTED, Replay};
+use super::replay::Replay;
 use crate::raft::group_of_one;
 
 /// Bytes that are copied or applied at a time.
@@ -239,7 +239,7 @@ impl Cut {
 /// Returns why not all entries of a log could be applied.
 fn check_applied(report: LogReport) -> Result<(), RestoreError> {
     match report.damage.into_iter().chain(report.tail).next() {
-        Some(damaged) if damaged.damage.found == COMPACTED => Err(RestoreError::Compacted),
+        Some(damaged) if report.hollow.as_ref() == Some(&damaged.damage) => Err(RestoreError::Compacted),
         Some(damaged) if report.unavailable.contains(&damaged.damage) => {
             let outage = std::io::Error::other(evener_store::archive::Unavailable(damaged.damage.found));
             Err(OpenError::io(format!("read {}", damaged.damage.file))(outage).into())

@@ -147,6 +147,6 @@ impl DirectoryReport {
     /// Returns whether the log has hollow entries without their base: see [`rebase`](super::restore::rebase).
     #[must_use]
     pub fn lacks_base(&self) -> bool {
-        self.log.damage.iter().any(|damaged| damaged.damage.found == super::replay::COMPACTED)
+        self.log.hollow.is_some()
     }
 }

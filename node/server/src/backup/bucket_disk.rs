@@ -33,8 +33,6 @@ pub(super) const WRITER: &str = "writer";
 /// The directory of the objects whose names begin with the number of a run.
 const RUNS: &str = "runs";
 
-pub(super) const OVERLAP: &str = "another backup has begun to write there, so this one has stopped";
-
 /// Reads below this length download only their range, until an object has had this many in a row.
 const SHORT_READ_BYTES: usize = 1 << 20;
 const SHORT_READS_MAX: usize = 8;
@@ -63,7 +61,20 @@ struct Shared {
     /// The number and the id of this run.
     writer: OnceLock<(u64, String)>,
     /// The first failure of the bucket. No request follows it, and it is reported in place of what looks like damage.
-    failure: OnceLock<String>,
+    failure: OnceLock<Failure>,
+}
+
+/// Why the bucket cannot be used, and what to do about it.
+struct Failure {
+    why: String,
+    hint: Option<&'static str>,
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        let replaced = "a later backup has probably replaced it: stop the schedule meanwhile, or back up with --keep";
+        Self { why: error.to_string(), hint: (error.kind() == io::ErrorKind::NotFound).then_some(replaced) }
+    }
 }
 
 impl BucketDisk {
@@ -74,22 +85,20 @@ impl BucketDisk {
             shared: Arc::new(Shared { bucket, lengths, cached, pinned, short_reads, writer, failure }),
             kept: None,
         };
-        disk.refresh().map_err(|error| disk.error(&error.to_string()))?;
+        disk.refresh().map_err(|error| disk.error(&error.into()))?;
         Ok(disk)
     }
 
     /// Returns the result of work on this disk, unless the bucket has failed meanwhile.
     pub(super) fn checked<T>(&self, result: Result<T, ApiError>) -> Result<T, ApiError> {
-        self.shared.failure.get().map_or(result, |why| Err(self.error(why)))
+        self.shared.failure.get().map_or(result, |failure| Err(self.error(failure)))
     }
 
-    fn error(&self, why: &str) -> ApiError {
+    fn error(&self, Failure { why, hint }: &Failure) -> ApiError {
         let error = ApiError::new(&codes::BUCKET, format!("failed to use {}: {why}", self.name()));
-        let replaced = "a later backup has probably replaced it: stop the schedule meanwhile, or back up with --keep";
-        match why {
-            OVERLAP => error.hint("complete backups are intact; run one backup per prefix at a time"),
-            _ if why.starts_with("NoSuchKey") => error.hint(replaced),
-            _ => error,
+        match hint {
+            Some(hint) => error.hint(*hint),
+            None => error,
         }
     }
 
@@ -126,8 +135,8 @@ impl BucketDisk {
         match created {
             Ok(()) => self.read_back(name, bytes),
             Err(error) if error.kind() == io::ErrorKind::Unsupported => self.upload(name, bytes),
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(self.fail(OVERLAP.into())),
-            Err(error) => Err(self.fail(error.to_string())),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(self.overlap()),
+            Err(error) => Err(self.fail(error)),
         }
     }
 
@@ -156,7 +165,7 @@ impl BucketDisk {
         if found == *own && runs.iter().all(|(name, _)| run_of(name) <= Some(*run)) {
             Ok(())
         } else {
-            Err(self.fail(OVERLAP.into()))
+            Err(self.overlap())
         }
     }
 
@@ -164,8 +173,14 @@ impl BucketDisk {
         self.kept.as_ref().filter(|_| file == MANIFEST).map_or_else(|| file.into(), |kept| format!("{kept}/{file}"))
     }
 
-    pub(super) fn fail(&self, why: String) -> io::Error {
-        io::Error::other(self.shared.failure.get_or_init(|| why).clone())
+    /// Stops this backup in favour of another one.
+    pub(super) fn overlap(&self) -> io::Error {
+        let why = "another backup has begun to write there, so this one has stopped".into();
+        self.fail(Failure { why, hint: Some("complete backups are intact; run one backup per prefix at a time") })
+    }
+
+    fn fail(&self, failure: impl Into<Failure>) -> io::Error {
+        io::Error::other(self.shared.failure.get_or_init(|| failure.into()).why.clone())
     }
 
     /// Sends a request, and returns the function that waits for its reply.
@@ -174,7 +189,7 @@ impl BucketDisk {
         if self.shared.failure.get().is_none() {
             send(&*self.shared.bucket, Box::new(move |result| drop(reply.send(result))));
         }
-        move || result.recv().map_err(io::Error::other).and_then(|it| it).map_err(|error| self.fail(error.to_string()))
+        move || result.recv().map_err(io::Error::other).and_then(|it| it).map_err(|error| self.fail(error))
     }
 
     /// Passes the consecutive ranges of an object to `take`, each with its offset.
@@ -185,7 +200,7 @@ impl BucketDisk {
             for (range, wait) in ranges.iter().zip(sent.collect::<Vec<_>>()) {
                 let bytes = wait()?;
                 if bytes.len() as u64 != range.end - range.start {
-                    return Err(self.fail(format!("{name} has changed its length")));
+                    return Err(self.fail(io::Error::other(format!("{name} has changed its length"))));
                 }
                 take(range.start as usize, bytes);
             }
@@ -211,7 +226,11 @@ impl BucketDisk {
         let mut is_same = true;
         self.download(name, bytes.len() as u64, |offset, part| is_same &= bytes[offset..].starts_with(&part))?;
         self.shared.lengths.lock().insert(name.into(), bytes.len() as u64);
-        if is_same { Ok(()) } else { Err(self.fail(format!("it returns other bytes of {name} than it was sent"))) }
+        if is_same {
+            Ok(())
+        } else {
+            Err(self.fail(io::Error::other(format!("it returns other bytes of {name} than it was sent"))))
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use evener_store::{Disk, archive::Bucket, disk::Op};
 
 use super::{
     Backup, BackupOptions, BackupOutcome, OpenBackup, Report, Restore, RestoreOptions, RestoreOutcome,
-    bucket_disk::{BucketDisk, OVERLAP, WRITER, run_of},
+    bucket_disk::{BucketDisk, WRITER, run_of},
     create::{Copy, Medium, not_written, report_completed, unnamed},
     manifest::{MANIFEST, Manifest},
     origin::Origin,
@@ -114,7 +114,7 @@ async fn write(service: &dyn Service, root: &BucketDisk, options: &BackupOptions
     }
     let run = Run::begin(root).map_err(failed)?;
     if kept(root) != names || read_single(root)? != single {
-        return Err(failed(root.fail(OVERLAP.into())));
+        return Err(failed(root.overlap()));
     }
     origin.map_or(Ok(()), |origin| root.write_all(origin.file.clone(), origin.encode())).map_err(failed)?;
     let (manifest, mut done) = copy.finish(run.condemned.clone()).await?;
