@@ -12,14 +12,14 @@ use tracing_opentelemetry::OpenTelemetrySpanExt;
 ///
 /// The subscriber needs a layer of `tracing-opentelemetry` 0.34 that accepts the target `evener` at the level `info`.
 pub fn propagate() {
-    Propagator { context_of, set_parent }.install();
+    Propagator::new(context_of, set_parent).install();
 }
 
 fn context_of(span: &Span) -> Option<TraceContext> {
     let context = Some(span.context()).filter(|context| context.span().span_context().is_sampled())?;
     let mut fields = HashMap::new();
     TraceContextPropagator::new().inject_context(&context, &mut fields);
-    Some(TraceContext { parent: fields.remove(PARENT)?, state: fields.remove(STATE).unwrap_or_default() })
+    Some(TraceContext::new(fields.remove(PARENT)?, fields.remove(STATE).unwrap_or_default()))
 }
 
 fn set_parent(span: &Span, parent: &TraceContext) {

@@ -24,6 +24,7 @@ static PROPAGATOR: OnceLock<Propagator> = OnceLock::new();
 
 /// Converts between spans and their W3C form.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct Propagator {
     /// Returns the context of a span, if the span is sampled.
     pub context_of: fn(&Span) -> Option<TraceContext>,
@@ -32,6 +33,12 @@ pub struct Propagator {
 }
 
 impl Propagator {
+    /// Creates one from its two conversions.
+    #[must_use]
+    pub const fn new(context_of: fn(&Span) -> Option<TraceContext>, set_parent: fn(&Span, &TraceContext)) -> Self {
+        Self { context_of, set_parent }
+    }
+
     /// Turns tracing on for this process. Only the first call has an effect.
     pub fn install(self) {
         PROPAGATOR.get_or_init(|| self);
@@ -64,6 +71,7 @@ fn variable(name: &str) -> Option<String> {
 
 /// The place of a span in its trace. The texts are not validated.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct TraceContext {
     /// The value of `traceparent`.
     pub parent: String,
@@ -72,6 +80,12 @@ pub struct TraceContext {
 }
 
 impl TraceContext {
+    /// Creates one from the values of `traceparent` and `tracestate`.
+    #[must_use]
+    pub const fn new(parent: String, state: String) -> Self {
+        Self { parent, state }
+    }
+
     pub fn of_span(span: &Span) -> Option<Self> {
         (PROPAGATOR.get()?.context_of)(span)
     }

@@ -54,7 +54,8 @@ struct Claim {
 
 impl Group {
     pub(super) fn new(now: Instant) -> Self {
-        let last = ReportedSegment { is_assumed: true, ..ReportedSegment::default() };
+        let mut last = ReportedSegment::default();
+        last.is_assumed = true;
         Self {
             application: String::new(),
             mode: String::new(),
@@ -130,26 +131,23 @@ impl Group {
     }
 
     pub(super) fn reported(&self, now: Instant, name: String, id: String) -> ReportedProcessor {
-        let segment = |claim: &Claim| ReportedSegment {
-            owner: claim.owner.and_then(|owner| self.members.get(&owner)).map(|it| it.client.clone()),
-            is_abandoned: claim.owner.is_none() && now >= claim.seen + CLAIM_WAIT,
-            ..claim.last.clone()
+        let segment = |claim: &Claim| {
+            let mut segment = claim.last.clone();
+            segment.owner = claim.owner.and_then(|owner| self.members.get(&owner)).map(|it| it.client.clone());
+            segment.is_abandoned = claim.owner.is_none() && now >= claim.seen + CLAIM_WAIT;
+            segment
         };
-        let mut instances: Vec<_> = self.members.values().map(|it| it.client.clone()).collect();
-        instances.sort_unstable();
-        ReportedProcessor {
-            name,
-            id,
-            is_absent: false,
-            application: self.application.clone(),
-            mode: self.mode.clone(),
-            instances,
-            running: self.members.values().filter(|it| it.is_running).count(),
-            has_failed: self.members.values().any(|it| it.has_failed),
-            is_unbalanced: !self.moves().is_empty(),
-            beyond_head: self.beyond_head,
-            segments: self.claims.values().map(segment).collect(),
-        }
+        let mut reported = ReportedProcessor::default();
+        (reported.name, reported.id) = (name, id);
+        (reported.application, reported.mode) = (self.application.clone(), self.mode.clone());
+        reported.instances = self.members.values().map(|it| it.client.clone()).collect();
+        reported.instances.sort_unstable();
+        reported.running = self.members.values().filter(|it| it.is_running).count();
+        reported.has_failed = self.members.values().any(|it| it.has_failed);
+        reported.is_unbalanced = !self.moves().is_empty();
+        reported.beyond_head = self.beyond_head;
+        reported.segments = self.claims.values().map(segment).collect();
+        reported
     }
 
     fn moves(&self) -> Vec<(u32, Uuid)> {
@@ -198,8 +196,8 @@ impl Group {
             while let Some(larger) = larger.as_ref().filter(|it| it.last.mask < part.mask)
                 && let Some(sibling @ Segment { id, mask }) = part.sibling()
             {
-                let last =
-                    ReportedSegment { id, mask, token: claim.last.token, is_assumed: true, ..larger.last.clone() };
+                let mut last = larger.last.clone();
+                (last.id, last.mask, last.token, last.is_assumed) = (id, mask, claim.last.token, true);
                 self.claims.insert(id, Claim { last, owner: None, seen: claim.seen });
                 part = part.merge(sibling).expect("siblings can be merged");
             }
@@ -215,12 +213,9 @@ pub(super) fn token(status: &SegmentStatus, head: u64) -> u64 {
 
 fn segment(status: &SegmentStatus, head: u64) -> Option<ReportedSegment> {
     let parts = u32::try_from(status.one_part_of).ok().filter(|it| it.is_power_of_two() && *it <= SEGMENTS_MAX)?;
-    Some(ReportedSegment {
-        id: u32::try_from(status.segment_id).ok().filter(|id| *id < parts)?,
-        mask: parts - 1,
-        token: token(status, head),
-        is_replaying: status.replaying,
-        error: Some(shortened(&status.error_state)).filter(|it| !it.is_empty()),
-        ..ReportedSegment::default()
-    })
+    let mut segment = ReportedSegment::default();
+    segment.id = u32::try_from(status.segment_id).ok().filter(|id| *id < parts)?;
+    (segment.mask, segment.token, segment.is_replaying) = (parts - 1, token(status, head), status.replaying);
+    segment.error = Some(shortened(&status.error_state)).filter(|it| !it.is_empty());
+    Some(segment)
 }

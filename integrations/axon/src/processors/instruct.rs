@@ -54,6 +54,7 @@ impl Processors {
                 self.reshape(key, id, Request::MergeEventProcessorSegment(segment(key, id))).await?;
             }
             Instruction::Forget => _ = self.groups.lock().remove(key),
+            other => return Err(format!("the processors of Axon applications do not support {other:?}")),
         }
         Ok(())
     }

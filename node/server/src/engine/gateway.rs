@@ -33,6 +33,7 @@ pub trait Gateway: Send + Sync {
 /// A processor that runs in an application.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
+#[non_exhaustive]
 pub struct ReportedProcessor {
     /// The name that commands take; see [`processor_name`].
     pub name: String,
@@ -61,6 +62,7 @@ pub struct ReportedProcessor {
 /// A segment of a [`ReportedProcessor`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
+#[non_exhaustive]
 pub struct ReportedSegment {
     /// Its id.
     pub id: u32,
@@ -91,6 +93,7 @@ impl ReportedSegment {
 /// A change to a [`ReportedProcessor`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
 pub enum Instruction {
     /// Stop it on all instances.
     Pause,
