@@ -43,21 +43,7 @@ pub fn restore(source: &Arc<dyn Disk>, target: &Arc<dyn Disk>, new: NewCluster) 
 ///
 /// # Errors
 ///
-/// Those of [`restore`], or the bucket fails.
-pub fn restore_from_bucket(
-    bucket: Arc<dyn Bucket>,
-    name: Option<&str>,
-    target: &Arc<dyn Disk>,
-    new: NewCluster,
-) -> Result<Restore, ApiError> {
-    restore_from_bucket_with(bucket, name, target, new, &RestoreOptions::default())
-}
-
-/// Does what [`restore_from_bucket`] does, with all options.
-///
-/// # Errors
-///
-/// The same, or the disk is too small.
+/// Those of [`restore`], the bucket fails, or the disk is too small.
 pub fn restore_from_bucket_with(
     bucket: Arc<dyn Bucket>,
     name: Option<&str>,
