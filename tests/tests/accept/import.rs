@@ -172,6 +172,33 @@ fn events_of_axon_server_and_kurrentdb_are_converted() {
 }
 
 #[test]
+fn events_of_axon_server_are_converted_from_the_json_of_protobuf() {
+    let axon = |data: &str| {
+        let metadata = json!({
+            "user": {"textValue": "u"}, "tries": {"numberValue": "7"}, "urgent": {"booleanValue": false}, "none": {},
+            "object": {"bytesValue": {"type": "org.Id"}},
+        });
+        let event = json!({
+            "messageIdentifier": "m", "aggregateIdentifier": "p-1", "timestamp": "1740873600500",
+            "payload": {"type": "org.Shipped", "revision": "2", "data": data}, "metaData": metadata,
+        });
+        event.to_string().replace(r#""data":"","#, "").replace(r#","data":"""#, "")
+    };
+    let expected = json!({
+        "id": "m", "type": "org.Shipped", "subject": "p-1", "time": "2025-03-02T00:00:00.5Z", "sequencenumber": 0,
+        "payloadrevision": "2", "data": {"kg": 1}, "user": "u", "tries": 7, "urgent": false, "none": null,
+        "object": r#"{"type":"org.Id"}"#,
+    });
+    check(&axon("eyJrZyI6MX0="), "", &[expected]);
+    check(&axon("PGEvPg=="), "", &[json!({"data": "<a/>", "datacontenttype": "application/xml"})]);
+    check(&axon(""), "", &[json!({"type": "org.Shipped", "data": null, "data_base64": null})]);
+    // The second payload would also pass for a JSON number after white space.
+    for binary in ["rO0ABQ==", "Cg0xMjM0NTY3ODkwMTIz"] {
+        check(&axon(binary), "", &[json!({"data": null, "data_base64": binary})]);
+    }
+}
+
+#[test]
 fn escapes_and_unicode_spaces_change_no_event() {
     let plain = r#"{"type":"t","to":{"name":"Zoë/\""}}"#;
     let escaped = plain.replace('ë', "\\u00eb").replace('/', "\\/");

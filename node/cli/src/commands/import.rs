@@ -1,6 +1,8 @@
 //! `evener import FILE|-`: events are appended in the order of the file, hundreds per append, one append after the
 //! other. Appends are atomic and, by their ids, idempotent, so an interrupted import can simply be run again.
 
+mod axon;
+mod foreign;
 #[cfg(feature = "testing")]
 pub mod fuzz;
 mod input;

@@ -31,6 +31,8 @@ fn samples() -> Vec<Vec<u8>> {
         r#"[{"type":"t","time":1740873600,"tags":{"k":"v"},"data":{"a":["\u00eb"]},"User ID":7}]"#,
         r#"{"events":[{"type":"t","cents":100}]}"#,
         r#"data:{"messageIdentifier":"m","aggregateIdentifier":"a","payload":{"type":"t","data":"<a/>"}}"#,
+        r#"{"messageIdentifier":"m","timestamp":"1740873600500","payload":{"type":"t","data":"e30="},
+            "metaData":{"n":{"numberValue":"7"}}}"#,
         r#"{"links":[],"entries":[{"eventId":"1","eventType":"t","eventNumber":0,"streamId":"a","data":"{}"}]}"#,
     ];
     let utf16 = format!("\u{feff}{table}").encode_utf16().flat_map(u16::to_le_bytes).collect();
