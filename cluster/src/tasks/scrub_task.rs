@@ -92,6 +92,8 @@ async fn chunks(node: &Cluster) {
 
 /// Clears the open chunk after its last frame, unless so many bytes there are zeros.
 pub(super) async fn clear_tail(node: &Cluster, search_bytes: u64) {
+    // The file is shorter for a moment, which a repair would take for a failure of the disk.
+    let _one = node.storage.copying.lock().await;
     let journal = node.journal.clone();
     // A read fails if the chunk is sealed meanwhile. A failed write stops the journal, which reports it.
     if let Err(error) = blocking::write(move |done| journal.clear_tail(search_bytes, done)).await {

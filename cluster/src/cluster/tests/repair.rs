@@ -434,3 +434,21 @@ async fn a_vote_that_waits_for_a_slow_disk_is_not_taken_for_damage() {
     journal.save_vote("next".into(), Box::new(drop));
     assert_eq!(journal.damaged_small_file(), None);
 }
+
+/// One misdirected write starts both the repair of a frame and the clearing of what follows it.
+#[tokio::test(start_paused = true)]
+async fn p8_the_open_chunk_is_not_shortened_during_a_repair() {
+    let cluster = TestCluster::bootstrapped(1, 3).await;
+    cluster.append(1, 0).await.unwrap();
+    pass(Duration::from_secs(2)).await;
+    let (node, disk) = (&cluster.nodes[&2], &cluster.disks[&2]);
+    let open = node.journal.chunks().pop().unwrap();
+    let file = evener_store::chunk::chunk_file(open.first);
+    let repairing = node.storage.copying.lock().await;
+    disk.perform(vec![Op::Write { file: file.clone(), offset: open.bytes, bytes: vec![0xa5].into() }]).unwrap();
+    pass(Duration::from_secs(12)).await;
+    assert_eq!(disk.read(&file, open.bytes, 1).unwrap(), [0xa5]);
+    drop(repairing);
+    pass(Duration::from_secs(12)).await;
+    assert_eq!(disk.read(&file, open.bytes, 1).unwrap(), [0]);
+}
