@@ -48,6 +48,20 @@ impl Database {
         totals.into_iter().collect()
     }
 
+    /// Waits until the hook of a replay has cleared the entries.
+    async fn until_cleared(&self) {
+        let cleared = "SELECT position FROM entries WHERE cleared LIMIT 1";
+        let is_cleared = async || match self {
+            Self::Postgres(pool) => matches!(sqlx::query(cleared).fetch_optional(pool).await, Ok(Some(_))),
+            Self::Sqlite(pool) => matches!(sqlx::query(cleared).fetch_optional(pool).await, Ok(Some(_))),
+        };
+        let mut progress = Progress::begin();
+        while !is_cleared().await {
+            assert!(progress.continues(()), "the replay does not begin");
+            pause().await;
+        }
+    }
+
     /// Waits until this part of the events took effect.
     async fn reach(&self, part: u64, parts: u64) {
         let mut progress = Progress::begin();
@@ -134,6 +148,7 @@ async fn disturb(mut cluster: TestCluster, database: Database, crash: impl Fn())
     database.assert_exact().await;
 
     cluster.run_ok(&["processor", "reset", "ledger", "--to", "beginning", "--yes"]).await;
+    database.until_cleared().await;
     database.reach(1, 2).await;
     let killed = cluster.running().pop().unwrap();
     cluster.kill(&killed).await;
