@@ -45,5 +45,5 @@ fn begin(caller: &Caller, headers: &HeaderMap, request: &mut Request) -> Option<
     }
     let parent = headers.get(trace::PARENT)?.to_str().ok()?.to_owned();
     let states: Vec<_> = headers.get_all(trace::STATE).iter().filter_map(|value| value.to_str().ok()).collect();
-    Some(AppendSpan::begin(Some(TraceContext { parent, state: states.join(",") }), request, &caller.limits_in_force()))
+    Some(AppendSpan::begin(Some(TraceContext::new(parent, states.join(","))), request, &caller.limits_in_force()))
 }
