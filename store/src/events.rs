@@ -339,9 +339,8 @@ impl EventReader {
         if let Some(empty) = self.dropped_block(context, from) {
             return Ok(empty);
         }
-        let shared = self
-            .blocks
-            .get_or_fetch((context, self.index.version(context)), from, |max| self.fetch_block(context, from, max))?;
+        let fetch = |max| self.fetch_block(context, from, events_max, max);
+        let shared = self.blocks.get_or_fetch((context, self.index.version(context)), from, fetch)?;
         Ok(Block::new(shared, from, events_max, bytes_max))
     }
 
@@ -359,14 +358,25 @@ impl EventReader {
         bytes_max: usize,
     ) -> Result<Block, ReadError> {
         let version = self.index.version(context);
-        let fetched = self.fetch_block(context, from, events_max.clamp(1, BLOCK_EVENTS_MAX));
+        let fetched = self.fetch_block(context, from, events_max, events_max.clamp(1, BLOCK_EVENTS_MAX));
         let shared = self.blocks.get_or_fetch((context, version), from, |_| fetched)?;
         Ok(Block::new(shared, from, events_max, bytes_max))
     }
 
-    /// Fetches at most `max` events from `from`, at most a block.
-    fn fetch_block(&self, context: ContextId, from: Position, max: usize) -> Result<BlockEvents, ReadError> {
-        let locations = self.index.run(context, from, max)?;
+    /// Fetches at most `max` events from `from`, at most a block. Those after the `wanted` ones are for later readers,
+    /// which is not worth a download.
+    fn fetch_block(
+        &self,
+        context: ContextId,
+        from: Position,
+        wanted: usize,
+        max: usize,
+    ) -> Result<BlockEvents, ReadError> {
+        let mut locations = self.index.run(context, from, max)?;
+        let spare = locations.get(wanted.max(1)..).unwrap_or_default();
+        if spare.first().into_iter().chain(spare.last()).any(|event| self.journal.is_archived(event.index)) {
+            locations.truncate(wanted.max(1));
+        }
         let (mut events, mut bytes_fetched) = (Vec::with_capacity(locations.len()), 0);
         self.fetch_each(&locations, BLOCK_BYTES_MAX, |location, own, payload, bytes| {
             events.push(BlockEvent::new(own, location.index, location.recorded, payload.slice_ref(bytes)));

@@ -1,4 +1,4 @@
-//! What a leader downloads while it looks for the end of a follower's log.
+//! What a node downloads unasked: as a leader that looks for the end of a follower's log, and after a single event.
 
 use evener_store::archive::MemoryBucket;
 
@@ -47,4 +47,21 @@ async fn a_follower_that_was_cut_off_gets_archived_entries() {
     cluster.until("most is archived", |it| it.nodes[&leader].journal.is_archived(most)).await;
     cluster.net.heal();
     cluster.until("it has caught up", |it| it.nodes[&follower].status().applied > most).await;
+}
+
+/// The retry of a dead letter reads its event like this.
+#[tokio::test(start_paused = true)]
+async fn a_block_of_one_archived_event_downloads_no_later_chunks() {
+    let cluster = TestCluster::configured(3, 1, archiving).await;
+    for id in 0..400 {
+        cluster.append(1, id).await.unwrap();
+    }
+    let node = &cluster.nodes[&1];
+    let most = LogIndex(node.status().applied.0 - 80);
+    cluster.until("most is archived", |it| it.nodes[&1].journal.is_archived(most)).await;
+    pass(Duration::from_secs(3)).await;
+    let downloaded = || BUCKET.with(|bucket| *bucket.bytes_read.lock());
+    let before = downloaded();
+    assert_eq!(node.events().block(ContextId::DEFAULT, Position(100), 1, 1).unwrap().next(), Position(101));
+    assert!((1..=2 * CHUNK_BYTES_MIN).contains(&(downloaded() - before)), "{} bytes", downloaded() - before);
 }
