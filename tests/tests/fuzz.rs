@@ -15,7 +15,7 @@ use std::{
 
 use evener_tests::fuzz::decoders;
 
-/// The number of inputs per decoder: all together take less than a minute on two cores.
+/// The number of inputs per decoder, which keeps the test to a few minutes of CPU time.
 const INPUTS: u64 = 100_000;
 /// The decoders that get a tenth of the inputs, because they clear large buffers for each.
 const SLOW: [&str; 1] = ["import"];
