@@ -134,7 +134,8 @@ fn refusals(call: &Call, log: &[LogEvent]) -> Vec<String> {
             let condition = &call.request.conditions[*condition as usize];
             let logged = usize::try_from(position.0).ok().and_then(|position| log.get(position));
             !logged.is_some_and(|logged| {
-                logged.event.kind == *kind
+                // A refusal does not wait for the archive to learn the type.
+                (logged.event.kind == *kind || kind == "unknown")
                     && *position >= condition.marker
                     && condition.criteria.matches_event(&logged.event)
             })

@@ -26,8 +26,22 @@ pub fn check(history: &History, processor: &str, lends: bool, report_time_max: D
             // Taking a loan back from an interrupted node renews the owner's claim, which fences its progress too.
             let is_renewed = lends && again.node == first.node && again.epoch > first.epoch;
             let recently = first.during.start.saturating_sub(report_time_max)..=again.during.start;
-            let borrower = || unused.iter().position(|(_, at)| is_renewed && recently.contains(at));
-            own.or_else(borrower).map(|nth| unused.remove(nth)).is_none()
+            // Without a leader, that can be long after the interruption. The borrower handles nothing meanwhile.
+            let is_away = |node, at| {
+                let since = at..*recently.start();
+                at <= *recently.end()
+                    && !history.handlings.iter().any(|it| it.node == node && since.contains(&it.during.start))
+            };
+            let borrower = || {
+                unused.iter().position(|(node, at)| {
+                    is_renewed && (recently.contains(at) || (*node != first.node && is_away(*node, *at)))
+                })
+            };
+            // A former owner that wakes up may begin a call before it notices that its session has ended.
+            let is_stale = again.epoch < first.epoch;
+            let former =
+                || unused.iter().position(|(node, at)| is_stale && *node == again.node && recently.contains(at));
+            own.or_else(borrower).or_else(former).map(|nth| unused.remove(nth)).is_none()
         })?[0];
         Some(format!("{processor}: {position} was handled {} times, and no fault followed {repeated:?}", all.len()))
     });
@@ -45,7 +59,7 @@ fn end_of_batch(history: &History, handling: &Handling) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::id::NodeId;
+    use evener_core::id::{Epoch, NodeId};
 
     use super::*;
     use crate::oracle::samples::handling_during;
@@ -65,5 +79,26 @@ mod tests {
         assert_eq!(violations(&[1, 20], &[]), 1);
         assert_eq!(violations(&[1, 20], &[(2, 2)]), 1, "another node");
         assert_eq!(violations(&[1, 20], &[(1, 0), (1, 10)]), 1, "too early, and too late");
+    }
+
+    #[test]
+    fn a_renewed_claim_repeats_an_event_only_while_a_borrower_is_away() {
+        let mut history = History::default();
+        history.handlings.extend([1, 2].map(|epoch| Handling { epoch: Epoch(epoch), ..handling_during(0, 20..20) }));
+        history.interruptions.push((NodeId(2), Duration::from_secs(3)));
+        assert_eq!(check(&history, "p", true, Duration::from_secs(5)), []);
+        history.handlings.push(Handling { node: NodeId(2), ..handling_during(1, 9..9) });
+        assert_eq!(check(&history, "p", true, Duration::from_secs(5)).len(), 1);
+    }
+
+    #[test]
+    fn a_former_owner_repeats_an_event_only_after_its_own_interruption() {
+        for (epoch, interrupted, expected) in [(1, 2, 0), (1, 3, 1), (3, 2, 1)] {
+            let mut history = History::default();
+            history.handlings.push(Handling { epoch: Epoch(2), ..handling_during(0, 4..4) });
+            history.handlings.push(Handling { epoch: Epoch(epoch), node: NodeId(2), ..handling_during(0, 9..9) });
+            history.interruptions.push((NodeId(interrupted), Duration::from_secs(3)));
+            assert_eq!(check(&history, "p", false, Duration::from_secs(5)).len(), expected);
+        }
     }
 }
