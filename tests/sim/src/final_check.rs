@@ -67,7 +67,9 @@ fn check_handlings(plan: &Plan, lease: Duration, state: &State, history: &Histor
         let until = replaced.map_or(Position(log.len() as u64), operators::handled_until);
         violations.extend(oracle::handled::check(history, log, name, sequencing, until));
         violations.extend(oracle::delivered::check(history, log, name, sequencing));
-        violations.extend(oracle::repeats::check(history, name, *on_error == OnError::SetAside, lease + PROGRESS_WAIT));
+        // A node whose disk is full stops renewing its session after one lease, and loses it within the next.
+        let report_time_max = 2 * lease + PROGRESS_WAIT;
+        violations.extend(oracle::repeats::check(history, name, *on_error == OnError::SetAside, report_time_max));
     }
     violations
 }
