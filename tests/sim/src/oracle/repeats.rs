@@ -41,7 +41,7 @@ pub fn check(history: &History, processor: &str, lends: bool, report_time_max: D
             let is_stale = again.epoch < first.epoch;
             let former =
                 || unused.iter().position(|(node, at)| is_stale && *node == again.node && recently.contains(at));
-            own.or_else(borrower).or_else(former).map(|nth| unused.remove(nth)).is_none()
+            borrower().or(own).or_else(former).map(|nth| unused.remove(nth)).is_none()
         })?[0];
         Some(format!("{processor}: {position} was handled {} times, and no fault followed {repeated:?}", all.len()))
     });
