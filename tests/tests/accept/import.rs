@@ -176,7 +176,7 @@ fn events_of_axon_server_are_converted_from_the_json_of_protobuf() {
     let axon = |data: &str| {
         let metadata = json!({
             "user": {"textValue": "u"}, "tries": {"numberValue": "7"}, "urgent": {"booleanValue": false}, "none": {},
-            "object": {"bytesValue": {"type": "org.Id"}},
+            "object": {"bytesValue": {"data": "AP8=", "revision": "", "type": "org.Id"}},
         });
         let event = json!({
             "messageIdentifier": "m", "aggregateIdentifier": "p-1", "timestamp": "1740873600500",
@@ -187,7 +187,7 @@ fn events_of_axon_server_are_converted_from_the_json_of_protobuf() {
     let expected = json!({
         "id": "m", "type": "org.Shipped", "subject": "p-1", "time": "2025-03-02T00:00:00.5Z", "sequencenumber": 0,
         "payloadrevision": "2", "data": {"kg": 1}, "user": "u", "tries": 7, "urgent": false, "none": null,
-        "object": r#"{"type":"org.Id"}"#,
+        "object": r#"{"type":"org.Id","data":"AP8="}"#,
     });
     check(&axon("eyJrZyI6MX0="), "", &[expected]);
     check(&axon("PGEvPg=="), "", &[json!({"data": "<a/>", "datacontenttype": "application/xml"})]);

@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::{
     foreign::{renamed, with_content},
-    record::{Problem, Record, compact, quoted},
+    record::{Problem, Record, quoted},
 };
 
 /// The attributes that come from the fields of `Event`, and from those of its payload, a `SerializedObject`.
@@ -18,6 +18,9 @@ const OF_EVENT: [(&str, &str); 4] = [
     ("time", "timestamp"),
 ];
 const OF_PAYLOAD: [(&str, &str); 2] = [("type", "type"), ("payloadrevision", "revision")];
+
+/// The fields of a `SerializedObject` in the metadata. Their fixed order makes all exports of an event equal.
+const OF_OBJECT: [(&str, &str); 3] = [("type", "type"), ("revision", "revision"), ("data", "data")];
 
 /// Returns the attributes of an `Event`; `None` for any other record.
 pub(super) fn convert(record: &Record) -> Result<Option<Record>, Problem> {
@@ -60,7 +63,7 @@ fn plain_metadata(json: &str) -> Option<String> {
         [(kind, json)] => match kind.as_str() {
             "textValue" | "booleanValue" | "doubleValue" => Some(json.clone()),
             "numberValue" => integer(json),
-            "bytesValue" => Some(quoted(compact(json))),
+            "bytesValue" => Some(quoted(renamed(&Record::parse(json)?, &OF_OBJECT).to_json())),
             _ => None,
         },
         _ => None,
