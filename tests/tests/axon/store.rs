@@ -26,7 +26,7 @@ use evener_tests::test_cluster::TestCluster;
 use futures::{StreamExt, TryStreamExt, stream};
 
 pub(crate) use self::{dcb::tagged, format::samples};
-use crate::EVENER;
+use crate::{EVENER, bus::clients::until};
 
 /// A cluster whose nodes serve Axon's protocol.
 pub(crate) struct Nodes {
@@ -42,6 +42,9 @@ impl Nodes {
             cluster.add_node(&name, &[args, &["--axon-listen", &port.address()]].concat()).await;
             ports.insert(name, port);
         }
+        // A node forgets the reports that reach it before it is the host. Unlike applications, tests report only once.
+        let is_host = |name: &String| std::fs::read_to_string(cluster.log(name)).unwrap().contains("host=Here");
+        until(async || ports.keys().any(is_host)).await;
         Self { cluster, ports }
     }
 
