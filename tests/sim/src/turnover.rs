@@ -42,6 +42,10 @@ async fn leave(cluster: &SimCluster, machine: &Arc<Machine>) {
     machine.set_leaving(true);
     let number = node_id_of(cluster, machine).await;
     while !machine.leave().await && !is_removed(cluster, machine, number) {
+        // Nothing else restarts a leaving node whose disk has failed.
+        if machine.process().is_some_and(|process| process.cluster.stopped().borrow().is_some()) {
+            machine.kill();
+        }
         cluster.start(machine);
         sleep(RETRY_INTERVAL).await;
     }
@@ -67,6 +71,10 @@ pub(super) async fn wipe(cluster: &SimCluster, machine: &Arc<Machine>) {
         sleep(RETRY_INTERVAL).await;
     }
     cluster.trace.record(format_args!("{} is removed, and may join as another", machine.name));
+    // This process has no supervisor that would record its end.
+    if let Some(process) = machine.process() {
+        cluster.handler_context.interrupt(process.cluster.me());
+    }
     machine.kill();
     machine.set_leaving(false);
     cluster.start(machine);
