@@ -1,7 +1,7 @@
 //! The message `Event` of the Axon Server API as JSON, by its definition in `integrations/axon/proto/event.proto`.
 //!
-//! gRPC tools write it in Protobuf's JSON mapping: 64-bit integers are strings, bytes are Base64, a `oneof` is an object
-//! with one field, and default values are omitted. Other exports have the same field names with plain values.
+//! gRPC tools write it in Protobuf's JSON mapping: 64-bit integers are strings, bytes are Base64, a `oneof` is an
+//! object with one field, and default values are omitted. Other exports have the same field names with plain values.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 
