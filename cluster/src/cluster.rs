@@ -4,11 +4,13 @@ mod append;
 mod append_batches;
 mod awaited;
 mod backup;
+mod barrier;
 mod emit;
 mod erase;
 pub(crate) mod examine;
 mod expiry;
 pub(crate) mod fence;
+mod listing;
 mod member_status;
 pub(crate) mod objects;
 mod propose;
@@ -17,6 +19,7 @@ mod session;
 mod shutdown;
 pub(crate) mod storage;
 pub(crate) mod time;
+pub(crate) mod timers;
 mod transfer;
 
 use std::{
@@ -32,6 +35,7 @@ use std::{
 use evener_core::{
     balance::Loads,
     id::{ClusterId, LogIndex, NodeId, SessionId, Term},
+    interest::Interest,
     state::State,
     time::Timestamp,
 };
@@ -47,8 +51,10 @@ pub use self::{
     fence::Adoption,
     member_status::StatusProvider,
     storage::{OtherReaders, StorageStatus},
+    timers::records::ListedTimer,
 };
 use crate::{
+    applied::watchers::Watcher,
     applied::{log_clock::LogClock, recovery::AppliedState, view::Applied},
     config::Config,
     error::Error,
@@ -85,10 +91,14 @@ pub struct Inner {
     pub(crate) journal: Journal,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) storage: storage::LocalStorage,
+    pub(crate) timers: timers::LocalTimers,
     pub(crate) applied_state: AppliedState,
     pub(crate) events: EventReader,
     pub(crate) quick_events: EventReader,
     pub(crate) searches: Searches,
+    /// Reads that take a few milliseconds at most, and so need not wait for long ones.
+    pub(crate) short_searches: Searches,
+    pub(crate) barriers: barrier::Barriers,
     /// The checks of conditions that take seconds, one at a time.
     pub(crate) long_checks: Searches,
     pub(crate) file_requests: FileRequests,
@@ -197,6 +207,12 @@ impl Cluster {
         self.applied_state.view.changes()
     }
 
+    /// Notifies `waker` after each entry that may be of interest, until the result is dropped.
+    #[must_use]
+    pub fn watch(&self, interest: Interest, waker: Arc<tokio::sync::Notify>) -> Watcher {
+        self.applied_state.watchers.add(interest, waker)
+    }
+
     /// Returns the replicated state as applied here. Hold the guard briefly: it blocks apply.
     pub fn state(&self) -> MappedRwLockReadGuard<'_, State> {
         self.applied_state.view.state()
@@ -233,6 +249,21 @@ impl Cluster {
     ) -> Result<T, Error> {
         let events = self.events.clone();
         self.searches.run(turn, move |_| search(&events)).await
+    }
+
+    /// Runs a search that takes a few milliseconds at most, in a queue that only such searches have. The pages of its
+    /// reader end early.
+    ///
+    /// # Errors
+    ///
+    /// That queue is full, or this node stops.
+    pub async fn short_search<T: Send + 'static>(
+        &self,
+        turn: SearchPhase,
+        search: impl FnOnce(&EventReader) -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let events = self.events.with_short_searches();
+        self.short_searches.run(turn, move |_| search(&events)).await
     }
 
     /// Returns the number of this member.

@@ -7,7 +7,7 @@ use evener_core::{
     id::{ClusterId, FeatureLevel},
     limits::Limits,
 };
-use evener_store::index::PART_EVENTS;
+use evener_store::index::{FILTER_BYTES_MAX, PART_EVENTS};
 use uuid::Uuid;
 
 use crate::net::handshake::Authenticator;
@@ -146,13 +146,15 @@ pub struct Proposer {
     pub commands_max: usize,
     /// The maximum size of these commands, in bytes.
     pub bytes_max: usize,
-    /// The maximum size of a batch in one entry, in bytes. A larger command has an entry of its own.
+    /// The maximum size of the entries of one round, in bytes. A larger command has a round of its own.
     pub entry_bytes_max: usize,
-    /// The maximum number of commands in one entry.
+    /// The maximum number of commands in one round.
     pub entry_commands_max: usize,
-    /// The maximum number of entries in flight, of which large ones count half. A small number lets batches grow with
+    /// The maximum number of rounds in flight, of which large ones count half. A small number lets batches grow with
     /// the load.
     pub entries_max: usize,
+    /// The least time between the leader's rounds, while waiting lets more proposals share one. Zero never waits.
+    pub spacing: Duration,
     /// How long a proposal is retried before its outcome is reported as unknown.
     pub deadline: Duration,
 }
@@ -165,6 +167,7 @@ impl Default for Proposer {
             entry_bytes_max: 256 << 10,
             entry_commands_max: 4_096,
             entries_max: 4,
+            spacing: Duration::ZERO,
             deadline: Duration::from_secs(10),
         }
     }
@@ -173,10 +176,13 @@ impl Default for Proposer {
 /// The limits of long searches (reads, and conditions that read far back) on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Searches {
-    /// The maximum number of running searches. Two, so that one can run while the other waits for the disk.
+    /// The maximum number of running searches, and also of short reads. At least two, so that one can run while the
+    /// other waits for the disk.
     pub running_max: usize,
     /// The maximum number of queued searches. More are refused as overload.
     pub waiting_max: usize,
+    /// The maximum number of queued short reads: a second of work at most.
+    pub short_waiting_max: usize,
     /// The maximum number of probes of the index for the conditions of one append: a few seconds.
     pub condition_probes_max: usize,
     /// Whether searches run on the caller's thread, so that a simulated run does not depend on the speed of another.
@@ -185,7 +191,13 @@ pub struct Searches {
 
 impl Default for Searches {
     fn default() -> Self {
-        Self { running_max: 2, waiting_max: 64, condition_probes_max: 1 << 30, is_inline: false }
+        Self {
+            running_max: 2,
+            waiting_max: 64,
+            short_waiting_max: 2_048,
+            condition_probes_max: 1 << 30,
+            is_inline: false,
+        }
     }
 }
 
@@ -198,11 +210,13 @@ pub struct Checkpoint {
     pub bytes: u64,
     /// The number of events in memory after which a checkpoint also writes their index to a file.
     pub index_events: usize,
+    /// The memory for the filters of those files.
+    pub index_filter_bytes: u64,
 }
 
 impl Default for Checkpoint {
     fn default() -> Self {
-        Self { entries: 50_000, bytes: 64 << 20, index_events: PART_EVENTS }
+        Self { entries: 50_000, bytes: 64 << 20, index_events: PART_EVENTS, index_filter_bytes: FILTER_BYTES_MAX }
     }
 }
 

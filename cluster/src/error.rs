@@ -50,6 +50,8 @@ pub enum ErrorReason {
     Archive,
     /// A member does not support the command yet.
     OlderMember,
+    /// No majority of the voters agrees on the time.
+    Clocks,
 }
 
 /// Why a request to the cluster failed, or why its outcome is unknown.

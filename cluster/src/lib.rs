@@ -10,6 +10,8 @@ mod background;
 mod net;
 
 pub mod config;
+pub mod resends;
+pub mod tenant;
 
 mod applied;
 mod raft;
@@ -37,9 +39,9 @@ pub mod fuzz;
 #[cfg(any(test, feature = "testing"))]
 pub use self::net::sim_wire;
 pub use self::{
-    applied::view::Applied,
+    applied::{view::Applied, watchers::Watcher},
     catch_up::join::incarnation,
-    cluster::{Adoption, Cluster, Expiry, LogCut, OtherReaders, Selector, StatusProvider, StorageStatus},
+    cluster::{Adoption, Cluster, Expiry, ListedTimer, LogCut, OtherReaders, Selector, StatusProvider, StorageStatus},
     config::Config,
     error::{Class, Error, ErrorReason, StartError},
     liveness::{disk_reserve::DiskStatus, leadership::Leadership},

@@ -35,7 +35,7 @@ use crate::{
         repair::StartingNode,
         rollback,
     },
-    cluster::{Cluster, Inner, storage::LocalStorage},
+    cluster::{Cluster, Inner, storage::LocalStorage, timers::LocalTimers},
     config::Config,
     error::StartError,
     liveness::{
@@ -59,7 +59,7 @@ use crate::{
     tasks::{
         archive_task, clock_watch, compaction_task, disk_task, erasure_task, fence_task, guard_task, heartbeat_task,
         leader_duties, leadership_task, members_task, object_repair_task, peer_events, peer_service::PeerService,
-        repair_task, retention_task, scrub_task, security_task, session_task, sweep_task,
+        repair_task, retention_task, scrub_task, security_task, session_task, sweep_task, timer_task,
     },
 };
 
@@ -243,6 +243,7 @@ impl Cluster {
         self.spawn(scrub_task::run);
         self.spawn(erasure_task::run);
         self.spawn(retention_task::run);
+        self.spawn(timer_task::run);
         self.spawn(archive_task::run);
         self.spawn(fence_task::run);
         self.spawn(object_repair_task::run);
@@ -376,6 +377,8 @@ impl Parts {
             quick_events: EventReader::new(journal.clone(), applied_state.index.clone()).without_repairs(),
             file_requests: Default::default(),
             searches: Searches::new(config.searches),
+            short_searches: Searches::short(config.searches),
+            barriers: Default::default(),
             long_checks: Searches::new(crate::config::Searches { running_max: 1, ..config.searches }),
             isolation: Mutex::new(Isolation::new(identity.node, config.isolation_timeout())),
             identity,
@@ -383,6 +386,7 @@ impl Parts {
             journal,
             disk,
             storage: LocalStorage::new(archive),
+            timers: LocalTimers::default(),
             applied_state,
             proposer,
             short_appends: Default::default(),

@@ -19,6 +19,8 @@ pub(crate) enum IdPurpose {
     Expiry = 5,
     /// A fence in the archive.
     Fence = 6,
+    /// The record of a timer.
+    Timer = 7,
 }
 
 /// Returns the `nth` id for a purpose, derived from `random_id`.

@@ -5,7 +5,7 @@ mod sim_cluster;
 
 use std::time::Duration;
 
-use evener_cluster::{Class, Cluster, Config, ErrorReason, StartError};
+use evener_cluster::{Class, Cluster, Config, ErrorReason, StartError, resends};
 use evener_core::{
     command::{Command, Outcome},
     id::{ClusterId, ContextId, NodeId, Position},
@@ -215,6 +215,27 @@ async fn a_leader_cut_off_in_either_direction_is_replaced() {
         cluster.net.heal();
         cluster.settle(3).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p3_only_an_append_whose_answer_is_lost_is_noted_as_resent() {
+    let cluster = SimCluster::three(5).await;
+    let (leads, asks) = (cluster.leader(), cluster.follower());
+    for is_repeated in [false, true] {
+        let (appended, is_resent) = resends::noting(cluster.store(asks, 1, 100)).await;
+        assert_eq!((appended.repeated, is_resent), (is_repeated, false));
+    }
+    cluster.net.block(&host(leads), &host(asks));
+    let unrelated = resends::noting(async {
+        sleep(Duration::from_millis(200)).await;
+        cluster.net.cut(&host(leads), &host(asks));
+        cluster.net.heal();
+        sleep(Duration::from_secs(3)).await;
+        cluster.store(asks, 3, 100).await
+    });
+    let ((lost, is_resent), (_, is_other_resent)) =
+        tokio::join!(resends::noting(cluster.store(asks, 2, 100)), unrelated);
+    assert_eq!((lost.repeated, is_resent, is_other_resent), (true, true, false));
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,11 +6,14 @@
 //! `checked_to`. [`evaluate`] runs when the log applies the append, with the same result on every node, and evaluates
 //! only `[checked_to, here)`, which the [`Tail`] has in memory.
 
-use alloc::{string::String, vec::Vec};
+pub(crate) mod effect;
+
+use alloc::{boxed::Box, string::String, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use self::effect::Effect;
 use crate::{
     criteria::{Criteria, Criterion},
     event::{Event, EventContent},
@@ -131,6 +134,8 @@ pub struct Append<E = Event> {
     pub events: Vec<E>,
     /// As in the request.
     pub tracking: Option<Tracking>,
+    /// What it does to timers if it is stored.
+    pub timers: Option<Box<Effect>>,
 }
 
 /// The positions of an append's events.
@@ -218,7 +223,7 @@ impl Append {
     pub fn new(request: Request, stamp: Stamp) -> Self {
         let Request { request, conditions, expect, events, tracking, .. } = request;
         let expect = expect.into_iter().zip(stamp.heads).collect();
-        Self { request, checked_to: stamp.checked_to, conditions, expect, events, tracking }
+        Self { request, checked_to: stamp.checked_to, conditions, expect, events, tracking, timers: None }
     }
 }
 

@@ -19,7 +19,6 @@ use crate::{
     append::{Appended, Expected, Refusal},
     backoff::Backoff,
     command::{Change, LetterChange, Outcome, Selection, Stale},
-    criteria::{Criteria, Criterion},
     event::DataKind,
     hash::Hasher,
     id::{ComponentId, ContextId, NodeId, Position, ProcessorId, SegmentId},
@@ -29,7 +28,6 @@ use crate::{
     reason::{Existing, Invalid, LimitReached, NotFound, RefusalReason},
     replay::ResetTo,
     scale::Scale,
-    sequence::{Component, SequencedBy, Sequencing},
     subject::Subject,
     version::Promote,
 };
@@ -93,6 +91,9 @@ macro_rules! integers {
 }
 
 integers!(bool, u16, u32, u64);
+
+// After the macros, which it uses.
+mod selection;
 
 impl Canonical for String {
     fn write(&self, out: &mut Vec<u8>) {
@@ -280,6 +281,7 @@ impl Canonical for Invalid {
             Self::MergedTooOften { name, max } => variant!(out, 33, name, max),
             Self::NotListed { processor, sequence, position } => variant!(out, 34, processor, sequence, position),
             Self::NeedsStubs(name) => variant!(out, 35, name),
+            Self::ContextWithTimers(name) => variant!(out, 36, name),
         }
     }
 }
@@ -329,6 +331,8 @@ impl Canonical for Measured {
             Self::TrackedSources => variant!(out, 33),
             Self::SequencedBys => variant!(out, 34),
             Self::Components => variant!(out, 35),
+            Self::TimerKey => variant!(out, 36),
+            Self::Timer(nth) => variant!(out, 37, nth),
         }
     }
 }
@@ -520,61 +524,6 @@ impl Canonical for Start {
             Self::Beginning => variant!(out, 1),
             Self::Head => variant!(out, 2),
             Self::At(position) => variant!(out, 3, position),
-        }
-    }
-}
-
-impl Canonical for Criteria {
-    fn write(&self, out: &mut Vec<u8>) {
-        list(out, self.0.iter());
-    }
-}
-
-impl Canonical for Criterion {
-    fn write(&self, out: &mut Vec<u8>) {
-        let Self { types, tags } = self;
-        list(out, types.iter());
-        list(out, tags.iter());
-    }
-}
-
-impl Canonical for Sequencing {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::KeyElseStream => variant!(out, 1),
-            Self::Stream => variant!(out, 2),
-            Self::Tag(name) => variant!(out, 3, name),
-            Self::Extension(name) => variant!(out, 4, name),
-            Self::Whole => variant!(out, 5),
-            Self::None => variant!(out, 6),
-            Self::FirstOf(by) => {
-                number(out, 7);
-                list(out, by.iter());
-            }
-            Self::Function(name) => variant!(out, 8, name),
-            Self::Components(all) => {
-                number(out, 9);
-                list(out, all.iter());
-            }
-        }
-    }
-}
-
-impl Canonical for Component {
-    fn write(&self, out: &mut Vec<u8>) {
-        let Self { name, sequencing } = self;
-        variant!(out, 1, name, sequencing);
-    }
-}
-
-impl Canonical for SequencedBy {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Key => variant!(out, 1),
-            Self::Stream => variant!(out, 2),
-            Self::Tag(name) => variant!(out, 3, name),
-            Self::Extension(name) => variant!(out, 4, name),
-            Self::Payload(pointer) => variant!(out, 5, pointer),
         }
     }
 }

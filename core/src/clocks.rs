@@ -7,6 +7,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::time::Timestamp;
+
 /// A clock that differs from the group's by more than this is off.
 pub const CLOCK_OFF_MAX: Duration = Duration::from_secs(2);
 
@@ -23,6 +25,32 @@ pub fn agreed(mut offsets: Vec<i64>, voters: usize) -> Option<i64> {
     let spread = |clocks: &&[i64]| clocks[0].abs_diff(clocks[voters / 2]);
     let closest = offsets.windows(voters / 2 + 1).min_by_key(spread);
     closest.filter(|clocks| spread(clocks) <= AGREEMENT_MS_MAX).map(|clocks| clocks[voters / 4])
+}
+
+/// Two times between which the right one is, unless a majority of the clocks is wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bounds {
+    /// The latest time that a majority has reached.
+    pub reached: Timestamp,
+    /// The earliest time that a majority has not passed.
+    pub unpassed: Timestamp,
+}
+
+impl Bounds {
+    /// Returns whether they are at most [`AGREEMENT_MS_MAX`] apart.
+    #[must_use]
+    pub const fn agree(self) -> bool {
+        self.unpassed.0.abs_diff(self.reached.0) <= AGREEMENT_MS_MAX
+    }
+}
+
+/// Returns the bounds of the time, given the clocks of the voters that have answered; `None` if those are too few.
+#[must_use]
+pub fn bounds(mut clocks: Vec<Timestamp>, voters: usize) -> Option<Bounds> {
+    clocks.sort_unstable();
+    let unpassed = *clocks.get(voters / 2)?;
+    let reached = clocks[clocks.len() - 1 - voters / 2];
+    Some(Bounds { reached, unpassed })
 }
 
 /// Returns by how many milliseconds this node's clock is ahead of the group's median, given how far each other voter's
@@ -50,6 +78,16 @@ pub fn is_off(ahead_ms: i64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_wrong_clock_makes_no_timer_early() {
+        let of = |clocks: &[u64], voters| {
+            bounds(clocks.iter().copied().map(Timestamp).collect(), voters).map(|it| (it.reached.0, it.unpassed.0))
+        };
+        assert_eq!([of(&[50, 999, 51], 3), of(&[50, 1, 51], 3)], [Some((51, 51)), Some((50, 50))]);
+        assert_eq!([of(&[50, 999], 3), of(&[50, 1], 2)], [Some((50, 999)), Some((1, 50))]);
+        assert_eq!([of(&[50], 3), of(&[50], 1)], [None, Some((50, 50))]);
+    }
 
     #[track_caller]
     fn check(others: &[i64], voters: usize, expected: Option<i64>) {

@@ -28,10 +28,12 @@ use crate::{
 mod emission;
 mod level;
 mod size;
+mod workers;
 
 pub use crate::reason::RefusalReason;
-pub use emission::{Emission, Emit, Handled};
+pub use emission::{Emission, Emit, Handled, Output};
 pub use size::{LETTER_BYTES_MAX, PROGRESS_HEAD_BYTES, TOKEN_BYTES_MAX, commands_of};
+pub use workers::{Announcement, DEADLINES, WorkerChange};
 
 /// One entry of the Raft log: the commands that were waiting when it was made. Each succeeds or fails on its own. Its
 /// events are in a form `E`.
@@ -95,6 +97,8 @@ pub enum Command<E = Event> {
     Announce(NodeId, SessionId, ProcessorId, u16),
     /// An erasure or the archive makes progress.
     Storage(StorageChange),
+    /// A deadline is set, or a node announces its workers.
+    Workers(WorkerChange),
 }
 
 impl Command {
@@ -385,6 +389,13 @@ pub enum LetterMove {
         to: Position,
         /// The positions and types of the events of the sequence that were found.
         found: Vec<(Position, String)>,
+    },
+    /// An attempt under this claim was abandoned, and its handler may still run: the claim gets a new epoch.
+    Renew {
+        /// The segment.
+        segment: SegmentId,
+        /// The epoch that the handler has received.
+        epoch: Epoch,
     },
 }
 

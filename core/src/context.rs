@@ -64,6 +64,7 @@ pub(crate) fn named(name: &str) -> ContextId {
     match name {
         "default" => ContextId::DEFAULT,
         "system" => ContextId::SYSTEM,
+        crate::timer::record::CONTEXT => ContextId::TIMERS,
         _ => ContextId(NAMED | (hash::sequence(name.as_bytes()) >> 33) as u32),
     }
 }

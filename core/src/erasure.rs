@@ -33,6 +33,7 @@ pub use self::{
     spans::Spans,
 };
 use crate::{
+    event::EventContent,
     id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, ProcessorId},
     time::Timestamp,
 };
@@ -256,6 +257,25 @@ impl Storage {
         let mut rules = self.rules.clone();
         self.hiding().for_each(|erasure| rules.add(erasure, erasure.index));
         rules
+    }
+
+    /// Returns the listed erasures after an entry, the latest first.
+    pub fn since(&self, entry: LogIndex) -> impl Iterator<Item = &Erasure> {
+        self.erasures.iter().rev().take_while(move |erasure| erasure.index > entry)
+    }
+
+    /// Returns whether an event in an entry of a context is erased, given that it was not as of an earlier state.
+    #[must_use]
+    pub fn erases_since(
+        &self,
+        as_of: LogIndex,
+        context: ContextId,
+        entry: LogIndex,
+        event: &impl EventContent,
+    ) -> bool {
+        let mut recent = Rules::default();
+        self.since(as_of).filter(|it| it.stage == Stage::Hiding).for_each(|it| recent.add(it, it.index));
+        self.rules.erases(context, entry, event) || recent.erases(context, entry, event)
     }
 
     /// Returns whether any chunk is in the archive.

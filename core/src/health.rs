@@ -51,6 +51,10 @@ pub struct Facts {
     pub held: Vec<(String, Hold)>,
     /// How far the log's time is ahead of the majority's clocks.
     pub log_ahead: Duration,
+    /// The contexts with timers that are due, each with the time for which its first one has been.
+    pub overdue: Vec<(String, Duration)>,
+    /// Whether timers are paused.
+    pub has_paused_timers: bool,
 }
 
 /// The values at which a measurement becomes a finding.
@@ -150,6 +154,9 @@ codes! {
     Failing "sequences-failing" Warning;
     BridgeStopped "bridge-stopped" Warning;
     BridgeDelayed "bridge-delayed" Warning;
+    WorkerHung "worker-hung" Warning;
+    TimersOverdue "timers-overdue" Warning;
+    CallRefused "call-refused" Warning;
 }
 
 /// Something that needs attention.
@@ -157,7 +164,8 @@ codes! {
 pub struct Finding {
     /// Its kind.
     pub code: Code,
-    /// What it applies to: `cluster`, `node/NAME`, `context/NAME`, `processor/NAME` or `bridge/NAME`.
+    /// What it applies to: `cluster`, `node/NAME`, `context/NAME`, `processor/NAME`, `bridge/NAME` or
+    /// `application/NAME`.
     pub subjects: Vec<String>,
     /// What is wrong, and what the remedy does.
     pub message: String,
@@ -226,6 +234,7 @@ pub fn assess(facts: &Facts, thresholds: &Thresholds) -> Assessment {
     all.extend(backup(facts, thresholds));
     all.extend(erasures(facts));
     all.extend(time::findings(facts));
+    all.extend(time::timers(facts, thresholds));
     all.retain(|finding| !thresholds.ignored.contains(&finding.code));
     all.sort_by_cached_key(|finding| (Reverse(finding.code.severity()), finding.code, finding.message.clone()));
     all.dedup_by(|next, kept| {

@@ -90,6 +90,8 @@ impl ContextId {
     pub const DEFAULT: Self = Self(0);
     /// The context for events that Evener itself reports.
     pub const SYSTEM: Self = Self(1);
+    /// The context for the [records](crate::timer::record) of timers, which exists once the first one is set.
+    pub const TIMERS: Self = Self(2);
 }
 
 impl FeatureLevel {
@@ -136,8 +138,17 @@ impl FeatureLevel {
     pub const ERASURE: Self = Self(16);
     /// From this level on the log records the evidence that deleting events and objects requires.
     pub const SAFEGUARDS: Self = Self(17);
+    /// From this level on processors have deadlines, an abandoned attempt renews the claim of its segment, and a
+    /// handler that cannot be called leaves the cause of the last failure as it is.
+    pub const DEADLINES: Self = Self(18);
+    /// From this level on contexts can have timers.
+    pub const TIMERS: Self = Self(19);
+    /// From this level on an append can exceed 1,000,000 bytes, and an entry 1 MiB.
+    pub const LARGE_APPENDS: Self = Self::TIMERS;
+    /// From this level on the host of applications stays until it leaves, and the youngest node succeeds it.
+    pub const LASTING_HOST: Self = Self::TIMERS;
     /// The level of this build.
-    pub const CURRENT: Self = Self::SAFEGUARDS;
+    pub const CURRENT: Self = Self::TIMERS;
 }
 
 /// A cluster, chosen once when it is created.

@@ -36,6 +36,7 @@ pub mod json_pointer;
 pub mod merge;
 pub mod segment;
 pub mod sequence;
+pub mod timer;
 pub mod token;
 pub mod tracking;
 
@@ -46,12 +47,15 @@ pub mod incident;
 pub mod letter;
 
 pub mod balance;
+pub mod host;
 pub mod member;
 pub mod processor;
 pub mod removal;
 pub mod replay;
+pub mod responsiveness;
 pub mod scale;
 pub mod session;
+pub mod unstored;
 pub mod version;
 pub mod voters;
 
@@ -65,6 +69,10 @@ pub mod state;
 pub mod subject;
 
 pub mod canonical;
+
+pub mod fairness;
+pub mod interest;
+pub mod spacing;
 
 pub mod worker;
 

@@ -8,6 +8,8 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
+use crate::id::FeatureLevel;
+
 macro_rules! limits {
     (@stored $default:literal) => { $default };
     (@stored $default:literal $before:literal) => { $before };
@@ -51,6 +53,8 @@ macro_rules! limits {
             Versions = 1_001,
             /// Bytes of all criteria of one request together: fixed.
             ConditionsBytes = 1_002,
+            /// Pending timers of the cluster: fixed.
+            Timers = 1_003,
         }
 
         impl LimitName {
@@ -61,6 +65,7 @@ macro_rules! limits {
                     $(Self::$variant => stringify!($name),)*
                     Self::Versions => "versions_max",
                     Self::ConditionsBytes => "conditions_bytes_max",
+                    Self::Timers => "timers_max",
                 }
             }
 
@@ -74,12 +79,13 @@ macro_rules! limits {
 }
 
 limits! {
-    /// Bytes per event, including attributes and payload: 1 MiB less framing, so that an event fits in one log entry.
-    1 EventBytes event_bytes_max = 1_000_000 in 1_024..=1_000_000;
+    /// Bytes per event, including attributes and payload. By default, an event fits into the 4 MiB that gRPC libraries
+    /// accept.
+    1 EventBytes event_bytes_max = 4_190_000 if not stored 1_000_000 in 1_024..=5_000_000;
     /// Events per append.
     2 AppendEvents append_events_max = 10_000 in 1..=100_000;
-    /// Bytes per append: an append and a log entry are at most 1 MiB.
-    3 AppendBytes append_bytes_max = 1_000_000 in 1_024..=1_000_000;
+    /// Bytes per append. An append is one entry of the log, which has at most 5 MiB.
+    3 AppendBytes append_bytes_max = 5_000_000 if not stored 1_000_000 in 1_024..=5_000_000;
     /// Bytes per tag.
     4 TagBytes tag_bytes_max = 256 in 16..=4_096;
     /// Tags per event, and per criteria item.
@@ -91,7 +97,7 @@ limits! {
     /// Bytes per name or attribute: a stream, key, type, source, id, processor, member or address.
     8 NameBytes name_bytes_max = 512 in 64..=4_096;
     /// Conditions per append, expected stream revisions per append, and criteria items per processor.
-    9 Conditions conditions_max = 64 in 1..=1_024;
+    9 Conditions conditions_max = 1_024 if not stored 64 in 1..=1_024;
     /// Event types per criteria item.
     10 CriteriaTypes criteria_types_max = 256 in 1..=4_096;
     /// Recent events kept in memory, across all contexts, to re-check the conditions of appends in flight. An append
@@ -158,7 +164,8 @@ impl TryFrom<u32> for LimitName {
     type Error = &'static str;
 
     fn try_from(number: u32) -> Result<Self, Self::Error> {
-        let limits = Limits::DEFAULT.rows().map(|(limit, ..)| limit).chain([Self::Versions, Self::ConditionsBytes]);
+        let fixed = [Self::Versions, Self::ConditionsBytes, Self::Timers];
+        let limits = Limits::DEFAULT.rows().map(|(limit, ..)| limit).chain(fixed);
         limits.into_iter().find(|limit| u32::from(*limit) == number).ok_or("there is no such limit")
     }
 }
@@ -169,12 +176,47 @@ impl TryFrom<u32> for LimitName {
 pub const CONDITIONS_BYTES_MAX: u32 = 65_536;
 
 impl Default for Limits {
+    /// Returns the limits of a state before its cluster is created, on which all builds must agree.
     fn default() -> Self {
-        Self::DEFAULT
+        Self::SMALL
     }
 }
 
+/// The greatest `event_bytes_max` and `append_bytes_max` below [`FeatureLevel::LARGE_APPENDS`].
+const SMALL_BYTES_MAX: u32 = 1_000_000;
+
 impl Limits {
+    /// The defaults of an upgraded cluster. The stores in databases have them too, because programs of several releases
+    /// may share one.
+    pub const SMALL: Self = Self { conditions_max: 64, ..Self::DEFAULT.at(FeatureLevel(0)) };
+
+    /// Returns them without sizes that a cluster at this level cannot store.
+    #[must_use]
+    pub const fn at(mut self, level: FeatureLevel) -> Self {
+        if level.0 < FeatureLevel::LARGE_APPENDS.0 {
+            if self.event_bytes_max > SMALL_BYTES_MAX {
+                self.event_bytes_max = SMALL_BYTES_MAX;
+            }
+            if self.append_bytes_max > SMALL_BYTES_MAX {
+                self.append_bytes_max = SMALL_BYTES_MAX;
+            }
+        }
+        self
+    }
+
+    /// Does what [`check`](Self::check) does, with the ranges of a level: a change that was refused stays refused when
+    /// a later build applies the log.
+    pub(crate) fn check_at(&self, level: FeatureLevel) -> Result<(), InvalidLimits> {
+        let allowed = self.at(level);
+        let mut rows = self.rows().zip(allowed.rows());
+        let beyond =
+            rows.find(|((_, value, least, most), (_, allowed, ..))| !(least..=most.min(allowed)).contains(&value));
+        let Some(((limit, value, least, most), _)) = beyond else { return self.check() };
+        let is_size = matches!(limit, LimitName::EventBytes | LimitName::AppendBytes);
+        let most = if is_size && level < FeatureLevel::LARGE_APPENDS { SMALL_BYTES_MAX } else { most };
+        Err(InvalidLimits::Range { limit, value, least, most })
+    }
+
     /// Checks whether a cluster can work with them.
     ///
     /// # Errors
@@ -316,6 +358,10 @@ pub enum Measured {
     SequencedBys,
     /// Components of a processor.
     Components,
+    /// Bytes of a timer's key.
+    TimerKey,
+    /// Bytes of a timer with its event and conditions: the nth of its append, from 0.
+    Timer(u32),
 }
 
 /// A part of an event.
@@ -347,6 +393,17 @@ mod tests {
         assert_eq!(Limits::DEFAULT.check(), Ok(()));
         let more = Limits { append_bytes_max: 2_000, ..Limits::DEFAULT };
         assert!(matches!(more.check(), Err(InvalidLimits::EventOverAppend { append: 2_000, .. })));
+    }
+
+    #[test]
+    fn large_appends_are_refused_below_their_level_as_earlier_builds_refuse_them() {
+        let (before, limit) = (FeatureLevel::DEADLINES, LimitName::AppendBytes);
+        for value in [5, 1_000_001, 9_000_000] {
+            let refusal = InvalidLimits::Range { limit, value, least: 1_024, most: 1_000_000 };
+            assert_eq!(Limits { append_bytes_max: value, ..Limits::SMALL }.check_at(before), Err(refusal));
+        }
+        assert_eq!(Limits::DEFAULT.at(before).check_at(before), Ok(()));
+        assert_eq!(Limits::DEFAULT.check_at(FeatureLevel::LARGE_APPENDS), Ok(()));
     }
 
     proptest! {

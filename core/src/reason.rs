@@ -302,6 +302,8 @@ pub enum Invalid {
     },
     /// The context of this name would lose its stubs, and be `system` or part of a merged context.
     NeedsStubs(String),
+    /// The context of this name has had timers, whose events only an erasure removes.
+    ContextWithTimers(String),
 }
 
 impl From<LimitExceeded> for RefusalReason {

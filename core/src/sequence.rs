@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::component::Component;
 use crate::{
-    event::{DataKind, Event},
+    event::{DataKind, Event, EventContent},
     hash::Hasher,
     json_pointer,
     letter::truncate,
@@ -61,12 +61,12 @@ pub enum SequencedBy {
 }
 
 impl SequencedBy {
-    fn name<'e>(&self, event: &'e Event) -> Option<Cow<'e, str>> {
+    fn name<'e>(&self, event: &'e impl EventContent) -> Option<Cow<'e, str>> {
         let borrowed = match self {
-            Self::Key => event.key.as_deref(),
-            Self::Stream => event.stream.as_deref(),
-            Self::Tag(name) => event.tags.iter().find_map(|tag| tag.strip_prefix(name.as_str())?.strip_prefix('=')),
-            Self::Extension(name) => event.extensions.iter().find(|(n, _)| n == name).map(|(_, value)| text(value)),
+            Self::Key => event.key(),
+            Self::Stream => event.stream(),
+            Self::Tag(name) => tag(event, name),
+            Self::Extension(name) => extension(event, name),
             Self::Payload(pointer) => return payload(event, pointer),
         };
         borrowed.map(Cow::Borrowed)
@@ -84,9 +84,18 @@ impl SequencedBy {
     }
 }
 
+fn tag<'e>(event: &'e impl EventContent, name: &str) -> Option<&'e str> {
+    event.tags().find_map(|tag| tag.strip_prefix(name)?.strip_prefix('='))
+}
+
+fn extension<'e>(event: &'e impl EventContent, name: &str) -> Option<&'e str> {
+    event.extensions().find(|(known, _)| *known == name).map(|(_, value)| text(value))
+}
+
 /// Returns the name of a sequence that the payload of an event holds at `pointer`.
-fn payload<'e>(event: &'e Event, pointer: &str) -> Option<Cow<'e, str>> {
-    let json = core::str::from_utf8(&event.data).ok().filter(|_| event.data_kind == DataKind::Json)?;
+fn payload<'e>(event: &'e impl EventContent, pointer: &str) -> Option<Cow<'e, str>> {
+    let (kind, data) = event.data();
+    let json = core::str::from_utf8(data).ok().filter(|_| kind == DataKind::Json)?;
     let value = json_pointer::find(json, pointer)?;
     let name = match value.as_bytes().first()? {
         b'"' => json_pointer::text(value)?,
@@ -124,14 +133,20 @@ impl Sequencing {
     /// so does [`Sequencing::Components`]: an event has a name in each component.
     #[must_use]
     pub fn name<'e>(&self, event: &'e Event) -> Cow<'e, str> {
-        if let Some(name) = self.name_by(event.key.as_deref(), event.stream.as_deref()) {
+        self.name_of(event)
+    }
+
+    /// Does what [`name`](Self::name) does, also for an event that is still encoded.
+    #[must_use]
+    pub fn name_of<'e>(&self, event: &'e impl EventContent) -> Cow<'e, str> {
+        if let Some(name) = self.name_by(event.key(), event.stream()) {
             return Cow::Borrowed(name);
         }
         let found = match self {
             Self::KeyElseStream | Self::Stream | Self::Whole | Self::Function(_) | Self::Components(_) => None,
-            Self::Tag(name) => event.tags.iter().find_map(|tag| tag.strip_prefix(name.as_str())?.strip_prefix('=')),
-            Self::Extension(name) => event.extensions.iter().find(|(n, _)| n == name).map(|(_, value)| text(value)),
-            Self::None => return Cow::Owned(alloc::format!("{}", event.id)),
+            Self::Tag(name) => tag(event, name),
+            Self::Extension(name) => extension(event, name),
+            Self::None => return Cow::Owned(alloc::format!("{}", event.id())),
             Self::FirstOf(by) => return by.iter().find_map(|by| by.name(event)).unwrap_or_default(),
         };
         Cow::Borrowed(found.unwrap_or_default())

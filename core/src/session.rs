@@ -1,12 +1,15 @@
 //! A session: the one lease of a node. Renewals stay in the leader's memory; only the beginning and the end of a
 //! session are entries.
 
-use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::id::{LogIndex, NodeId, ProcessorId, SessionId};
+use crate::{
+    command::Announcement,
+    id::{LogIndex, NodeId, ProcessorId, SessionId},
+};
 
 /// The capability of a process that runs the programs of `exec` handlers. No processor can have this name.
 pub const RUNS_PROGRAMS: &str = "/exec";
@@ -20,6 +23,9 @@ pub const TAKES_SEGMENTS: &str = "/segments";
 pub const IN_ZONE: &str = "/zone/";
 /// The capability of a process with connected workers. Its numbers are pairs: a processor, and how many it has.
 const HAS_WORKERS: &str = "/workers";
+/// The prefix of the capability, followed by a processor's number, of a process with hung workers. Its numbers are the
+/// stand-ins, and then the overdue instances.
+const HAS_HUNG: &str = "/hung/";
 
 /// One run of a node's process, as the log knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,10 +54,29 @@ impl Session {
         self.all_workers().find(|[id, _]| *id == processor.0).map_or(0, |[_, workers]| workers)
     }
 
-    /// Sets the number of a processor's workers, and forgets those of processors that no longer exist.
-    pub(crate) fn set_workers(&mut self, processor: ProcessorId, workers: u32, exists: impl Fn(ProcessorId) -> bool) {
+    /// Returns what this process has last announced of the workers of a processor.
+    #[must_use]
+    pub fn announced(&self, processor: ProcessorId) -> Announcement {
+        let hung = self.capabilities.get(&format!("{HAS_HUNG}{}", processor.0));
+        let (stand_ins, overdue) = hung.and_then(|numbers| numbers.split_first()).unwrap_or((&0, &[]));
+        Announcement { workers: self.workers(processor) as u16, stand_ins: *stand_ins as u16, overdue: overdue.into() }
+    }
+
+    /// Records a processor's workers, and forgets those of processors that no longer exist.
+    pub(crate) fn announce(
+        &mut self,
+        processor: ProcessorId,
+        new: &Announcement,
+        exists: impl Fn(ProcessorId) -> bool,
+    ) {
+        let is_outdated = |id: &str| id.parse().is_ok_and(|id| id == processor.0 || !exists(ProcessorId(id)));
+        self.capabilities.retain(|name, _| !name.strip_prefix(HAS_HUNG).is_some_and(is_outdated));
+        if new.stand_ins > 0 || !new.overdue.is_empty() {
+            let numbers = [new.stand_ins.into()].into_iter().chain(new.overdue.iter().copied());
+            self.capabilities.insert(format!("{HAS_HUNG}{}", processor.0), numbers.collect());
+        }
         let others = self.all_workers().filter(|[id, _]| *id != processor.0 && exists(ProcessorId(*id)));
-        let all = others.chain([[processor.0, workers]]).flatten().collect();
+        let all = others.chain([[processor.0, new.workers.into()]]).flatten().collect();
         self.capabilities.insert(HAS_WORKERS.into(), all);
     }
 

@@ -2,7 +2,12 @@
 //! can be applied, so that time must not grow with what the entries contain.
 
 use alloc::{collections::BTreeMap, sync::Arc, vec, vec::Vec};
-use core::{fmt, iter::FlatMap, ops::Index, slice};
+use core::{
+    fmt,
+    iter::FlatMap,
+    ops::{Bound, Index},
+    slice,
+};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -66,6 +71,16 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     /// Returns whether it has a key.
     pub fn contains_key(&self, key: &K) -> bool {
         self.get(key).is_some()
+    }
+
+    /// Returns the entries from a key on, in order.
+    pub fn iter_from<'m>(&'m self, from: Bound<&K>) -> impl Iterator<Item = (&'m K, &'m V)> + use<'m, K, V> {
+        let (part, at) = match from.map(|key| self.find(key)) {
+            Bound::Unbounded => (0, 0),
+            Bound::Excluded((part, Ok(at))) => (part, at + 1),
+            Bound::Included((part, Ok(at) | Err(at))) | Bound::Excluded((part, Err(at))) => (part, at),
+        };
+        self.parts[part..].iter().flat_map(|part| part.iter()).skip(at).map(|(key, value)| (key, value))
     }
 
     /// Returns the value of a key, to be changed.

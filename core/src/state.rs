@@ -15,7 +15,7 @@ use crate::{
     append::{self, Append, Appended, Refusal},
     canonical::Canonical,
     checkpoint::Restored,
-    command::{Bootstrap, Command, Entry, Outcome, RefusalReason},
+    command::{Announcement, Bootstrap, Command, Entry, Outcome, RefusalReason},
     erasure::{Safeguards, Storage},
     event::EventContent,
     hash,
@@ -34,6 +34,7 @@ use crate::{
     session::{RUNS_PROGRAMS, SENDS_WEBHOOKS, Session},
     tail::Tail,
     time::Timestamp,
+    timer::Timers,
     tracking::Tracked,
     version::Promotion,
 };
@@ -60,6 +61,7 @@ mod restore;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod versions;
 mod workers;
 
@@ -120,8 +122,12 @@ pub struct State {
     pub issued: IssuedIds,
     /// The digest of all entries and outcomes so far: equal on nodes that applied the same.
     pub chain: u64,
-    /// What deleting data requires. It comes last, so that an image without it can be extended.
+    /// What deleting data requires. It and later additions come last, so that an image without them can be extended.
     pub safeguards: Safeguards,
+    /// The time for one attempt, in milliseconds, of each processor that has its own.
+    pub deadlines: BTreeMap<ProcessorId, u32>,
+    /// The pending timers.
+    pub timers: Timers,
 }
 
 /// An event store of its own.
@@ -229,8 +235,10 @@ impl State {
             Command::HookDone(done) => self.hook_done(index, done),
             Command::Surveyed(surveyed) => self.surveyed(index, surveyed),
             Command::Announce(node, session, processor, workers) => {
-                self.announce(index, (*node, *session), *processor, *workers)
+                let announcement = Announcement { workers: *workers, ..Announcement::default() };
+                self.announce(index, (*node, *session), *processor, &announcement)
             }
+            Command::Workers(change) => self.change_workers(index, change),
             Command::Access(change) => self.change_access(index, change),
             Command::Storage(change) => self.change_storage(index, change),
             Command::Emit(emit) => self.emit(index, context, emit),
@@ -243,7 +251,7 @@ impl State {
         if self.cluster != ClusterId::default() {
             return exists(Existing::Cluster(self.cluster));
         }
-        if let Err(unfit) = bootstrap.limits.check() {
+        if let Err(unfit) = bootstrap.limits.check_at(bootstrap.first.level) {
             return Outcome::Refused(unfit.into());
         }
         if let Err(passed) = bootstrap.first.within(&bootstrap.limits) {
@@ -258,7 +266,7 @@ impl State {
         self.admit(index, &bootstrap.first)
     }
 
-    fn append(&mut self, index: LogIndex, context: ContextId, append: &Append<impl EventContent>) -> Outcome {
+    fn append_events(&mut self, index: LogIndex, context: ContextId, append: &Append<impl EventContent>) -> Outcome {
         let Limits { tail_events, tail_bytes, .. } = self.limits;
         let Some(context) = self.contexts.get_mut(&context) else {
             return not_found(NotFound::Context(context));
@@ -308,7 +316,7 @@ impl State {
     /// Returns the number of events in all contexts but `system`. Those of merged contexts count once, in their own.
     #[must_use]
     pub fn events_of_users(&self) -> u64 {
-        self.contexts.iter().filter(|(id, _)| **id != ContextId::SYSTEM).map(|(_, known)| known.tail.head().0).sum()
+        self.listed_contexts().filter(|(id, _)| **id != ContextId::SYSTEM).map(|(_, known)| known.tail.head().0).sum()
     }
 
     /// Returns the name of a member, or `node N` for a node that is not a member.

@@ -2,7 +2,7 @@
 //! memory. It is part of the replicated state, so it is the same on every node.
 
 use alloc::{collections::VecDeque, string::String, vec, vec::Vec};
-use core::{fmt, hint::black_box};
+use core::{fmt, hint::black_box, num::NonZeroU8};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -61,7 +61,19 @@ struct Summary {
     first_text: u64,
     /// The distance to the latest earlier event whose id is in the same bucket; 0 if there is none.
     same_bucket: u32,
-    has_stream: bool,
+    /// The [`bit`] of each of its tags, and the [`mark`] of its stream. A search reads few texts of other events.
+    tag_bits: u16,
+    stream_mark: Option<NonZeroU8>,
+}
+
+/// Returns a number that is the same for equal texts, and mostly differs for names that end in different ids.
+fn mark(text: &str) -> NonZeroU8 {
+    let end = text.bytes().rev().take(4).fold(text.len() as u64, |all, byte| all << 8 | u64::from(byte));
+    NonZeroU8::new((end.wrapping_mul(ODD) >> 56) as u8).unwrap_or(NonZeroU8::MIN)
+}
+
+fn bit(tag: &str) -> u16 {
+    1 << (mark(tag).get() >> 4)
 }
 
 /// The events whose ids have similar hashes.
@@ -186,7 +198,8 @@ impl Tail {
     ) {
         self.bare += usize::from(!Event::may_be_derived(id));
         let first_text = self.texts.end();
-        let (mut texts, mut bytes) = (0, EVENT_BYTES);
+        let (mut texts, mut bytes, mut tag_bits) = (0, EVENT_BYTES, 0);
+        let tags = tags.inspect(|tag| tag_bits |= bit(tag));
         [kind].into_iter().chain(stream).chain(tags).for_each(|text| {
             self.texts.push(text);
             (texts, bytes) = (texts + 1, bytes + TEXT_BYTES + text.len());
@@ -196,9 +209,9 @@ impl Tail {
         if self.events.len() >= self.buckets.len() {
             self.fill_buckets();
         }
-        let ((bucket, bit), at, has_stream) = (self.bucket(id), self.head(), stream.is_some());
+        let ((bucket, bit), at, stream_mark) = (self.bucket(id), self.head(), stream.map(mark));
         let same_bucket = self.buckets[bucket].add(at, bit, self.events.len());
-        self.events.push_back(Summary { id, digest, texts, bytes, first_text, same_bucket, has_stream });
+        self.events.push_back(Summary { id, digest, texts, bytes, first_text, same_bucket, tag_bits, stream_mark });
     }
 
     /// Distributes all events over two to four times as many buckets.
@@ -246,7 +259,7 @@ impl Tail {
     fn names_of(&self, event: &Summary) -> (&str, Option<&str>, impl Iterator<Item = &str> + Clone) {
         let mut texts = self.texts.starting_at(event.first_text).take(event.texts as usize);
         let kind = texts.next().unwrap_or_default();
-        let stream = if event.has_stream { texts.next() } else { None };
+        let stream = if event.stream_mark.is_some() { texts.next() } else { None };
         (kind, stream, texts)
     }
 
@@ -309,8 +322,12 @@ impl Tail {
     /// Returns the last remembered event at or after `from` that `criteria` match, and its type.
     #[must_use]
     pub fn last_match(&self, criteria: &Criteria, from: Position) -> Option<(Position, &str)> {
-        let mut since = self.since(from).rev().map(|(position, event)| (position, self.names_of(event)));
-        let found = if since.len().saturating_mul(criteria.texts()) <= UNPREPARED_COMPARISONS_MAX {
+        let (all, bits) = (self.since(from), criteria.0.iter().map(|item| item.tags.first().map(|tag| bit(tag))));
+        let (count, wanted) = (all.len(), bits.reduce(|one, other| Some(one? | other?)).flatten());
+        let possible = all.rev().filter(|(_, event)| wanted.is_none_or(|bits| event.tag_bits & bits != 0));
+        let mut since = possible.map(|(position, event)| (position, self.names_of(event))).peekable();
+        since.peek()?;
+        let found = if count.saturating_mul(criteria.texts()) <= UNPREPARED_COMPARISONS_MAX {
             since.find(|(_, (kind, _, tags))| criteria.matches(kind, &tags.clone().collect::<Vec<_>>()))
         } else {
             let matcher = Matcher::new(criteria);
@@ -322,7 +339,9 @@ impl Tail {
     /// Returns how many remembered events at or after `from` belong to `stream`.
     #[must_use]
     pub fn of_stream(&self, stream: &str, from: Position) -> u64 {
-        self.since(from).filter(|(_, event)| self.names_of(event).1 == Some(stream)).count() as u64
+        let wanted = Some(mark(stream));
+        let is_of = |event: &Summary| event.stream_mark == wanted && self.names_of(event).1 == Some(stream);
+        self.since(from).filter(|(_, event)| is_of(event)).count() as u64
     }
 
     fn since(&self, from: Position) -> impl DoubleEndedIterator<Item = (Position, &Summary)> + ExactSizeIterator {

@@ -6,7 +6,11 @@
 //!
 //! A worker learns from [`Input::SetAside`] the state of the log: which of its sequences are set aside, as of which of
 //! its own reports. A sequence that it reported itself stays set aside until a later input says that it is not.
+//!
+//! After an attempt under its claim was [abandoned](Input::Abandoned), a worker calls no handler any more. It reports
+//! the failure together with a renewal of the claim, and a new worker continues under the new epoch.
 
+mod failure;
 mod flood;
 mod message;
 mod sequences;
@@ -33,7 +37,7 @@ pub use self::{
 use crate::{
     command::LetterMove,
     id::{ComponentId, Epoch, Position, SegmentId},
-    letter::{Failure, Found, NO_HANDLER_WAIT, SequenceKey, truncate},
+    letter::{Found, SequenceKey},
     processor::OnError,
     sequence::Sequencing,
     time::Moment,
@@ -71,6 +75,12 @@ impl Try {
     const fn runs(&self) -> bool {
         matches!(self, Self::Running(_))
     }
+
+    /// Returns the claim that its handler has received.
+    fn claim(&self) -> Option<(SegmentId, Epoch)> {
+        let Self::Running(waits) = self else { return None };
+        Some(waits.right?.claim())
+    }
 }
 
 /// See the [module](self).
@@ -91,6 +101,10 @@ pub struct Worker<T> {
     unprocessed_stall: Option<u64>,
     /// A stall that would move the claim at once, and so is reported only when no handler runs.
     held_stall: Option<LetterMove>,
+    /// Whether an attempt under its claim was abandoned.
+    is_abandoned: bool,
+    /// The number of attempts in a row at the stalled event for which the handler could not be called.
+    unable_stalls: u32,
     /// The hashes of all sequences in `unprocessed` and `tries`, and perhaps of some that have left them: an event with
     /// another hash needs no look into the maps.
     unusual: BTreeSet<u64>,
@@ -140,6 +154,8 @@ impl<T: EventNames + Clone> Worker<T> {
             tries: BTreeMap::new(),
             unprocessed_stall: None,
             held_stall: None,
+            is_abandoned: false,
+            unable_stalls: 0,
             unusual: BTreeSet::new(),
             flood: Flood::new(Moment(0)),
             run_events_max: settings.batch_events_max,
@@ -156,7 +172,43 @@ impl<T: EventNames + Clone> Worker<T> {
     /// Takes one input and returns its effects.
     pub fn step(&mut self, now: Moment, input: Input<T>) -> Vec<Effect<T>> {
         let mut effects = Vec::new();
+        self.take(now, input, &mut effects);
+        if (!self.runs() || self.is_abandoned)
+            && let Some(stall) = self.held_stall.take()
+        {
+            self.report_stall(stall);
+        }
+        if self.draining == Draining::AfterTries && !self.tries.values().any(Try::runs) {
+            self.drain(&mut effects);
+        }
+        if !self.is_abandoned {
+            self.begin(now, &mut effects);
+            self.begin_tries(now, &mut effects);
+        }
+        if let Some(report) = self.report() {
+            effects.push(Effect::Report(report));
+        }
+        if self.paused && !self.pause_reported && !self.runs() {
+            self.pause_reported = true;
+            effects.push(Effect::ReportPaused);
+        }
+        effects
+    }
+
+    fn take(&mut self, now: Moment, input: Input<T>, effects: &mut Vec<Effect<T>>) {
         match input {
+            Input::Abandoned(result) => {
+                let claim = match &*result {
+                    Input::Tried { sequence, .. } => self.tries.get(sequence).and_then(Try::claim),
+                    _ => self.settings.claim,
+                };
+                self.letters.extend(claim.map(|(segment, epoch)| LetterMove::Renew { segment, epoch }));
+                self.is_abandoned |= self.settings.claim.is_some();
+                self.take(now, *result, effects);
+                if matches!(self.phase, Phase::Running(..)) {
+                    effects.push(Effect::StopRun);
+                }
+            }
             Input::Feed(works) => {
                 if self.draining.takes_events() {
                     self.queue.extend(works);
@@ -191,24 +243,6 @@ impl<T: EventNames + Clone> Worker<T> {
             }
             Input::Woken => {}
         }
-        if !self.runs()
-            && let Some(stall) = self.held_stall.take()
-        {
-            self.report_stall(stall);
-        }
-        if self.draining == Draining::AfterTries && !self.tries.values().any(Try::runs) {
-            self.drain(&mut effects);
-        }
-        self.begin(now, &mut effects);
-        self.begin_tries(now, &mut effects);
-        if let Some(report) = self.report() {
-            effects.push(Effect::Report(report));
-        }
-        if self.paused && !self.pause_reported && !self.runs() {
-            self.pause_reported = true;
-            effects.push(Effect::ReportPaused);
-        }
-        effects
     }
 
     /// Returns whether a handler runs.
@@ -282,7 +316,7 @@ impl<T: EventNames + Clone> Worker<T> {
                 break;
             }
             // A segment can have waited for a program that names sequences, and then with an event of any sequence.
-            if !is_set_aside && self.resumes_stall(position) {
+            if !is_set_aside && self.resumes_stall(now, position) {
                 return self.begin(now, effects);
             }
             let work = self.queue.pop_front().expect("its front was checked just now");
@@ -300,13 +334,19 @@ impl<T: EventNames + Clone> Worker<T> {
     }
 
     /// Resumes the stall of an earlier owner at the same event.
-    fn resumes_stall(&mut self, front: Position) -> bool {
+    fn resumes_stall(&mut self, now: Moment, front: Position) -> bool {
         let Some(stalled) = self.settings.stalled.filter(|stalled| front >= stalled.position) else { return false };
         self.settings.stalled = None;
         if front != stalled.position {
             return false;
         }
         let work = self.queue.pop_front().expect("its front was checked just now");
+        if self.settings.on_error == OnError::Stop {
+            // The log has only the wait, which goes on doubling.
+            let is_longer =
+                |n: &u32| self.settings.backoff.wait(stalled.attempts + 1 + n, 0) > stalled.due.since(now) * 3 / 2;
+            self.unable_stalls = (0..u32::BITS).find(is_longer).unwrap_or(u32::BITS);
+        }
         self.phase =
             Phase::Stalled(work, stalled.attempts, stalled.due, "has waited since an earlier owner failed".into());
         true
@@ -331,7 +371,11 @@ impl<T: EventNames + Clone> Worker<T> {
             return;
         }
         self.held_stall = None;
-        self.emitted.extend(emitted.into_iter().map(|(position, events)| Emitted { position, letter: None, events }));
+        let was_stalled = attempt > 1 || self.unable_stalls > 0;
+        if handled > 0 || fault.as_ref().is_none_or(|fault| !fault.kind.is_unable()) {
+            self.unable_stalls = 0;
+        }
+        self.emitted.extend(emitted.into_iter().map(|(position, output)| Emitted { position, letter: None, output }));
         // Events that a run does not get to are put back into the queue, which costs time.
         if fault.is_none() {
             let handled = if handled < works.len() { handled } else { self.run_events_max };
@@ -342,7 +386,7 @@ impl<T: EventNames + Clone> Worker<T> {
         self.done += handled.min(works.len());
         let first = works.as_slice().first().map(|work| work.position);
         if handled > 0
-            && attempt > 1
+            && was_stalled
             && let (Some(position), Some((segment, epoch))) = (first, self.settings.claim)
         {
             self.letters.push(LetterMove::Resume { segment, epoch, position });
@@ -375,110 +419,6 @@ impl<T: EventNames + Clone> Worker<T> {
         if self.draining.takes_events() {
             rest.into_iter().rev().for_each(|work| self.queue.push_front(work));
         }
-    }
-
-    /// Handles the failure of an event. Returns whether the event is done; otherwise it blocks the segment.
-    fn failed(&mut self, now: Moment, work: Work<T>, attempt: u32, fault: Fault) -> bool {
-        let Some((segment, epoch)) = self.settings.claim else { return false };
-        let waits = match fault.kind {
-            FaultKind::Unable | FaultKind::NoHandler => true,
-            FaultKind::SetAside | FaultKind::Skip => false,
-            FaultKind::Retry | FaultKind::Left => self.settings.on_error == OnError::Stop,
-        };
-        if waits {
-            self.stall(now, segment, epoch, work, attempt, fault);
-            return false;
-        }
-        self.done += 1;
-        if attempt > 1 {
-            self.letters.push(LetterMove::Resume { segment, epoch, position: work.position });
-        }
-        if fault.kind == FaultKind::Skip {
-            let (position, sequence) = (work.position, self.sequence_of(&work));
-            self.letters.push(LetterMove::Skipped { segment, epoch, sequence, position });
-            return true;
-        }
-        let cause = fault.cause.clone();
-        let failure = self.failure(self.attempt_seen(attempt), fault);
-        self.flood.failed(now, work.hash);
-        let (position, sequence, kind) = (work.position, self.sequence_of(&work), work.event.kind());
-        // A skipped event is only counted by the log: no later event needs to wait for it.
-        if !(self.settings.on_error == OnError::Skip && failure.last) {
-            self.unprocessed.insert(sequence.clone(), self.reports + 1);
-            self.unusual.insert(work.hash);
-        }
-        self.letters.push(LetterMove::SetAside { segment, epoch, sequence, position, kind, failure });
-        if self.flood.is_one() && self.draining.takes_events() {
-            self.flood = Flood::new(now);
-            self.phase = Phase::Flooded(now.after(FLOOD_REST), cause);
-        }
-        true
-    }
-
-    /// Blocks the segment at this event.
-    fn stall(&mut self, now: Moment, segment: SegmentId, epoch: Epoch, work: Work<T>, attempt: u32, fault: Fault) {
-        let unable = fault.kind.is_unable();
-        // Another node may have a handler for it, and takes the segment over at once.
-        let is_first = fault.kind == FaultKind::NoHandler && attempt == 1;
-        let after = if is_first { Some(NO_HANDLER_WAIT) } else { fault.after };
-        let failure = self.failure(attempt, Fault { after, ..fault });
-        let (position, until, cause) = (work.position, now.after(failure.wait()), failure.cause.clone());
-        let stall = LetterMove::Stall { segment, epoch, position, failure, unable };
-        if unable {
-            self.held_stall = Some(stall);
-        } else {
-            self.report_stall(stall);
-        }
-        if self.draining.takes_events() {
-            self.phase = Phase::Stalled(work, attempt, until, cause);
-        }
-    }
-
-    fn report_stall(&mut self, stall: LetterMove) {
-        self.letters.push(stall);
-        self.unprocessed_stall = Some(self.reports + 1);
-    }
-
-    /// Returns the attempt that the handler receives for an event that blocked the segment. The handler was only called
-    /// before if the segment stops for failures; otherwise it could not be called.
-    fn attempt_seen(&self, attempt: u32) -> u32 {
-        if self.settings.on_error == OnError::Stop { attempt } else { 1 }
-    }
-
-    fn report_queued(&mut self, work: Work<T>) {
-        let Some((segment, epoch)) = self.settings.claim else { return };
-        let (position, sequence, kind) = (work.position, self.sequence_of(&work), work.event.kind());
-        self.unprocessed.insert(sequence.clone(), self.reports + 1);
-        self.unusual.insert(work.hash);
-        self.letters.push(LetterMove::Queue { segment, epoch, sequence, position, kind });
-        self.done += 1;
-    }
-
-    fn failure(&self, attempt: u32, fault: Fault) -> Failure {
-        let backoff = self.settings.backoff;
-        let wait = fault.after.unwrap_or_else(|| backoff.wait(attempt, fault.random));
-        Failure {
-            attempt,
-            cause: truncate(&fault.cause, self.settings.cause_bytes_max),
-            wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
-            random: fault.random,
-            last: match fault.kind {
-                FaultKind::SetAside | FaultKind::Skip => true,
-                // A segment that stops is tried without end: only the handler can make it continue.
-                FaultKind::Retry | FaultKind::Left => {
-                    self.settings.on_error != OnError::Stop && attempt >= backoff.attempts
-                }
-                FaultKind::Unable | FaultKind::NoHandler => false,
-            },
-        }
-    }
-
-    /// Returns the failure for a letter whose handler could not be called: its attempts do not change, and the waits
-    /// double.
-    fn unable(&self, waits: &SetAsideSequence, fault: Fault) -> Failure {
-        let wait = fault.after.unwrap_or_else(|| self.settings.backoff.after(waits.wait, fault.random));
-        let fault = Fault { after: Some(wait), ..fault };
-        Failure { attempt: waits.attempts, ..self.failure(waits.attempts + 1, fault) }
     }
 
     /// Tries the letters that are due.
@@ -523,8 +463,8 @@ impl<T: EventNames + Clone> Worker<T> {
         self.letters.extend(handled.iter().map(|position| done(*position, false)));
         let (position, untried) = (*last, SetAsideSequence::untried(*last));
         let waits = if handled.is_empty() { first } else { SetAsideSequence { revision: first.revision, ..untried } };
-        if let Some((_, events)) = emitted.pop() {
-            return self.emitted.push(Emitted { position, letter: Some((right, sequence.clone())), events });
+        if let Some((_, output)) = emitted.pop() {
+            return self.emitted.push(Emitted { position, letter: Some((right, sequence.clone())), output });
         }
         let skipped = fault.as_ref().is_some_and(|fault| fault.kind == FaultKind::Skip);
         self.letters.push(match fault.filter(|_| !skipped) {
@@ -567,6 +507,10 @@ impl<T: EventNames + Clone> Worker<T> {
 
     /// Returns the next report, if there is anything to report.
     fn report(&mut self) -> Option<Report> {
+        // The renewal would void what the run has handled.
+        if self.is_abandoned && matches!(self.phase, Phase::Running(..)) {
+            return None;
+        }
         let drained = !self.runs() && self.draining == Draining::Asked;
         if self.done == 0 && self.letters.is_empty() && self.emitted.is_empty() && !drained {
             return None;

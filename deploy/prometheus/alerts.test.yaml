@@ -24,28 +24,28 @@ tests:
           - exp_labels: { severity: page, job: evener, instance: n2 }
             exp_annotations:
               summary: n2 does not answer; the others continue as long as they are a majority
-              runbook: docs/operations.md#a-node-is-down
+              runbook: docs/operate/runbook.md#a-node-is-down
       - eval_time: 3m
         alertname: EvenerSegmentStalled
         exp_alerts:
           - exp_labels: { severity: page, processor: totals }
             exp_annotations:
               summary: segments of totals are stalled until an operator acts
-              runbook: docs/operations.md#a-segment-is-stalled-by-an-event
+              runbook: docs/operate/runbook.md#a-segment-is-stalled-by-an-event
       - eval_time: 3m
         alertname: EvenerDiskFull
         exp_alerts:
           - exp_labels: { severity: page, instance: n1 }
             exp_annotations:
               summary: "n1 refuses appends: a disk has reached its reserve"
-              runbook: docs/operations.md#a-disk-is-nearly-full
+              runbook: docs/operate/runbook.md#a-disk-is-nearly-full
       - eval_time: 5m
         alertname: EvenerDiskLow
         exp_alerts:
           - exp_labels: { severity: warn, instance: n1 }
             exp_annotations:
               summary: the disk of n1 nears its reserve, at which appends are refused
-              runbook: docs/operations.md#a-disk-is-nearly-full
+              runbook: docs/operate/runbook.md#a-disk-is-nearly-full
       - eval_time: 3m
         alertname: EvenerNoLeader
         exp_alerts: []

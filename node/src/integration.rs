@@ -14,7 +14,7 @@ pub use evener_api::text::masking::masked_urls;
 /// Requests for [`Caller::get`](crate::protocol::Caller::get), in addition to those in [`engine`](crate::engine).
 pub mod ask {
     #[doc(inline)]
-    pub use evener_api::api::ask::{Contexts, Processor, Processors, SaveSnapshot, Tracked};
+    pub use evener_api::api::ask::{Contexts, Operation, Processor, Processors, SaveSnapshot, Tracked};
 }
 
 /// Events as CloudEvents.
@@ -50,7 +50,7 @@ pub mod gateway {
     #[doc(inline)]
     pub use evener_server::engine::{
         Applications, Host,
-        gateway::{Gateway, Instruction, ReportedProcessor, ReportedSegment, Segment, processor_name},
+        gateway::{Gateway, Instruction, RefusedCall, ReportedProcessor, ReportedSegment, Segment, processor_name},
     };
 }
 

@@ -145,7 +145,7 @@ mod tests;
 #[doc(inline)]
 pub use evener_api::exports::*;
 #[doc(inline)]
-pub use evener_handles::{Node, node, prelude};
+pub use evener_handles::{Node, Process, node, prelude};
 #[doc(inline)]
 pub use evener_server::{VERSION, engine, object_storage, protocol, settings};
 // These serve the command line and the tests.

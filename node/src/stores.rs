@@ -48,6 +48,7 @@ mod filtering;
 mod in_context;
 mod sequence;
 
+pub mod append;
 mod copy;
 mod follow;
 
@@ -63,7 +64,6 @@ pub use copy::copy_in_history;
 pub use copy::{Copied, copy};
 #[doc(inline)]
 pub use database::RunningProcessor;
-pub use evener_core::append;
 #[doc(inline)]
 pub use event_store::EventStore;
 pub use filtering::FilteringStore;

@@ -13,10 +13,12 @@ mod lag_tests;
 #[cfg(feature = "sqlite")]
 mod long_sequence_tests;
 mod operating_tests;
+mod process_tests;
 mod replay_tests;
 mod running_node_tests;
 mod selection_tests;
 mod snapshot_tests;
+mod timer_tests;
 mod upgrade_tests;
 mod version_tests;
 #[cfg(feature = "sqlite")]

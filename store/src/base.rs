@@ -2,7 +2,7 @@
 //! it. A replay begins with the latest base, and takes the results of earlier entries from the footers.
 //!
 //! ```text
-//! "EVNRBASE" · version of the format (2), 1 · the image of a `Base` whose causes and edited payloads are empty
+//! "EVNRBASE" · version of the format (2), 3 · the image of a `Base` whose causes and edited payloads are empty
 //! ```
 //!
 //! Unlike a checkpoint, a base cannot be computed again. Every later build has to read every version of it.
@@ -36,9 +36,11 @@ use crate::{
     verdict::Verdict,
 };
 
-const MAGIC_AND_VERSION: &[u8; 10] = b"EVNRBASE\x01\0";
+const MAGIC_AND_VERSION: &[u8; 10] = b"EVNRBASE\x03\0";
+/// The starts of older bases, each with the version of the checkpoints that have the same state.
+const OLDER: [(&[u8; 10], u16); 2] = [(b"EVNRBASE\x01\0", 20), (b"EVNRBASE\x02\0", 21)];
 
-const _: () = assert!(checkpoint::VERSION == 20, "the state has changed: add a version of bases, and convert this one");
+const _: () = assert!(checkpoint::VERSION == 22, "the state has changed: add a version of bases, and convert this one");
 
 /// The bytes of a base in one entry, which appends may have to wait for.
 pub const PART_BYTES: usize = 128 << 10;
@@ -95,6 +97,11 @@ impl Base {
 
     /// Decodes what [`encode`](Self::encode) has returned.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
+        if let Some((image, version)) = OLDER.iter().find_map(|(start, it)| Some((bytes.strip_prefix(*start)?, *it))) {
+            let mut image = image.to_vec();
+            checkpoint::extend_image(&mut image, version);
+            return codec::decode_image(&image).map_err(io::Error::other);
+        }
         let newer = || io::Error::other("the format of the log's base is unknown to this build; start a newer build");
         codec::decode_image(bytes.strip_prefix(MAGIC_AND_VERSION).ok_or_else(newer)?).map_err(io::Error::other)
     }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use evener_core::{
     erasure::Safeguards,
     id::{ContextId, LogIndex, Position, Term},
+    state::State,
     time::Timestamp,
 };
 
@@ -33,11 +34,24 @@ pub const CHECKPOINT_BYTES_MAX: usize = 1 << 30;
 /// which processors are scaled, version 11 had the type of each letter as a text, version 13 listed all letters, in
 /// version 14 commands and webhooks handled one event of a segment at a time, in version 15 the latest events
 /// always had digests, version 16 had no pending resets, version 17 no access tokens, and version 18 no erasures.
-pub const VERSION: u16 = 20;
+pub const VERSION: u16 = 22;
 
-/// The one older version that is converted, because replaying its log may mean downloading the whole archive. Its image
-/// lacks only the [`Safeguards`] at the end.
-const CONVERTED: SmallFile = SmallFile { version: 19, ..FILE };
+/// The older versions that are converted, because replaying their log may mean downloading the whole archive.
+const CONVERTED: [SmallFile; 3] =
+    [SmallFile { version: 19, ..FILE }, SmallFile { version: 20, ..FILE }, SmallFile { version: 21, ..FILE }];
+
+/// Appends the fields that the state has gained at its end since an image of this version.
+pub(crate) fn extend_image(image: &mut Vec<u8>, version: u16) {
+    if version < 20 {
+        crate::codec::put(image, &Safeguards::default());
+    }
+    if version < 21 {
+        crate::codec::put(image, &State::default().deadlines);
+    }
+    if version < 22 {
+        crate::codec::put(image, &State::default().timers);
+    }
+}
 
 const FILE: SmallFile =
     SmallFile { file: "checkpoint", magic: b"EVNRSTAT", version: VERSION, body_bytes_max: CHECKPOINT_BYTES_MAX };
@@ -70,16 +84,18 @@ impl SavedCheckpoint {
 
     /// Reads the checkpoint in one of [`SavedCheckpoint::FILES`]; returns `None` if the file does not exist.
     pub(crate) fn read_from(disk: &dyn Disk, file: &str) -> io::Result<Option<Self>> {
-        let (body, added) = match FILE.read_as(disk, file) {
-            Ok(body) => (body, None),
-            Err(error) => (CONVERTED.read_as(disk, file).map_err(|_| error)?, Some(Safeguards::default())),
+        let (body, version) = match FILE.read_as(disk, file) {
+            Ok(body) => (body, VERSION),
+            Err(error) => {
+                CONVERTED.iter().find_map(|it| Some((it.read_as(disk, file).ok()?, it.version))).ok_or(error)?
+            }
         };
         let Some(body) = body else { return Ok(None) };
         let contradicts = || io::Error::other(format!("the content of {file} is inconsistent"));
         let mut saved = Self::decode(&body).ok_or_else(contradicts)?;
-        if let Some(added) = added {
+        if version < VERSION {
             let mut image = saved.checkpoint.image.to_vec();
-            crate::codec::put(&mut image, &added);
+            extend_image(&mut image, version);
             saved.checkpoint.image = image.into();
         }
         Ok(Some(saved))
@@ -88,7 +104,7 @@ impl SavedCheckpoint {
     /// Returns whether the file is valid, but has another version than this build reads.
     pub(crate) fn has_other_version(disk: &dyn Disk, file: &str) -> bool {
         let read = || disk.read(file, 0, disk.len(file).ok()??.min(CHECKPOINT_BYTES_MAX as u64 + 64) as usize).ok();
-        read().is_some_and(|bytes| FILE.has_other_version(&bytes) && CONVERTED.has_other_version(&bytes))
+        read().is_some_and(|bytes| CONVERTED.iter().chain([&FILE]).all(|known| known.has_other_version(&bytes)))
     }
 
     /// Returns the readable checkpoints, the newest first, and the errors of the others.

@@ -31,17 +31,23 @@ use serde::{Serialize, de::DeserializeOwned};
 
 mod encoded_event;
 
-pub use encoded_event::{EncodedEvent, EventParts};
-pub(crate) use encoded_event::{blank_event, borrow_event, event_parts, is_stub, stream_of, tags_of};
+pub use encoded_event::{EncodedEvent, EventNames, EventParts};
+pub(crate) use encoded_event::{blank_event, borrow_event, event_names, event_parts, is_stub, stream_of, tags_of};
 
 /// Bytes of an encoded entry of the log, checked before an entry is proposed.
-pub const ENTRY_BYTES_MAX: usize = 1 << 20;
+pub const ENTRY_BYTES_MAX: usize = 5 << 20;
+/// The same below [`LARGE_APPENDS`](evener_core::id::FeatureLevel::LARGE_APPENDS), and at any level the bytes of a
+/// command's body, which does not have its events.
+pub const SMALL_ENTRY_BYTES_MAX: usize = 1 << 20;
 /// Bytes of a message between peers. This is also the limit of decoders of entries, so that every build reads entries
 /// of builds with another `ENTRY_BYTES_MAX`.
-pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
+pub const MESSAGE_BYTES_MAX: usize = 7 << 20;
 /// Bytes that the decoded values of a command's body may have: a number of one byte decodes to eight, so every body
-/// that fits an entry can be read.
-const BODY_BYTES_MAX: usize = 8 * ENTRY_BYTES_MAX;
+/// can be read.
+const BODY_BYTES_MAX: usize = 8 * SMALL_ENTRY_BYTES_MAX;
+/// Bytes that the decoded preconditions of an append may have. This never changes: logs have appends beyond it, which
+/// were skipped, and must be skipped again.
+const PRECONDITIONS_BYTES_MAX: usize = 4 << 20;
 /// Bytes of the image of a replicated state, far above what the limits of the state allow.
 pub const IMAGE_BYTES_MAX: usize = 1 << 30;
 
@@ -207,9 +213,14 @@ pub(crate) fn take<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Res
     check_whole(what, bytes, bincode::serde::decode_from_slice(bytes, limited::<MESSAGE_BYTES_MAX>()))
 }
 
+/// Reads the conditions and expectations of an append.
+pub(crate) fn take_preconditions<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
+    check_whole(what, bytes, bincode::serde::decode_from_slice(bytes, limited::<PRECONDITIONS_BYTES_MAX>()))
+}
+
 /// Reads the value that is the body of a command.
 pub(crate) fn take_body<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
-    check_limit(what, "entry_bytes_max", ENTRY_BYTES_MAX, bytes)?;
+    check_limit(what, "body_bytes_max", SMALL_ENTRY_BYTES_MAX, bytes)?;
     check_whole(what, bytes, bincode::serde::decode_from_slice(bytes, limited::<BODY_BYTES_MAX>()))
 }
 

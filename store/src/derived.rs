@@ -18,7 +18,7 @@ pub const CHECKPOINT: &str = SavedCheckpoint::FILES[0];
 
 /// Returns an error for every other name than that of a derived file: names come from other nodes.
 fn check_name(file: &str) -> io::Result<()> {
-    if file == CHECKPOINT || index::entries_in(file).is_some() {
+    if file == CHECKPOINT || index::entries_in(file).or_else(|| index::catalog_entries(file)).is_some() {
         return Ok(());
     }
     Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{file:?} is neither an index file nor the checkpoint")))
@@ -32,6 +32,16 @@ fn check_name(file: &str) -> io::Result<()> {
 pub fn index_files(disk: &dyn Disk) -> io::Result<Vec<String>> {
     let files = disk.list(DIRECTORY)?.into_iter().map(|name| format!("{DIRECTORY}/{name}"));
     Ok(files.filter(|file| index::entries_in(file).is_some()).collect())
+}
+
+/// Returns the catalogs of the names in those files.
+///
+/// # Errors
+///
+/// They cannot be listed.
+pub fn catalogs(disk: &dyn Disk) -> io::Result<Vec<String>> {
+    let files = disk.list(DIRECTORY)?.into_iter().map(|name| format!("{DIRECTORY}/{name}"));
+    Ok(files.filter(|file| index::catalog_entries(file).is_some()).collect())
 }
 
 /// Reads at most `bytes_max` bytes of a file from `offset` on; none at its end.

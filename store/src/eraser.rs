@@ -14,13 +14,14 @@ use evener_core::{
     event::EventContent,
     id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
     state::State,
+    timer::record,
 };
 
 pub use self::survey::{Basis, Snapshots, Survey, count_from};
 use crate::{
     codec::{EncodedEvent, borrow_event},
     events::EventReader,
-    frame::{FRAME_BYTES_MAX, Frame, FrameKind},
+    frame::{Frame, FrameKind, STEP_BYTES},
     index::Wanted,
     journal::Rewritten,
     payload::{Blanking, blank},
@@ -97,7 +98,7 @@ impl Eraser {
     /// Reads the applied entries of `[from, to)` until it has found anything that is erased.
     pub fn examine(&mut self, mut from: LogIndex, to: LogIndex) -> io::Result<()> {
         while from < to && !self.has_erased {
-            let frames = self.reader.journal.read_applied(from, to, FRAME_BYTES_MAX)?;
+            let frames = self.reader.journal.read_applied(from, to, STEP_BYTES)?;
             let (last, _) = frames.last().ok_or_else(|| io::Error::other(format!("entry {from} is not applied")))?;
             from = last.index.next();
             for (frame, verdict) in frames.iter().filter(|(frame, _)| frame.kind == FrameKind::Commands) {
@@ -183,7 +184,8 @@ impl Blanking for InEntry<'_> {
         let (&Verdict { index, context, ref accepted, .. }, rules) = (self.verdict, &self.eraser.rules);
         let is_refused = accepted.binary_search(&(command as u32)).is_err();
         let has_owner = is_refused && self.eraser.level >= FeatureLevel::SAFEGUARDS;
-        let owners = || [context].into_iter().chain(has_owner.then(|| snapshot_of(context, event)).flatten());
+        let owner = || snapshot_of(context, event).or_else(|| record::owner(context, event));
+        let owners = || [context].into_iter().chain(has_owner.then(owner).flatten());
         let is_erased = rules.erases(context, index, event)
             || if is_refused { owners().any(|it| rules.erases_refused(it, index)) } else { self.is_superseded(event)? };
         if is_erased && self.eraser.copies.contested.contains(&event.id()) {

@@ -16,6 +16,7 @@ mod log_event;
 mod long_entry;
 mod packed;
 mod prefetch;
+mod records;
 
 use std::{io, sync::Arc};
 
@@ -52,6 +53,8 @@ pub use crate::codec::EventParts;
 pub const PAGE_EVENTS_MAX: usize = 8_192;
 /// Bytes of the events in one page: what one request may hold in memory. One event always fits.
 pub const PAGE_BYTES_MAX: usize = 4 << 20;
+/// A longer event begins a page, so that no page is much longer than its longest event: clients limit messages.
+pub const LARGE_EVENT_BYTES: usize = 1 << 20;
 /// Probes of postings for one page: tens of milliseconds. A page ends after this many, perhaps without an event, and
 /// the next one continues from there, so that other requests can run in between.
 pub const PAGE_PROBES_MAX: usize = 16 * PROBES_MAX;
@@ -165,19 +168,33 @@ pub struct EventReader {
     pub(crate) index: Index,
     blocks: Arc<BlockCache>,
     last_entries: Arc<LastEntries>,
+    /// The probes after which a page ends.
+    probes_max: usize,
 }
 
 impl EventReader {
     /// Creates a reader of the events in `journal` that `index` locates.
     #[must_use]
     pub fn new(journal: Journal, index: Index) -> Self {
-        Self { journal, index, blocks: Arc::default(), last_entries: Arc::default() }
+        Self { journal, index, blocks: Arc::default(), last_entries: Arc::default(), probes_max: PAGE_PROBES_MAX }
     }
 
     /// Returns a reader for threads that must not wait long: it fails where this one would repair a file of the index.
     #[must_use]
     pub fn without_repairs(&self) -> Self {
         Self { index: self.index.without_repairs(), ..self.clone() }
+    }
+
+    /// Returns a reader whose pages end after about a millisecond of searching.
+    #[must_use]
+    pub fn with_short_searches(&self) -> Self {
+        Self { probes_max: 2 * PROBES_MAX, ..self.clone() }
+    }
+
+    /// Returns the current state of the index for one context: see [`Index::view_of`].
+    #[must_use]
+    pub fn view_of(&self, context: ContextId) -> IndexView<'_> {
+        self.index.view_of(context)
     }
 
     /// Returns the head of a context: the position of its next event.
@@ -232,7 +249,7 @@ impl EventReader {
         };
         let (mut low, mut high) = (from.max(self.index.start(query.context).min(to)), to);
         let (mut page, mut probes) = (Packer::default(), 0);
-        while low < high && page.len() < limit && page.event_bytes() < bytes_max && probes < PAGE_PROBES_MAX {
+        while low < high && page.len() < limit && page.event_bytes() < bytes_max && probes < self.probes_max {
             let max = (limit - page.len()).min(SELECT_EVENTS_MAX);
             let found = self.select_window(&wanted, low..high, max)?;
             probes += found.probes;
@@ -240,7 +257,11 @@ impl EventReader {
                 page.reserve(limit, bytes_max.min(FETCH_BYTES_MAX));
             }
             self.prefetch(query.context, &found.locations, bytes_max - page.event_bytes());
-            let rest = self.pack(&found.locations, &mut page, bytes_max)?;
+            let (rest, left_out) = self.pack(&found.locations, &mut page, bytes_max)?;
+            if let Some(position) = left_out {
+                (low, high) = if query.backwards { (low, position.next()) } else { (position, high) };
+                break;
+            }
             let reached = match (rest, found.locations.iter().nth_back(rest)) {
                 (0, _) | (_, None) => found.reached,
                 (_, Some(last)) if query.backwards => last.position,
@@ -285,6 +306,9 @@ impl EventReader {
                 step.events.reverse();
             }
             for stored in step.events {
+                if !page.events.is_empty() && stored.event.size() > LARGE_EVENT_BYTES {
+                    page.bytes = bytes_max;
+                }
                 if is_full(&page) {
                     break;
                 }
@@ -386,17 +410,28 @@ impl EventReader {
         Ok(BlockEvents::new(from, events, (self.index.clone(), context)))
     }
 
-    /// Fetches the events at `locations` until the page has `bytes_max`; returns how many are left.
-    fn pack(&self, locations: &[EventLocation], page: &mut Packer, bytes_max: usize) -> Result<usize, ReadError> {
-        let room = bytes_max.saturating_sub(page.event_bytes());
-        self.fetch_each(
+    /// Fetches the events at `locations` until the page has `bytes_max`. Returns how many are left, and the position of
+    /// a large event before which the page ends.
+    fn pack(
+        &self,
+        locations: &[EventLocation],
+        page: &mut Packer,
+        bytes_max: usize,
+    ) -> Result<(usize, Option<Position>), ReadError> {
+        let (room, mut left_out) = (bytes_max.saturating_sub(page.event_bytes()), None);
+        let rest = self.fetch_each(
             locations,
             room.min(FETCH_BYTES_MAX),
             |&EventLocation { position, recorded, .. }, _, _, event| {
+                if event.len() > LARGE_EVENT_BYTES && page.len() > 0 {
+                    left_out = Some(position);
+                    return Ok(true);
+                }
                 page.push(&Stored { position, revision: None, recorded, event });
                 Ok(page.event_bytes() >= bytes_max)
             },
-        )
+        );
+        Ok((rest?, left_out))
     }
 
     /// Fetches and decodes the events at `locations` until the page has `bytes_max`; returns how many are left.

@@ -27,9 +27,12 @@ use evener_core::{
 /// Bytes before the payload.
 pub const FRAME_HEADER_BYTES: usize = 36;
 /// Bytes of the payload: an entry must fit one peer message and be held in memory.
-pub const PAYLOAD_BYTES_MAX: usize = 1 << 20;
+pub const PAYLOAD_BYTES_MAX: usize = 5 << 20;
 /// The longest frame.
 pub const FRAME_BYTES_MAX: usize = FRAME_HEADER_BYTES + PAYLOAD_BYTES_MAX;
+
+/// The bytes of frames that background work reads at a time. A longer frame is read alone.
+pub(crate) const STEP_BYTES: usize = 1 << 20;
 
 /// The latest version. Only frames that an older build would misread have it.
 const VERSION: u8 = 2;
@@ -155,7 +158,7 @@ impl Frame {
     /// Encodes the bytes before its payload.
     pub(crate) fn encode_header(&self, location: FrameLocation, out: &mut Vec<u8>) {
         debug_assert!(self.payload.len() <= PAYLOAD_BYTES_MAX);
-        let length = u32::try_from(self.bytes()).expect("a frame is at most 1 MiB and a header");
+        let length = u32::try_from(self.bytes()).expect("a frame is at most 5 MiB and a header");
         let start = out.len();
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(&[0; 4]);

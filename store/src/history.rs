@@ -48,15 +48,18 @@ impl<'r> HistorySearch<'r> {
     /// Creates a search of the current history with at most `probes_max` probes.
     #[must_use]
     pub fn new(reader: &'r EventReader, probes_max: usize) -> Self {
+        Self::in_view(reader, reader.view(), probes_max)
+    }
+
+    /// Creates such a search of one context: see [`Index::view_of`](crate::index::Index::view_of).
+    #[must_use]
+    pub fn of(context: ContextId, reader: &'r EventReader, probes_max: usize) -> Self {
+        Self::in_view(reader, reader.view_of(context), probes_max)
+    }
+
+    fn in_view(reader: &'r EventReader, view: IndexView<'r>, probes_max: usize) -> Self {
         let probes_left = Cell::new(probes_max);
-        Self {
-            view: reader.view(),
-            reader,
-            probes_left,
-            cancelled: None,
-            error: RefCell::default(),
-            all_derived: Cell::default(),
-        }
+        Self { view, reader, probes_left, cancelled: None, error: RefCell::default(), all_derived: Cell::default() }
     }
 
     /// Makes it also end when `cancelled` is set.

@@ -41,25 +41,31 @@ use self::{
 };
 
 pub(crate) use self::{
-    file::entries_in,
+    file::{catalog_entries, entries_in},
     pages::{DIRECTORY, UNFINISHED},
     table::PREFETCH_READS_MIN,
 };
 pub use self::{
     files::{PART_EVENTS, PART_NAMES, verify_files},
+    filter_budget::FILTER_BYTES_MAX,
+    listing::{Listed, Listing},
     locations::EventLocation,
     merged::MergedContexts,
     select::{BackwardSearch, PROBES_MAX, Selected, Wanted},
     view::IndexView,
 };
 
+mod catalog;
+mod catalogs;
 pub(crate) mod checksums;
 mod file;
 mod files;
 mod filter;
+mod filter_budget;
 mod floors;
 mod hidden;
 mod id_key;
+mod listing;
 mod locations;
 mod memory;
 mod merged;
@@ -112,6 +118,12 @@ struct Shared {
     writing: Mutex<()>,
     /// One for each level of files: held while such files are merged or built again, which may take minutes.
     merging: [Mutex<()>; LEVELS],
+    /// Held while filters are loaded and freed.
+    fitting: Mutex<()>,
+    /// Held while catalogs are built from the log.
+    cataloguing: Mutex<()>,
+    /// Whether it only builds a file of another index again.
+    is_rebuild: bool,
 }
 
 #[derive(Default)]
@@ -311,6 +323,12 @@ impl Index {
     #[must_use]
     pub fn view(&self) -> IndexView<'_> {
         IndexView::new(self, &self.0.parts.read().heads)
+    }
+
+    /// Returns a view of one context, whose cost does not grow with the number of contexts. The others seem empty.
+    #[must_use]
+    pub fn view_of(&self, context: ContextId) -> IndexView<'_> {
+        IndexView::new(self, self.0.parts.read().heads.get_key_value(&context))
     }
 
     /// Selects matching events from one end of the range, as far as one search step goes.

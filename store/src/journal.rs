@@ -31,7 +31,7 @@ use crate::{
     disk::{Disk, Done, Space},
     error::{Damage, OpenError},
     footer,
-    frame::{FRAME_BYTES_MAX, Frame, FrameError, FrameLocation},
+    frame::{Frame, FrameError, FrameLocation, STEP_BYTES},
     log::{Chunk, Extent, Phase},
     offsets::SealedOffsets,
     recovery::{self, AcceptCheckpoint, Recovered},
@@ -361,7 +361,7 @@ impl Journal {
                 Phase::Sealed(sealed) => self.inner.verify_sealed(&sealed)?,
                 Phase::Open | Phase::Sealing => {
                     let mut from = chunk.first;
-                    while let Some(last) = self.read(from, chunk.next(), FRAME_BYTES_MAX)?.last() {
+                    while let Some(last) = self.read(from, chunk.next(), STEP_BYTES)?.last() {
                         from = last.index.next();
                     }
                 }

@@ -55,6 +55,7 @@ pub mod index;
 pub mod payload;
 #[cfg(test)]
 mod samples;
+pub mod timer;
 
 pub mod base;
 pub mod eraser;
@@ -76,5 +77,5 @@ pub use self::{
     recovery::{Recovered, TornWrite},
     settings::JournalSettings,
     verdict::Verdict,
-    writer::GROUP_BYTES_MAX,
+    writer::{GROUP_BYTES_MAX, TORN_BYTES_MAX},
 };

@@ -26,11 +26,13 @@ use prefetch_index::prefetch_index;
 use uuid::Uuid;
 
 use crate::{
-    codec::{DecodeError, EncodedEvent, MESSAGE_BYTES_MAX, borrow_event, check_event, put, put_event, take},
+    codec::{
+        DecodeError, EncodedEvent, MESSAGE_BYTES_MAX, borrow_event, check_event, put, put_event, take_preconditions,
+    },
     fields::Fields,
     payload::{
         kinds::{check_command, put_command, put_fields, take_command},
-        versioned::{put_tracking, take_tracking},
+        versioned::{put_tracking, take_append_fields},
     },
     varint,
 };
@@ -450,23 +452,27 @@ fn put_append(
 
 fn take_append<'p, E: From<EncodedEvent<'p>>>(body: &'p [u8], fields: &[u8]) -> Result<Append<E>, DecodeError> {
     let AppendBody { request, checked_to, preconditions, events } = AppendBody::parse(body)?;
-    let (conditions, expect) =
-        if preconditions.is_empty() { Preconditions::default() } else { take(PRECONDITIONS, preconditions)? };
+    let (conditions, expect) = if preconditions.is_empty() {
+        Preconditions::default()
+    } else {
+        take_preconditions(PRECONDITIONS, preconditions)?
+    };
     // The count is not verified yet, so it reserves no more than a few times the bytes that are there.
     let mut read = Vec::with_capacity(events.len().min(4 * body.len() / size_of::<E>().max(1)));
     for nth in 0..events.len() {
         events.prefetch(nth + PREFETCHED_EVENTS);
         read.push(E::from(events.read(nth)?));
     }
-    Ok(Append { request, checked_to, conditions, expect, events: read, tracking: take_tracking(fields)? })
+    let (tracking, timers) = take_append_fields(fields)?;
+    Ok(Append { request, checked_to, conditions, expect, events: read, tracking, timers })
 }
 
 /// Checks that [`take_append`] can read `body`, without keeping its events, of which there may be many.
 fn check_append(body: &[u8], fields: &[u8]) -> Result<(), DecodeError> {
-    take_tracking(fields)?;
+    take_append_fields(fields)?;
     let AppendBody { preconditions, events, .. } = AppendBody::parse(body)?;
     if !preconditions.is_empty() {
-        take::<Preconditions>(PRECONDITIONS, preconditions)?;
+        take_preconditions::<Preconditions>(PRECONDITIONS, preconditions)?;
     }
     (0..events.len()).try_for_each(|nth| check_event(events.bytes(nth)?))
 }

@@ -39,7 +39,7 @@ use crate::{
     verdict::Verdict,
     vote::VoteRecord,
     watermark::Watermark,
-    writer::{GROUP_BYTES_MAX, Writer, truncation_ops},
+    writer::{TORN_BYTES_MAX, Writer, truncation_ops},
 };
 
 /// The result of a recovery.
@@ -381,7 +381,7 @@ impl<'a> Recovery<'a> {
         let synced = self.watermark.end.is_some_and(|(synced, _)| synced > location);
         let bytes = end - location.offset;
         // The first group of a chunk is written together with the chunk's header.
-        if synced || !is_last || bytes > (GROUP_BYTES_MAX + CHUNK_HEADER_BYTES) as u64 {
+        if synced || !is_last || bytes > (TORN_BYTES_MAX + CHUNK_HEADER_BYTES) as u64 {
             return Err(damage.into());
         }
         let whole_file = self.log.chunks.last().is_none_or(|chunk| chunk.first != location.chunk);

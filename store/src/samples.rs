@@ -339,3 +339,14 @@ pub(crate) fn storage() -> Storage {
         archive: Some("s3://b/p".into()),
     }
 }
+
+/// Returns timers in which every field is set.
+#[cfg(test)]
+pub(crate) fn timers() -> evener_core::timer::Timers {
+    use evener_core::timer::{Pending, Schedule, Timers};
+    let mut schedule = Schedule::default();
+    schedule.set("a", Some(Pending { due: Timestamp(9), record: Position(1), entry: LogIndex(2) }));
+    schedule.set("b", Some(Pending { due: Timestamp(8), record: Position(3), entry: LogIndex(4) }));
+    schedule.renewed = LogIndex(4);
+    Timers { contexts: [(ContextId::DEFAULT, schedule)].into(), is_paused: true }
+}

@@ -8,11 +8,11 @@ use evener_core::id::LogIndex;
 use crate::{
     chunk::{CHUNK_HEADER_BYTES, chunk_file, is_full},
     disk::Disk,
-    frame::{FRAME_BYTES_MAX, Frame, FrameError, FrameLocation},
+    frame::{Frame, FrameError, FrameLocation},
 };
 
-/// Bytes per read: enough for the longest frame, and few reads for short ones.
-const WINDOW_BYTES: usize = 2 * FRAME_BYTES_MAX;
+/// Bytes per read, unless a frame is longer.
+const WINDOW_BYTES: usize = 2 << 20;
 /// The bytes after which a [yielding](Scan::yielding) scan yields: about 0.15 ms.
 const YIELD_BYTES: u64 = 256 << 10;
 /// The bytes that are compared with zero together.

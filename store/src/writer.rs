@@ -30,16 +30,18 @@ use crate::{
     chunk_hashes::ChunkHashes,
     disk::{Done, Op},
     error::stopped_error,
-    frame::{Frame, FrameLocation, PAYLOAD_BYTES_MAX},
+    frame::{FRAME_BYTES_MAX, Frame, FrameLocation, PAYLOAD_BYTES_MAX},
     log::{Log, Phase},
     verdict::Verdict,
     vote::{VOTE_BYTES_MAX, VoteRecord},
     watermark::Watermark,
 };
 
-/// Bytes of one group of frames. A torn write is at most this long, so this also bounds the tail that may be truncated
-/// at a start.
+/// Bytes of one group of frames. A longer frame is a group of its own.
 pub const GROUP_BYTES_MAX: usize = 2 << 20;
+/// The longest torn write, which bounds the tail that may be truncated at a start.
+pub const TORN_BYTES_MAX: usize = FRAME_BYTES_MAX;
+const _: () = assert!(TORN_BYTES_MAX >= GROUP_BYTES_MAX);
 /// A longer payload is passed to the disk as it is, and not copied next to the others.
 const COPIED_BYTES_MAX: usize = 1 << 10;
 

@@ -169,7 +169,7 @@ fn a_rejected_append_changes_nothing() {
     };
     check(frames(4..6), "frame 4 cannot be appended: the next frame is 3");
     check(vec![frame(3), frame(3)], "frame 3 cannot be appended: the next frame is 4");
-    check(vec![Frame { payload: Bytes::from(vec![0; (1 << 20) + 1]), ..frame(3) }], "more than 1048576");
+    check(vec![Frame { payload: Bytes::from(vec![0; (5 << 20) + 1]), ..frame(3) }], "more than 5242880");
 }
 
 #[test]

@@ -24,8 +24,12 @@ HOST = "127.0.0.1"
 PAYLOAD = "x" * 200
 TIMEOUT = 300
 FSYNC = {1: "fsync on 1 node", 3: "fsync on 2 of 3 nodes"}
-P50, P99 = (f"append to handler at 1,000/s, {rank} (ms)" for rank in ("p50", "p99"))
+P50, P99 = (f"append to subscriber at 1,000/s, {rank} (ms)" for rank in ("p50", "p99"))
 BULK = "batched appends (events/s)"
+# A side is warm when no rate has risen by this factor in so many passes.
+RISE, WARM_PASSES, WARM_PASSES_MAX = 1.05, 2, 15
+# The streams of commands, and the events that each has at first.
+STREAMS, STREAM_EVENTS = 10_000, 20
 
 Figures = dict[str, float]
 
@@ -39,6 +43,8 @@ class Side:
     name: str
     durability: str
     measure: Callable[[], Figures]
+    # Whether its programs stay up between measurements, and so can warm up.
+    stays_up: bool = True
 
 
 class Bench(ExitStack):
@@ -84,6 +90,9 @@ class Bench(ExitStack):
         """Measures all sides in each round, and reverses their order from round to round."""
         sides = [ours, *peers]
         results: list[list[Figures]] = [[] for _ in sides]
+        for side in sides:
+            if side.stays_up:
+                warm_up(side)
         for number in range(self.rounds):
             for side, rounds in list(zip(sides, results, strict=True))[:: -1 if number % 2 else 1]:
                 # Otherwise one side's fsync would pay for what the last one left in the page cache.
@@ -98,20 +107,33 @@ class Bench(ExitStack):
                 self.lines.append(Line(name, peer.name, ours.durability, peer.durability, *values))
 
     def sized(self, rate_of: Callable[[int], float], count: int) -> Callable[[], float]:
-        """Warms up a tool that takes a number of messages, and picks the number that lasts one measurement."""
-        for share in (0.25, 0.5, 1):
-            count = max(count, int(rate_of(count) * self.seconds * share))
-        return lambda: rate_of(count)
+        """Runs a tool that takes a number of messages, with the number that last lasted one measurement."""
+
+        def measure(share: float = 1) -> float:
+            nonlocal count
+            rate = rate_of(count)
+            count = max(least, int(rate * self.seconds * share))
+            return rate
+
+        least = count
+        measure(0.5)
+        measure()
+        return measure
 
     def appends(self, nodes: int, writers: list[int], batch: int = 1, clients: int = 32) -> Figures:
         flags = f"--nodes {nodes} --clients {clients} --batch {batch} --for {int(self.seconds * 1000)}ms"
-        rows = evener_bench(f"append {flags} --writers {','.join(map(str, writers))}")
+        rows = evener_bench(f"append {flags} --writers {','.join(map(str, writers))}")["rows"]
         # The last row with batches is the one with 16 writers.
         return {appends_of(row["writers"]) if row["batch"] == 1 else BULK: row["events_per_s"] for row in rows}
 
     def latency(self) -> Figures:
-        [row] = evener_bench(f"takeover --scenario undisturbed --rounds {max(1, round(self.seconds))}")
+        row = evener_bench(f"steady --tail --for {int(self.seconds * 1000)}ms")
         return {P50: row["p50_ms"], P99: row["p99_ms"]}
+
+    def commands(self, clients: list[int]) -> Figures:
+        flags = f"--nodes 1 --streams {STREAMS} --clients {','.join(map(str, clients))}"
+        rows = evener_bench(f"commands {flags} --for {int(self.seconds * 1000)}ms")
+        return {commands_of(row["clients"]): row["commands_per_s"] for row in rows}
 
     def node(self, *more_flags: str) -> str:
         """Starts a cluster of one node, and returns its URL."""
@@ -122,8 +144,31 @@ class Bench(ExitStack):
         return f"http://{address}"
 
 
+def evener(nodes: int, measure: Callable[[], Figures]) -> Side:
+    """Returns the side of `evener bench`, which starts new nodes for each measurement."""
+    return Side("Evener", FSYNC[nodes], measure, stays_up=False)
+
+
+def warm_up(side: Side) -> None:
+    """Repeats all workloads of a side until their rates stop rising."""
+    best: Figures = {}
+    calm = 0
+    for number in range(WARM_PASSES_MAX):
+        rates = {name: rate for name, rate in side.measure().items() if name.endswith("/s)")}
+        print(f"warm-up {number + 1}, {side.name}, {side.durability}: {rates}", file=sys.stderr)
+        calm = 0 if any(rate > best.get(name, 0) * RISE for name, rate in rates.items()) else calm + 1
+        best = {name: max(rate, best.get(name, 0)) for name, rate in rates.items()}
+        if calm == WARM_PASSES:
+            return
+    raise Failed(f"the rates of {side.name} still rise after {WARM_PASSES_MAX} passes; raise --seconds")
+
+
 def evener_bench(arguments: str) -> Any:
-    return json.loads(run(EVENER, "bench", *arguments.split(), "-o", "json"))["rows"]
+    return json.loads(run(EVENER, "bench", *arguments.split(), "-o", "json"))
+
+
+def commands_of(clients: int) -> str:
+    return f"{clients} client{'s' if clients > 1 else ''} (commands/s)"
 
 
 def appends_of(writers: int) -> str:

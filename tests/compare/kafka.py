@@ -3,14 +3,12 @@
 import subprocess
 from functools import partial
 
-from bench import BULK, FSYNC, HOST, P50, P99, PAYLOAD, Bench, Figures, Side, appends_of, evener_bench, found, run
+from bench import BULK, HOST, P50, P99, PAYLOAD, Bench, Figures, Side, appends_of, evener, evener_bench, found, run
 from jvm import JARS, Driver, java
 
 NEVER = 2**63 - 1
 WRITERS = [1, 64]
 TAKEOVER = "slowest event when the leader is killed (ms)"
-# The length of the warm-up, in measurements.
-WARM_UP = 20
 
 
 class Kafka:
@@ -31,6 +29,10 @@ class Kafka:
                 f"min.insync.replicas={size // 2 + 1}",
                 f"offsets.topic.replication.factor={size}",
                 "offsets.topic.num.partitions=1",
+                # Closed segments are deleted, or the warm-up would fill the disk.
+                "log.retention.bytes=1048576",
+                "log.retention.check.interval.ms=10000",
+                "log.segment.delete.delay.ms=1000",
                 "group.initial.rebalance.delay.ms=0",
             )
             run(*java(), "kafka.tools.StorageTool", "format", "-t", "compare", "-c", settings)
@@ -51,7 +53,6 @@ class Kafka:
     def side(self, topic: str, durability: str) -> Side:
         millis = int(self.bench.seconds * 1000)
         bulk = self.bench.sized(partial(self.produce, topic, len(PAYLOAD)), 20_000)
-        self.ask(f"paced {topic} {millis} 0")
 
         def measure() -> Figures:
             rates = {appends_of(count): float(self.ask(f"writers {topic} {count} {millis}")) for count in WRITERS}
@@ -74,14 +75,12 @@ def compare(bench: Bench) -> None:
     topics = {"flushed": "fsync on 3 of 3 nodes", "cached": "3 of 3 nodes, no fsync"}
     kafka.ask("create flushed 3 1")
     kafka.ask(f"create cached 3 {NEVER}")
-    for topic in topics:
-        kafka.ask(f"writers {topic} 4 {int(bench.seconds * 1000 * WARM_UP / len(topics))}")
-    ours = Side("Evener", FSYNC[3], lambda: bench.appends(3, WRITERS, batch=100) | bench.latency())
+    ours = evener(3, lambda: bench.appends(3, WRITERS, batch=100) | bench.latency())
     bench.interleave(ours, *(kafka.side(*topic) for topic in topics.items()))
     # Kills come last, because a restarted broker is cold.
-    killed = (Side(kafka.name, durability, partial(kafka.takeover, topic)) for topic, durability in topics.items())
-    bench.interleave(Side("Evener", FSYNC[3], takeover), *killed)
+    killed = (Side(kafka.name, kind, partial(kafka.takeover, topic), stays_up=False) for topic, kind in topics.items())
+    bench.interleave(evener(3, takeover), *killed)
 
 
 def takeover() -> Figures:
-    return {TAKEOVER: evener_bench("takeover --scenario leader-killed --rounds 1")[0]["slowest_ms"]}
+    return {TAKEOVER: evener_bench("takeover --scenario leader-killed --rounds 1")["rows"][0]["slowest_ms"]}

@@ -21,6 +21,7 @@ PEERS = {
     "umadb": uma.compare,
     "postgres": stores.postgres,
     "axon": axon.compare,
+    "axon-processors": axon.compare_processors,
     "kafka-bridge": bridges.with_kafka,
     "rabbitmq-bridge": bridges.with_rabbitmq,
 }

@@ -1,4 +1,4 @@
-"""Appends to NATS JetStream, Redis and PostgreSQL, each with its own benchmark tool."""
+"""Appends to NATS JetStream, Redis and PostgreSQL, and commands on PostgreSQL, each with its own benchmark tool."""
 
 import os
 import shutil
@@ -6,22 +6,59 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from bench import FSYNC, HOST, PAYLOAD, TOOLS, Bench, Side, appends_of, found, listens, run
+from bench import (
+    FSYNC,
+    HOST,
+    PAYLOAD,
+    STREAM_EVENTS,
+    STREAMS,
+    TOOLS,
+    Bench,
+    Figures,
+    Side,
+    appends_of,
+    commands_of,
+    evener,
+    found,
+    listens,
+    run,
+)
+
+WRITERS = [1, 64]
+GO_PROGRAMS = {
+    "nats": "github.com/nats-io/natscli/nats@v0.2.4",
+    "nats-server": "github.com/nats-io/nats-server/v2@v2.15.3",
+}
+Tools = dict[int, Callable[[], float]]
 
 
-def compare(bench: Bench, nodes: int, peer: str, durability: str, tools: dict[int, Callable[[], float]]) -> None:
-    bench.interleave(
-        Side("Evener", FSYNC[nodes], lambda: bench.appends(nodes, list(tools), clients=max(tools))),
-        Side(peer, durability, lambda: {appends_of(writers): tool() for writers, tool in tools.items()}),
-    )
+def compare(bench: Bench, nodes: int, peer: str, *by_durability: tuple[str, Tools]) -> None:
+    def measure(tools: Tools) -> Figures:
+        return {appends_of(writers): tool() for writers, tool in tools.items()}
+
+    writers = list(by_durability[0][1])
+    peers = (Side(peer, durability, partial(measure, tools)) for durability, tools in by_durability)
+    bench.interleave(evener(nodes, lambda: bench.appends(nodes, writers, clients=max(writers))), *peers)
+
+
+def go_program(name: str) -> Path:
+    program = TOOLS / "bin" / name
+    if not program.exists():
+        run("go", "install", GO_PROGRAMS[name], env=os.environ | {"GOBIN": str(program.parent)})
+    return program
 
 
 def nats(bench: Bench) -> None:
-    tool, program = TOOLS / "bin/nats", shutil.which("nats-server") or "/usr/sbin/nats-server"
-    if not tool.exists():
-        run("go", "install", "github.com/nats-io/natscli/nats@v0.2.4", env=os.environ | {"GOBIN": str(tool.parent)})
+    name = "NATS JetStream " + found(r"v([\d.]+)", run(go_program("nats-server"), "--version"))
+    synced, cached = start_nats(bench, "synced", "sync_interval: always"), start_nats(bench, "cached", "")
+    compare(bench, 3, name, (FSYNC[3], synced), ("2 of 3 nodes, no fsync", cached))
+
+
+def start_nats(bench: Bench, cluster: str, settings: str) -> Tools:
+    tool, program = go_program("nats"), go_program("nats-server")
+    config = bench.file(f"{cluster}.conf", f"jetstream {{ {settings} }}")
     ports, routes = [bench.port() for _ in range(3)], [f"nats://{HOST}:{bench.port()}" for _ in range(3)]
-    flags = f"--jetstream --addr {HOST} --cluster_name compare --routes {','.join(routes)}"
+    flags = f"--config {config.name} --addr {HOST} --cluster_name {cluster} --routes {','.join(routes)}"
     servers = [
         bench.start(program, *f"{flags} --name n{port} --store_dir n{port} --port {port} --cluster {route}".split())
         for port, route in zip(ports, routes, strict=True)
@@ -38,9 +75,7 @@ def nats(bench: Bench) -> None:
 
     create = "stream add benchstream --subjects events --storage file --replicas 3 --defaults --timeout 1s"
     bench.until(lambda: ask(ports[0], create), *servers)
-    name = "NATS JetStream " + found(r"v([\d.]+)", run(program, "--version"))
-    tools = {writers: bench.sized(partial(rate, writers), 500) for writers in (1, 64)}
-    compare(bench, 3, name, "2 of 3 nodes, no fsync", tools)
+    return {writers: bench.sized(partial(rate, writers), 500) for writers in WRITERS}
 
 
 def redis(bench: Bench) -> None:
@@ -54,7 +89,8 @@ def redis(bench: Bench) -> None:
         return float(found(r"([\d.]+) requests per second", run("redis-benchmark", *flags.split())))
 
     name = "Redis " + found(r"v=([\d.]+)", run("redis-server", "--version"))
-    compare(bench, 1, name, FSYNC[1], {writers: bench.sized(partial(rate, writers), 1000) for writers in (1, 64, 256)})
+    tools = {writers: bench.sized(partial(rate, writers), 1000) for writers in (1, 64, 256)}
+    compare(bench, 1, name, (FSYNC[1], tools))
 
 
 def start_postgres(bench: Bench) -> tuple[Path, int]:
@@ -77,16 +113,35 @@ def start_postgres(bench: Bench) -> tuple[Path, int]:
 def postgres(bench: Bench) -> None:
     programs, port = start_postgres(bench)
     url = f"postgres://postgres@{HOST}:{port}/postgres"
-    schema = """CREATE TABLE events (position bigserial PRIMARY KEY, id uuid UNIQUE, stream int, data text);
-        CREATE INDEX ON events (stream, position)"""
-    run(programs / "psql", "-X", "-c", schema, url)
-    insert = f"INSERT INTO events (id, stream, data) VALUES (gen_random_uuid(), :stream, '{PAYLOAD}')"
-    script = bench.file("append.sql", r"\set stream random(1, 10000)", insert)
+    name = "PostgreSQL " + found(r"SQL\) ([\d.]+)", run(programs / "postgres", "--version"))
+    stream = rf"\set stream random(1, {STREAMS})"
 
-    def rate(writers: int, count: int) -> float:
-        run(programs / "psql", "-X", "-c", "TRUNCATE events", url)
-        flags = f"-n -M prepared -c {writers} -j {min(writers, os.cpu_count() or 1)} -t {count // writers}"
+    def sql(*statements: str) -> None:
+        run(programs / "psql", "-X", *(f"--command={statement}" for statement in statements), url)
+
+    def rate(script: Path, prepare: list[str], clients: int, count: int) -> float:
+        sql(*prepare)
+        flags = f"-n -M prepared -c {clients} -j {min(clients, os.cpu_count() or 1)} -t {count // clients}"
         return float(found(r"tps = ([\d.]+)", run(programs / "pgbench", *flags.split(), "-f", script, url)))
 
-    name = "PostgreSQL " + found(r"SQL\) ([\d.]+)", run(programs / "postgres", "--version"))
-    compare(bench, 1, name, FSYNC[1], {writers: bench.sized(partial(rate, writers), 1000) for writers in (1, 64)})
+    def tools(script: Path, *prepare: str) -> Tools:
+        return {clients: bench.sized(partial(rate, script, list(prepare), clients), 1000) for clients in WRITERS}
+
+    columns = "position bigserial PRIMARY KEY, id uuid UNIQUE DEFAULT gen_random_uuid(), stream int, data text"
+    sql(f"CREATE TABLE events ({columns})", "CREATE INDEX ON events (stream, position)")
+    append = bench.file("append.sql", stream, f"INSERT INTO events (stream, data) VALUES (:stream, '{PAYLOAD}')")
+    compare(bench, 1, name, (FSYNC[1], tools(append, "TRUNCATE events")))
+
+    sql(f"CREATE TABLE streams ({columns}, revision int, UNIQUE (stream, revision))")
+    insert = "INSERT INTO streams (stream, revision, data)"
+    fill = f"SELECT n % {STREAMS} + 1, n / {STREAMS}, '{PAYLOAD}'"
+    fill += f" FROM generate_series(0, {STREAMS * STREAM_EVENTS - 1}) n"
+    command = bench.file(
+        "command.sql",
+        stream,
+        r"SELECT position, id, revision, data FROM streams WHERE stream = :stream ORDER BY revision \aset",
+        f"{insert} VALUES (:stream, :revision::int + 1, '{PAYLOAD}') ON CONFLICT DO NOTHING",
+    )
+    commands = tools(command, "TRUNCATE streams", f"{insert} {fill}", "VACUUM ANALYZE streams", "CHECKPOINT")
+    theirs = Side(name, FSYNC[1], lambda: {commands_of(clients): tool() for clients, tool in commands.items()})
+    bench.interleave(evener(1, lambda: bench.commands(WRITERS)), theirs)

@@ -5,9 +5,28 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from importlib.metadata import version
 from itertools import islice
+from random import randrange
 
-from bench import FSYNC, HOST, P50, P99, PAYLOAD, TOOLS, Bench, Failed, Figures, Side, appends_of, found, listens, run
-from umadb import Client, Event
+from bench import (
+    FSYNC,
+    HOST,
+    P50,
+    P99,
+    PAYLOAD,
+    STREAM_EVENTS,
+    STREAMS,
+    TOOLS,
+    Bench,
+    Failed,
+    Figures,
+    Side,
+    appends_of,
+    commands_of,
+    found,
+    listens,
+    run,
+)
+from umadb import AppendCondition, Client, Event, Query, QueryItem
 
 TAGS = ["stream=1", "account=1", "tenant=1"]
 WARM_UP_EVENTS = 500
@@ -18,16 +37,16 @@ def compare(bench: Bench) -> None:
     server = bench.start(TOOLS / "python/bin/umadb", "--listen", f"{HOST}:{port}", "--page-cache-max-mb", 1000)
     bench.until(lambda: listens(port), server)
     url = f"http://{HOST}:{port}"
-    bench.interleave(Side("Evener", FSYNC[3], bench.latency), Side(name, FSYNC[1], lambda: latency(bench, url)))
     bench.interleave(side(bench, "Evener", bench.node()), side(bench, name, url))
 
 
 def side(bench: Bench, name: str, url: str) -> Side:
     tools = {appends_of(writers): bench.sized(partial(rate, bench, url, writers), 300) for writers in (1, 64)}
 
+    fill(url)
+
     def measure() -> Figures:
-        same_client = {"append to subscriber at 1,000/s, p99 (ms)": latency(bench, url)[P99]}
-        return same_client | {line: tool() for line, tool in tools.items()}
+        return latency(bench, url) | {line: tool() for line, tool in tools.items()} | commands(bench, url)
 
     return Side(name, FSYNC[1], measure)
 
@@ -68,3 +87,36 @@ def latency(bench: Bench, url: str) -> Figures:
         finally:
             subscription.cancel()
     return {P50: ordered[len(ordered) // 2] * 1000, P99: ordered[len(ordered) * 99 // 100] * 1000}
+
+
+def event(stream: int) -> Event:
+    return Event(event_type="bench.v1", tags=[f"course={stream}"], data=PAYLOAD.encode())
+
+
+def fill(url: str) -> None:
+    client, batches = Client(url), [[event(first + nth) for nth in range(500)] for first in range(0, STREAMS, 500)]
+    for batch in batches * STREAM_EVENTS:
+        client.append(batch)
+
+
+def commands(bench: Bench, url: str) -> Figures:
+    """Each client reads one stream at a time, and appends to it unless it has changed."""
+
+    def decide(clients: int, first: int) -> int:
+        client, end, count = Client(url), time.monotonic() + bench.seconds, 0
+        while time.monotonic() < end:
+            # Each client has its own streams, so a conflict is an error.
+            new = event(first + randrange(STREAMS // clients) * clients)
+            query = Query([QueryItem(tags=new.tags)])
+            events, head = client.read(query).collect_with_head()
+            if len(events) < STREAM_EVENTS:
+                raise Failed(f"a stream has only {len(events)} events")
+            client.append([new], AppendCondition(query, head))
+            count += 1
+        return count
+
+    def rate_of(clients: int) -> float:
+        with ThreadPoolExecutor(clients) as pool:
+            return sum(pool.map(partial(decide, clients), range(clients))) / bench.seconds
+
+    return {commands_of(clients): rate_of(clients) for clients in (1, 16)}

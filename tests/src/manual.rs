@@ -10,15 +10,23 @@ use std::{
 mod readme {}
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/rust.md")]
+#[doc = include_str!("../../docs/build/rust.md")]
 mod rust_guide {}
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/tracing.md")]
+#[doc = include_str!("../../docs/build/timers.md")]
+mod timers_guide {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/build/process-managers.md")]
+mod process_managers_guide {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/operate/tracing.md")]
 mod tracing_guide {}
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/mongodb.md")]
+#[doc = include_str!("../../docs/integrate/mongodb.md")]
 mod mongodb_guide {}
 
 /// A fenced code block.

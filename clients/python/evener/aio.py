@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import os
-import threading
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 from uuid import UUID
@@ -16,17 +13,26 @@ import grpc
 import grpc.aio
 from typing_extensions import Self
 
-from . import calls, http
+from . import calls, http, listing
+from .aggregates import A, Loaded
 from .api import AsyncAdmin, Processor
+from .basis import SNAPSHOT_TIMEOUT, Basis
 from .calls import Appended, Criteria, T
 from .caught_up import CAUGHT_UP_TIMEOUT, Waiting
+from .checkpoint.database import Database
 from .client import Client
-from .decision import DECISION_ATTEMPTS_MAX, Decided, Decision
+from .decision import DECISION_ATTEMPTS_MAX, Decided, Decision, State
 from .error import EvenerError
-from .event import Event
-from .reading import AsyncReading, Cursor, Reader
+from .listing import Entry, ListedStream, ListedType, Listing
+from .reading import AsyncReading, Cursor, Erased, Reader
+from .runtime import Loop, resolved
 from .servers import Attempts, Channels, answer_timeout
-from .work import Delivery, Reset
+from .typed import Types
+from .work import Handler, Reset, Sequencing
+from .worker.declaration import Declaration
+from .worker.handling import POLL_INTERVAL
+from .worker.program import Program
+from .worker.supervisor import Running, Worker
 
 
 class AsyncClient(Reader[AsyncReading]):
@@ -42,6 +48,7 @@ class AsyncClient(Reader[AsyncReading]):
     ):
         self._blocking = Client(*servers, ca=ca, token=token, token_file=token_file, timeout=timeout)
         self._servers = self._blocking._servers
+        self._running = Running()
         # A channel belongs to the loop that runs when it is first used.
         self._channels = Channels(grpc.aio)
         #: The operator verbs.
@@ -49,38 +56,59 @@ class AsyncClient(Reader[AsyncReading]):
 
     async def append(
         self,
-        events: Event | Iterable[Event],
+        events: calls.Changes,
         *,
         unless: Criteria | None = None,
         marker: int | None = None,
         expect: calls.Revisions | None = None,
         tracking: tuple[str, int] | None = None,
+        request_id: str | UUID | None = None,
         context: str = "default",
         timeout: float | None = None,
     ) -> Appended:
-        """Appends events: all or none. See `Client.append`."""
-        return await self._call(calls.append(events, unless, marker, expect, tracking, context), timeout)
+        """Appends events, and sets or cancels timers: all or none. See `Client.append`."""
+        return await self._call(calls.append(events, unless, marker, expect, tracking, context, request_id), timeout)
 
     async def decide(
         self,
-        decide: Callable[[list[Event]], Decided | Awaitable[Decided]],
+        decide: Callable[[State], Decided | Awaitable[Decided]],
         *,
+        aggregate: type[State] | None = None,
         stream: str | UUID | None = None,
-        types: Iterable[str] = (),
+        types: Types = (),
         tags: Iterable[str] = (),
         criteria: Criteria | None = None,
+        erased: Erased = "fail",
         context: str = "default",
         attempts: int = DECISION_ATTEMPTS_MAX,
     ) -> Appended:
         """Reads, decides and appends, and repeats that after a conflict. See `Client.decide`."""
-        decision = Decision(stream, calls.items(criteria, types, tags), context, attempts)
+        basis = Basis(aggregate, stream, types, tags, criteria, erased, context)
+        decision = Decision(basis, attempts)
         while True:
-            reading = decision.read(self)
-            call = decision.append(await _result(decide, decision.update(await reading.all(), reading)))
+            await self._update(basis)
+            call = decision.append(await resolved(decide(basis.copy())))
             try:
-                return decision.unchanged() if call is None else await self._call(call, None)
+                appended = decision.unchanged() if call is None else await self._call(call, None)
             except EvenerError as error:
                 await asyncio.sleep(decision.failed(error))
+            else:
+                await self._save_snapshot(basis)
+                return appended
+
+    async def load(
+        self,
+        aggregate: type[A],
+        *,
+        stream: str | UUID | None = None,
+        types: Types = (),
+        tags: Iterable[str] = (),
+        criteria: Criteria | None = None,
+        erased: Erased = "fail",
+        context: str = "default",
+    ) -> Loaded[A]:
+        """Derives an `@aggregate` from the events of a stream, or from those that match."""
+        return await self._load(Basis(aggregate, stream, types, tags, criteria, erased, context))
 
     async def save_snapshot(
         self,
@@ -103,6 +131,18 @@ class AsyncClient(Reader[AsyncReading]):
         """Returns the last position that appends have recorded for a source with `tracking`."""
         return await self._call(calls.tracked(source, context), timeout)
 
+    def streams(
+        self, *, prefix: str = "", after: str | None = None, context: str = "default", timeout: float | None = None
+    ) -> AsyncIterator[ListedStream]:
+        """Lists streams with their revisions. See `Client.streams`."""
+        return self._list(listing.streams(prefix, after, context), timeout)
+
+    def types(
+        self, *, prefix: str = "", after: str | None = None, context: str = "default", timeout: float | None = None
+    ) -> AsyncIterator[ListedType]:
+        """Lists event types with their counts. See `Client.streams`."""
+        return self._list(listing.types(prefix, after, context), timeout)
+
     async def caught_up(
         self, processor: str, *, position: int | None = None, timeout: float = CAUGHT_UP_TIMEOUT
     ) -> Processor:
@@ -120,53 +160,69 @@ class AsyncClient(Reader[AsyncReading]):
     async def work(
         self,
         processor: str,
-        handler: Callable[[Delivery], Any],
+        handler: Handler,
         *,
         create: Mapping[str, Any] | bool = True,
+        types: Types = (),
+        aggregate: type | None = None,
+        batch: int | None = None,
+        sequencing: Sequencing | None = None,
+        database: Database | None = None,
         credits: int = 16,
         concurrency: int = 1,
+        worker: str | None = None,
         before_replay: Callable[[Reset], Any] | None = None,
         after_replay: Callable[[Reset], Any] | None = None,
     ) -> None:
         """Handles the events of a processor on this event loop. See `Client.work`.
 
-        Cancel its task to end it: it then waits for the handlers that are running.
+        It also ends when its task is cancelled, and then waits for the handlers that are running.
         """
-        loop, stop, thread = asyncio.get_running_loop(), threading.Event(), ThreadPoolExecutor(1)
-
-        def on_loop(function: Callable[[T], Any]) -> Callable[[T], Any]:
-            return lambda argument: asyncio.run_coroutine_threadsafe(_result(function, argument), loop).result()
-
-        started = thread.submit(
-            self._blocking.work,
-            processor,
-            on_loop(handler),
-            create=create,
-            credits=credits,
-            concurrency=concurrency,
-            stop=stop,
-            before_replay=on_loop(before_replay) if before_replay else None,
-            after_replay=on_loop(after_replay) if after_replay else None,
+        program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay)
+        declaration = Declaration(self._blocking.admin, processor, create, program.declared())
+        working = Worker(
+            self._servers, declaration, program, Loop(), self._load, database, worker, credits, concurrency
         )
-        thread.shutdown(wait=False)
-        working = asyncio.wrap_future(started)
-        try:
-            await asyncio.wait([working])
-        finally:
-            stop.set()
-            await working
+        await working.run_async(self._running)
 
     async def close(self) -> None:
-        """Closes the connections."""
-        self._blocking.close()
-        for channel in self._channels.all:
-            await channel.close(None)
+        """Ends `work` in order if it still runs, and closes the connections."""
+        try:
+            while self._running.stop():
+                await asyncio.sleep(POLL_INTERVAL)
+        finally:
+            self._blocking.close()
+            for channel in self._channels.all:
+                await channel.close(None)
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+    async def _load(self, basis: Basis) -> Loaded[Any]:
+        await self._update(basis)
+        await self._save_snapshot(basis)
+        return basis.loaded()
+
+    async def _update(self, basis: Basis) -> None:
+        while True:
+            reading = basis.read(self)
+            if basis.update(await reading.all(), reading):
+                return
+
+    async def _save_snapshot(self, basis: Basis) -> None:
+        if (call := basis.snapshot()) is not None:
+            try:
+                await self._call(call, SNAPSHOT_TIMEOUT)
+            except (EvenerError, grpc.RpcError) as error:
+                basis.not_saved(error)
+
+    async def _list(self, pages: Listing[Entry], timeout: float | None) -> AsyncIterator[Entry]:
+        while pages.call is not None:
+            for entry in await self._call(pages.call, timeout):
+                yield entry
 
     def _reading(self, cursor: Cursor) -> AsyncReading:
         return AsyncReading(partial(self._pages, cursor), cursor.request.history)
@@ -195,9 +251,4 @@ class AsyncClient(Reader[AsyncReading]):
                 server.was_reached = True
                 return call.result(answer)
             except grpc.RpcError as failed:
-                await asyncio.sleep(attempts.failed(server, failed))
-
-
-async def _result(function: Callable[[T], Any], argument: T) -> Any:
-    result = function(argument)
-    return await result if inspect.isawaitable(result) else result
+                await asyncio.sleep(attempts.failed(server, call.error(server.address, failed)))

@@ -61,9 +61,17 @@ class Admin:
         """`evener cluster set-limit`: change a limit of the cluster."""
         return cast('Operation', self._send("POST", "/cluster/limits", {"dry_run": dry_run, "limit": limit, "operation": operation, "reason": reason, "value": value}, timeout))
 
+    def timer_pause(self, *, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> TimerSummary:
+        """`evener timer pause`: keep all timers from firing."""
+        return cast('TimerSummary', self._send("POST", "/cluster/pause-timers", {"dry_run": dry_run, "reason": reason}, timeout))
+
     def cluster_reset_time(self, *, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> TimeReset:
         """`evener cluster reset-time`: set the log's time back to the clocks."""
         return cast('TimeReset', self._send("POST", "/cluster/reset-time", {"dry_run": dry_run, "reason": reason}, timeout))
+
+    def timer_resume(self, *, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> TimerSummary:
+        """`evener timer resume`: let timers fire again."""
+        return cast('TimerSummary', self._send("POST", "/cluster/resume-timers", {"dry_run": dry_run, "reason": reason}, timeout))
 
     def cluster_rotate_ca(self, *, dry_run: bool | None = None, finish: bool | None = None, reason: str | None = None, timeout: float | None = None) -> RotatedCa:
         """`evener cluster rotate-ca`: replace the cluster's own CA."""
@@ -121,9 +129,9 @@ class Admin:
         """`evener processor list`: list processors."""
         return cast('list[Processor]', self._send("GET", "/processors", {}, timeout))
 
-    def processor_create(self, name: str, *, components: dict[str, str | list[str]] | None = None, concurrency: int | None = None, context: str | None = None, criteria: list[CriteriaItem] | None = None, dry_run: bool | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, promote: bool | None = None, reason: str | None = None, remote: bool | None = None, retry: RetryPolicy | None = None, segments: int | None = None, sequencing: str | list[str] | None = None, start: Literal["beginning"] | Literal["head"] | StartPosition | StartTime | None = None, stubs: bool | None = None, tags: list[str] | None = None, types: list[str] | None = None, version: int | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
+    def processor_create(self, name: str, *, components: dict[str, str | list[str]] | None = None, concurrency: int | None = None, context: str | None = None, criteria: list[CriteriaItem] | None = None, deadline: str | None = None, dry_run: bool | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, promote: bool | None = None, reason: str | None = None, remote: bool | None = None, retry: RetryPolicy | None = None, segments: int | None = None, sequencing: str | list[str] | None = None, start: Literal["beginning"] | Literal["head"] | StartPosition | StartTime | None = None, stubs: bool | None = None, tags: list[str] | None = None, types: list[str] | None = None, version: int | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
         """`evener processor create`: create a processor."""
-        return cast('Operation', self._send("POST", "/processors", {"name": name, "components": components, "concurrency": concurrency, "context": context, "criteria": criteria, "dry_run": dry_run, "exec": exec, "on_error": on_error, "operation": operation, "promote": promote, "reason": reason, "remote": remote, "retry": retry, "segments": segments, "sequencing": sequencing, "start": start, "stubs": stubs, "tags": tags, "types": types, "version": version, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
+        return cast('Operation', self._send("POST", "/processors", {"name": name, "components": components, "concurrency": concurrency, "context": context, "criteria": criteria, "deadline": deadline, "dry_run": dry_run, "exec": exec, "on_error": on_error, "operation": operation, "promote": promote, "reason": reason, "remote": remote, "retry": retry, "segments": segments, "sequencing": sequencing, "start": start, "stubs": stubs, "tags": tags, "types": types, "version": version, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
 
     def processor_delete(self, name: str, *, operation: str | UUID | None = None, reason: str | None = None, dry_run: bool | None = None, timeout: float | None = None) -> Operation:
         """`evener processor delete`: delete a processor and its progress."""
@@ -161,9 +169,9 @@ class Admin:
         """`evener dead-letter skip`: skip the failing event of set-aside sequences."""
         return cast('Operation', self._send("POST", "/processors/{name}/dead-letters/skip", {"name": name, "all": all, "cause": cause, "component": component, "dry_run": dry_run, "failed_before": failed_before, "operation": operation, "reason": reason, "sequence": sequence, "type": type}, timeout))
 
-    def processor_edit(self, name: str, *, concurrency: int | None = None, criteria: list[CriteriaItem] | None = None, dry_run: bool | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, reason: str | None = None, retry: RetryPolicy | None = None, tags: list[str] | None = None, types: list[str] | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
+    def processor_edit(self, name: str, *, concurrency: int | None = None, criteria: list[CriteriaItem] | None = None, deadline: str | None = None, dry_run: bool | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, reason: str | None = None, retry: RetryPolicy | None = None, tags: list[str] | None = None, types: list[str] | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
         """`evener processor edit`: change the handler, criteria, retries or on_error of a processor."""
-        return cast('Operation', self._send("POST", "/processors/{name}/edit", {"name": name, "concurrency": concurrency, "criteria": criteria, "dry_run": dry_run, "exec": exec, "on_error": on_error, "operation": operation, "reason": reason, "retry": retry, "tags": tags, "types": types, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
+        return cast('Operation', self._send("POST", "/processors/{name}/edit", {"name": name, "concurrency": concurrency, "criteria": criteria, "deadline": deadline, "dry_run": dry_run, "exec": exec, "on_error": on_error, "operation": operation, "reason": reason, "retry": retry, "tags": tags, "types": types, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
 
     def processor_merge(self, name: str, *, dry_run: bool | None = None, operation: str | UUID | None = None, reason: str | None = None, segment: int | None = None, timeout: float | None = None) -> Operation:
         """`evener processor merge`: merge a segment with its sibling."""
@@ -233,6 +241,18 @@ class Admin:
         """`evener cluster status`: show the members, the leader, and nodes that do not respond."""
         return cast('ClusterReport', self._send("GET", "/status/cluster", {}, timeout))
 
+    def streams(self, *, after: str | None = None, context: str | None = None, limit: int | None = None, prefix: str | None = None, timeout: float | None = None) -> StreamPage:
+        """`evener streams`: list the streams of a context, with their revisions."""
+        return cast('StreamPage', self._send("GET", "/streams", {"after": after, "context": context, "limit": limit, "prefix": prefix}, timeout))
+
+    def timer_list(self, *, after: str | None = None, context: str | None = None, limit: int | None = None, prefix: str | None = None, timeout: float | None = None) -> TimerPage:
+        """`evener timer list`: list the pending timers of a context."""
+        return cast('TimerPage', self._send("GET", "/timers", {"after": after, "context": context, "limit": limit, "prefix": prefix}, timeout))
+
+    def timer_cancel(self, key: str, *, context: str | None = None, request_id: str | UUID | None = None, timeout: float | None = None) -> CancelledTimer:
+        """`evener timer cancel`: cancel a timer."""
+        return cast('CancelledTimer', self._send("DELETE", "/timers/{key}", {"key": key, "context": context, "request_id": request_id}, timeout))
+
     def token_list(self, *, timeout: float | None = None) -> list[Token]:
         """`evener token list`: list access tokens, without their secrets."""
         return cast('list[Token]', self._send("GET", "/tokens", {}, timeout))
@@ -244,6 +264,10 @@ class Admin:
     def token_revoke(self, name: str, *, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> Token:
         """`evener token revoke`: revoke an access token."""
         return cast('Token', self._send("DELETE", "/tokens/{name}", {"name": name, "dry_run": dry_run, "reason": reason}, timeout))
+
+    def types(self, *, after: str | None = None, context: str | None = None, limit: int | None = None, prefix: str | None = None, timeout: float | None = None) -> TypePage:
+        """`evener types`: list the event types of a context, with their counts."""
+        return cast('TypePage', self._send("GET", "/types", {"after": after, "context": context, "limit": limit, "prefix": prefix}, timeout))
 
 
 class AsyncAdmin:
@@ -296,9 +320,17 @@ class AsyncAdmin:
         """`evener cluster set-limit`: change a limit of the cluster."""
         return cast('Operation', await self._send("POST", "/cluster/limits", {"dry_run": dry_run, "limit": limit, "operation": operation, "reason": reason, "value": value}, timeout))
 
+    async def timer_pause(self, *, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> TimerSummary:
+        """`evener timer pause`: keep all timers from firing."""
+        return cast('TimerSummary', await self._send("POST", "/cluster/pause-timers", {"dry_run": dry_run, "reason": reason}, timeout))
+
     async def cluster_reset_time(self, *, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> TimeReset:
         """`evener cluster reset-time`: set the log's time back to the clocks."""
         return cast('TimeReset', await self._send("POST", "/cluster/reset-time", {"dry_run": dry_run, "reason": reason}, timeout))
+
+    async def timer_resume(self, *, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> TimerSummary:
+        """`evener timer resume`: let timers fire again."""
+        return cast('TimerSummary', await self._send("POST", "/cluster/resume-timers", {"dry_run": dry_run, "reason": reason}, timeout))
 
     async def cluster_rotate_ca(self, *, dry_run: bool | None = None, finish: bool | None = None, reason: str | None = None, timeout: float | None = None) -> RotatedCa:
         """`evener cluster rotate-ca`: replace the cluster's own CA."""
@@ -356,9 +388,9 @@ class AsyncAdmin:
         """`evener processor list`: list processors."""
         return cast('list[Processor]', await self._send("GET", "/processors", {}, timeout))
 
-    async def processor_create(self, name: str, *, components: dict[str, str | list[str]] | None = None, concurrency: int | None = None, context: str | None = None, criteria: list[CriteriaItem] | None = None, dry_run: bool | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, promote: bool | None = None, reason: str | None = None, remote: bool | None = None, retry: RetryPolicy | None = None, segments: int | None = None, sequencing: str | list[str] | None = None, start: Literal["beginning"] | Literal["head"] | StartPosition | StartTime | None = None, stubs: bool | None = None, tags: list[str] | None = None, types: list[str] | None = None, version: int | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
+    async def processor_create(self, name: str, *, components: dict[str, str | list[str]] | None = None, concurrency: int | None = None, context: str | None = None, criteria: list[CriteriaItem] | None = None, deadline: str | None = None, dry_run: bool | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, promote: bool | None = None, reason: str | None = None, remote: bool | None = None, retry: RetryPolicy | None = None, segments: int | None = None, sequencing: str | list[str] | None = None, start: Literal["beginning"] | Literal["head"] | StartPosition | StartTime | None = None, stubs: bool | None = None, tags: list[str] | None = None, types: list[str] | None = None, version: int | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
         """`evener processor create`: create a processor."""
-        return cast('Operation', await self._send("POST", "/processors", {"name": name, "components": components, "concurrency": concurrency, "context": context, "criteria": criteria, "dry_run": dry_run, "exec": exec, "on_error": on_error, "operation": operation, "promote": promote, "reason": reason, "remote": remote, "retry": retry, "segments": segments, "sequencing": sequencing, "start": start, "stubs": stubs, "tags": tags, "types": types, "version": version, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
+        return cast('Operation', await self._send("POST", "/processors", {"name": name, "components": components, "concurrency": concurrency, "context": context, "criteria": criteria, "deadline": deadline, "dry_run": dry_run, "exec": exec, "on_error": on_error, "operation": operation, "promote": promote, "reason": reason, "remote": remote, "retry": retry, "segments": segments, "sequencing": sequencing, "start": start, "stubs": stubs, "tags": tags, "types": types, "version": version, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
 
     async def processor_delete(self, name: str, *, operation: str | UUID | None = None, reason: str | None = None, dry_run: bool | None = None, timeout: float | None = None) -> Operation:
         """`evener processor delete`: delete a processor and its progress."""
@@ -396,9 +428,9 @@ class AsyncAdmin:
         """`evener dead-letter skip`: skip the failing event of set-aside sequences."""
         return cast('Operation', await self._send("POST", "/processors/{name}/dead-letters/skip", {"name": name, "all": all, "cause": cause, "component": component, "dry_run": dry_run, "failed_before": failed_before, "operation": operation, "reason": reason, "sequence": sequence, "type": type}, timeout))
 
-    async def processor_edit(self, name: str, *, concurrency: int | None = None, criteria: list[CriteriaItem] | None = None, dry_run: bool | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, reason: str | None = None, retry: RetryPolicy | None = None, tags: list[str] | None = None, types: list[str] | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
+    async def processor_edit(self, name: str, *, concurrency: int | None = None, criteria: list[CriteriaItem] | None = None, deadline: str | None = None, dry_run: bool | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, reason: str | None = None, retry: RetryPolicy | None = None, tags: list[str] | None = None, types: list[str] | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
         """`evener processor edit`: change the handler, criteria, retries or on_error of a processor."""
-        return cast('Operation', await self._send("POST", "/processors/{name}/edit", {"name": name, "concurrency": concurrency, "criteria": criteria, "dry_run": dry_run, "exec": exec, "on_error": on_error, "operation": operation, "reason": reason, "retry": retry, "tags": tags, "types": types, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
+        return cast('Operation', await self._send("POST", "/processors/{name}/edit", {"name": name, "concurrency": concurrency, "criteria": criteria, "deadline": deadline, "dry_run": dry_run, "exec": exec, "on_error": on_error, "operation": operation, "reason": reason, "retry": retry, "tags": tags, "types": types, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
 
     async def processor_merge(self, name: str, *, dry_run: bool | None = None, operation: str | UUID | None = None, reason: str | None = None, segment: int | None = None, timeout: float | None = None) -> Operation:
         """`evener processor merge`: merge a segment with its sibling."""
@@ -468,6 +500,18 @@ class AsyncAdmin:
         """`evener cluster status`: show the members, the leader, and nodes that do not respond."""
         return cast('ClusterReport', await self._send("GET", "/status/cluster", {}, timeout))
 
+    async def streams(self, *, after: str | None = None, context: str | None = None, limit: int | None = None, prefix: str | None = None, timeout: float | None = None) -> StreamPage:
+        """`evener streams`: list the streams of a context, with their revisions."""
+        return cast('StreamPage', await self._send("GET", "/streams", {"after": after, "context": context, "limit": limit, "prefix": prefix}, timeout))
+
+    async def timer_list(self, *, after: str | None = None, context: str | None = None, limit: int | None = None, prefix: str | None = None, timeout: float | None = None) -> TimerPage:
+        """`evener timer list`: list the pending timers of a context."""
+        return cast('TimerPage', await self._send("GET", "/timers", {"after": after, "context": context, "limit": limit, "prefix": prefix}, timeout))
+
+    async def timer_cancel(self, key: str, *, context: str | None = None, request_id: str | UUID | None = None, timeout: float | None = None) -> CancelledTimer:
+        """`evener timer cancel`: cancel a timer."""
+        return cast('CancelledTimer', await self._send("DELETE", "/timers/{key}", {"key": key, "context": context, "request_id": request_id}, timeout))
+
     async def token_list(self, *, timeout: float | None = None) -> list[Token]:
         """`evener token list`: list access tokens, without their secrets."""
         return cast('list[Token]', await self._send("GET", "/tokens", {}, timeout))
@@ -479,6 +523,10 @@ class AsyncAdmin:
     async def token_revoke(self, name: str, *, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> Token:
         """`evener token revoke`: revoke an access token."""
         return cast('Token', await self._send("DELETE", "/tokens/{name}", {"name": name, "dry_run": dry_run, "reason": reason}, timeout))
+
+    async def types(self, *, after: str | None = None, context: str | None = None, limit: int | None = None, prefix: str | None = None, timeout: float | None = None) -> TypePage:
+        """`evener types`: list the event types of a context, with their counts."""
+        return cast('TypePage', await self._send("GET", "/types", {"after": after, "context": context, "limit": limit, "prefix": prefix}, timeout))
 
 
 class ActorStatus(TypedDict):
@@ -583,6 +631,39 @@ class CallerRoles(TypedDict):
     processors: dict[str, list[str]]
     #: The roles that it was granted.
     roles: list[str]
+
+
+class CancelledTimer(TypedDict):
+    """The answer to a cancellation."""
+
+    #: The key.
+    key: str
+    #: Whether it had a timer when the request arrived. If that was due, it may have fired first.
+    was_pending: bool
+
+
+class CloudEvent(TypedDict):
+    """CloudEvent"""
+
+    data: NotRequired[Any]
+    data_base64: NotRequired[str | None]
+    #: True in the stub of an erased event, as is `erased`.
+    data_erased: NotRequired[bool]
+    datacontenttype: NotRequired[str | None]
+    dataschema: NotRequired[str | None]
+    #: Identifies the event together with `source`, byte for byte.
+    id: str
+    key: NotRequired[str | None]
+    position: NotRequired[int | None]
+    recorded: NotRequired[str | None]
+    revision: NotRequired[int | None]
+    source: str
+    specversion: NotRequired[Literal["1.0"] | None]
+    stream: NotRequired[str | None]
+    subject: NotRequired[str | None]
+    tags: NotRequired[str | None]
+    time: NotRequired[str | None]
+    type: str
 
 
 class ClusterReport(TypedDict):
@@ -839,6 +920,24 @@ class Letter(TypedDict):
     type: str
 
 
+class ListedStream(TypedDict):
+    """A stream that has events or stubs."""
+
+    #: The revision of its last event, from 0.
+    revision: int
+    #: Its name.
+    stream: str
+
+
+class ListedType(TypedDict):
+    """An event type."""
+
+    #: The number of its events, including the stubs of erased ones.
+    count: int
+    #: Its name.
+    type: str
+
+
 class Member(TypedDict):
     """A member of the cluster."""
 
@@ -1021,10 +1120,27 @@ class Overview(TypedDict):
     processors: list[ProcessorSummary]
     #: The measurements of this node during `health.window`, the oldest first.
     samples: list[Sample]
+    #: The timers of all contexts.
+    timers: NotRequired[TimerSummary]
     #: The number of voters.
     voters: int
     #: The connected workers.
     workers: list[Worker]
+
+
+class PendingTimer(TypedDict):
+    """A timer that has not fired."""
+
+    #: The conditions that are checked when it fires, as in an append.
+    conditions: list[Any]
+    #: When it is due, in RFC 3339.
+    due: str
+    #: Its event as a CloudEvent; none if that was erased, so that it will not fire.
+    event: NotRequired[CloudEvent | None]
+    #: The revisions that are expected then, as in an append.
+    expect: list[Any]
+    #: Its key.
+    key: str
 
 
 class Processor(TypedDict):
@@ -1401,7 +1517,40 @@ class StatusReport(TypedDict):
     version: str
 
 
+class StreamPage(TypedDict):
+    """A page of streams."""
+
+    #: The `after` of the next page, if there is one.
+    next: NotRequired[str | None]
+    #: The streams.
+    streams: list[ListedStream]
+
+
 TimeReset = TypedDict('TimeReset', {'ahead': 'bool', 'events': 'int', 'from': 'str', 'to': 'str'})
+
+
+class TimerPage(TypedDict):
+    """A page of pending timers."""
+
+    #: The `after` of the next page, if there is one.
+    next: NotRequired[str | None]
+    #: Whether no timer of the cluster fires.
+    paused: bool
+    #: The number of all pending timers of the context.
+    pending: int
+    #: The timers.
+    timers: list[PendingTimer]
+
+
+class TimerSummary(TypedDict):
+    """The timers of all contexts."""
+
+    #: For how long the first one has been due; 0 if none is.
+    overdue_seconds: float
+    #: Whether none fires.
+    paused: bool
+    #: The number of pending timers.
+    pending: int
 
 
 class Token(TypedDict):
@@ -1421,6 +1570,15 @@ class Token(TypedDict):
     rate: NotRequired[int | None]
     #: Its roles.
     roles: list[str]
+
+
+class TypePage(TypedDict):
+    """A page of event types."""
+
+    #: The `after` of the next page, if there is one.
+    next: NotRequired[str | None]
+    #: The types.
+    types: list[ListedType]
 
 
 class Unowned(TypedDict):
@@ -1480,9 +1638,11 @@ class WantedBy(TypedDict):
 
 
 class Worker(TypedDict):
-    """A program that is connected to a node to handle the events of a remote processor."""
+    """A program that handles the events of a remote processor, once for each node that it is connected to."""
 
-    #: The address that it connects from, and the number of the connection.
+    #: Whether it has missed a deadline or heartbeats, and gets events only if no other worker answers.
+    hung: NotRequired[bool]
+    #: Its own name, the same on all nodes; without one, the address that it connects from and a number.
     name: str
     #: The node that it is connected to.
     node: str

@@ -2,22 +2,38 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
 from typing import Any, Generic, TypeVar
-from uuid import UUID
+from uuid import UUID, uuid4
 
+import grpc
+
+from .error import too_old
 from .event import Event
+from .timer import Timer
+from .typed import AnyEvent, Classes, EventType, Types, type_names
 from .v1 import evener_pb2 as pb
-from .values import optional, payload, text, texts
+from .values import is_model, optional, payload, text, texts
 
 T = TypeVar("T")
 
+EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+MILLISECOND = timedelta(milliseconds=1)
+#: The methods that a node of an earlier release does not know, and the features that they belong to.
+FEATURES = {"AppendWithTimers": "timers", "ListStreams": "a list of streams", "ListTypes": "a list of event types"}
+
 #: `{"types": […], "tags": […]}` matches events of any of the types that have all of the tags.
-Criterion = Mapping[str, Iterable[str]]
+Criterion = Mapping[str, Types]
+#: A criterion with both lists, and with names instead of classes.
+Item = dict[str, list[str]]
 #: A list matches what any of its items matches.
 Criteria = Criterion | Sequence[Criterion]
 Revisions = Mapping[str, int | None] | Mapping[UUID, int | None]
+#: Events and timers that take effect together.
+Changes = AnyEvent | Timer | Iterable[AnyEvent | Timer]
 
 
 @dataclass(frozen=True)
@@ -37,23 +53,34 @@ class Call(Generic[T]):
     request: Any
     result: Callable[[Any], T]
 
+    def error(self, address: str, failed: grpc.RpcError) -> Exception:
+        """Returns why an attempt has failed."""
+        is_too_old = self.method in FEATURES and failed.code() == grpc.StatusCode.UNIMPLEMENTED
+        return too_old(address, FEATURES[self.method]) if is_too_old else failed
+
 
 def append(
-    events: Event | Iterable[Event],
+    changes: Changes,
     unless: Criteria | None,
     marker: int | None,
     expect: Revisions | None,
     tracking: tuple[str, int] | None,
     context: str,
+    request_id: str | UUID | None = None,
 ) -> Call[Appended]:
-    request = pb.AppendRequest(events=[event._message() for event in listed(events)], context=context)
-    if unless is not None or marker is not None:
-        request.conditions.add(criteria=items(unless), marker=marker)
-    for stream, revision in (expect or {}).items():
-        request.expectations.add(stream=text(stream), revision=revision, no_stream=revision is None or None)
+    events, timers = listed(changes)
+    if request_id is not None and (events or not timers):
+        raise TypeError("`request_id` is only for timers without events: the ids of events identify their append")
+    request = pb.AppendRequest(events=[event._message() for event in events], context=context)
+    _add_conditions(request, unless, marker, expect)
     if tracking is not None:
         request.tracking.source, request.tracking.position = tracking
-    return Call("Append", request, lambda answer: Appended(answer.first, answer.next, answer.already_stored))
+    if not timers:
+        return Call("Append", request, _appended)
+    # All attempts have the same id, so that none revives a timer that has fired or was cancelled.
+    request_id = None if events else text(request_id or uuid4())
+    timed = pb.AppendWithTimersRequest(append=request, timers=map(timer_change, timers), request_id=request_id)
+    return Call("AppendWithTimers", timed, _appended)
 
 
 def save_snapshot(stream: str | UUID, name: str, data: object, position: int, context: str) -> Call[int]:
@@ -70,24 +97,50 @@ def tracked(source: str, context: str) -> Call[int | None]:
     return Call("Tracked", request, lambda answer: optional(answer, "position"))
 
 
-def listed(events: Event | Iterable[Event]) -> list[Event]:
-    """Returns one event or several as a list."""
-    found = [events] if isinstance(events, Event) else list(events)
-    if not all(isinstance(event, Event) for event in found):
-        raise TypeError("expected an `Event`, or a list of them")
-    return found
+def listed(changes: Any) -> tuple[list[Event], list[Timer]]:
+    """Returns the events and the timers among one or several."""
+    # A Pydantic model can be iterated, too.
+    is_single = not hasattr(changes, "__iter__") or EventType.of(type(changes)) or is_model(type(changes))
+    given = [changes] if is_single else list(changes)
+    return [Event.of(it) for it in given if not isinstance(it, Timer)], [it for it in given if isinstance(it, Timer)]
 
 
-def items(criteria: Criteria | None, types: Iterable[str] = (), tags: Iterable[str] = ()) -> list[Criterion]:
-    """Returns criteria as a list, which is empty if every event matches."""
-    short = _criterion(types, tags)
+def timer_change(timer: Timer) -> pb.TimerChange:
+    """Returns the message of a timer. Its time is rounded up, so that it is never early."""
+    event = timer._event()
+    change = pb.TimerChange(key=timer.key, cancel=event is None, event=event and event._message())
+    if isinstance(timer.due, datetime):
+        change.at_ms = max(math.ceil((timer.due - EPOCH) / MILLISECOND), 0)
+    elif timer.due is not None:
+        change.in_ms = math.ceil(timer.due / MILLISECOND)
+    _add_conditions(change, timer.unless, timer.marker, timer.expect)
+    return change
+
+
+def items(
+    criteria: Criteria | None, types: Types = (), tags: Iterable[str] = (), classes: Classes | None = None
+) -> list[Item]:
+    """Returns criteria as a list, which is empty if every event matches. Their classes are added to `classes`."""
+    known = {} if classes is None else classes
+
+    def item(types: Types = (), tags: Any = ()) -> Item:
+        return {"types": type_names(types, known), "tags": texts("tags", tags)}
+
+    short = item(types, tags)
     if criteria is None:
         criteria = short
     elif any(short.values()):
         raise TypeError("give either `criteria`, or `types` and `tags`")
-    found = [_criterion(**item) for item in ([criteria] if isinstance(criteria, Mapping) else criteria)]
-    return found if all(any(item.values()) for item in found) else []
+    found = [item(**given) for given in ([criteria] if isinstance(criteria, Mapping) else criteria)]
+    return found if all(any(each.values()) for each in found) else []
 
 
-def _criterion(types: Iterable[str] = (), tags: Iterable[str] = ()) -> Criterion:
-    return {"types": texts("types", types), "tags": texts("tags", tags)}
+def _add_conditions(message: Any, unless: Criteria | None, marker: int | None, expect: Revisions | None) -> None:
+    if unless is not None or marker is not None:
+        message.conditions.add(criteria=items(unless), marker=marker)
+    for stream, revision in (expect or {}).items():
+        message.expectations.add(stream=text(stream), revision=revision, no_stream=revision is None or None)
+
+
+def _appended(answer: Any) -> Appended:
+    return Appended(answer.first, answer.next, answer.already_stored)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import threading
 import time
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any
 from uuid import UUID
@@ -13,17 +13,25 @@ from uuid import UUID
 import grpc
 from typing_extensions import Self
 
-from . import calls, http
+from . import calls, http, listing
+from .aggregates import A, Loaded
 from .api import Admin, Processor
+from .basis import SNAPSHOT_TIMEOUT, Basis
 from .calls import Appended, Criteria
 from .caught_up import CAUGHT_UP_TIMEOUT, Waiting
-from .creation import Creation
-from .decision import DECISION_ATTEMPTS_MAX, Decided, Decision
+from .checkpoint.database import Database
+from .decision import DECISION_ATTEMPTS_MAX, Decided, Decision, State
 from .error import EvenerError
-from .event import Event
-from .reading import Cursor, Reader, Reading
+from .listing import Entry, ListedStream, ListedType, Listing
+from .reading import Cursor, Erased, Reader, Reading
+from .runtime import Threads
 from .servers import Attempts, Servers, answer_timeout
-from .work import Delivery, Handlers, Reset, work
+from .typed import Types
+from .work import Handler, Reset, Sequencing
+from .worker.declaration import Declaration
+from .worker.handling import POLL_INTERVAL
+from .worker.program import Program
+from .worker.supervisor import Running, Worker
 
 
 class Client(Reader[Reading]):
@@ -47,52 +55,79 @@ class Client(Reader[Reading]):
         timeout: float | None = None,
     ):
         self._servers = Servers(servers, ca, token, token_file, timeout)
+        self._running = Running()
         #: The operator verbs.
         self.admin = Admin(partial(http.send, self._servers))
 
     def append(
         self,
-        events: Event | Iterable[Event],
+        events: calls.Changes,
         *,
         unless: Criteria | None = None,
         marker: int | None = None,
         expect: calls.Revisions | None = None,
         tracking: tuple[str, int] | None = None,
+        request_id: str | UUID | None = None,
         context: str = "default",
         timeout: float | None = None,
     ) -> Appended:
-        """Appends events: all or none.
+        """Appends events, and sets or cancels the `Timer`s among them: all or none.
 
         `unless={"types": […], "tags": […]}` refuses them if such an event exists at or after `marker`, which a read
         returns. `expect={"order-7": 3}` refuses them unless the stream is at this revision; None: it has no event.
         `tracking=("orders", 7)` records a position of a source, and refuses them unless the recorded one is less.
+
+        Timers without events are identified by the UUID `request_id`, by default a new one: a repetition has no effect.
         """
         # Repeating it with the same ids stores the events once.
-        return self._call(calls.append(events, unless, marker, expect, tracking, context), timeout)
+        return self._call(calls.append(events, unless, marker, expect, tracking, context, request_id), timeout)
 
     def decide(
         self,
-        decide: Callable[[list[Event]], Decided],
+        decide: Callable[[State], Decided],
         *,
+        aggregate: type[State] | None = None,
         stream: str | UUID | None = None,
-        types: Iterable[str] = (),
+        types: Types = (),
         tags: Iterable[str] = (),
         criteria: Criteria | None = None,
+        erased: Erased = "fail",
         context: str = "default",
         attempts: int = DECISION_ATTEMPTS_MAX,
     ) -> Appended:
         """Calls a function with the events of a stream, or those that match, and appends the events that it returns.
 
-        If others have appended such events meanwhile, it reads them and calls the function again.
+        If others have appended such events meanwhile, it reads them and calls the function again. With `aggregate`, the
+        function gets that state instead of the events. `erased` is the option of `read`.
+
+        The function may return `Timer`s among its events, or alone.
         """
-        decision = Decision(stream, calls.items(criteria, types, tags), context, attempts)
+        basis = Basis(aggregate, stream, types, tags, criteria, erased, context)
+        decision = Decision(basis, attempts)
         while True:
-            reading = decision.read(self)
-            call = decision.append(decide(decision.update(list(reading), reading)))
+            self._update(basis)
+            call = decision.append(decide(basis.copy()))
             try:
-                return decision.unchanged() if call is None else self._call(call, None)
+                appended = decision.unchanged() if call is None else self._call(call, None)
             except EvenerError as error:
                 time.sleep(decision.failed(error))
+            else:
+                self._save_snapshot(basis)
+                return appended
+
+    def load(
+        self,
+        aggregate: type[A],
+        *,
+        stream: str | UUID | None = None,
+        types: Types = (),
+        tags: Iterable[str] = (),
+        criteria: Criteria | None = None,
+        erased: Erased = "fail",
+        context: str = "default",
+    ) -> Loaded[A]:
+        """Derives an `@aggregate` from the events of a stream, or from those that match."""
+        return self._load(Basis(aggregate, stream, types, tags, criteria, erased, context))
 
     def save_snapshot(
         self,
@@ -115,6 +150,21 @@ class Client(Reader[Reading]):
         """Returns the last position that appends have recorded for a source with `tracking`."""
         return self._call(calls.tracked(source, context), timeout)
 
+    def streams(
+        self, *, prefix: str = "", after: str | None = None, context: str = "default", timeout: float | None = None
+    ) -> Iterator[ListedStream]:
+        """Lists the streams that begin with `prefix` and follow `after`, in the order of their UTF-8 bytes.
+
+        It fetches a page at a time, as they are needed. `timeout` applies to each.
+        """
+        return self._list(listing.streams(prefix, after, context), timeout)
+
+    def types(
+        self, *, prefix: str = "", after: str | None = None, context: str = "default", timeout: float | None = None
+    ) -> Iterator[ListedType]:
+        """Lists event types with their counts, as `streams` lists streams."""
+        return self._list(listing.types(prefix, after, context), timeout)
+
     def caught_up(
         self, processor: str, *, position: int | None = None, timeout: float = CAUGHT_UP_TIMEOUT
     ) -> Processor:
@@ -131,38 +181,82 @@ class Client(Reader[Reading]):
     def work(
         self,
         processor: str,
-        handler: Callable[[Delivery], Any],
+        handler: Handler,
         *,
         create: Mapping[str, Any] | bool = True,
+        types: Types = (),
+        aggregate: type | None = None,
+        batch: int | None = None,
+        sequencing: Sequencing | None = None,
+        database: Database | None = None,
         credits: int = 16,
         concurrency: int = 1,
+        worker: str | None = None,
         stop: threading.Event | None = None,
         before_replay: Callable[[Reset], Any] | None = None,
         after_replay: Callable[[Reset], Any] | None = None,
     ) -> None:
-        """Handles the events of a processor, until `stop` is set or Ctrl-C.
+        """Handles the events of a processor, until `stop` is set, or SIGTERM or SIGINT arrives. See `evener.work`.
 
-        A missing processor is created, unless `create` is False. `create` may have options of `admin.processor_create`.
+        `create` declares the processor with options of `admin.processor_create`, and the nodes report any difference.
+        A missing processor is created, unless `create` is False.
 
-        See `evener.work`. The program is connected to all servers, and handles up to `credits` events of each at a
-        time, `concurrency` of them of one segment.
+        With `types`, the handler gets only these events, decoded if the types are classes. With `batch`, it gets a
+        `Batch` of up to so many events instead of a `Delivery`. With `database`, both have a `transaction`, in which
+        each event takes effect exactly once. A list of `Component`s may take the place of the handler.
+
+        With `aggregate`, the handler is a process manager: it gets a `Process`, a delivery with the durable `state` of
+        its sequence. It is not called in a replay, and excludes `batch` and `database`.
+
+        The program is connected to all servers, and handles up to `credits` events of each at a time, `concurrency` of
+        them of one segment. Each call has a thread, and each call of an `async` function also has an event loop. The
+        status lists the program as `worker`: by default EVENER_WORKER, else HOST:PID.
 
         After a reset, `before_replay` runs before any event is handled, and `after_replay` when the replay has ended.
         Each runs at least once, in one of the connected programs, and is retried if it raises an exception.
         """
-        creation = Creation(self.admin, processor, create)
-        handlers = Handlers(handler, before_replay, after_replay)
-        work(self._servers, processor, handlers, credits, concurrency, stop or threading.Event(), creation)
+        program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay)
+        declaration = Declaration(self.admin, processor, create, program.declared())
+        working = Worker(
+            self._servers, declaration, program, Threads(), self._load, database, worker, credits, concurrency, stop
+        )
+        working.run(self._running)
 
     def close(self) -> None:
-        """Closes the connections."""
-        self._servers.close()
+        """Ends `work` in order if it still runs, and closes the connections."""
+        try:
+            while self._running.stop():
+                time.sleep(POLL_INTERVAL)
+        finally:
+            self._servers.close()
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def _load(self, basis: Basis) -> Loaded[Any]:
+        self._update(basis)
+        self._save_snapshot(basis)
+        return basis.loaded()
+
+    def _update(self, basis: Basis) -> None:
+        while True:
+            reading = basis.read(self)
+            if basis.update(list(reading), reading):
+                return
+
+    def _save_snapshot(self, basis: Basis) -> None:
+        if (call := basis.snapshot()) is not None:
+            try:
+                self._call(call, SNAPSHOT_TIMEOUT)
+            except (EvenerError, grpc.RpcError) as error:
+                basis.not_saved(error)
+
+    def _list(self, pages: Listing[Entry], timeout: float | None) -> Iterator[Entry]:
+        while pages.call is not None:
+            yield from self._call(pages.call, timeout)
 
     def _reading(self, cursor: Cursor) -> Reading:
         return Reading(self._pages(cursor), cursor.request.history)
@@ -192,4 +286,4 @@ class Client(Reader[Reading]):
                 server.was_reached = True
                 return call.result(answer)
             except grpc.RpcError as failed:
-                time.sleep(attempts.failed(server, failed))
+                time.sleep(attempts.failed(server, call.error(server.address, failed)))

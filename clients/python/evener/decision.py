@@ -3,60 +3,55 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable
 from dataclasses import replace
-from uuid import UUID
+
+from typing_extensions import TypeVar
 
 from . import calls
+from .basis import Basis
 from .error import EvenerError
 from .event import Event
-from .reading import Progress, R, Reader
-from .values import text
+from .once import warn_once
 
 #: How often a decision is made if others append first.
 DECISION_ATTEMPTS_MAX = 32
 #: The codes of a condition and of an expected revision that do not hold.
 CONFLICTS = ("EV0200", "EV0201")
 
+#: What a decision is based on: an aggregate, or else the events.
+State = TypeVar("State", default=list[Event])
 #: What a decision appends.
-Decided = Event | Iterable[Event] | None
+Decided = calls.Changes | None
 
 
 class Decision:
-    """The events that a decision is based on, as far as they are read."""
+    """The attempts at one decision."""
 
-    def __init__(self, stream: str | UUID | None, criteria: list[calls.Criterion], context: str, attempts: int):
-        if (stream is None) == (not criteria):
-            raise TypeError("a decision needs either `stream`, or `types`, `tags` or `criteria`")
-        self._stream, self._criteria, self._context = text(stream), criteria, context
-        self._attempts, self._failures, self._marker = attempts, 0, 0
-        self._history: str | None = None
-        self._events: list[Event] = []
-
-    def read(self, client: Reader[R]) -> R:
-        """Reads the events that are new."""
-        start, history, context = self._marker, self._history, self._context
-        return client.read(stream=self._stream, criteria=self._criteria, start=start, history=history, context=context)
-
-    def update(self, events: list[Event], reading: Progress) -> list[Event]:
-        """Adds the new events, and returns all."""
-        self._events += events
-        self._marker, self._history = reading.marker or 0, reading.history
-        return list(self._events)
+    def __init__(self, basis: Basis, attempts: int):
+        self._basis, self._attempts, self._failures = basis, attempts, 0
 
     def append(self, decided: Decided) -> calls.Call[calls.Appended] | None:
-        """Returns the conditional append; None if there are no events."""
-        if not (events := calls.listed(decided or ())):
+        """Returns the conditional append; None if there are neither events nor timers."""
+        basis = self._basis
+        events, timers = calls.listed(decided or ())
+        if not events and not timers:
             return None
-        if self._stream is None:
-            return calls.append(events, self._criteria, self._marker, None, None, self._context)
-        events = [replace(event, subject=event.subject or self._stream) for event in events]
-        expect = {self._stream: self._events[-1].revision if self._events else None}
-        return calls.append(events, None, None, expect, None, self._context)
+        if basis.stream is None:
+            basis.tags.check(events)
+            return calls.append([*events, *timers], basis.criteria, basis.marker, None, None, basis.context)
+        events = [_in_stream(event, basis.stream) for event in events]
+        timers = [replace(it, event=_in_stream(event, basis.stream)) if (event := it._event()) else it for it in timers]
+        if events and all(str(event.subject) != basis.stream for event in events):
+            warn_once(
+                ("decide", events[0].type),
+                f"a decision on the stream {basis.stream!r} appends to {str(events[0].subject)!r} only, so the same "
+                "decision would not see its events",
+            )
+        return calls.append([*events, *timers], None, None, {basis.stream: basis.revision}, None, basis.context)
 
     def unchanged(self) -> calls.Appended:
         """Returns the result of a decision without events."""
-        return calls.Appended(self._marker, self._marker, False)
+        return calls.Appended(self._basis.marker, self._basis.marker, False)
 
     def failed(self, error: EvenerError) -> float:
         """Returns the pause before the next attempt, or raises the error. It is random, so that rivals take turns."""
@@ -64,3 +59,7 @@ class Decision:
         if error.code not in CONFLICTS or self._failures >= self._attempts:
             raise error
         return random.uniform(0, 0.002 * (1 << min(self._failures, 8)))
+
+
+def _in_stream(event: Event, stream: str) -> Event:
+    return replace(event, subject=event.subject or stream)

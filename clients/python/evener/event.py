@@ -3,20 +3,26 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any
 from uuid import UUID, uuid4
 
+from .decoding import decode
+from .error import failure
+from .typed import AnyEvent, Classes, EventType
 from .v1 import evener_pb2 as pb
-from .values import data_of, optional, payload, text, texts, to_json
+from .values import from_json, payload, text, texts, to_json
 
 _TEXTS = ("subject", "key", "time", "data_content_type", "data_schema")
 
 
 @dataclass
 class Event:
-    """An event. `data` is any JSON value, or bytes. Times and UUIDs are stored, and read back, as strings."""
+    """An event. `data` is any JSON value, or bytes. Times and UUIDs are stored, and read back, as strings.
+
+    If it was read with the class of its type, `data` is an instance of that class.
+    """
 
     type: str
     data: Any = None
@@ -36,6 +42,15 @@ class Event:
     #: Whether it is the stub of an erased event, which has no data and no extensions.
     erased: bool = False
 
+    @staticmethod
+    def of(data: AnyEvent, **attributes: Any) -> Event:
+        """Returns the event of an instance of an `@event_type`. `attributes` replace those that the type declares."""
+        if isinstance(data, Event):
+            return replace(data, **attributes) if attributes else data
+        if (declared := EventType.of(type(data))) is None:
+            raise TypeError(f"expected an `Event` or an instance of an `@event_type`, not a {type(data).__name__}")
+        return Event(**{**declared.attributes(data), **attributes})
+
     def _message(self) -> pb.Event:
         # An older server ignores `erased`. Invalid JSON makes it refuse the stub instead of storing an empty event.
         no_data = {"json": b""} if self.erased else {}
@@ -51,19 +66,56 @@ class Event:
             **(no_data if self.data is None else payload(self.data)),
         )
 
+    def _read_back(self, classes: Classes) -> Event:
+        """Returns it as a read will, but without a position, a revision and a time of recording."""
+        stored = pb.StoredEvent(event=self._message())
+        event = replace(Event._of(stored), position=None, recorded_ms=None)
+        if (cls := classes.get(self.type)) is not None:
+            try:
+                event.data = _decoded(cls, stored.event)
+            except ValueError as error:
+                raise ValueError(f"the {self.type} event would not be read back as a {cls.__name__}: {error}") from None
+        return event
+
     @classmethod
-    def _of(cls, stored: pb.StoredEvent) -> Event:
+    def _of(cls, stored: pb.StoredEvent, classes: Classes | None = None) -> Event:
+        # Each event of a read and of a batch passes here, so it avoids loops and calls.
         event = stored.event
+        has, kind, is_erased = event.HasField, event.type, event.erased
+        if classes and kind in classes and not is_erased:
+            data = _instance(classes[kind], stored)
+        else:
+            data = from_json(event.json) if has("json") else event.binary if has("binary") else None
+        extensions = event.extensions
         return cls(
-            type=event.type,
-            data=data_of(event),
-            id=event.id,
-            erased=event.erased,
-            source=event.source,
-            tags=list(event.tags),
-            extensions={name: json.loads(value) for name, value in event.extensions.items()},
-            position=stored.position,
-            revision=optional(stored, "revision"),
-            recorded_ms=stored.recorded_ms,
-            **{name: optional(event, name) for name in _TEXTS},
+            kind,
+            data,
+            event.subject if has("subject") else None,
+            event.id,
+            event.source,
+            event.key if has("key") else None,
+            event.tags[:],
+            event.time if has("time") else None,
+            {name: json.loads(value) for name, value in extensions.items()} if extensions else {},
+            stored.position,
+            stored.revision if stored.HasField("revision") else None,
+            stored.recorded_ms,
+            event.data_content_type if has("data_content_type") else None,
+            event.data_schema if has("data_schema") else None,
+            is_erased,
         )
+
+
+def _decoded(cls: type, event: pb.Event) -> Any:
+    if event.HasField("binary"):
+        raise ValueError("its data is not JSON")
+    return decode(cls, event.json or b"{}")
+
+
+def _instance(cls: type, stored: pb.StoredEvent) -> Any:
+    try:
+        return _decoded(cls, stored.event)
+    except ValueError as error:
+        message = f"the event at position {stored.position} is not a {cls.__name__}: {' '.join(str(error).split())}"
+        hint = "make the class accept it, for example with a default for a new field"
+        raise failure("EV0209", "invalid", message, hint) from error

@@ -10,7 +10,7 @@ from typing import Any
 from urllib.parse import quote, urlencode
 from uuid import uuid4
 
-from .error import EvenerError, failure
+from .error import EvenerError, failure, too_old
 from .servers import ANSWER_TIMEOUT, PORT_HINT, Attempts, Server, Servers
 from .values import text, to_json
 
@@ -20,11 +20,10 @@ PROBE_TIMEOUT = 2.0
 
 def send(servers: Servers, method: str, route: str, fields: dict[str, Any], timeout: float | None) -> Any:
     """Sends a verb to the first server that answers, and returns its reply."""
-    # A change that is repeated with the same operation id is made once.
-    if "operation" in fields:
-        fields["operation"] = fields["operation"] or uuid4()
-    is_idempotent = method == "GET" or "operation" in fields
-    target, body = _encode(method, route, fields)
+    # A change that is repeated with the same id is made once.
+    ids = {name: fields[name] or uuid4() for name in ("operation", "request_id") if name in fields}
+    is_idempotent = method == "GET" or bool(ids)
+    target, body = _encode(method, route, fields | ids)
     attempts = Attempts(servers, timeout)
     while True:
         server = attempts.server()
@@ -33,6 +32,9 @@ def send(servers: Servers, method: str, route: str, fields: dict[str, Any], time
         except EvenerError as error:
             if error.code == "EV0401" and not is_idempotent:
                 raise
+            # No release has a route for an empty key.
+            if error.code == "EV0103" and "timers" in route and fields.get("key") != "":
+                raise too_old(server.address, "timers") from None
             time.sleep(attempts.failed(server, error))
 
 

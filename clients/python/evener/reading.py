@@ -18,10 +18,11 @@ from .credentials import Access
 from .error import failure
 from .event import Event
 from .servers import ANSWER_TIMEOUT, Attempts, Server, Servers
+from .typed import Classes, Types
 from .v1 import evener_pb2 as pb
 from .values import data_of, text
 
-R = TypeVar("R")
+R = TypeVar("R", bound="Progress")
 
 #: What a reading does at an erased event.
 Erased = Literal["fail", "skip", "stubs"]
@@ -41,7 +42,7 @@ class Reader(ABC, Generic[R]):
     def read(
         self,
         *,
-        types: Iterable[str] = (),
+        types: Types = (),
         tags: Iterable[str] = (),
         criteria: Criteria | None = None,
         stream: str | UUID | None = None,
@@ -62,12 +63,14 @@ class Reader(ABC, Generic[R]):
     ) -> R:
         """Reads existing events: of any of the types, with all of the tags.
 
+        If a type is given as a class, the `data` of its events is an instance of that class.
         `since` and `until` refer to when events were recorded, `time_since` and `time_until` to their `time`.
         With the `history` of an earlier reading, it fails with EV0110 if events were lost since then, as by a restore.
         At an erased event it raises `ErasedError`, unless `erased` is "skip" or "stubs".
         """
+        classes: Classes = {}
         request = pb.ReadRequest(
-            criteria=items(criteria, types, tags),
+            criteria=items(criteria, types, tags, classes),
             stream=text(stream),
             snapshot=snapshot,
             to=end,
@@ -81,12 +84,12 @@ class Reader(ABC, Generic[R]):
             consistency=pb.CONSISTENCY_LOCAL if local else None,
             context=context,
         )
-        return self._reading(Cursor(self._servers, request, start, history, timeout))
+        return self._begin(Cursor(self._servers, request, start, history, timeout), classes)
 
     def tail(
         self,
         *,
-        types: Iterable[str] = (),
+        types: Types = (),
         tags: Iterable[str] = (),
         criteria: Criteria | None = None,
         stream: str | UUID | None = None,
@@ -100,9 +103,15 @@ class Reader(ABC, Generic[R]):
         timeout: float | None = None,
     ) -> R:
         """Reads existing events and then new ones. `timeout` is how long no server may answer. See also `read`."""
-        selection = {"criteria": items(criteria, types, tags), "stream": text(stream), "context": context}
+        classes: Classes = {}
+        selection = {"criteria": items(criteria, types, tags, classes), "stream": text(stream), "context": context}
         request = pb.TailRequest(to=end, since=text(since), limit=limit, erased=erased, **selection)
-        return self._reading(Cursor(self._servers, request, start, history, timeout))
+        return self._begin(Cursor(self._servers, request, start, history, timeout), classes)
+
+    def _begin(self, cursor: Cursor, classes: Classes) -> R:
+        reading = self._reading(cursor)
+        reading._classes = classes
+        return reading
 
     @abstractmethod
     def _reading(self, cursor: Cursor) -> R: ...
@@ -192,6 +201,7 @@ class Progress:
         self.next_position: int | None = None
         #: The snapshot that the events follow. It is set before the first event is returned.
         self.snapshot: Snapshot | None = None
+        self._classes: Classes = {}
         # Without it, the call after a failure would find the end, as if there were no more events.
         self._error: BaseException | None = None
 
@@ -200,7 +210,7 @@ class Progress:
         if not is_tail and page.HasField("snapshot"):
             found = page.snapshot
             self.snapshot = Snapshot(found.name, data_of(found), found.position, found.revision)
-        yield from map(Event._of, page.events)
+        yield from (Event._of(stored, self._classes) for stored in page.events)
         self.next_position = page.next
         if is_tail or page.HasField("marker"):
             self.marker = page.marker

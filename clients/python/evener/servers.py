@@ -17,8 +17,8 @@ from .v1 import evener_pb2 as pb
 from .v1.evener_pb2_grpc import EventsStub, ProcessingStub
 
 OPTIONS = [
-    # Events may have a megabyte, and a page has at least one.
-    ("grpc.max_receive_message_length", 8 << 20),
+    # Events may have a megabyte, and a batch has up to 256.
+    ("grpc.max_receive_message_length", -1),
     # The longest pause between attempts to connect, so that a restarted node is soon used again.
     ("grpc.max_reconnect_backoff_ms", 1000),
     # A server that no longer answers is noticed, even if the client only waits for events.

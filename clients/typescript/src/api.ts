@@ -61,9 +61,19 @@ export class Admin {
     return this.send({ method: "POST", path: "/cluster/limits", known: ["dry_run", "limit", "operation", "reason", "value"] }, {}, options);
   }
 
+  /** `evener timer pause`: keep all timers from firing. */
+  timerPause(options: TimerPauseOptions = {}): Promise<TimerSummary> {
+    return this.send({ method: "POST", path: "/cluster/pause-timers", known: ["dry_run", "reason"] }, {}, options);
+  }
+
   /** `evener cluster reset-time`: set the log's time back to the clocks. */
   clusterResetTime(options: ClusterResetTimeOptions = {}): Promise<TimeReset> {
     return this.send({ method: "POST", path: "/cluster/reset-time", known: ["dry_run", "reason"] }, {}, options);
+  }
+
+  /** `evener timer resume`: let timers fire again. */
+  timerResume(options: TimerResumeOptions = {}): Promise<TimerSummary> {
+    return this.send({ method: "POST", path: "/cluster/resume-timers", known: ["dry_run", "reason"] }, {}, options);
   }
 
   /** `evener cluster rotate-ca`: replace the cluster's own CA. */
@@ -138,7 +148,7 @@ export class Admin {
 
   /** `evener processor create`: create a processor. */
   processorCreate(name: string, options: ProcessorCreateOptions = {}): Promise<Operation> {
-    return this.send({ method: "POST", path: "/processors", known: ["components", "concurrency", "context", "criteria", "dry_run", "exec", "on_error", "operation", "promote", "reason", "remote", "retry", "segments", "sequencing", "start", "stubs", "tags", "types", "version", "webhook", "webhook_batch", "webhook_headers"] }, {name}, options);
+    return this.send({ method: "POST", path: "/processors", known: ["components", "concurrency", "context", "criteria", "deadline", "dry_run", "exec", "on_error", "operation", "promote", "reason", "remote", "retry", "segments", "sequencing", "start", "stubs", "tags", "types", "version", "webhook", "webhook_batch", "webhook_headers"] }, {name}, options);
   }
 
   /** `evener processor delete`: delete a processor and its progress. */
@@ -188,7 +198,7 @@ export class Admin {
 
   /** `evener processor edit`: change the handler, criteria, retries or on_error of a processor. */
   processorEdit(name: string, options: ProcessorEditOptions = {}): Promise<Operation> {
-    return this.send({ method: "POST", path: "/processors/{name}/edit", known: ["concurrency", "criteria", "dry_run", "exec", "on_error", "operation", "reason", "retry", "tags", "types", "webhook", "webhook_batch", "webhook_headers"] }, {name}, options);
+    return this.send({ method: "POST", path: "/processors/{name}/edit", known: ["concurrency", "criteria", "deadline", "dry_run", "exec", "on_error", "operation", "reason", "retry", "tags", "types", "webhook", "webhook_batch", "webhook_headers"] }, {name}, options);
   }
 
   /** `evener processor merge`: merge a segment with its sibling. */
@@ -276,6 +286,21 @@ export class Admin {
     return this.send({ method: "GET", path: "/status/cluster", known: [] }, {}, options);
   }
 
+  /** `evener streams`: list the streams of a context, with their revisions. */
+  streams(options: StreamsOptions = {}): Promise<StreamPage> {
+    return this.send({ method: "GET", path: "/streams", known: ["after", "context", "limit", "prefix"] }, {}, options);
+  }
+
+  /** `evener timer list`: list the pending timers of a context. */
+  timerList(options: TimerListOptions = {}): Promise<TimerPage> {
+    return this.send({ method: "GET", path: "/timers", known: ["after", "context", "limit", "prefix"] }, {}, options);
+  }
+
+  /** `evener timer cancel`: cancel a timer. */
+  timerCancel(key: string, options: TimerCancelOptions = {}): Promise<CancelledTimer> {
+    return this.send({ method: "DELETE", path: "/timers/{key}", known: ["context", "request_id"] }, {key}, options);
+  }
+
   /** `evener token list`: list access tokens, without their secrets. */
   tokenList(options: TokenListOptions = {}): Promise<Array<Token>> {
     return this.send({ method: "GET", path: "/tokens", known: [] }, {}, options);
@@ -289,6 +314,11 @@ export class Admin {
   /** `evener token revoke`: revoke an access token. */
   tokenRevoke(name: string, options: TokenRevokeOptions = {}): Promise<Token> {
     return this.send({ method: "DELETE", path: "/tokens/{name}", known: ["dry_run", "reason"] }, {name}, options);
+  }
+
+  /** `evener types`: list the event types of a context, with their counts. */
+  types(options: TypesOptions = {}): Promise<TypePage> {
+    return this.send({ method: "GET", path: "/types", known: ["after", "context", "limit", "prefix"] }, {}, options);
   }
 }
 
@@ -435,6 +465,36 @@ export interface CallerRoles {
   processors: Record<string, Array<string>>;
   /** The roles that it was granted. */
   roles: Array<string>;
+}
+
+/** The answer to a cancellation. */
+export interface CancelledTimer {
+  /** The key. */
+  key: string;
+  /** Whether it had a timer when the request arrived. If that was due, it may have fired first. */
+  was_pending: boolean;
+}
+
+export interface CloudEvent {
+  data?: unknown;
+  data_base64?: string | null;
+  /** True in the stub of an erased event, as is `erased`. */
+  data_erased?: boolean;
+  datacontenttype?: string | null;
+  dataschema?: string | null;
+  /** Identifies the event together with `source`, byte for byte. */
+  id: string;
+  key?: string | null;
+  position?: number | null;
+  recorded?: string | null;
+  revision?: number | null;
+  source: string;
+  specversion?: "1.0" | null;
+  stream?: string | null;
+  subject?: string | null;
+  tags?: string | null;
+  time?: string | null;
+  type: string;
 }
 
 export interface ClusterInviteOptions {
@@ -908,6 +968,22 @@ export interface Letter {
   type: string;
 }
 
+/** A stream that has events or stubs. */
+export interface ListedStream {
+  /** The revision of its last event, from 0. */
+  revision: number;
+  /** Its name. */
+  stream: string;
+}
+
+/** An event type. */
+export interface ListedType {
+  /** The number of its events, including the stubs of erased ones. */
+  count: number;
+  /** Its name. */
+  type: string;
+}
+
 /** A member of the cluster. */
 export interface Member {
   /** Whether it has a session. */
@@ -1102,10 +1178,26 @@ export interface Overview {
   processors: Array<ProcessorSummary>;
   /** The measurements of this node during `health.window`, the oldest first. */
   samples: Array<Sample>;
+  /** The timers of all contexts. */
+  timers?: TimerSummary;
   /** The number of voters. */
   voters: number;
   /** The connected workers. */
   workers: Array<Worker>;
+}
+
+/** A timer that has not fired. */
+export interface PendingTimer {
+  /** The conditions that are checked when it fires, as in an append. */
+  conditions: Array<unknown>;
+  /** When it is due, in RFC 3339. */
+  due: string;
+  /** Its event as a CloudEvent; none if that was erased, so that it will not fire. */
+  event?: CloudEvent | null;
+  /** The revisions that are expected then, as in an append. */
+  expect: Array<unknown>;
+  /** Its key. */
+  key: string;
 }
 
 /** A processor. */
@@ -1168,6 +1260,8 @@ export interface ProcessorCreateOptions {
   context?: string | null;
   /** Replaces `types` and `tags`: an event must match any of these items. */
   criteria?: Array<CriteriaItem>;
+  /** The time for one attempt at an event, such as `45s`; the node's `answer_wait` if there is none. */
+  deadline?: string | null;
   dry_run?: boolean;
   /** The command that handles events, run by `sh -c`. */
   exec?: string | null;
@@ -1287,6 +1381,8 @@ export interface ProcessorEditOptions {
   concurrency?: number | null;
   /** In place of types and tags: any of these items; all events if there is none. */
   criteria?: Array<CriteriaItem> | null;
+  /** The time for one attempt at an event, such as `45s`. */
+  deadline?: string | null;
   dry_run?: boolean;
   /** The program, run by `sh -c`. */
   exec?: string | null;
@@ -1734,6 +1830,27 @@ export interface StorageRepairOptions {
   timeout?: number;
 }
 
+/** A page of streams. */
+export interface StreamPage {
+  /** The `after` of the next page, if there is one. */
+  next?: string | null;
+  /** The streams. */
+  streams: Array<ListedStream>;
+}
+
+export interface StreamsOptions {
+  /** Only those after this name: the `next` of the previous page. */
+  after?: string;
+  /** The name or the number of their context; by default `default`. */
+  context?: string;
+  /** The most to return: by default 100, and at most 1,000. */
+  limit?: number;
+  /** Only those whose names begin with this. */
+  prefix?: string;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
 /** A reset of the log's time. */
 export interface TimeReset {
   /** Whether the log's time was ahead. Otherwise nothing is changed. */
@@ -1744,6 +1861,68 @@ export interface TimeReset {
   from: string;
   /** The time of the majority's clocks. */
   to: string;
+}
+
+export interface TimerCancelOptions {
+  /** The name or the number of its context; by default `default`. */
+  context?: string;
+  /** A repetition with the same id has no effect, so it cannot cancel a timer that was set again meanwhile. */
+  request_id?: string;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
+export interface TimerListOptions {
+  /** Only those after this key: the `next` of the previous page. */
+  after?: string;
+  /** The name or the number of their context; by default `default`. */
+  context?: string;
+  /** The most to return: by default 100, and at most 1,000. */
+  limit?: number;
+  /** Only those whose keys begin with this. */
+  prefix?: string;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
+/** A page of pending timers. */
+export interface TimerPage {
+  /** The `after` of the next page, if there is one. */
+  next?: string | null;
+  /** Whether no timer of the cluster fires. */
+  paused: boolean;
+  /** The number of all pending timers of the context. */
+  pending: number;
+  /** The timers. */
+  timers: Array<PendingTimer>;
+}
+
+export interface TimerPauseOptions {
+  /** Whether to count the timers without changing anything. */
+  dry_run?: boolean;
+  /** The reason, for the audit event. */
+  reason?: string | null;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
+export interface TimerResumeOptions {
+  /** Whether to count the timers without changing anything. */
+  dry_run?: boolean;
+  /** The reason, for the audit event. */
+  reason?: string | null;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
+/** The timers of all contexts. */
+export interface TimerSummary {
+  /** For how long the first one has been due; 0 if none is. */
+  overdue_seconds: number;
+  /** Whether none fires. */
+  paused: boolean;
+  /** The number of pending timers. */
+  pending: number;
 }
 
 /** An access token, without its secret. */
@@ -1809,6 +1988,27 @@ export interface TopOptions {
   timeout?: number;
 }
 
+/** A page of event types. */
+export interface TypePage {
+  /** The `after` of the next page, if there is one. */
+  next?: string | null;
+  /** The types. */
+  types: Array<ListedType>;
+}
+
+export interface TypesOptions {
+  /** Only those after this name: the `next` of the previous page. */
+  after?: string;
+  /** The name or the number of their context; by default `default`. */
+  context?: string;
+  /** The most to return: by default 100, and at most 1,000. */
+  limit?: number;
+  /** Only those whose names begin with this. */
+  prefix?: string;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
 /** A segment without an owner. */
 export interface Unowned {
   /** The processor's name. */
@@ -1868,9 +2068,11 @@ export interface WhyOptions {
   timeout?: number;
 }
 
-/** A program that is connected to a node to handle the events of a remote processor. */
+/** A program that handles the events of a remote processor, once for each node that it is connected to. */
 export interface Worker {
-  /** The address that it connects from, and the number of the connection. */
+  /** Whether it has missed a deadline or heartbeats, and gets events only if no other worker answers. */
+  hung?: boolean;
+  /** Its own name, the same on all nodes; without one, the address that it connects from and a number. */
   name: string;
   /** The node that it is connected to. */
   node: string;

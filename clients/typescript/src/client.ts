@@ -1,38 +1,54 @@
 /** Appending, reading and following events. */
 
-import type * as grpc from "@grpc/grpc-js";
+import { randomUUID } from "node:crypto";
 
+import * as grpc from "@grpc/grpc-js";
+
+import { aggregateOn, type Aggregate, type Aggregates, type Managers } from "./aggregate.js";
 import { Admin, type Processor } from "./api.js";
 import { caughtUp, type CaughtUpOptions } from "./caught-up.js";
+import type { Database } from "./checkpoint/database.js";
+import { CONDITION_OPTIONS, conditionFields } from "./conditions.js";
 import { Creation } from "./creation.js";
 import { type Credentials } from "./credentials.js";
 import { items, type Criteria, type Selection } from "./criteria.js";
-import { decide, type Basis, type Decide } from "./decide.js";
+import type { Basis, Decide } from "./decide.js";
 import { EvenerError } from "./error.js";
-import { identified, message, payload, timeText, type NewEvent } from "./event.js";
+import { identified, message, payload, timeText, type NewEvent, type StoredEvent } from "./event.js";
 import { sender } from "./http.js";
+import { parseExactly, type Parse } from "./json.js";
+import { listed, type ListedStream, type ListedType, type ListOptions } from "./listing.js";
 import type * as pb from "./messages.js";
 import { refuseUnknown, warnOfUnknown, type Check } from "./options.js";
 import { pages, type Waits } from "./pages.js";
 import { reachable, unary, type Server } from "./proto.js";
 import { EMPTY_HISTORY, Reading } from "./reading.js";
 import { ANSWER_TIMEOUT, Attempts, Servers } from "./servers.js";
-import { work, type EmittingHandler, type WorkOptions } from "./work.js";
+import { isEvent, isTimer, lacksTimers, type Timer, timerMessage } from "./timer.js";
+import type { EventType, TypedClient } from "./typed.js";
+import { work, type Handlers, type WorkerOptions } from "./work.js";
 
 /** The slowest upload that an append waits for, in bytes per millisecond: half of what the server accepts. */
 const BYTES_PER_MS_MIN = 32;
 
 const CALL_OPTIONS = ["context", "timeout"];
+const APPEND_OPTIONS = [...CONDITION_OPTIONS, "tracking", ...CALL_OPTIONS];
 const RANGE_OPTIONS = ["from", "to", "since", "limit", "history", "erased"];
 const TAIL_OPTIONS = ["types", "tags", "criteria", "stream", ...RANGE_OPTIONS, ...CALL_OPTIONS, "signal"];
 const READ_ONLY = ["until", "timeSince", "timeUntil", "snapshot", "backwards", "local", "consistency"] as const;
-const WORK_OPTIONS = ["create", "credits", "concurrency", "signal", "beforeReplay", "afterReplay"];
+const HOOKS = ["beforeReplay", "afterReplay"];
+const WORK_OPTIONS = ["create", "credits", "concurrency", "signal", ...HOOKS, "database", "functions", "worker"];
 
 export interface ClientOptions extends Credentials {
   /** How long a call may take with all its attempts, in milliseconds, unless the call has its own timeout. */
   timeout?: number;
-  /** Makes `append`, `read`, `tail` and `work` refuse an unknown option, as all other calls do, instead of warning. */
+  /**
+   * Makes `append`, `read`, `tail` and `work` refuse an unknown option, as all other calls do, and a decision by tags
+   * refuse an event without tags. Otherwise they warn.
+   */
   strict?: boolean;
+  /** Reads large integers as `bigint`, and long decimals as `ExactNumber`, instead of rounding them to a `number`. */
+  exactNumbers?: boolean;
 }
 
 export interface CallOptions {
@@ -85,6 +101,8 @@ export interface AppendOptions extends Omit<Conditions, "unless">, CallOptions {
   unless?: Criteria | Criteria[];
   /** Records a position of a source, and refuses the events unless the recorded one is less. */
   tracking?: { source: string; position: number };
+  /** A UUID for timers without events: a repetition with the same id has no effect. By default a new one. */
+  requestId?: string;
 }
 
 /** The positions of appended events: of the first one, and after the last one. */
@@ -99,7 +117,9 @@ export class Client {
   /** The operator verbs. */
   readonly admin: Admin;
   private readonly servers: Servers;
+  private readonly isStrict: boolean;
   private readonly checkKnown: Check;
+  private readonly parse: Parse;
 
   /** A string may list several addresses with commas; the default is EVENER_SERVER. Options follow the addresses. */
   constructor(...args: (string | ClientOptions)[]) {
@@ -108,39 +128,43 @@ export class Client {
     const addresses = args.filter((arg) => typeof arg === "string");
     const options = args.find((arg) => typeof arg !== "string") ?? {};
     if (Array.isArray(options) || options instanceof URL) throw new TypeError("name each server as a string");
-    refuseUnknown("an option of Client", options, ["ca", "token", "tokenFile", "timeout", "strict"]);
+    refuseUnknown("an option of Client", options, ["ca", "token", "tokenFile", "timeout", "strict", "exactNumbers"]);
+    this.isStrict = Boolean(options.strict);
+    this.parse = options.exactNumbers ? parseExactly : JSON.parse;
     this.checkKnown = options.strict ? refuseUnknown : warnOfUnknown;
     this.servers = new Servers(addresses, options, options.timeout);
     this.admin = new Admin(sender(this.servers));
   }
 
-  /** Appends events: all or none. */
-  async append(appended: NewEvent | NewEvent[], options: AppendOptions = {}): Promise<Appended> {
-    this.checkKnown("an option of append", options, ["unless", "marker", "expect", "tracking", ...CALL_OPTIONS]);
-    const { context, unless, marker, expect = {}, tracking, timeout } = options;
-    const criteria = [unless ?? []].flat();
-    for (const item of criteria) this.checkKnown("a field of `unless`", item, ["types", "tags"]);
+  /** Returns this client with the types of a union of events. They are checked at compile time only. */
+  typed<Events extends EventType>(): TypedClient<Events> {
+    return this as unknown as TypedClient<Events>;
+  }
+
+  /** Appends events, and sets and cancels timers: all or none. */
+  async append(appended: NewEvent | Timer | (NewEvent | Timer)[], options: AppendOptions = {}): Promise<Appended> {
+    const { context, tracking, timeout } = options;
     refuseUnknown("a field of `tracking`", tracking ?? {}, ["source", "position"]);
-    const conditional = unless !== undefined || marker !== undefined;
-    const expectations = Object.entries(expect).map(([stream, revision]): pb.Expectation =>
-      revision === null ? { stream, noStream: true } : { stream, revision },
-    );
-    // Repeating it with the same ids stores the events once.
-    const given = [appended].flat().map(identified);
+    // Repeating it with the same ids stores the events once, and revives no timer.
+    const all = [appended].flat();
+    const [given, timers] = [all.filter(isEvent).map(identified), all.filter(isTimer)];
+    const requestId = given.length === 0 ? (options.requestId ?? randomUUID()) : undefined;
+    this.checkKnown("an option of append", options, [...APPEND_OPTIONS, ...(given.length === 0 ? ["requestId"] : [])]);
     const events = given.map((event) => message(event, this.checkKnown));
-    const request: pb.AppendRequest = {
-      events,
-      conditions: conditional ? [{ criteria: items({ criteria }), marker: marker ?? 0 }] : [],
-      expectations,
-      tracking,
-      context,
+    const request: pb.AppendRequest = { events, ...conditionFields(options, this.checkKnown), tracking, context };
+    const changes = timers.map(timerMessage);
+    const append: Call<pb.AppendResponse> = (service, ...rest) => {
+      if (timers.length === 0) service.append(request, ...rest);
+      else service.appendWithTimers({ append: request, timers: changes, requestId }, ...rest);
     };
-    const append: Call<pb.AppendResponse> = (service, ...rest) => service.append(request, ...rest);
     try {
-      const { first = 0, next = 0, alreadyStored = false } = await this.call(append, timeout, events);
+      const payloads = [...events, ...changes.flatMap(({ event }) => event ?? [])];
+      const { first = 0, next = 0, alreadyStored = false } = await this.call(append, timeout, payloads);
       return { first, next, alreadyStored };
-    } catch (error) {
-      if (error instanceof EvenerError) error.events = given;
+    } catch (failed) {
+      const isTooOld = timers.length > 0 && (failed as grpc.ServiceError).code === grpc.status.UNIMPLEMENTED;
+      const error = isTooOld ? lacksTimers() : failed;
+      if (error instanceof EvenerError) Object.assign(error, { events: given }, timers.length && { timers, requestId });
       throw error;
     }
   }
@@ -156,11 +180,17 @@ export class Client {
   }
 
   /**
-   * Calls a function with the events of a stream, or those that match, and appends the events that it returns. If others
-   * have appended such events meanwhile, it reads them and calls the function again.
+   * Calls a function with the events of a stream, or those that match, and appends the events and timers that it
+   * returns. If others have appended such events meanwhile, it reads them and calls the function again.
    */
-  decide<Data = any>(basis: Basis, decision: Decide<Data>): Promise<Appended> {
-    return decide(this, basis, decision);
+  decide<Data = any>(basis: Basis, decision: Decide<Data, NewEvent | Timer>): Promise<Appended> {
+    const list: Aggregate<StoredEvent<Data>[]> = { initial: () => [], evolve: (all, event) => (all.push(event), all) };
+    return this.aggregate(list).decide(basis, (events) => decision([...events]));
+  }
+
+  /** Returns the calls that load an aggregate, decide on it, and make it the state of a process manager. */
+  aggregate<State>(aggregate: Aggregate<State>): Aggregates<State, NewEvent | Timer> & Managers<State> {
+    return aggregateOn({ client: this, parse: this.parse, isStrict: this.isStrict }, aggregate);
   }
 
   /** Saves what was derived from a stream up to its event at `position`, and returns that event's revision. */
@@ -187,6 +217,26 @@ export class Client {
     return (await this.call(tracked, timeout)).position;
   }
 
+  /** Lists the streams with their revisions, in the order of the UTF-8 bytes of their names. */
+  async *streams(options: ListOptions = {}): AsyncGenerator<ListedStream> {
+    const pages = listed<pb.ListStreamsResponse>("streams", options, (request) => {
+      return this.call((service, ...rest) => service.listStreams(request, ...rest), options.timeout);
+    });
+    for await (const page of pages) {
+      yield* page.streams.map(({ stream = "", revision = 0 }) => ({ stream, revision }));
+    }
+  }
+
+  /** Lists the event types with their counts, in the order of their UTF-8 bytes. */
+  async *types(options: ListOptions = {}): AsyncGenerator<ListedType> {
+    const pages = listed<pb.ListTypesResponse>("types", options, (request) => {
+      return this.call((service, ...rest) => service.listTypes(request, ...rest), options.timeout);
+    });
+    for await (const page of pages) {
+      yield* page.types.map(({ type = "", count = 0 }) => ({ type, count }));
+    }
+  }
+
   /** Waits until a processor has handled or set aside the events that are stored so far. */
   caughtUp(processor: string, options: CaughtUpOptions = {}): Promise<Processor> {
     return caughtUp(this, processor, options);
@@ -196,9 +246,14 @@ export class Client {
    * Handles the events of a processor, which it creates if it is missing, until the signal is aborted, Ctrl-C or SIGTERM.
    * The program is connected to all servers.
    */
-  async work<Data = any>(processor: string, handler: EmittingHandler<Data>, options: WorkOptions = {}): Promise<void> {
+  async work<Data = any, Db extends Database = any>(
+    processor: string,
+    handler: Handlers<StoredEvent<Data>, NewEvent | Timer, Db>,
+    options: WorkerOptions<Db, StoredEvent<Data>> = {},
+  ): Promise<void> {
     this.checkKnown("an option of work", options, WORK_OPTIONS);
-    await work(this.servers.all, processor, handler, options, new Creation(this.admin, processor, options.create));
+    const creation = new Creation(this.admin, processor, options.create, this.checkKnown);
+    await work(this.servers, creation, handler, options, this.parse);
   }
 
   /** Closes the connections. */
@@ -217,7 +272,7 @@ export class Client {
       criteria: items(options),
       history,
     };
-    return new Reading(() => pages(this.servers, method, request, options), method === "tail", history);
+    return new Reading(() => pages(this.servers, method, request, options), method === "tail", history, this.parse);
   }
 
   private call<Answer>(call: Call<Answer>, timeout?: number, payloads: pb.Event[] = []): Promise<Answer> {

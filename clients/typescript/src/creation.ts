@@ -1,29 +1,66 @@
-/** Creating the processor that a program works for. */
+/** Declaring and creating the processor that a program works for. */
 
-import type { Admin, ProcessorCreateOptions } from "./api.js";
+import { Admin, type ProcessorCreateOptions } from "./api.js";
 import { hasCode } from "./error.js";
+import type * as pb from "./messages.js";
+import type { Check } from "./options.js";
 import type { Server } from "./proto.js";
 
 const [UNKNOWN_PROCESSOR, EXISTS] = ["EV0300", "EV0301"];
+/** The options that describe the request instead of the processor. */
+const OF_REQUEST = ["dry_run", "operation", "reason", "timeout"];
 
 /** Creates a processor that is missing at the start. One that an operator deletes later stays deleted. */
 export class Creation {
+  /** The name of the declared version. */
+  readonly offered: string;
+  /** What offers declare, until one is accepted: a later one must not undo the change of an operator. */
+  declaration?: string;
   hasExisted = false;
+  private readonly name: string;
+  private readonly options?: ProcessorCreateOptions;
   private readonly repeated = new Set<Server>();
+  private readonly logged = new Set<string>();
   private pending?: Promise<unknown>;
 
   constructor(
     private readonly admin: Admin,
-    private readonly name: string,
-    private readonly create: ProcessorCreateOptions | boolean = true,
-  ) {}
+    name: string,
+    create: ProcessorCreateOptions | boolean = true,
+    checkKnown: Check,
+  ) {
+    this.options = create === true ? {} : create || undefined;
+    const { version } = this.options ?? {};
+    const [plain = name, named] = String(name).split("@");
+    if (version != null && named !== undefined && Number(named) !== version) {
+      throw new TypeError(`the processor is ${name}, but \`create\` declares version ${version}: name it ${plain}`);
+    }
+    this.name = version == null ? name : plain;
+    this.offered = version != null && version > 1 ? `${plain}@${version}` : this.name;
+    const known = createOptions();
+    checkKnown("a field of `create`", this.options ?? {}, [...known, "timeout"]);
+    const declared = Object.entries(this.options ?? {}).filter(([field, value]) => {
+      return value != null && known.includes(field) && !OF_REQUEST.includes(field);
+    });
+    if (declared.length > 0) this.declaration = JSON.stringify(Object.fromEntries(declared));
+  }
+
+  /** Logs what a node says about the declaration. */
+  accept({ deadlines, notes }: pb.Accepted): void {
+    const unchecked = "a node is too old to compare `create` with the stored processor; upgrade it";
+    for (const note of this.declaration !== undefined && !deadlines ? [unchecked] : notes) {
+      if (!this.logged.has(note)) console.warn(`${this.offered}: ${note}`);
+      this.logged.add(note);
+    }
+    this.declaration = undefined;
+    this.hasExisted = true;
+  }
 
   /** Returns what remains of a server's refusal: nothing if the offer should be repeated at once. */
   async resolve(server: Server, error: Error): Promise<Error | undefined> {
-    if (!hasCode(error, UNKNOWN_PROCESSOR) || !this.create || this.repeated.has(server)) return error;
-    const options = { ...(this.create === true ? {} : this.create), remote: true };
+    if (!hasCode(error, UNKNOWN_PROCESSOR) || !this.options || this.repeated.has(server)) return error;
     try {
-      if (!this.hasExisted) await (this.pending ??= this.admin.processorCreate(this.name, options));
+      if (!this.hasExisted) await (this.pending ??= this.create());
     } catch (refused) {
       this.pending = undefined;
       if (refused instanceof TypeError) throw refused;
@@ -33,4 +70,22 @@ export class Creation {
     this.repeated.add(server);
     return undefined;
   }
+
+  private async create(): Promise<void> {
+    const { changed } = await this.admin.processorCreate(this.name, { ...this.options, remote: true });
+    // Another worker may have been first.
+    if (changed === 0) return;
+    console.warn(`created the processor ${this.offered}${this.declaration ? ` with ${this.declaration}` : ""}`);
+  }
+}
+
+/** Returns the names of the options of `processorCreate`, which only the generated method has. */
+function createOptions(): string[] {
+  let names: string[] = [];
+  const record = ({ known }: { known: string[] }) => {
+    names = known;
+    return new Promise<never>(() => {});
+  };
+  void new Admin(record).processorCreate("");
+  return names;
 }

@@ -12,6 +12,11 @@ export interface Selection extends Criteria {
   criteria?: Criteria[];
 }
 
+/** Returns whether an item of criteria matches an event. */
+export function matches({ types = [], tags = [] }: Criteria, event: { type: string; tags?: string[] }): boolean {
+  return (types.length === 0 || types.includes(event.type)) && tags.every((tag) => event.tags?.includes(tag));
+}
+
 /** Returns criteria as a list, which is empty if every event matches. */
 export function items({ types, tags, criteria = [{ types, tags }] }: Selection): Criteria[] {
   const all = criteria.map(({ types = [], tags = [] }) => ({ types, tags }));

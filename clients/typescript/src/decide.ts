@@ -2,11 +2,13 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import type { Appended, Client } from "./client.js";
-import { items, type Selection } from "./criteria.js";
+import type { Fold } from "./aggregate.js";
+import type { Appended } from "./client.js";
+import type { Selection } from "./criteria.js";
 import { hasCode } from "./error.js";
 import type { NewEvent, StoredEvent } from "./event.js";
-import { refuseUnknown } from "./options.js";
+import { checkDecided } from "./mismatch.js";
+import { isEvent, isTimer, type Timer } from "./timer.js";
 
 /** How often a decision is made if others append first. */
 const DECISION_ATTEMPTS_MAX = 32;
@@ -15,39 +17,41 @@ const DECISION_ATTEMPTS_MAX = 32;
 export interface Basis extends Selection {
   stream?: string;
   context?: string;
+  /** What to do at an erased event: by default the call fails with an `ErasedError`. */
+  erased?: "fail" | "skip" | "stubs";
   /** How often the decision is made if others append first: by default 32. */
   attempts?: number;
 }
 
-type Decided = NewEvent | NewEvent[] | null | void;
+/** The events to append, if any. */
+export type Decided<New = NewEvent> = New | New[] | null | void | Promise<New | New[] | null | void>;
 
-/** Returns the events to append, given the stored ones. */
-export type Decide<Data> = (events: StoredEvent<Data>[]) => Decided | Promise<Decided>;
+/** Returns the events to append, given the stored ones. With `NewEvent | Timer` as `New`, it may also return timers. */
+export type Decide<Data, New = NewEvent> = (events: StoredEvent<Data>[]) => Decided<New>;
 
-export async function decide<Data>(client: Client, basis: Basis, decision: Decide<Data>): Promise<Appended> {
-  refuseUnknown("an option of decide", basis, ["stream", "types", "tags", "criteria", "context", "attempts"]);
-  for (const item of basis.criteria ?? []) refuseUnknown("a field of `criteria`", item, ["types", "tags"]);
-  const [{ stream, context, attempts = DECISION_ATTEMPTS_MAX }, criteria] = [basis, items(basis)];
-  if ((stream === undefined) === (criteria.length === 0)) {
-    throw new TypeError("a decision needs either `stream`, or `types`, `tags` or `criteria`");
-  }
-  const known: StoredEvent<Data>[] = [];
-  let marker = 0;
-  let history: string | undefined;
+export async function decide<State>(
+  fold: Fold<State>,
+  decision: (state: State) => Decided<NewEvent | Timer>,
+): Promise<Appended> {
+  const { basis, criteria, owner } = fold;
+  const { stream, context, attempts = DECISION_ATTEMPTS_MAX } = basis;
+  const inStream = (event: NewEvent) => ({ ...event, subject: event.subject ?? stream });
   for (let attempt = 1; ; attempt++) {
-    const reading = client.read<Data>({ stream, criteria, context, from: marker, history });
-    for await (const event of reading) known.push(event);
-    marker = reading.marker ?? 0;
-    history = reading.history;
-    const decided = [(await decision([...known])) ?? []].flat();
-    if (decided.length === 0) return { first: marker, next: marker, alreadyStored: false };
-    const events = decided.map((event) => ({ ...event, subject: event.subject ?? stream }));
-    const revision = known.at(-1)?.revision ?? null;
-    const condition = stream === undefined ? { unless: criteria, marker } : { expect: { [stream]: revision } };
+    const { state, marker, revision } = await fold.update();
+    const saved = fold.saveSnapshot();
     try {
-      return await client.append(events, { ...condition, context });
-    } catch (error) {
-      if (!hasCode(error, "EV0200", "EV0201") || attempt >= attempts) throw error;
+      const decided = [(await decision(state)) ?? []].flat();
+      if (decided.length === 0) return { first: marker, next: marker, alreadyStored: false };
+      const events = decided.filter(isEvent).map(inStream);
+      const timers = decided.filter(isTimer).map((it) => ({ ...it, event: it.event && inStream(it.event) }));
+      if (stream === undefined && events.length > 0) checkDecided(events, criteria, fold.unseenTags, owner.isStrict);
+      const condition = stream === undefined ? { unless: criteria, marker } : { expect: { [stream]: revision } };
+      const appended = await owner.client.append([...events, ...timers], { ...condition, context }).catch((error) => {
+        if (!hasCode(error, "EV0200", "EV0201") || attempt >= attempts) throw error;
+      });
+      if (appended) return appended;
+    } finally {
+      await saved;
     }
     // The pause is random, so that rivals take turns.
     await sleep(Math.random() * 2 * 2 ** Math.min(attempt, 8));

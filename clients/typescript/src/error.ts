@@ -6,6 +6,7 @@ import { type Access, handshakeFailure } from "./credentials.js";
 import { type Event } from "./event.js";
 import type * as pb from "./messages.js";
 import { decodeError, type Server } from "./proto.js";
+import type { Timer } from "./timer.js";
 
 /** How the details of a failed call begin if there was no connection to send it on. */
 const UNSENT = /^(No connection established|Name resolution failed|No connection was accepted)/;
@@ -23,6 +24,9 @@ export class EvenerError extends Error {
   readonly isTemporary: boolean;
   /** Of a failed append: its events with their ids. If it may have been stored, repeat it with them: it is stored once. */
   events?: Event[];
+  /** Of a failed append with timers, to repeat it: its timers, and its `requestId` if it has no events. */
+  declare timers?: Timer[];
+  declare requestId?: string;
 
   constructor({ code = "", class: kind, message = "", hint = "" }: pb.Error) {
     super(`${message} (${code}); ${hint}`);

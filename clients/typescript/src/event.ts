@@ -2,6 +2,7 @@
 
 import { randomUUID } from "node:crypto";
 
+import { rewrite, type Parse } from "./json.js";
 import type * as pb from "./messages.js";
 import type { Check } from "./options.js";
 
@@ -9,6 +10,17 @@ const ATTRIBUTES = ["type", "subject", "id", "source", "key", "tags", "time", "e
 const PAYLOAD = ["data", "dataContentType", "dataSchema", "json", "binary", "erased"];
 /** An event that was read can be appended elsewhere, and gets new values for these. */
 const ASSIGNED = ["position", "revision", "recordedMs"];
+
+/** The JSON texts from which objects and arrays were read. */
+const texts = new WeakMap<object, string>();
+/**
+ * The JSON texts of events that were read, for values that cannot be keys of `texts`. The key is the event's
+ * `extensions`, which a copy such as `{ ...event }` shares.
+ */
+const originals = new WeakMap<object, { data?: string; extensions?: Map<string, string> }>();
+
+/** Data whose type the program has not declared. */
+export type Untyped = any;
 
 /** An event to append. `data` is any JSON value, or a `Uint8Array`. */
 export interface Event<Data = any> {
@@ -61,26 +73,41 @@ export function timeText(time?: string | Date): string | undefined {
 export function message(event: Event, checkKnown: Check): pb.Event {
   checkKnown("a field of an event", event, [...ATTRIBUTES, ...PAYLOAD, ...ASSIGNED]);
   const { data, extensions = {}, source = "typescript", ...rest } = event;
-  const values = Object.entries(extensions).map(([name, value]) => [name, JSON.stringify(value)] as const);
+  const original = originals.get(extensions);
+  const values = Object.entries(extensions).map(([name, value]) => {
+    return [name, rewrite(value, original?.extensions?.get(name))] as const;
+  });
   // An older server ignores `erased`. Invalid JSON makes it refuse the stub instead of storing an empty event.
-  const content = "erased" in event && event.erased ? { json: Buffer.alloc(0) } : payload(data);
+  const content = "erased" in event && event.erased ? { json: Buffer.alloc(0) } : payload(data, original?.data);
   return { ...rest, ...content, source, extensions: Object.fromEntries(values) };
 }
 
-/** Returns the field of a message that holds this data. */
-export function payload(data: unknown): Pick<pb.Event, "json" | "binary"> {
+/** Returns the field of a message that holds this data, which may have been read from the text `original`. */
+export function payload(data: unknown, original?: string): Pick<pb.Event, "json" | "binary"> {
   if (data === undefined) return {};
-  return data instanceof Uint8Array ? { binary: data } : { json: Buffer.from(JSON.stringify(data)) };
+  if (data instanceof Uint8Array) return { binary: data };
+  return { json: Buffer.from(rewrite(data, texts.get(data as object) ?? original)) };
+}
+
+/** Returns the data of a JSON text. `payload` writes the same text while the data is unchanged. */
+export function dataOf(text: string, parse: Parse): any {
+  const data = parse(text);
+  if (typeof data === "object" && data !== null) texts.set(data, text);
+  return data;
 }
 
 /** Returns the event of a message. */
-export function stored({ event, position = 0, revision, recordedMs = 0 }: pb.StoredEvent = {}): StoredEvent {
+export function stored({ event, position = 0, revision, recordedMs = 0 }: pb.StoredEvent = {}, parse: Parse) {
   if (!event) throw new Error(`the server sent no event for position ${position}`);
   const { json, binary, extensions = {}, ...rest } = event;
   const { id = "", source = "", type = "" } = rest;
-  const values = Object.entries(extensions).map(([name, value]) => [name, JSON.parse(value)] as const);
-  const data = json === undefined ? binary : JSON.parse(json.toString());
-  const place = { position, recordedMs, ...(revision === undefined ? {} : { revision }) };
-  const given = data === undefined ? {} : { data };
-  return { ...rest, id, source, type, ...place, ...given, extensions: Object.fromEntries(values) };
+  const result: StoredEvent = Object.assign(rest, { id, source, type, position, recordedMs });
+  if (revision !== undefined) result.revision = revision;
+  const [text, entries] = [json?.toString(), Object.entries(extensions)];
+  if (text !== undefined || binary !== undefined) result.data = text === undefined ? binary : dataOf(text, parse);
+  result.extensions = Object.fromEntries(entries.map(([name, value]) => [name, parse(value)]));
+  if (entries.length > 0 || typeof result.data !== "object") {
+    originals.set(result.extensions, { data: text, extensions: entries.length > 0 ? new Map(entries) : undefined });
+  }
+  return result;
 }

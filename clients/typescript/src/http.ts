@@ -5,11 +5,13 @@ import http from "node:http";
 import https from "node:https";
 import { text } from "node:stream/consumers";
 
-import { EvenerError, PORT_HINT, unanswered } from "./error.js";
+import { EvenerError, hasCode, PORT_HINT, unanswered } from "./error.js";
+import { stringify } from "./json.js";
 import type * as pb from "./messages.js";
 import { refuseUnknown } from "./options.js";
 import type { Server } from "./proto.js";
 import { ANSWER_TIMEOUT, Attempts, type Servers } from "./servers.js";
+import { lacksTimers } from "./timer.js";
 
 /** How long a server may take to show that it runs, in milliseconds. */
 const PROBE_TIMEOUT = 2000;
@@ -34,8 +36,9 @@ export function sender(servers: Servers): Send {
   return async <Reply>(route: Route, named: object, { timeout, ...options }: { timeout?: number }) => {
     refuseUnknown(`an option of ${route.method} ${route.path}`, options, [...route.known, "timeout"]);
     const fields: Record<string, unknown> = { ...options, ...named };
-    // A change that is repeated with the same operation id is made once.
-    if (route.known.includes("operation")) fields.operation ??= randomUUID();
+    // A change that is repeated with the same id is made once.
+    const id = route.known.find((name) => name === "operation" || name === "request_id");
+    if (id) fields[id] ??= randomUUID();
     const [request, attempts] = [encode(route, fields), new Attempts(servers, timeout)];
     const attempt = async (server: Server) => {
       // A frozen node still accepts connections, and a change that it has received would have an unknown outcome.
@@ -43,7 +46,9 @@ export function sender(servers: Servers): Send {
       server.wasReached = true;
       return decode(server, ...(await exchange(server, request, attempts.left(ANSWER_TIMEOUT), true))) as Reply;
     };
-    return attempts.run(attempt, route.method === "GET" || route.known.includes("operation"));
+    return attempts.run(attempt, route.method === "GET" || id !== undefined).catch((error) => {
+      throw hasCode(error, "EV0103") && route.path.includes("timers") ? lacksTimers() : error;
+    });
   };
 }
 
@@ -51,10 +56,11 @@ function encode({ method, path: route }: Route, fields: Record<string, unknown>)
   const encoded = (value: unknown) => encodeURIComponent(value instanceof Date ? value.toISOString() : String(value));
   const path = route.replace(/{(\w+)}/g, (_, name: string) => {
     if (typeof fields[name] !== "string") throw new TypeError(`the ${name} in ${method} ${route} must be a string`);
+    if (name === "key" && fields.key === "") throw new TypeError(`the key in ${method} ${route} is empty`);
     return encoded(fields[name]);
   });
   const rest = Object.entries(fields).filter(([name]) => !route.includes(`{${name}}`));
-  if (method === "POST") return { method, path, body: JSON.stringify(Object.fromEntries(rest)) };
+  if (method === "POST") return { method, path, body: stringify(Object.fromEntries(rest)) };
   const query = rest.filter(([, value]) => value != null).map(([name, value]) => `${name}=${encoded(value)}`);
   return { method, path: `${path}?${query.join("&")}` };
 }

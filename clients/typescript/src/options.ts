@@ -16,12 +16,16 @@ export const refuseUnknown: Check = (what, given, known) => {
 /** Warns, once for each, about the properties that are ignored. Released programs may pass such properties. */
 export const warnOfUnknown: Check = (what, given, known) => {
   for (const name of unknown(given, known)) {
-    const warning = `\`${name}\` is not ${what}, and is ignored: use ${known.join(", ")}`;
-    if (warned.has(warning) || warned.size >= WARNINGS_MAX) continue;
-    warned.add(warning);
-    process.emitWarning(warning, "EvenerWarning");
+    warnOnce(`\`${name}\` is not ${what}, and is ignored: use ${known.join(", ")}`);
   }
 };
+
+/** Warns about a mistake in the program, unless there was a warning with this key. */
+export function warnOnce(warning: string, key = warning): void {
+  if (warned.has(key) || warned.size >= WARNINGS_MAX) return;
+  warned.add(key);
+  process.emitWarning(warning, "EvenerWarning");
+}
 
 function unknown(given: object, known: readonly string[]): string[] {
   return Object.entries(given).flatMap(([name, value]) => (value === undefined || known.includes(name) ? [] : [name]));

@@ -84,7 +84,8 @@ export class Server {
       "grpc.keepalive_time_ms": PING_INTERVAL,
       "grpc.keepalive_timeout_ms": PING_WAIT,
     };
-    const patient = { ...options, "grpc.keepalive_timeout_ms": WORK_PING_WAIT };
+    // Without a buffer, a write completes only when its message has left the process, which `extend` waits for.
+    const patient = { ...options, "grpc.keepalive_timeout_ms": WORK_PING_WAIT, "grpc.per_rpc_retry_buffer_size": 0 };
     // The default port of gRPC is 443, even without TLS.
     const target = this.tls || /:\d+$/.test(this.address) ? this.address : `${this.address}:80`;
     return {
@@ -103,6 +104,11 @@ function underPath<Client extends { service: object }>(client: Client, path: str
 /** Decodes the error in the metadata of a failed call. */
 export function decodeError(bytes: Buffer): pb.Error {
   return v1.Error.deserialize(bytes);
+}
+
+/** Returns the size of an encoded answer. Throws if it cannot be encoded. */
+export function answerBytes(answer: pb.Answer): number {
+  return v1.WorkRequest.serialize({ answer }).length;
 }
 
 /**

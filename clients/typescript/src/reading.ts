@@ -1,6 +1,7 @@
 /** The events of a read. */
 
-import { stored, type StoredEvent } from "./event.js";
+import { dataOf, stored, type StoredEvent } from "./event.js";
+import type { Parse } from "./json.js";
 import type * as pb from "./messages.js";
 
 /** The history of a reader that has seen nothing. */
@@ -18,7 +19,7 @@ export interface Snapshot<Data = any> {
  * The events of a read, in order. At its end `marker` is set: the condition of an append that is based on the read. Each
  * iteration begins a new read.
  */
-export class Reading<Data = any> implements AsyncIterable<StoredEvent<Data>> {
+export class Reading<Data = any, Item = StoredEvent<Data>> implements AsyncIterable<Item> {
   marker?: number;
   /** The snapshot that the events follow. It is set before the first event is returned. */
   snapshot?: Snapshot;
@@ -28,24 +29,25 @@ export class Reading<Data = any> implements AsyncIterable<StoredEvent<Data>> {
     private readonly isTail: boolean,
     /** Identifies the events that the positions refer to. To resume, pass it together with `from`. */
     public history: string = EMPTY_HISTORY,
+    private readonly parse: Parse = JSON.parse,
   ) {}
 
-  async *[Symbol.asyncIterator](): AsyncGenerator<StoredEvent<Data>> {
+  async *[Symbol.asyncIterator](): AsyncGenerator<Item> {
     this.snapshot = undefined;
     for await (const page of this.pages()) {
       this.history = page.history ?? this.history;
       if (page.snapshot) {
         const { name = "", position = 0, revision = 0, json, binary } = page.snapshot;
-        this.snapshot = { name, position, revision, data: json ? JSON.parse(json.toString()) : binary };
+        this.snapshot = { name, position, revision, data: json ? dataOf(json.toString(), this.parse) : binary };
       }
-      yield* page.events.map(stored);
+      yield* page.events.map((event) => stored(event, this.parse) as Item);
       if (page.marker !== undefined || this.isTail) this.marker = page.marker ?? 0;
     }
   }
 
   /** Returns all events. */
-  async all(): Promise<StoredEvent<Data>[]> {
-    const events = [];
+  async all(): Promise<Item[]> {
+    const events: Item[] = [];
     for await (const event of this) events.push(event);
     return events;
   }

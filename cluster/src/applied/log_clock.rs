@@ -35,7 +35,7 @@ const COMPARISON_WAIT: Duration = Duration::from_secs(1);
 /// See the [module](self).
 pub(crate) struct LogClock {
     wall: Arc<dyn Clock>,
-    view: Arc<StateView>,
+    pub(crate) view: Arc<StateView>,
     /// The last time recorded in the log, when this node first saw it, and the last reset before it.
     seen: Mutex<(Timestamp, Instant, Option<LogIndex>)>,
     steady: Mutex<Steady>,

@@ -4,3 +4,4 @@ pub(crate) mod admission;
 pub(crate) mod log_clock;
 pub(crate) mod recovery;
 pub(crate) mod view;
+pub(crate) mod watchers;

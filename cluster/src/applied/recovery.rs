@@ -24,11 +24,11 @@ use evener_store::{
     verify::verify_checkpoints,
 };
 use tokio::{
-    sync::{Mutex, oneshot},
+    sync::{Mutex, Notify, oneshot},
     time::{Instant, sleep, timeout},
 };
 
-use super::view::StateView;
+use super::{view::StateView, watchers::Watchers};
 use crate::{background::Background, blocking, config::Checkpoint as Settings};
 
 /// How many nodes in a row write their checkpoints at different times.
@@ -45,6 +45,10 @@ pub(crate) struct AppliedState {
     pub view: Arc<StateView>,
     /// The index of all events.
     pub index: Index,
+    /// The processors and tails that wait for entries.
+    pub watchers: Arc<Watchers>,
+    /// Notified after an entry that may have changed timers.
+    pub timers_changed: Arc<Notify>,
     /// `None` in openraft's test suite for state machines, which has no log.
     pub journal: Option<Journal>,
     pace: Arc<Pace>,
@@ -91,7 +95,7 @@ impl AppliedState {
             Some(base) => StateView::recover(&base.checkpoint(), &check_layout).map_err(action())?,
             None => view.unwrap_or_default(),
         };
-        let index = Index::open_for(&disk, cluster, &journal, &view.state());
+        let index = Index::open_for(&disk, cluster, &journal, &view.state(), settings.index_filter_bytes);
         let index = index.map_err(OpenError::io("index the events of the log"))?;
         let pace = Pace {
             settings,
@@ -104,9 +108,13 @@ impl AppliedState {
             copied: parking_lot::Mutex::new(None),
         };
         let (view, pace, background) = (Arc::new(view), Arc::new(pace), Arc::default());
-        let applied_state = Self { view, index, journal: Some(journal.clone()), pace, background };
+        let watchers = Arc::new(Watchers::new(index.clone()));
+        let timers_changed = Arc::default();
+        let applied_state =
+            Self { view, index, watchers, timers_changed, journal: Some(journal.clone()), pace, background };
         applied_state.update_merged();
         applied_state.update_erased();
+        applied_state.watchers.on_contexts_changed(&applied_state.view.state());
         Ok((applied_state, journal, recovered))
     }
 
@@ -159,7 +167,7 @@ impl AppliedState {
         Self { journal: None, ..self }
     }
 
-    /// Adds the events of an applied entry to the index.
+    /// Adds the events of an applied entry to the index, and notes whom the entry concerns.
     pub(crate) fn index_events(
         &self,
         index: LogIndex,
@@ -182,6 +190,14 @@ impl AppliedState {
             self.index.set_compaction(self.view.with_state(|state, _| state.safeguards.compaction.clone()));
         }
         self.index.apply(index, recorded, entry, payload, outcomes);
+        let state = self.view.state();
+        if entry.commands.iter().any(|command| changes_merged(command) || erases(command)) {
+            self.watchers.on_contexts_changed(&state);
+        }
+        self.watchers.on_entry(&state, index, entry, outcomes);
+        if entry.commands.iter().filter_map(Command::append).any(|append| append.timers.is_some()) {
+            self.timers_changed.notify_one();
+        }
     }
 
     /// Starts to seal the full chunks on another thread, since that may read them.
@@ -203,6 +219,7 @@ impl AppliedState {
             self.seal_full_chunks();
         }
         self.view.publish();
+        self.watchers.wake();
         let due = entries >= self.pace.settings.entries || bytes >= self.pace.settings.bytes;
         if (due || self.index.recent_names() >= self.pace.names.load(Relaxed)) && !self.pace.writing.swap(true, Relaxed)
         {

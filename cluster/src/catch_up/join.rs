@@ -377,7 +377,8 @@ pub(crate) async fn bootstrap(node: &Cluster) -> Result<(), StartError> {
     if let Err(why) = node.consensus.bootstrap(raft_member).await {
         return Err(StartError::Failed(node.journal.stopped().unwrap_or(why)));
     }
-    let command = Command::Bootstrap(Bootstrap { cluster: node.identity.cluster, limits: node.config.limits, first });
+    let limits = node.config.limits.at(first.level);
+    let command = Command::Bootstrap(Bootstrap { cluster: node.identity.cluster, limits, first });
     let outcome = tokio::select! {
         outcome = node.propose(command) => outcome,
         // There is no other node that could become the leader.

@@ -95,7 +95,7 @@ impl NewNode<'_> {
         for _ in 0..DERIVED_ATTEMPTS {
             let wanted = self.source.index_files().await?;
             derived::retain_index_files(disk, &wanted).map_err(text)?;
-            let here = derived::index_files(disk).map_err(text)?;
+            let here = [derived::index_files(disk).map_err(text)?, derived::catalogs(disk).map_err(text)?].concat();
             for file in wanted.iter().filter(|file| !here.contains(file)) {
                 match self.copy_derived(file).await {
                     Ok(()) => derived::place_index_file(disk, file).map_err(text)?,

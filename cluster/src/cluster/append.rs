@@ -132,7 +132,11 @@ impl Cluster {
     }
 
     /// Checks an append against the state applied here.
-    async fn check(&self, request: &Request<impl EventContent>, deadline: Instant) -> Result<Checked, Error> {
+    pub(crate) async fn check(
+        &self,
+        request: &Request<impl EventContent>,
+        deadline: Instant,
+    ) -> Result<Checked, Error> {
         let checked = self.check_here(request, deadline).await;
         let Some(position) = first_found(&checked).filter(|_| !context::FIXED.contains(&request.context)) else {
             return checked;
@@ -160,26 +164,29 @@ impl Cluster {
     }
 
     /// Checks an append if that takes about a millisecond at most.
-    pub(super) fn check_briefly(&self, request: &Request<impl EventContent>, limits: &Limits) -> Option<Checked> {
+    pub(crate) fn check_briefly(&self, request: &Request<impl EventContent>, limits: &Limits) -> Option<Checked> {
         // After an error, the longer check repairs the index, or fails as well.
-        check_in(&HistorySearch::new(&self.quick_events, SHORT_CHECK_PROBES_MAX), limits, request).ok().flatten()
+        let past = HistorySearch::of(request.context, &self.quick_events, SHORT_CHECK_PROBES_MAX);
+        check_in(&past, limits, request).ok().flatten()
     }
 
-    /// Checks an append among the reads if that takes as long as a few pages, and otherwise in a queue of its own: so
-    /// the longest checks delay only each other.
+    /// Checks an append among the short reads, among the long ones if it takes as long as a few pages, and otherwise in
+    /// a queue of its own: so checks delay only those of a similar length.
     async fn check_far_back(&self, request: Request, limits: Limits) -> Result<Checked, Error> {
         let (request, max) = (Arc::new(request), self.config.searches.condition_probes_max);
-        for (queue, probes) in [(&self.searches, max.min(4 * PAGE_PROBES_MAX)), (&self.long_checks, max)] {
-            let (events, request) = (self.events.clone(), request.clone());
-            let check =
-                move |cancelled| check_in(&HistorySearch::new(&events, probes).until(cancelled), &limits, &request);
+        let (short, long) = (2 * SHORT_CHECK_PROBES_MAX, 4 * PAGE_PROBES_MAX);
+        for (queue, probes) in [(&self.short_searches, short), (&self.searches, long), (&self.long_checks, max)] {
+            let (events, request, probes) = (self.events.clone(), request.clone(), probes.min(max));
+            let check = move |cancelled| {
+                check_in(&HistorySearch::of(request.context, &events, probes).until(cancelled), &limits, &request)
+            };
             if let Some(checked) = queue.run(SearchPhase::Start, check).await?? {
                 return Ok(checked);
             }
         }
         // The probes differ between nodes, so another one may have stored an earlier attempt.
         self.barrier().await?;
-        if let Some(checked) = check_in(&HistorySearch::new(&self.events, 0), &limits, &request)? {
+        if let Some(checked) = check_in(&HistorySearch::of(request.context, &self.events, 0), &limits, &request)? {
             return Ok(checked);
         }
         let message =
@@ -209,7 +216,7 @@ impl Cluster {
     }
 
     /// Returns an error while appends are refused.
-    pub(super) fn check_disk(&self) -> Result<(), Error> {
+    pub(crate) fn check_disk(&self) -> Result<(), Error> {
         self.append_refusal().map_or(Ok(()), |why| Err(why.into()))
     }
 }

@@ -103,10 +103,12 @@ impl Cluster {
         let _closing = Closing(self.clone());
         loop {
             let limits = self.applied_state.view.state().limits;
-            let (mut batch, in_flight) = self.short_appends.take(limits).await;
-            match self.check_batch(&mut batch) {
-                Some(group) => drop(tokio::spawn(propose(self.proposer.clone(), group, batch, in_flight))),
-                None => answer(batch),
+            let (batches, in_flight) = self.short_appends.take(limits).await;
+            for (mut batch, in_flight) in batches.into_iter().zip(std::iter::repeat(Arc::new(in_flight))) {
+                match self.check_batch(&mut batch) {
+                    Some(group) => drop(tokio::spawn(propose(self.proposer.clone(), group, batch, in_flight))),
+                    None => answer(batch),
+                }
             }
             // Batches may be due without a pause, and Raft has the same thread.
             tokio::task::consume_budget().await;
@@ -115,7 +117,7 @@ impl Cluster {
 
     /// Returns the appends of a batch that pass their check, and marks them as proposed.
     fn check_batch(&self, batch: &mut Batch) -> Option<Group> {
-        let (context, history) = (batch.context, self.events.view());
+        let (context, history) = (batch.context, self.events.view_of(batch.context));
         let has_same_limits = self.applied_state.view.state().limits == batch.limits;
         let is_usual = has_same_limits
             && self.accepts_as_usual(context)
@@ -138,7 +140,7 @@ impl Cluster {
 }
 
 /// Proposes the appends of a batch that have passed, and answers all its callers.
-async fn propose(proposer: Arc<Proposer>, group: Group, mut batch: Batch, in_flight: InFlight) {
+async fn propose(proposer: Arc<Proposer>, group: Group, mut batch: Batch, in_flight: Arc<InFlight>) {
     batch.answer(|progress| matches!(progress, Progress::Unchecked));
     let mut decided = pin!(proposer.propose(group));
     let in_time = timeout(IN_FLIGHT_TIME, &mut decided).await;

@@ -4,25 +4,37 @@ use evener_core::{
     append::{self, Append, Checked, History, Refusal, Request},
     command::{Command, Emit, Outcome, commands_of},
     event::Event,
-    id::{ContextId, LogIndex},
+    id::{ContextId, FeatureLevel, LogIndex},
     limits::Limits,
+    timer::TimerChange,
 };
 use evener_store::history::{HistorySearch, SHORT_CHECK_PROBES_MAX};
 use futures::future::try_join_all;
+use tokio::time::Instant;
 
 use super::Cluster;
 use crate::{error::Error, propose::proposal::Group};
 
 impl Cluster {
-    /// Stores events that handlers emitted in `context`, and waits until that is applied here. The commands enter the
-    /// log in their order, and each is processed separately. Emitted events whose ids are stored already are left out.
+    /// Stores events that handlers emitted in `context`, with their changes of timers, and waits until that is applied
+    /// here. The commands enter the log in their order, and each is processed separately. Emitted events whose ids are
+    /// stored already are left out.
     ///
     /// # Errors
     ///
     /// As [`Cluster::append`]. Some of the commands may have been processed.
-    pub async fn emit(&self, context: ContextId, emits: Vec<Emit>) -> Result<Vec<Outcome>, Error> {
+    pub async fn emit(&self, context: ContextId, emits: Vec<(Emit, Vec<TimerChange>)>) -> Result<Vec<Outcome>, Error> {
         self.check_running()?;
-        let sizes: Vec<usize> = emits.iter().map(Emit::bytes).collect();
+        let (mut emits, timers): (Vec<_>, Vec<_>) = emits.into_iter().unzip();
+        let bytes =
+            |(emit, timers): (&Emit, &Vec<_>)| emit.bytes() + timers.iter().map(TimerChange::bytes).sum::<usize>();
+        let sizes: Vec<usize> = emits.iter().zip(&timers).map(bytes).collect();
+        if timers.iter().any(|timers| !timers.is_empty()) {
+            self.check_level(FeatureLevel::TIMERS)?;
+            let (timers, deadline) = (Vec::from_iter(timers.iter().map(Vec::as_slice)), self.config.proposer.deadline);
+            let effects = Box::pin(self.store_timers(context, &timers, Instant::now() + deadline)).await?;
+            emits.iter_mut().zip(effects).for_each(|(emit, effect)| emit.append.timers = effect);
+        }
         let commands = self.checked(context, emits)?;
         self.check_levels(&commands)?;
         if commands.iter().filter_map(Command::append).any(|append| !append.events.is_empty()) {
@@ -40,9 +52,10 @@ impl Cluster {
     /// Returns the commands as the log stores them: without events that it has already.
     fn checked(&self, context: ContextId, emits: Vec<Emit>) -> Result<Vec<Command>, Error> {
         let limits = self.applied_state.view.state().limits;
-        let past = HistorySearch::new(&self.events, SHORT_CHECK_PROBES_MAX);
+        let past = HistorySearch::of(context, &self.events, SHORT_CHECK_PROBES_MAX);
         let check = |mut emit: Emit| {
-            emit.append = new_events(&past, &limits, context, emit.append.events)?;
+            let Append { events, timers, .. } = emit.append;
+            emit.append = Append { timers, ..new_events(&past, &limits, context, events)? };
             Ok(Command::Emit(emit))
         };
         let commands = emits.into_iter().map(check).collect::<Result<_, Error>>();

@@ -102,6 +102,9 @@ impl Cluster {
     ///
     /// Those of [`Cluster::append`], or the log has refused it.
     pub async fn change_storage(&self, change: StorageChange) -> Result<(), Error> {
+        if let StorageChange::Erase(erasure) = &change {
+            Box::pin(self.renew_timers(erasure)).await?;
+        }
         let (index, mut outcomes) = self.propose_all(&[Command::Storage(change)]).await?;
         let applied = tokio::time::timeout(self.config.proposer.deadline, self.applied_state.view.wait_applied(index));
         applied.await.map_err(|_| Error::unknown("this node has not received the entry in time"))?;

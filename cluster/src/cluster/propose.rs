@@ -1,20 +1,16 @@
-//! Proposals of commands, and linearizable reads.
+//! Proposals of commands.
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use evener_core::{
     append::Refusal,
     command::{Command, Outcome},
     id::{ContextId, FeatureLevel, LogIndex},
 };
-use evener_store::codec;
-use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Cluster;
 use crate::{
     error::{Class, Error, ErrorReason},
-    net::message::Kind,
     peers::requests::ReadAt,
     propose::proposal::Group,
     raft::WriteError,
@@ -51,44 +47,6 @@ impl Cluster {
     /// Refuses commands that a member may not understand.
     pub(super) fn check_levels(&self, commands: &[Command]) -> Result<(), Error> {
         commands.iter().map(Command::level).max().map_or(Ok(()), |needed| self.check_level(needed))
-    }
-
-    /// Waits until everything committed before this call is applied here: reads after it are linearizable.
-    ///
-    /// # Errors
-    ///
-    /// No leader, or no quorum.
-    pub async fn barrier(&self) -> Result<LogIndex, Error> {
-        self.check_running()?;
-        let wait = self.config.proposer.deadline;
-        let deadline = Instant::now() + wait;
-        let asked = async {
-            loop {
-                if let Some(no_decision) = self.leadership.borrow().lasting_no_decision() {
-                    return Err(Error::no_majority(no_decision));
-                }
-                if let Some(index) = self.read_index(deadline).await {
-                    self.applied_state.view.wait_applied(index).await;
-                    return Ok(index);
-                }
-                sleep(RETRY_DELAY).await;
-            }
-        };
-        timeout_at(deadline, asked).await.unwrap_or_else(|_| Err(Error::no_leader(wait)))
-    }
-
-    async fn read_index(&self, deadline: Instant) -> Option<LogIndex> {
-        let leader = self.leadership.borrow().leader?;
-        if leader == self.me() {
-            return self.consensus.read_index().await.ok();
-        }
-        let within = deadline.saturating_duration_since(Instant::now());
-        let answer =
-            self.links.request(leader, Kind::READ_INDEX, Bytes::new(), within.min(self.config.raft.election_max));
-        match codec::decode_message(&answer.await.ok()?) {
-            Ok(ReadAt::Index(index)) => Some(index),
-            Ok(ReadAt::NotLeader) | Err(_) => None,
-        }
     }
 
     /// Answers a peer's request to the leader for a read index.

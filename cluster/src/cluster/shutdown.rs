@@ -7,7 +7,8 @@ use evener_core::{
     id::NodeId,
 };
 use evener_store::Identity;
-use tokio::time::timeout;
+use futures::future::join_all;
+use tokio::time::{sleep, timeout};
 
 use super::Cluster;
 use crate::{
@@ -63,6 +64,28 @@ impl Cluster {
     /// leader it must also store the change of the voters on the others: if it stopped before, they would wait for its
     /// vote for ever.
     async fn until_not_needed(&self) {
+        tokio::select! {
+            biased;
+            () = self.until_no_voter() => {}
+            () = self.until_majority_refuses() => {}
+        }
+    }
+
+    /// Waits until a majority of the voters is up and has applied the removal of this node. A leader that had no
+    /// connection to it by then opens none, so this node never gets the change of the voters.
+    async fn until_majority_refuses(&self) {
+        loop {
+            sleep(self.config.raft.election_max).await;
+            let RaftStatus { role, voters, .. } = self.consensus.status();
+            let others = voters.iter().filter(|voter| **voter != self.me() && role != Role::Leader);
+            let answers = join_all(others.map(|voter| self.links.knows_of_removal(*voter))).await;
+            if answers.into_iter().filter(|knows| *knows).count() * 2 > voters.len() {
+                return;
+            }
+        }
+    }
+
+    async fn until_no_voter(&self) {
         let mut changes = self.consensus.status_changes();
         loop {
             // Marked before the status is read, so that no later change is missed.

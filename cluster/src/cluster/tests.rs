@@ -23,6 +23,7 @@ mod random_damage;
 mod repair;
 mod retention;
 mod sealing;
+mod sharing;
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 

@@ -133,6 +133,8 @@ impl Heartbeat {
 pub(crate) struct Answer {
     /// When the request was sent.
     pub sent: Instant,
+    /// When the answer arrived.
+    pub received: Instant,
     /// How many milliseconds the member's wall clock is ahead of this node's, corrected by half the round-trip time.
     pub offset_ms: i64,
     /// The heartbeat in the answer.
@@ -154,7 +156,7 @@ impl Heartbeats {
         let before = answers.get(&member).map(|answer| answer.held).unwrap_or_default();
         let term = heartbeat.replica.unwrap_or_default().term;
         let held = Held { entries: before.entries.max(heartbeat.entries), term: before.term.max(term) };
-        answers.insert(member, Answer { sent, offset_ms, heartbeat, held });
+        answers.insert(member, Answer { sent, received: Instant::now(), offset_ms, heartbeat, held });
     }
 
     /// Removes the answers of nodes that are not in `members`.
@@ -204,6 +206,18 @@ impl Heartbeats {
         let answers = self.0.lock();
         let lately = |member: &NodeId| answers.get(member).filter(|answer| answer.sent > since);
         of.iter().filter_map(|member| Some((*member, lately(member)?.offset_ms))).collect()
+    }
+
+    /// Returns the least and the most that the wall clocks of these members show now, for those that have answered
+    /// lately. Unlike offsets, these do not depend on this node's wall clock.
+    pub(crate) fn clocks(&self, of: &[NodeId], age_max: Duration) -> Vec<(Timestamp, Timestamp)> {
+        let answers = self.0.lock();
+        let lately = of.iter().filter_map(|member| answers.get(member).filter(|it| it.sent.elapsed() < age_max));
+        // The member has read its clock between the request and the answer. Both terms of a sum are rounded down.
+        let range = |Answer { heartbeat, sent, received, .. }: &Answer| {
+            (heartbeat.wall.after(received.elapsed()), heartbeat.wall.after(sent.elapsed() + Duration::from_millis(1)))
+        };
+        lately.map(range).collect()
     }
 
     /// Returns the leader if it has not answered a majority of the voters: this one within `timeout`, the others, which
@@ -298,7 +312,13 @@ mod tests {
             let heartbeat = Heartbeat { leader: Some(NodeId(1)), since_leader_answer, ..Heartbeat::default() };
             (
                 NodeId(*member),
-                Answer { sent: now - Duration::from_millis(*age), offset_ms: 0, heartbeat, held: Held::default() },
+                Answer {
+                    sent: now - Duration::from_millis(*age),
+                    received: now,
+                    offset_ms: 0,
+                    heartbeat,
+                    held: Held::default(),
+                },
             )
         };
         let heartbeats = Heartbeats(Mutex::new(answers.iter().map(answer_of).collect()));

@@ -33,7 +33,7 @@ pub use self::{
 };
 use super::message::{MalformedMessage, PAYLOAD_BYTES_MAX};
 
-/// The maximum bytes waiting to be written, per link and side: four of the longest messages.
+/// The maximum bytes waiting to be written, per link and side: two of the longest messages.
 pub const LINK_QUEUE_BYTES_MAX: usize = 16 << 20;
 /// The maximum calls of one link that wait for an answer. More than 1,024 writers and their other requests.
 pub const LINK_CALLS_MAX: usize = 4_096;

@@ -16,9 +16,10 @@ use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// The maximum bytes of one message, with its head. An append or entry has at most 1 MiB, so that three of them and
-/// their overhead fit.
-pub const FRAME_BYTES_MAX: usize = 4 << 20;
+/// The maximum bytes of one message, with its head. The longest entry fits beside 1 MiB of others, and a message
+/// fits into a stream's window beside the credit that is not returned yet. Builds below the feature level of large
+/// appends accept 4 MiB, which only such an append exceeds.
+pub const FRAME_BYTES_MAX: usize = 7 << 20;
 /// The bytes of the head: length, kind, role and id.
 pub const HEAD_BYTES: usize = 14;
 /// The maximum payload bytes of one message.

@@ -31,7 +31,7 @@ use evener_store::{
     chunk_disk::pack,
     disk::{Form, Op},
     frame::FrameLocation,
-    index::Index,
+    index::{FILTER_BYTES_MAX, Index},
     payload::{Payload, encode_entry, read_entry},
     recovery::adopt_chunks,
     repair::is_sealed,
@@ -159,8 +159,10 @@ fn complete(
     let (journal, _) = Journal::open(target.clone(), settings)?;
     let replay = Replay::after(journal.skip_to_base()?)?;
     // Otherwise the first start would download the archive to build it.
-    let index =
-        uploads.is_some().then(|| Index::open_for(target, new.cluster, &journal, &replay.state())).transpose()?;
+    let index = uploads
+        .is_some()
+        .then(|| Index::open_for(target, new.cluster, &journal, &replay.state(), FILTER_BYTES_MAX))
+        .transpose()?;
     let log = RestoredLog { journal, replay, index };
     log.replay()?;
     if let Some(rest) = cut.rest {
@@ -220,7 +222,7 @@ impl Cut {
         check_applied(report)?;
         let state = replay.state();
         let context = if let RestorePoint::Position(context, _) = to { context } else { ContextId::DEFAULT };
-        let own = || state.contexts.iter().filter(|(_, known)| known.merges.is_empty());
+        let own = || state.listed_contexts().filter(|(_, known)| known.merges.is_empty());
         let (head, recorded) = (state.head(context), state.recorded);
         match found {
             Some(_) if state.cluster == ClusterId::default() => Err(RestoreError::BeforeCreation),
@@ -408,6 +410,8 @@ impl RestoredLog {
         let hold = Command::Storage(StorageChange::Retention(RetentionChange::Hold));
         let is_held = paused && !self.replay.state().storage.retention.is_empty();
         let commands = commands.chain([Command::RaiseLevel(hold.level()), hold].into_iter().filter(|_| is_held));
+        let has_timers = self.replay.state().timers.count() > 0;
+        let commands = commands.chain((paused && has_timers).then(|| Command::pause_timers(true)));
         let restore = encode_entry(&Entry { proposed, context, commands: commands.collect() });
         let frame = |index, kind, payload| Frame { index, term, kind, context, count: 0, payload };
         let (first, second) = (last.next(), last.next().next());

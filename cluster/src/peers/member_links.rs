@@ -376,11 +376,15 @@ impl Links {
     }
 
     /// Opens and closes a new connection to a member. If that has applied the removal of this node, it says so in the
-    /// handshake, and [`PeerEvent::Removed`] is emitted.
-    pub(crate) async fn check_admission(&self, by: NodeId) {
-        let Some(address) = self.address(by) else { return };
-        if let Ok(link) = self.connect(&address, Purpose::Peer, Some(by)).await {
-            link.close();
+    /// handshake, and [`PeerEvent::Removed`] is emitted. Returns whether it did.
+    pub(crate) async fn knows_of_removal(&self, by: NodeId) -> bool {
+        let Some(address) = self.address(by) else { return false };
+        match self.connect(&address, Purpose::Peer, Some(by)).await {
+            Ok(link) => {
+                link.close();
+                false
+            }
+            Err(error) => error.removed.is_some(),
         }
     }
 

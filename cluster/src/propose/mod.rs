@@ -5,5 +5,6 @@ pub(crate) mod capacity;
 pub(crate) mod gathering;
 pub(crate) mod proposal;
 pub(crate) mod proposer;
+mod queue;
 pub(crate) mod refusal;
 pub(crate) mod short_appends;

@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicU8, Ordering::AcqRel, Ordering::Acquire, Ordering::Release},
+    atomic::{AtomicBool, AtomicU8, Ordering::AcqRel, Ordering::Acquire, Ordering::Release},
 };
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -72,6 +72,7 @@ fn repeatable(command: &Command) -> bool {
         | Command::Drain(..)
         | Command::Access(_)
         | Command::Announce(..)
+        | Command::Workers(_)
         | Command::Storage(_)
         | Command::RaiseLevel(_) => true,
         // The second one would be rejected as stale, although the first one succeeded.
@@ -109,8 +110,6 @@ pub(crate) struct Proposal {
     /// The runtime of its caller.
     pub runtime: Handle,
     send_state: Arc<SendState>,
-    /// An earlier attempt may be in the log.
-    may_be_in_log: bool,
     reply: oneshot::Sender<ProposalResult>,
     /// Released when no caller waits any more.
     _room: Reservation,
@@ -127,7 +126,11 @@ pub(crate) struct PendingProposal {
 /// atomic step from [`QUEUED`], so exactly one of the two succeeds: a caller that abandoned it knows that nothing was
 /// written, and nothing will be.
 #[derive(Debug, Default)]
-struct SendState(AtomicU8);
+struct SendState {
+    step: AtomicU8,
+    /// An attempt had no answer, and may be in the log.
+    may_be_in_log: AtomicBool,
+}
 
 /// In the queue: it has not left this process, or is known to have had no effect.
 const QUEUED: u8 = 0;
@@ -139,17 +142,17 @@ const ABANDONED: u8 = 2;
 impl SendState {
     /// Claims it for sending. Fails if its caller abandoned it.
     fn send(&self) -> bool {
-        self.0.compare_exchange(QUEUED, SENT, AcqRel, Acquire) != Err(ABANDONED)
+        self.step.compare_exchange(QUEUED, SENT, AcqRel, Acquire) != Err(ABANDONED)
     }
 
     /// Claims it for abandoning. Fails if it was sent.
     fn abandon(&self) -> bool {
-        self.0.compare_exchange(QUEUED, ABANDONED, AcqRel, Acquire) != Err(SENT)
+        self.step.compare_exchange(QUEUED, ABANDONED, AcqRel, Acquire) != Err(SENT)
     }
 
     /// Records that the sent proposal had no effect.
     fn requeue(&self) {
-        self.0.store(QUEUED, Release);
+        self.step.store(QUEUED, Release);
     }
 }
 
@@ -157,6 +160,11 @@ impl PendingProposal {
     /// Stops waiting. Returns whether it is certain that nothing was written, and nothing will be.
     pub(crate) fn abandon(&self) -> bool {
         self.send_state.abandon()
+    }
+
+    /// Returns whether one of its attempts had no answer.
+    pub(crate) fn may_be_in_log(&self) -> bool {
+        self.send_state.may_be_in_log.load(Acquire)
     }
 
     /// Waits for its result without a limit; for a proposal from another node.
@@ -175,18 +183,11 @@ impl Proposal {
         let (reply, result) = oneshot::channel();
         let send_state = Arc::<SendState>::default();
         let waiting = PendingProposal { send_state: send_state.clone(), result };
-        (
-            Self {
-                group,
-                local_only,
-                runtime: Handle::current(),
-                send_state,
-                may_be_in_log: false,
-                reply,
-                _room: room,
-            },
-            waiting,
-        )
+        (Self { group, local_only, runtime: Handle::current(), send_state, reply, _room: room }, waiting)
+    }
+
+    fn may_be_in_log(&self) -> bool {
+        self.send_state.may_be_in_log.load(Acquire)
     }
 
     /// Returns whether a caller still waits.
@@ -197,10 +198,10 @@ impl Proposal {
     /// Reports the result of the last attempt to the caller. If that had no effect, an earlier one may have had one.
     pub(crate) fn complete(self, result: ProposalResult) {
         let result = match result {
-            ProposalResult::Refused(why) if self.may_be_in_log => {
+            ProposalResult::Refused(why) if self.may_be_in_log() => {
                 ProposalResult::Unknown(format!("an attempt had no answer, and the next one was refused: {why}"))
             }
-            ProposalResult::NotLeader(_) if self.may_be_in_log => {
+            ProposalResult::NotLeader(_) if self.may_be_in_log() => {
                 ProposalResult::Unknown("the leader changed while the proposal was under way".into())
             }
             result => result,
@@ -210,8 +211,11 @@ impl Proposal {
 
     /// Reports that it is not retried, for this reason.
     pub(crate) fn fail(self, why: &str) {
-        let result =
-            if self.may_be_in_log { ProposalResult::Unknown(why.to_owned()) } else { ProposalResult::NotLeader(None) };
+        let result = if self.may_be_in_log() {
+            ProposalResult::Unknown(why.to_owned())
+        } else {
+            ProposalResult::NotLeader(None)
+        };
         self.complete(result);
     }
 
@@ -221,9 +225,9 @@ impl Proposal {
     }
 
     /// Records that its outcome is undecided.
-    pub(crate) fn on_undecided(&mut self, result: &ProposalResult) {
-        self.may_be_in_log |= matches!(result, ProposalResult::Unknown(_));
-        if !self.may_be_in_log {
+    pub(crate) fn on_undecided(&self, result: &ProposalResult) {
+        self.send_state.may_be_in_log.fetch_or(matches!(result, ProposalResult::Unknown(_)), AcqRel);
+        if !self.may_be_in_log() {
             self.send_state.requeue();
         }
     }
@@ -297,7 +301,7 @@ mod tests {
         assert!(waiting.abandon(), "nothing was written");
         assert!(!proposal.mark_sent(), "and nothing will be");
 
-        let (mut proposal, waiting) = Proposal::new(group(), false, Reservation::default());
+        let (proposal, waiting) = Proposal::new(group(), false, Reservation::default());
         assert!(proposal.mark_sent());
         assert!(!waiting.abandon(), "it may be in the log");
         proposal.on_undecided(&ProposalResult::NotLeader(None));
@@ -311,7 +315,7 @@ mod tests {
     async fn p3_a_proposal_that_may_be_in_the_log_is_never_reported_as_without_effect() {
         for last in [ProposalResult::Refused("the disk is full".into()), ProposalResult::NotLeader(None)] {
             for first in [ProposalResult::NotLeader(None), ProposalResult::Unknown("no answer".into())] {
-                let (mut proposal, waiting) = Proposal::new(group(), false, Reservation::default());
+                let (proposal, waiting) = Proposal::new(group(), false, Reservation::default());
                 proposal.on_undecided(&first);
                 proposal.complete(last.clone());
                 match (waiting.result().await, first) {

@@ -1,28 +1,27 @@
-//! The proposer: joins all queued groups into one entry, without a timer.
+//! The proposer: joins all queued groups into one round, which has an entry for each context.
 //!
-//! A few entries are in flight at the same time; groups that arrive meanwhile form the next one, so entries grow with
-//! the load. On the leader an entry goes to Raft; on another node the same batch goes to the leader, which joins it
-//! with its own groups. A proposal that did not reach the log is retried here until its caller stops waiting; one that
-//! may have reached it is retried only if a repetition is recognized.
+//! A few rounds are in flight at the same time; groups that arrive meanwhile form the next one, so rounds grow with the
+//! load. On the leader a round goes to Raft; on another node it goes to the leader, which joins it with its own groups.
+//! A proposal that did not reach the log is retried here until its caller stops waiting; one that may have reached it
+//! is retried only if a repetition is recognized.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use evener_core::id::{ContextId, NodeId};
+use evener_core::{
+    id::{FeatureLevel, NodeId},
+    spacing::Spacing,
+};
 use evener_store::{
     Journal,
-    codec::{self, ENTRY_BYTES_MAX},
+    codec::{self, ENTRY_BYTES_MAX, SMALL_ENTRY_BYTES_MAX},
     payload::EntryBuilder,
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore, watch},
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep, sleep_until, timeout_at},
 };
 
 use super::{
@@ -30,6 +29,7 @@ use super::{
     capacity::Capacity,
     gathering::{self, Gathered},
     proposal::{self, Decided, Group, PendingProposal, Proposal, ProposalResult},
+    queue::{ENTRY_HEAD_BYTES, Queue, Round},
     refusal::{AppendRefusal, refused},
 };
 use crate::{
@@ -37,40 +37,25 @@ use crate::{
     config::Proposer as Settings,
     error::{Class, Error},
     liveness::leadership::{Leadership, NoDecision},
-    net::{message::PAYLOAD_BYTES_MAX, transport::Clock},
+    net::{message::HEAD_BYTES, transport::Clock},
     peers::member_links::{Links, RequestError},
     raft::{Consensus, Payload, WriteError},
+    resends,
 };
 
 /// The maximum bytes of commands sent to the leader at once. The leader splits them into several entries.
 const FORWARD_BYTES_MAX: usize = 1 << 20;
+/// The most bytes of the leader's answer, which every build accepts.
+const RESULTS_BYTES_MAX: usize = (4 << 20) - HEAD_BYTES;
 /// The delay before a retry if there was no leader: an election is under way, or a new leader waits for its quorum.
 const RETRY_WAIT: Duration = Duration::from_millis(20);
 /// The most bytes of the log that are not synced on the leader's disk while it adds entries. They are in memory.
 pub(crate) const UNSYNCED_BYTES_MAX: usize = 64 << 20;
 /// The delay before it looks again whether its disk has synced them.
 const DISK_WAIT: Duration = Duration::from_millis(5);
-/// Bytes of an entry that are not commands.
-const ENTRY_HEAD_BYTES: usize = 64;
-/// The permits for an entry in flight. Entries are limited so that the next one grows; one that has most of its bytes
+/// The permits for a round in flight. Rounds are limited so that the next one grows; one that has most of its bytes
 /// would gain little, and keeps only one permit. So the disk and the state both have work while appends are long.
 const SLOT_PERMITS: u32 = 2;
-
-/// The proposals that wait, by context.
-#[derive(Default)]
-struct Queue {
-    waiting: BTreeMap<ContextId, VecDeque<Proposal>>,
-    /// Whether the node stops: nothing takes proposals from the queue any more.
-    is_closed: bool,
-}
-
-impl Queue {
-    /// Returns the waiting proposals of a context, to add one; `None` if the queue is closed. A proposal that is
-    /// dropped instead reports the end to its caller.
-    fn open(&mut self, context: ContextId) -> Option<&mut VecDeque<Proposal>> {
-        (!self.is_closed).then(|| self.waiting.entry(context).or_default())
-    }
-}
 
 /// One node's proposer.
 pub(crate) struct Proposer {
@@ -83,7 +68,7 @@ pub(crate) struct Proposer {
     queue: Mutex<Queue>,
     more: Notify,
     slots: Arc<Semaphore>,
-    capacity: Arc<Capacity>,
+    capacity: Capacity,
 }
 
 impl Proposer {
@@ -107,13 +92,13 @@ impl Proposer {
             leadership,
             queue: Mutex::default(),
             more: Notify::new(),
-            capacity: Arc::default(),
+            capacity: Capacity::default(),
         });
         let runner = proposer.clone();
         tokio::spawn(async move {
             let _ = stop.run_until_cancelled(runner.run()).await;
             // The closed channels report the end to waiting callers.
-            *runner.queue.lock() = Queue { waiting: BTreeMap::new(), is_closed: true };
+            runner.queue.lock().close();
         });
         proposer
     }
@@ -132,7 +117,7 @@ impl Proposer {
     async fn decide(&self, group: Group, local_only: bool) -> Result<Decided, Error> {
         let deadline = Instant::now() + self.settings.deadline;
         let mut waiting = self.enqueue(group, local_only)?;
-        match timeout_at(deadline, &mut waiting.result).await {
+        let answer = match timeout_at(deadline, &mut waiting.result).await {
             Ok(Ok(ProposalResult::Decided(decided))) => Ok(decided),
             Ok(Ok(ProposalResult::Unknown(why))) => Err(Error::unknown(why)),
             Ok(Ok(ProposalResult::Refused(why))) => Err(refused(why)),
@@ -154,7 +139,11 @@ impl Proposer {
                 Err(Error::no_majority(no_decision))
             }
             Err(_) => Err(Error::no_leader(self.settings.deadline)),
+        };
+        if waiting.may_be_in_log() || answer.as_ref().is_err_and(|error| error.class == Class::Unknown) {
+            resends::note();
         }
+        answer
     }
 
     /// Serves groups from another node as the leader: they join the queue, and are not forwarded. Appends are refused
@@ -182,8 +171,8 @@ impl Proposer {
     /// Fails the proposals that wait for a majority, because there has been none for long. Proposals already sent
     /// keep waiting for their outcome.
     pub(crate) fn fail_waiting(&self, no_decision: &NoDecision) {
-        let waiting = std::mem::take(&mut self.queue.lock().waiting);
-        waiting.into_values().flatten().for_each(|proposal| proposal.fail(&no_decision.describe()));
+        let waiting = self.queue.lock().take_all();
+        waiting.for_each(|proposal| proposal.fail(&no_decision.describe()));
     }
 
     /// Returns the number of commands that wait or are under way.
@@ -200,9 +189,11 @@ impl Proposer {
 
     fn enqueue(&self, group: Group, local_only: bool) -> Result<PendingProposal, Error> {
         let (commands, bytes) = (group.commands.len(), group.bytes());
-        if bytes + ENTRY_HEAD_BYTES > ENTRY_BYTES_MAX {
-            let message =
-                format!("the command has {bytes} bytes, but entry_bytes_max is {ENTRY_BYTES_MAX}; make it smaller");
+        let is_large = bytes + ENTRY_HEAD_BYTES > SMALL_ENTRY_BYTES_MAX;
+        let may_be_large = is_large && self.clock.view.state().level >= FeatureLevel::LARGE_APPENDS;
+        let max = if may_be_large { ENTRY_BYTES_MAX } else { SMALL_ENTRY_BYTES_MAX };
+        if bytes + ENTRY_HEAD_BYTES > max {
+            let message = format!("the command has {bytes} bytes, but entry_bytes_max is {max}; make it smaller");
             return Err(Error::new(Class::Invalid, message));
         }
         // Every node has to decode the group in the log, so it is decoded before it is written, even if it came from
@@ -242,19 +233,18 @@ impl Proposer {
     }
 
     async fn run(self: &Arc<Self>) {
-        let mut last = ContextId::DEFAULT;
+        let (mut spacing, mut due) = (Spacing::default(), None);
         loop {
             let slot =
                 self.slots.clone().acquire_many_owned(SLOT_PERMITS).await.expect("the semaphore is never closed");
-            // The contexts take turns.
-            let context = loop {
-                let next = self.next_context(last);
-                match next {
-                    Some(context) => break context,
-                    None => self.more.notified().await,
-                }
-            };
-            last = context;
+            while self.queue.lock().is_empty() {
+                self.more.notified().await;
+            }
+            if let Some(due) = due.take().filter(|due| Instant::now() < *due && spacing.waits()) {
+                let before = self.queue.lock().added();
+                sleep_until(due).await;
+                spacing.on_waited(self.queue.lock().added() != before);
+            }
             // A leader without a majority sends no proposals: their outcome would stay unknown.
             let leader = self.leadership.borrow().deciding_leader();
             match leader {
@@ -262,19 +252,25 @@ impl Proposer {
                     if self.journal.unsynced_bytes() > UNSYNCED_BYTES_MAX {
                         // The followers may commit entries without this node's disk, and all that it has not written is
                         // in memory. Meanwhile another node may become the leader.
+                        self.queue.lock().drop_abandoned();
                         sleep(DISK_WAIT).await;
                         continue;
                     }
                     let (term, voters) = (self.leadership.borrow().term, || self.consensus.status().voters.len());
                     if self.clock.awaits_comparison(voters) || self.clock.may_undo_reset(term) {
+                        self.queue.lock().drop_abandoned();
                         sleep(RETRY_WAIT).await;
                         continue;
                     }
-                    self.write(context, slot).await;
+                    let begun = (!self.settings.spacing.is_zero()).then(Instant::now);
+                    let is_full = self.write(slot).await;
+                    // After a full round, waiting would only limit the throughput.
+                    due = begun.filter(|_| !is_full).map(|begun| begun + self.settings.spacing);
                 }
-                Some(leader) => self.send(context, leader, slot),
+                Some(leader) => self.send(leader, slot),
                 None => {
-                    self.reject_local_only(None);
+                    self.queue.lock().reject_local_only(None);
+                    self.queue.lock().drop_abandoned();
                     let _ = tokio::time::timeout(RETRY_WAIT, self.leader_known()).await;
                 }
             }
@@ -286,94 +282,56 @@ impl Proposer {
         let _ = self.leadership.clone().wait_for(|now| now.deciding_leader().is_some()).await;
     }
 
-    fn next_context(&self, last: ContextId) -> Option<ContextId> {
-        let queue = &mut self.queue.lock().waiting;
-        queue.retain(|_, proposals| {
-            proposals.retain(Proposal::has_waiter);
-            !proposals.is_empty()
-        });
-        let next = queue.range(last.next()..).next().or_else(|| queue.iter().next());
-        next.map(|(context, _)| *context)
-    }
-
-    /// Takes the queued proposals of a context, up to the limits, and claims them for sending; at least one if there
-    /// is any.
-    fn take(&self, context: ContextId, bytes_max: usize, wanted: impl Fn(&Proposal) -> bool) -> Vec<Proposal> {
-        let queue = &mut self.queue.lock().waiting;
-        let Some(waiting) = queue.get_mut(&context) else { return Vec::new() };
-        let (mut taken, mut bytes, mut commands) = (Vec::new(), ENTRY_HEAD_BYTES, 0);
-        while let Some(first) = waiting.front() {
-            let (more, count) = (first.group.bytes(), first.group.commands.len());
-            let fits = bytes + more <= bytes_max && commands + count <= self.settings.entry_commands_max;
-            if !wanted(first) || !(fits || taken.is_empty()) {
-                break;
-            }
-            let first = waiting.pop_front().expect("it was checked above");
-            // Its caller may have abandoned it since, knowing that nothing was written.
-            if first.mark_sent() {
-                (bytes, commands) = (bytes + more, commands + count);
-                taken.push(first);
-            }
-        }
-        taken
-    }
-
-    /// Rejects local proposals if another node is the leader: their callers retry elsewhere, or stop.
-    fn reject_local_only(&self, leader: Option<NodeId>) {
-        let queue = &mut self.queue.lock().waiting;
-        for waiting in queue.values_mut() {
-            let (staying, others) = std::mem::take(waiting).into_iter().partition(|proposal| proposal.local_only);
-            *waiting = others;
-            let staying: VecDeque<Proposal> = staying;
-            staying.into_iter().for_each(|proposal| proposal.complete(ProposalResult::NotLeader(leader)));
-        }
-    }
-
-    /// Writes a batch into Raft, as the leader.
-    async fn write(self: &Arc<Self>, context: ContextId, mut slot: OwnedSemaphorePermit) {
-        let proposals = self.take(context, self.settings.entry_bytes_max, |_| true);
-        if proposals.is_empty() {
-            return;
-        }
-        let mut entry = EntryBuilder::default();
-        let mut count = 0;
-        for proposal in &proposals {
-            proposal.group.commands.iter().for_each(|command| entry.push(command));
-            count += proposal.group.events;
-        }
-        if entry.bytes() > self.settings.entry_bytes_max / 2 {
+    /// Writes a round into Raft, as the leader. Returns whether it had no room for all proposals.
+    async fn write(self: &Arc<Self>, mut slot: OwnedSemaphorePermit) -> bool {
+        let Settings { entry_bytes_max, entry_commands_max, .. } = self.settings;
+        let (Round { proposals, bytes, .. }, is_full) = {
+            let mut queue = self.queue.lock();
+            (queue.take_round(entry_bytes_max, entry_commands_max), !queue.is_empty())
+        };
+        if bytes > entry_bytes_max / 2 {
             drop(slot.split(SLOT_PERMITS as usize - 1));
         }
-        let payload = Payload { context, count, bytes: entry.finish(self.clock.wall(), context) };
-        let receipt = self.consensus.submit(payload).await;
+        let mut receipts = Vec::new();
+        for of_context in proposals.chunk_by(|a, b| a.group.context == b.group.context) {
+            let (context, mut entry, mut count) = (of_context[0].group.context, EntryBuilder::default(), 0);
+            for proposal in of_context {
+                proposal.group.commands.iter().for_each(|command| entry.push(command));
+                count += proposal.group.events;
+            }
+            let payload = Payload { context, count, bytes: entry.finish(self.clock.wall(), context) };
+            receipts.push((of_context.len(), self.consensus.submit(payload).await));
+        }
         let proposer = self.clone();
         tokio::spawn(async move {
-            let written = match receipt {
-                Ok(receipt) => receipt.applied().await,
-                Err(error) => Err(error),
-            };
-            drop(slot);
-            match written {
-                Ok((index, outcomes)) => {
-                    let mut outcomes = outcomes.into_iter();
-                    let decided = proposals.into_iter().map(|proposal| {
-                        let own = outcomes.by_ref().take(proposal.group.commands.len()).collect();
-                        (proposal, ProposalResult::Decided((index, own)))
-                    });
-                    complete_all(decided.collect());
+            let (mut results, mut proposals) = (Vec::with_capacity(proposals.len()), proposals.into_iter());
+            for (count, receipt) in receipts {
+                let written = async { receipt?.applied().await }.await;
+                let mut written = written.map(|(index, outcomes)| (index, outcomes.into_iter()));
+                for proposal in proposals.by_ref().take(count) {
+                    let result = match &mut written {
+                        Ok((index, outcomes)) => {
+                            ProposalResult::Decided((*index, outcomes.take(proposal.group.commands.len()).collect()))
+                        }
+                        Err(WriteError::NotLeader(leader)) => ProposalResult::NotLeader(*leader),
+                        Err(WriteError::Unknown(why)) => ProposalResult::Unknown(why.clone()),
+                    };
+                    results.push((proposal, result));
                 }
-                Err(WriteError::NotLeader(leader)) => {
-                    proposer.retry(proposals, &ProposalResult::NotLeader(leader)).await
-                }
-                Err(WriteError::Unknown(why)) => proposer.retry(proposals, &ProposalResult::Unknown(why)).await,
             }
+            drop(slot);
+            proposer.finish(results).await;
         });
+        is_full
     }
 
-    /// Sends a batch to the leader, as another node.
-    fn send(self: &Arc<Self>, context: ContextId, leader: NodeId, slot: OwnedSemaphorePermit) {
-        self.reject_local_only(Some(leader));
-        let proposals = self.take(context, FORWARD_BYTES_MAX, |proposal| !proposal.local_only);
+    /// Sends a round to the leader, as another node.
+    fn send(self: &Arc<Self>, leader: NodeId, slot: OwnedSemaphorePermit) {
+        let Round { proposals, .. } = {
+            let mut queue = self.queue.lock();
+            queue.reject_local_only(Some(leader));
+            queue.take_round(FORWARD_BYTES_MAX, self.settings.entry_commands_max)
+        };
         if proposals.is_empty() {
             return;
         }
@@ -396,34 +354,26 @@ impl Proposer {
                 codec::decode_message::<Vec<ProposalResult>>(&bytes)
                     .map_err(|error| ProposalResult::Unknown(error.to_string()))
             });
-            match results {
-                Ok(results) if results.len() == proposals.len() => {
-                    let (decided, others): (_, Vec<_>) = proposals.into_iter().zip(results).partition(|(_, result)| {
-                        matches!(result, ProposalResult::Decided(_) | ProposalResult::Refused(_))
-                    });
-                    complete_all(decided);
-                    for (proposal, result) in others {
-                        proposer.retry(vec![proposal], &result).await;
-                    }
-                }
-                Ok(_) => {
-                    proposer
-                        .retry(proposals, &ProposalResult::Unknown("the leader's answer is incomplete".into()))
-                        .await
-                }
-                Err(result) => proposer.retry(proposals, &result).await,
-            }
+            let results = match results {
+                Ok(results) if results.len() == proposals.len() => results,
+                Ok(_) => vec![ProposalResult::Unknown("the leader's answer is incomplete".into()); proposals.len()],
+                Err(result) => vec![result; proposals.len()],
+            };
+            proposer.finish(proposals.into_iter().zip(results).collect()).await;
         });
     }
 
-    /// Queues undecided proposals again if they may be retried, and fails the others.
-    async fn retry(&self, proposals: Vec<Proposal>, result: &ProposalResult) {
+    /// Answers the decided proposals of a round. Queues the others again if they may be retried, or else fails them.
+    async fn finish(&self, mut results: Vec<(Proposal, ProposalResult)>) {
+        let is_decided = |result: &_| matches!(result, ProposalResult::Decided(_) | ProposalResult::Refused(_));
+        let undecided: Vec<_> = results.extract_if(.., |(_, result)| !is_decided(result)).collect();
+        complete_all(results);
         let mut back = Vec::new();
-        for mut proposal in proposals {
-            proposal.on_undecided(result);
+        for (proposal, result) in undecided {
+            proposal.on_undecided(&result);
             let repeat = matches!(result, ProposalResult::NotLeader(_)) || proposal.group.repeatable;
             if proposal.local_only || !repeat {
-                proposal.complete(result.clone());
+                proposal.complete(result);
             } else if proposal.has_waiter() {
                 back.push(proposal);
             }
@@ -452,7 +402,7 @@ fn result_without_answer(error: RequestError) -> ProposalResult {
 /// sender would propose the groups again.
 fn encode_results(results: &[ProposalResult]) -> Result<Bytes, Error> {
     match codec::encode_message(&results) {
-        Ok(answer) if answer.len() <= PAYLOAD_BYTES_MAX => Ok(answer),
+        Ok(answer) if answer.len() <= RESULTS_BYTES_MAX => Ok(answer),
         _ => {
             let unknown = |_| ProposalResult::Unknown("the leader's answer is longer than a message".into());
             let results: Vec<_> = results.iter().map(unknown).collect();
@@ -467,11 +417,11 @@ mod tests {
 
     #[test]
     fn an_answer_longer_than_a_message_says_that_the_outcomes_are_unknown() {
-        let long = "x".repeat(PAYLOAD_BYTES_MAX / 2);
+        let long = "x".repeat(RESULTS_BYTES_MAX / 2);
         for count in [1, 2, 3] {
             let results: Vec<_> = (0..count).map(|_| ProposalResult::Refused(long.clone())).collect();
             let answer = encode_results(&results).unwrap();
-            assert!(answer.len() <= PAYLOAD_BYTES_MAX);
+            assert!(answer.len() <= RESULTS_BYTES_MAX);
             let read: Vec<ProposalResult> = codec::decode_message(&answer).unwrap();
             assert_eq!(read.len(), count);
             let unknown = read.iter().all(|result| matches!(result, ProposalResult::Unknown(_)));

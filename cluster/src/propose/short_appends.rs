@@ -4,7 +4,7 @@
 //! its events. Here its caller takes one lock and encodes it into a batch, and all else is done once for the batch.
 
 use std::{
-    collections::VecDeque,
+    collections::BTreeSet,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -47,13 +47,13 @@ pub(crate) struct ShortAppends {
 
 #[derive(Default)]
 struct Waiting {
-    batches: VecDeque<Batch>,
+    batches: Vec<Batch>,
     in_flight: usize,
     /// The limits in force when the last batch was taken; `None` while nothing takes batches.
     limits: Option<Limits>,
 }
 
-/// Counts a batch as in flight until it is dropped.
+/// Counts the batches that were taken together as in flight, until it is dropped.
 pub(crate) struct InFlight(Arc<ShortAppends>);
 
 /// Appends to one context whose callers are on one runtime. They are answered when this is dropped.
@@ -132,17 +132,18 @@ impl ShortAppends {
         is_within.then_some(QueuedAppend(answer))
     }
 
-    /// Takes the next batch once it is due. Later appends are checked against these limits.
-    pub(crate) async fn take(self: &Arc<Self>, limits: Limits) -> (Batch, InFlight) {
+    /// Takes the next batch of each context once one is due; in flight, they count as one. Later appends are checked
+    /// against these limits.
+    pub(crate) async fn take(self: &Arc<Self>, limits: Limits) -> (Vec<Batch>, InFlight) {
         loop {
             {
                 let mut waiting = self.waiting.lock();
                 waiting.limits = Some(limits);
-                if waiting.is_due()
-                    && let Some(batch) = waiting.batches.pop_front()
-                {
+                if waiting.is_due() {
                     waiting.in_flight += 1;
-                    return (batch, InFlight(self.clone()));
+                    let mut contexts = BTreeSet::new();
+                    let firsts = waiting.batches.extract_if(.., |batch| contexts.insert(batch.context));
+                    return (firsts.collect(), InFlight(self.clone()));
                 }
             }
             self.due.notified().await;
@@ -187,8 +188,8 @@ impl Waiting {
         let room = if self.in_flight > 0 { BATCH_APPENDS } else { 1 };
         let (ids, callers) = (Vec::with_capacity(room), Vec::with_capacity(room));
         let appends = UncheckedAppends::with_capacity(room * USUAL_BYTES);
-        self.batches.push_back(Batch { context, runtime, limits, appends, ids, callers });
-        self.batches.back_mut()
+        self.batches.push(Batch { context, runtime, limits, appends, ids, callers });
+        self.batches.last_mut()
     }
 }
 

@@ -28,6 +28,11 @@ impl Searches {
         Self(WorkQueue::new(settings.running_max, "searches_waiting_max", settings.waiting_max), settings)
     }
 
+    /// Returns the runner of short searches.
+    pub(crate) fn short(settings: Settings) -> Self {
+        Self(WorkQueue::new(settings.running_max, "short_searches_waiting_max", settings.short_waiting_max), settings)
+    }
+
     /// Keeps every search waiting until the result is dropped.
     #[cfg(test)]
     pub(crate) fn occupy(&self) -> impl Sized {

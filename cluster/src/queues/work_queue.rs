@@ -1,16 +1,25 @@
-//! A bounded queue for expensive work (P10): a few jobs run, a bounded number wait in order, and more are refused.
+//! A bounded queue for expensive work (P10): a few jobs run, a bounded number wait, and more are refused. The tenants
+//! take turns, and the jobs of each run in order.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering::SeqCst},
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
 };
 
+use evener_core::fairness::Tenant;
+use parking_lot::Mutex;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     task::JoinHandle,
 };
 
-use crate::error::Error;
+use crate::{
+    error::Error,
+    tenant::{self, Pool},
+};
+
+/// The right to run a job, until it is dropped.
+pub(crate) type Turn = [OwnedSemaphorePermit; 2];
 
 /// A bounded queue for one kind of work. Clones share the bounds.
 #[derive(Clone)]
@@ -18,14 +27,18 @@ pub(crate) struct WorkQueue {
     /// The name of `waiting_max` in errors and documents.
     limit: &'static str,
     waiting_max: usize,
+    running_max: usize,
     running: Arc<Semaphore>,
-    waiting: Arc<AtomicUsize>,
+    waiting: Pool,
+    /// For each tenant with a job, the permits to wait for `running`, so that its other jobs delay nobody else.
+    lanes: Arc<Mutex<BTreeMap<Tenant, Weak<Semaphore>>>>,
 }
 
 impl WorkQueue {
     /// Returns an empty queue. `limit` is the name of `waiting_max`.
     pub(crate) fn new(running_max: usize, limit: &'static str, waiting_max: usize) -> Self {
-        Self { limit, waiting_max, running: Arc::new(Semaphore::new(running_max)), waiting: Arc::default() }
+        let running = Arc::new(Semaphore::new(running_max));
+        Self { limit, waiting_max, running_max, running, waiting: Pool::default(), lanes: Arc::default() }
     }
 
     /// Runs a job in its turn. If the caller gives up, a waiting job leaves the queue; a running one continues and
@@ -51,22 +64,31 @@ impl WorkQueue {
     /// # Errors
     ///
     /// The queue is full.
-    pub(crate) async fn enter(&self) -> Result<OwnedSemaphorePermit, Error> {
-        let _waits = WaitingCount::new(&self.waiting);
-        if self.waiting.load(SeqCst) > self.waiting_max {
-            return Err(Error::overloaded(self.limit, self.waiting_max));
-        }
-        Ok(self.permit().await)
+    pub(crate) async fn enter(&self) -> Result<Turn, Error> {
+        let waits = self.waiting.admit(tenant::current(), 1, self.waiting_max);
+        let _waits = waits.ok_or_else(|| Error::overloaded(self.limit, self.waiting_max))?;
+        Ok(self.turn().await)
     }
 
     /// Waits for a turn even if the queue is full. The caller bounds the number of such jobs.
-    pub(crate) async fn enter_again(&self) -> OwnedSemaphorePermit {
-        let _waits = WaitingCount::new(&self.waiting);
-        self.permit().await
+    pub(crate) async fn enter_again(&self) -> Turn {
+        let _waits = self.waiting.force(tenant::current());
+        self.turn().await
     }
 
-    async fn permit(&self) -> OwnedSemaphorePermit {
-        self.running.clone().acquire_owned().await.expect("the semaphore is never closed")
+    async fn turn(&self) -> Turn {
+        let own = self.lane(tenant::current()).acquire_owned().await;
+        [own, self.running.clone().acquire_owned().await].map(|permit| permit.expect("the semaphore is never closed"))
+    }
+
+    fn lane(&self, tenant: Tenant) -> Arc<Semaphore> {
+        let mut lanes = self.lanes.lock();
+        lanes.get(&tenant).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let lane = Arc::new(Semaphore::new(self.running_max));
+            lanes.retain(|_, lane| lane.strong_count() > 0);
+            lanes.insert(tenant, Arc::downgrade(&lane));
+            lane
+        })
     }
 
     /// Keeps every job waiting until the result is dropped. No job may be running.
@@ -82,23 +104,6 @@ pub(crate) async fn result_of<T>(job: JoinHandle<T>) -> Result<T, Error> {
         Ok(panic) => std::panic::resume_unwind(panic),
         Err(_) => Error::stopped("the node was shut down"),
     })
-}
-
-/// Counts one waiting job until it is dropped.
-struct WaitingCount<'c>(&'c AtomicUsize);
-
-impl<'c> WaitingCount<'c> {
-    fn new(count: &'c AtomicUsize) -> Self {
-        count.fetch_add(1, SeqCst);
-        Self(count)
-    }
-}
-
-impl Drop for WaitingCount<'_> {
-    fn drop(&mut self) {
-        let before = self.0.fetch_sub(1, SeqCst);
-        debug_assert!(before > 0, "a job is counted until it leaves the queue");
-    }
 }
 
 #[cfg(test)]
@@ -119,6 +124,24 @@ mod tests {
         timeout(Duration::from_secs(60), &mut next).await.expect_err("the next job waits");
         end.send(()).expect("the first job still runs");
         assert_eq!(next.await, Ok(2));
+    }
+
+    #[tokio::test]
+    async fn p10_a_tenant_that_fills_the_queue_neither_locks_out_nor_delays_another() {
+        let (queue, order) = (WorkQueue::new(1, "jobs_waiting_max", 32), Arc::new(Mutex::new(Vec::new())));
+        let occupied = queue.occupy();
+        let job = |nth| {
+            let order = order.clone();
+            tenant::work_for(Tenant::Token(nth), queue.run(async move { order.lock().push(nth) }))
+        };
+        let mut jobs: Vec<_> = [1; 32].into_iter().chain([2]).map(job).map(Box::pin).collect();
+        for job in &mut jobs {
+            assert!(poll!(job).is_pending());
+        }
+        assert_eq!(job(1).await, Err(Error::overloaded("jobs_waiting_max", 32)));
+        drop(occupied);
+        futures::future::try_join_all(jobs).await.unwrap();
+        assert_eq!(order.lock()[..3], [1, 2, 1]);
     }
 
     #[tokio::test]

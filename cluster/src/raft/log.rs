@@ -33,7 +33,7 @@ use super::{
 use crate::blocking;
 
 /// The maximum bytes of entries read at once: for one message to a follower, and for one step of apply. A message
-/// that exceeds it by one entry still fits the peer frame of 4 MiB, as an entry has at most 1 MiB.
+/// that exceeds it by one entry still fits the peer frame of 7 MiB, as an entry has at most 5 MiB.
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// How long a read waits for the repair of a damaged chunk, and how often it tries again.

@@ -4,7 +4,16 @@
 //! use another connection class, so that no bulk data delays them. Every request ends within the time given by
 //! openraft.
 
-use std::{collections::VecDeque, future::Future, io, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    future::Future,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use evener_core::id::{LogIndex, NodeId, Term};
@@ -224,7 +233,10 @@ impl RaftNetworkV2<Types> for Client {
             ConnectionClass::Bulk => with_commits_held(questions, |request| !request.entries.is_empty()).boxed(),
             ConnectionClass::Urgent => questions.boxed(),
         };
-        let mut questions = questions.map(|request| (Term(request.vote.leader_id.term), request.to_bytes())).fuse();
+        let longest = Arc::new(AtomicUsize::new(0));
+        let measured = longest.clone();
+        let questions = questions.map(|request| (Term(request.vote.leader_id.term), request.to_bytes()));
+        let mut questions = questions.inspect(move |(_, bytes)| _ = measured.fetch_max(bytes.len(), Relaxed)).fuse();
         let (network, target, class) = (self.network.clone(), self.target, self.class);
         Box::pin(async move {
             // openraft waits after a failure only when it is asked for the next request: a stream that fails to open
@@ -235,7 +247,7 @@ impl RaftNetworkV2<Types> for Client {
                 within(option.soft_ttl(), network.peers.clone().stream(target, class, Call::Append, questions.boxed()))
                     .await?;
             let stall = option.hard_ttl() * STALL_TTLS;
-            let state = AnswerStream { answers: answers.fuse(), network, target, term, unanswered, stall };
+            let state = AnswerStream { answers: answers.fuse(), network, target, term, unanswered, longest, stall };
             Ok(stream::unfold(Some(state), AnswerStream::next).fuse().boxed())
         })
     }
@@ -283,6 +295,8 @@ impl RaftNetworkV2<Types> for Client {
 /// A stream whose requests stay unanswered for this many times the timeout of one request is closed. An answer waits
 /// for the follower's disk, which may be slow for a while.
 const STALL_TTLS: u32 = 10;
+/// A request gets that time again for so many of its bytes.
+const STALL_BYTES: usize = 1 << 20;
 
 /// Answers as they arrive, and an error if they do not.
 struct AnswerStream {
@@ -292,6 +306,8 @@ struct AnswerStream {
     term: Term,
     /// When the requests without an answer were sent.
     unanswered: Arc<Mutex<VecDeque<Moment>>>,
+    /// The bytes of the longest request since none was without an answer.
+    longest: Arc<AtomicUsize>,
     stall: Duration,
 }
 
@@ -306,12 +322,20 @@ impl AnswerStream {
     }
 
     async fn next(state: Option<Self>) -> Option<(Item, Option<Self>)> {
-        let mut state = state?;
+        let (mut state, mut stalls) = (state?, 0);
         loop {
+            if state.unanswered.lock().is_empty() {
+                state.longest.store(0, Relaxed);
+            }
             let answer = tokio::time::timeout(state.stall, state.answers.next()).await;
             return match answer {
                 // No answer is expected while there is no pending request.
                 Err(_) if state.unanswered.lock().is_empty() => continue,
+                // A large entry that is sent again would never arrive over a slow link.
+                Err(_) if stalls < state.longest.load(Relaxed) / STALL_BYTES => {
+                    stalls += 1;
+                    continue;
+                }
                 Err(_) => {
                     let error = io::Error::new(io::ErrorKind::TimedOut, "the peer stopped answering");
                     Some((Err(unreachable(&error)), None))

@@ -22,3 +22,4 @@ pub(crate) mod security_task;
 pub(crate) mod session_task;
 pub(crate) mod succession;
 pub(crate) mod sweep_task;
+pub(crate) mod timer_task;

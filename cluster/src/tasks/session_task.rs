@@ -77,7 +77,7 @@ async fn begin(node: &Cluster, nth: u64) -> Lease {
         // A node that the leader cannot reach has no other way to learn that it was removed.
         let unreached = node.leadership.borrow().disconnected_leader();
         if let Some(leader) = unreached {
-            node.links.check_admission(leader).await;
+            node.links.knows_of_removal(leader).await;
             sleep(node.config.raft.election_min).await;
         }
         sleep(node.config.lease / 20).await;

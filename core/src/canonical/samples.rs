@@ -6,8 +6,10 @@ use std::{vec, vec::Vec};
 use super::*;
 use crate::{
     access::AccessRefusal,
+    criteria::{Criteria, Criterion},
     id::{ClusterId, Revision, SegmentId, SessionId, Term},
     limits::LimitName,
+    sequence::{Component, SequencedBy, Sequencing},
     subject::ChangeKind,
     time::Timestamp,
 };

@@ -24,6 +24,7 @@ use crate::{
     event::Event,
     id::{Epoch, NodeId, Position, ProcessorId, SegmentId, SessionId},
     letter::SequenceKey,
+    timer::TimerChange,
 };
 
 /// Bytes of an emission without its events and the name of its sequence.
@@ -38,8 +39,23 @@ const LENGTH_BYTES_MAX: usize = 5;
 pub struct Emission {
     /// The event that was handled.
     pub handled: Handled,
-    /// The emitted events.
+    /// What the handler emitted.
+    pub output: Output,
+}
+
+/// What a handler emitted for one event.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Output {
+    /// The events.
     pub events: Vec<Event>,
+    /// The changes of timers.
+    pub timers: Vec<TimerChange>,
+}
+
+impl From<Vec<Event>> for Output {
+    fn from(events: Vec<Event>) -> Self {
+        Self { events, timers: Vec::new() }
+    }
 }
 
 /// The event that was handled, and what marks it as done.
@@ -89,7 +105,7 @@ impl Emission {
     /// Returns its maximum size in bytes in an entry.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.handled.bytes_with(&self.events)
+        self.handled.bytes_with(&self.output.events) + self.output.timers.iter().map(TimerChange::bytes).sum::<usize>()
     }
 }
 

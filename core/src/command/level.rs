@@ -1,16 +1,27 @@
 //! The feature level that a command needs.
 
 use super::{Change, Command, LetterMove, Operate, Selection};
-use crate::{id::FeatureLevel, processor::Handler, replay::ResetTo, sequence::Sequencing, version::split};
+use crate::{
+    append::Append, id::FeatureLevel, limits::Limits, processor::Handler, replay::ResetTo, sequence::Sequencing,
+    timer::Effect, version::split,
+};
 
 impl Command {
+    /// Returns the command that keeps all timers from firing, or lets them fire again.
+    #[must_use]
+    pub fn pause_timers(is_paused: bool) -> Self {
+        Self::Append(Append { timers: Some(Effect::Pause(is_paused).into()), ..Append::default() })
+    }
+
     /// Returns the level that all members must understand before the command may be proposed.
     #[must_use]
     pub fn level(&self) -> FeatureLevel {
         match self {
+            _ if self.append().is_some_and(|append| append.timers.is_some()) => FeatureLevel::TIMERS,
             Self::Emit(_) => FeatureLevel::PROCESSING,
-            Self::Advance(advance) if advance.items.iter().any(|item| lists(&item.letters)) => FeatureLevel::BOUNDS,
-            Self::HandOver(hand_over) if lists(&hand_over.letters) => FeatureLevel::BOUNDS,
+            Self::Advance(advance) => level_of(advance.items.iter().flat_map(|item| &item.letters)),
+            Self::HandOver(hand_over) => level_of(&hand_over.letters),
+            Self::Workers(_) => FeatureLevel::DEADLINES,
             Self::Access(change) => change.level(),
             Self::Storage(change) => change.level(),
             Self::Announce(..) => FeatureLevel::WORKERS,
@@ -89,19 +100,28 @@ impl Command {
                 FeatureLevel::VERSIONS
             }
             Self::Operate(Operate { change: Change::EditLetter(..), .. }) => FeatureLevel::PROCESSING,
-            // Older members refuse so many.
-            Self::Operate(Operate { change: Change::SetLimits(limits), .. }) if limits.sequences_max > 65_536 => {
-                FeatureLevel::MANY_SEQUENCES
-            }
-            Self::Operate(Operate { change: Change::SetLimits(limits), .. }) if limits.letters_max > 65_536 => {
-                FeatureLevel::VERSIONS
-            }
+            Self::Operate(Operate { change: Change::SetLimits(limits), .. }) => level_of_limits(limits),
             Self::Append(append) if append.tracking.is_some() => FeatureLevel::VERSIONS,
             _ => FeatureLevel(0),
         }
     }
 }
 
-fn lists(letters: &[LetterMove]) -> bool {
-    letters.iter().any(|letter| matches!(letter, LetterMove::List { .. }))
+/// Returns the level below which members refuse these limits.
+fn level_of_limits(limits: &Limits) -> FeatureLevel {
+    match limits {
+        _ if limits.at(FeatureLevel(0)) != *limits => FeatureLevel::LARGE_APPENDS,
+        _ if limits.sequences_max > 65_536 => FeatureLevel::MANY_SEQUENCES,
+        _ if limits.letters_max > 65_536 => FeatureLevel::VERSIONS,
+        _ => FeatureLevel(0),
+    }
+}
+
+fn level_of<'l>(letters: impl IntoIterator<Item = &'l LetterMove>) -> FeatureLevel {
+    let level = |letter: &LetterMove| match letter {
+        LetterMove::Renew { .. } => FeatureLevel::DEADLINES,
+        LetterMove::List { .. } => FeatureLevel::BOUNDS,
+        _ => FeatureLevel(0),
+    };
+    letters.into_iter().map(level).max().unwrap_or_default()
 }

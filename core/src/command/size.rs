@@ -34,7 +34,7 @@ impl LetterMove {
             Self::Skipped { sequence, .. } | Self::Done { sequence, .. } | Self::Return { sequence, .. } => {
                 sequence.name.len()
             }
-            Self::Resume { .. } => 0,
+            Self::Resume { .. } | Self::Renew { .. } => 0,
         };
         LETTER_HEAD_BYTES + texts
     }

@@ -71,13 +71,13 @@ impl Emissions {
     ) {
         let Some(queues) = &mut self.0 else { return };
         let is_first = |sequence: &SequenceKey| !letters.clone().any(|letter| letter.is_done_in(sequence));
-        while let Some(Emitted { position, letter: Some((right, sequence)), events }) = queues.for_letters.front()
+        while let Some(Emitted { position, letter: Some((right, sequence)), output }) = queues.for_letters.front()
             && room.is_left()
             && is_first(sequence)
         {
             let (right, sequence, position) = (*right, sequence.clone(), *position);
             let handled = Handled::Letter { right, sequence, position };
-            let emission = Emission { handled, events: events.clone() };
+            let emission = Emission { handled, output: output.clone() };
             room.take(emission.bytes());
             emissions.push(emission);
             queues.in_flight.extend(queues.for_letters.pop_front());
@@ -100,7 +100,7 @@ impl Emissions {
             let following = queues.in_order.front().map(|emitted| emitted.position);
             let (position, next) = (emitted.position, following.map_or(end, |following| following.min(end)));
             let handled = Handled::InOrder { segment, epoch, position, after, next };
-            let emission = Emission { handled, events: emitted.events.clone() };
+            let emission = Emission { handled, output: emitted.output.clone() };
             room.take(emission.bytes());
             emissions.push(emission);
             queues.in_flight.push(emitted);

@@ -77,8 +77,7 @@ pub struct Bounds {
     pub idle_timeout: Duration,
     /// The wait before a segment continues after its worker failed, or after it reached a limit for the first time.
     pub restart_delay: Duration,
-    /// Bytes of the letters of one progress: the remainder is sent with the next one. An entry of the log has at most 1
-    /// MiB.
+    /// Bytes of the letters of one progress: the remainder is sent with the next one. A command has at most 1 MiB.
     pub progress_bytes_max: usize,
     /// Letters of one progress: every node processes each of them.
     pub progress_letters_max: usize,

@@ -136,7 +136,13 @@ impl Outbox {
         let mut sent = InFlight { next: self.acknowledged, reported: self.settled, ..InFlight::default() };
         // Results of tries go first: they make room, and do not depend on whether there is any.
         let (mut tries, mut holding, mut stalls) = sorted(mem::take(&mut self.letters));
-        let mut all = room.fill(&mut tries, &mut sent.letters);
+        // No failure is sent before the renewal that fences its attempt.
+        let (mut renewals, mut renewed) = (VecDeque::new(), Vec::new());
+        if tries.iter().any(is_renewal) {
+            (renewals, tries) = tries.into_iter().partition(is_renewal);
+            room.fill(&mut renewals, &mut renewed);
+        }
+        let mut all = room.fill(&mut tries, &mut sent.letters) && renewals.is_empty();
         let mut known = all;
         let tried = sent.letters.len();
         if let Some(refused) = self.refused.as_mut().filter(|_| is_waiting) {
@@ -161,6 +167,12 @@ impl Outbox {
         let may_stall = hold.is_none() || is_waiting;
         known = known && if may_stall { room.fill(&mut stalls, &mut stall) } else { stalls.is_empty() };
         sent.letters.splice(tried..tried, stall);
+        // A renewal voids the emitted events that wait. Without a failure to record, they would be emitted forever.
+        let is_failure = |letter: &LetterMove| matches!(letter, LetterMove::SetAside { .. } | LetterMove::Tried { .. });
+        if may_stall || sent.letters.iter().any(is_failure) {
+            sent.letters.append(&mut renewed);
+        }
+        known &= renewed.is_empty();
         if known {
             sent.reported = self.reported;
         }
@@ -171,7 +183,7 @@ impl Outbox {
             let (letters, times, limit) = (holding.drain(..).collect(), sent.times, sent.limit.clone());
             self.refused = Some(Box::new(Refused { letters, until: now, times, limit }));
         }
-        self.letters.extend(tries.into_iter().chain(stalls).chain(holding));
+        self.letters.extend(renewed.into_iter().chain(renewals).chain(tries).chain(stalls).chain(holding));
         letters.extend(sent.letters.iter().cloned());
         self.in_flight.insert(Box::new(sent)).next
     }
@@ -338,6 +350,10 @@ fn sorted(letters: Vec<LetterMove>) -> (VecDeque<LetterMove>, VecDeque<LetterMov
         letters.into_iter().partition(|letter| letter.holds().is_some());
     let (stalls, tries) = others.into_iter().partition(|letter| matches!(letter, LetterMove::Stall { .. }));
     (tries, holding, stalls)
+}
+
+const fn is_renewal(letter: &LetterMove) -> bool {
+    matches!(letter, LetterMove::Renew { .. })
 }
 
 /// Returns whether a letter reports that an event blocks the segment, or that the segment continues.

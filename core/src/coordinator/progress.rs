@@ -27,6 +27,16 @@ impl Coordinator {
         is_steady && are_routine && !has_more && handled < ROUTINE_EVENTS_MAX
     }
 
+    /// Returns after how many further events it needs a new [head](super::Input::Head), if it handles none of them:
+    /// after the first, unless progress is pending anyway. It has to get one whenever it is woken or answered.
+    #[must_use]
+    pub fn foreign_events_wanted(&self) -> Option<u64> {
+        let is_reading = self.view.as_ref().is_some_and(|view| !view.paused);
+        let is_at_head = is_reading && self.segments.values().any(|owned| owned.from >= self.head);
+        let is_pending = self.foreign_since.is_some() || self.is_in_flight();
+        is_at_head.then_some(if is_pending { self.bounds.foreign_events_max } else { 1 })
+    }
+
     /// Sends progress to the log, if there is any and it may be sent now.
     pub(super) fn send_progress<T>(&mut self, now: Moment, tick: bool, effects: &mut Vec<Effect<T>>) {
         let Some(view) = &self.view else { return };

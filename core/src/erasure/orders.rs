@@ -131,6 +131,21 @@ impl Target {
         if let Self::Ordered(order) = self { Some(order) } else { None }
     }
 
+    /// Returns the entry before which the records of pending timers have to be renewed first, and their stream unless
+    /// all have to: erasing what is old or summed up is not meant to end timers.
+    #[must_use]
+    pub fn renewal(&self) -> Option<(LogIndex, Option<&str>)> {
+        match self {
+            Self::Before(_, before) | Self::Expired(before) => Some((*before, None)),
+            Self::Ordered(order) => match &order.selector {
+                Selector::Before(_) => Some((order.before, None)),
+                Selector::BeforeSnapshot(stream, _) => Some((order.before, Some(stream))),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
     /// Returns the target of the same kind that is not [`Target::Ordered`], and so may select more.
     #[must_use]
     pub fn unbounded(&self) -> Self {

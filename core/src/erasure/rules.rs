@@ -13,6 +13,7 @@ use crate::{
     event::EventContent,
     id::{ContextId, LogIndex},
     shared_map::SharedMap,
+    timer::record,
 };
 
 /// The rules from which on no more streams, tags or single events are erased. Every checkpoint has all of them.
@@ -158,7 +159,12 @@ impl Rules {
     /// Returns whether an event in an entry of a context is erased.
     #[must_use]
     pub fn erases(&self, context: ContextId, entry: LogIndex, event: &impl EventContent) -> bool {
-        let id = core::iter::once(event.id()).map(Key::event);
+        // The record of a timer is erased wherever its event would be.
+        let (context, id) = match record::owner(context, event) {
+            Some(owner) => (owner, record::event_id(event)),
+            None => (context, Some(event.id())),
+        };
+        let id = id.into_iter().map(Key::event);
         let keys = id.chain(event.stream().into_iter().map(Key::stream)).chain(event.tags().map(Key::tag));
         let of_snapshot = event.stream().into_iter().flat_map(|stream| [Key::stream(stream), Key::snapshots(stream)]);
         self.0.get(&context).is_some_and(|rules| rules.selects(entry, keys))

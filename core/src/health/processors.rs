@@ -24,6 +24,8 @@ pub struct ProcessorFacts {
     pub retrying_time: Duration,
     /// Whether an operator has limited its rate.
     pub is_throttled: bool,
+    /// Whether one of its workers has missed a deadline, and is not responsive since.
+    pub has_hung_worker: bool,
 }
 
 /// What is known of a segment.
@@ -108,9 +110,10 @@ impl ProcessorFacts {
                 let remedy = Some("evener cluster status".into());
                 return Explained { waits_for: format!("an owner; {why}"), remedy, last_resort };
             }
-            Wait::Worker => {
-                ("a worker, and none is connected to any node. Start one, then wait for it", run("wait caught-up", ""))
-            }
+            Wait::Worker => (
+                "a worker, and none is connected to any node, or none answers. Start one, then wait for it",
+                run("wait caught-up", ""),
+            ),
             Wait::Event(position) => {
                 last_resort = run("processor skip-event", &format!(" --segment {} --position {position}", segment.id));
                 let text = "an event that keeps failing (on_error is stop). Fix the cause, and it is retried. Only if \
@@ -170,7 +173,12 @@ impl ProcessorFacts {
                 self.retry(),
             )
         });
-        let others = [dead, self.failing(thresholds), self.lag(thresholds)].into_iter().flatten();
+        let hung = self.has_hung_worker.then(|| {
+            let message = "A worker has missed a deadline, and gets events only if no other worker answers. The status \
+                           names it: restart it if its handler is stuck, or raise the processor's deadline.";
+            (Code::WorkerHung, message.into(), "evener cluster status".into())
+        });
+        let others = [dead, hung, self.failing(thresholds), self.lag(thresholds)].into_iter().flatten();
         blocked.chain(others.map(|(code, message, remedy)| Finding::new(code, &subject, message, remedy))).collect()
     }
 

@@ -1,8 +1,8 @@
-//! Findings about time: retention that is held, and a log whose time is ahead.
+//! Findings about time: retention that is held, overdue timers, and a log whose time is ahead.
 
 use alloc::format;
 
-use super::{Code, Facts, Finding, quoted, span};
+use super::{Code, Facts, Finding, Thresholds, quoted, span};
 use crate::{clocks::LOG_AHEAD_MAX, erasure::retention::Hold};
 
 pub(super) fn findings(facts: &Facts) -> impl Iterator<Item = Finding> {
@@ -17,6 +17,26 @@ pub(super) fn findings(facts: &Facts) -> impl Iterator<Item = Finding> {
     // Without a majority there are too few clocks to compare.
     let held = facts.held.iter().filter(|_| facts.trouble.is_none());
     held.map(|(context, hold)| of_hold(context, *hold)).chain(ahead)
+}
+
+/// Returns the findings about timers that have not fired in time.
+pub(super) fn timers<'f>(facts: &'f Facts, thresholds: &'f Thresholds) -> impl Iterator<Item = Finding> + 'f {
+    let late = facts.overdue.iter().filter(|(_, overdue)| facts.trouble.is_none() && *overdue > thresholds.lag_max);
+    late.map(|(context, _)| {
+        let (why, remedy) = match facts.has_paused_timers {
+            true => (
+                "Timers are paused, by an operator or by a restore. Repeat any erasures that the backup lacks, and \
+                 then repeat this command without --dry-run.",
+                "evener timer resume --dry-run".into(),
+            ),
+            false => (
+                "If no other finding explains it, the leader's log has the reason.",
+                format!("evener timer list --context {}", quoted(context)),
+            ),
+        };
+        let message = format!("A timer has been due for more than {}. {why}", span(thresholds.lag_max));
+        Finding::new(Code::TimersOverdue, &format!("context/{context}"), message, remedy)
+    })
 }
 
 fn of_hold(context: &str, hold: Hold) -> Finding {

@@ -57,6 +57,7 @@ impl State {
         }
         self.end_passed_stalls(id);
         item.letters.iter().for_each(|letter| self.pass_on_stalled(index, node, id, letter));
+        item.letters.iter().for_each(|letter| self.renew_abandoned(index, id, letter, &held));
         self.finish_replay(index, id);
     }
 

@@ -25,10 +25,21 @@ impl State {
         self.contexts.get(&context).map_or_else(|| alloc::format!("{context}"), |context| context.name.clone())
     }
 
+    /// Returns the contexts that users know: all but that of the records of timers.
+    pub fn listed_contexts(&self) -> impl Iterator<Item = (&ContextId, &Context)> {
+        self.contexts.iter().filter(|(id, _)| **id != ContextId::TIMERS)
+    }
+
+    /// Returns a context that users know.
+    #[must_use]
+    pub fn listed_context(&self, id: ContextId) -> Option<&Context> {
+        self.contexts.get(&id).filter(|_| id != ContextId::TIMERS)
+    }
+
     /// Returns the positions of the next events, by the names of their contexts.
     #[must_use]
     pub fn heads(&self) -> BTreeMap<String, Position> {
-        self.contexts.iter().map(|(id, context)| (context.name.clone(), self.head(*id))).collect()
+        self.listed_contexts().map(|(id, context)| (context.name.clone(), self.head(*id))).collect()
     }
 
     /// Returns the position of a context's first event. Earlier ones belonged to deleted contexts of its name.
@@ -68,7 +79,7 @@ impl State {
             return invalid(Invalid::ContextName { name: name.into(), same_number: known.name.clone() });
         }
         let max = self.limits.contexts_max;
-        if self.contexts.len() >= max as usize {
+        if self.listed_contexts().count() >= max as usize {
             return Outcome::Refused(RefusalReason::Limit(LimitReached::new(LimitName::Contexts, max)));
         }
         let tail = Tail::of(self.storage.deleted.remove(&id).unwrap_or_default(), []);
@@ -84,7 +95,7 @@ impl State {
         let mut wanted = Vec::with_capacity(sources.len());
         for source in sources {
             let of = context::named(source);
-            match self.contexts.get(&of) {
+            match self.listed_context(of) {
                 None => return not_found(NotFound::Context(of)),
                 Some(known) if !known.merges.is_empty() => return invalid(Invalid::MergedContext(source.clone())),
                 Some(_) if wanted.contains(&of) => {}
@@ -103,7 +114,7 @@ impl State {
         if let Some(other) = known.filter(|known| known.merges.is_empty() || known.name != name) {
             return invalid(Invalid::ContextName { name: name.into(), same_number: other.name.clone() });
         }
-        if known.is_none() && self.contexts.len() >= max as usize {
+        if known.is_none() && self.listed_contexts().count() >= max as usize {
             return Outcome::Refused(RefusalReason::Limit(LimitReached::new(LimitName::Contexts, max)));
         }
         let mut merges = known.map(|known| known.merges.clone()).unwrap_or_default();
@@ -142,7 +153,7 @@ impl State {
     /// Returns why a context cannot be deleted.
     pub(super) fn deletion_refusal(&self, name: &str, erases: bool) -> Option<Outcome> {
         let id = context::named(name);
-        let Some(known) = self.contexts.get(&id).filter(|known| known.name == name) else {
+        let Some(known) = self.listed_context(id).filter(|known| known.name == name) else {
             return Some(not_found(NotFound::Context(id)));
         };
         if FIXED.contains(&id) {
@@ -151,6 +162,9 @@ impl State {
         let events = known.tail.head().0.saturating_sub(self.start(id).0);
         if events > 0 && !erases {
             return Some(invalid(Invalid::ContextWithEvents { name: name.into(), events }));
+        }
+        if self.timers.contexts.contains_key(&id) && !erases {
+            return Some(invalid(Invalid::ContextWithTimers(name.into())));
         }
         let has_it = |context: &&Context| context.merges.iter().any(|source| source.context == id);
         if let Some(merged) = self.contexts.values().find(has_it) {
@@ -167,6 +181,7 @@ impl State {
             self.storage.deleted.extend(head.filter(|head| head.0 > 0).map(|head| (id, head)));
             self.release_name(index, id);
         }
+        self.timers.contexts.remove(&id);
         self.storage.retention.remove(&id);
         self.safeguards.retention.held.remove(&id);
         self.safeguards.compaction.contexts.remove(&id);

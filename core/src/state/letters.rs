@@ -45,9 +45,12 @@ impl LetterMove {
             | Self::Failed { right: Right::Claim(segment, _), .. }
             | Self::Tried { right: Right::Claim(segment, _), .. }
             | Self::List { right: Right::Claim(segment, _), .. } => Some(*segment),
-            Self::Done { .. } | Self::Failed { .. } | Self::Tried { .. } | Self::Return { .. } | Self::List { .. } => {
-                None
-            }
+            Self::Done { .. }
+            | Self::Failed { .. }
+            | Self::Tried { .. }
+            | Self::Return { .. }
+            | Self::List { .. }
+            | Self::Renew { .. } => None,
         }
     }
 
@@ -142,10 +145,15 @@ impl State {
                 let tried = Tried { right: *right, position: *position, revision, failure, unable };
                 self.tried(index, node, id, sequence, &tried)
             }
-            LetterMove::Stall { segment, epoch, position, failure, .. } => {
+            LetterMove::Stall { segment, epoch, position, failure, unable } => {
                 processor.held_by(node, *segment, *epoch, None)?;
                 let share = processor.segments.get_mut(segment).expect("its claim was checked just now");
-                let cause = truncate(&failure.cause, bounds.limits.cause_bytes_max);
+                // The handler has failed at this event, and could not be called since.
+                let keeps_cause = *unable && failure.attempt > 0 && self.level >= FeatureLevel::DEADLINES;
+                let is_same = |it: &&Stall| (it.position, it.failure.attempt) == (*position, failure.attempt);
+                let failed = share.stalled.as_deref().filter(is_same);
+                let failed = failed.filter(|_| keeps_cause && processor.definition.on_error == OnError::Stop);
+                let cause = truncate(&failed.map_or(failure, |it| &it.failure).cause, bounds.limits.cause_bytes_max);
                 let failure = Failure { cause, ..failure.clone() };
                 share.stalled = Some(Box::new(Stall { position: *position, failure, recorded: now }));
                 Ok(())
@@ -156,6 +164,7 @@ impl State {
                 share.stalled.take_if(|stall| stall.position == *position);
                 Ok(())
             }
+            LetterMove::Renew { .. } => Ok(()),
             LetterMove::Return { right, sequence } => self.returned(index, node, id, *right, sequence),
             LetterMove::List { right, sequence, from, to, found } => {
                 let part = processor.held_letters(node, *right, sequence)?.letters.to_list();
@@ -208,7 +217,10 @@ impl State {
             return Err(RefusalReason::Fenced);
         }
         if tried.unable {
-            set_aside.wait(tried.failure, now, cause_bytes_max);
+            if set_aside.attempts.is_empty() || self.level < FeatureLevel::DEADLINES {
+                set_aside.set_cause(truncate(&tried.failure.cause, cause_bytes_max));
+            }
+            set_aside.wait(tried.failure, now);
             set_aside.loan = None;
             self.lend_on(index, id, sequence, node);
             return Ok(());
@@ -525,8 +537,7 @@ impl SetAside {
     }
 
     /// Records that the handler could not be called: this is no attempt, and the letter is tried again after a wait.
-    fn wait(&mut self, failure: &Failure, now: Timestamp, cause_bytes_max: u32) {
-        self.set_cause(truncate(&failure.cause, cause_bytes_max));
+    fn wait(&mut self, failure: &Failure, now: Timestamp) {
         (self.recorded, self.wait_ms, self.random) = (now, failure.wait_ms, failure.random);
         self.revision = self.revision.wrapping_add(1);
     }

@@ -92,7 +92,7 @@ impl State {
             Change::EditLetter(name, edit) => self.edit_letter(index, name, edit),
             Change::Edit(name, edit) => self.edit(index, name, edit),
             Change::Promote(name, promote) => self.promote(index, name, *promote),
-            Change::SetLimits(limits) => match limits.check() {
+            Change::SetLimits(limits) => match limits.check_at(self.level) {
                 Err(unfit) => Outcome::Refused(unfit.into()),
                 Ok(()) => {
                     self.limits = *limits;
@@ -196,7 +196,7 @@ impl State {
         if definition.backoff.first_ms == 0 || definition.backoff.attempts == 0 {
             return invalid(Invalid::Backoff);
         }
-        if !self.contexts.contains_key(&definition.context) {
+        if self.listed_context(definition.context).is_none() {
             return not_found(NotFound::Context(definition.context));
         }
         let head = self.head(definition.context);
@@ -232,6 +232,7 @@ impl State {
         self.names.remove(&name);
         self.processors.remove(&id);
         self.resets.remove(&id);
+        self.deadlines.remove(&id);
         self.mark_changed(index);
         Outcome::Changed(1)
     }

@@ -32,6 +32,7 @@ impl State {
             StorageChange::Erase(request) if storage.erasure(request.id).is_some() => return Outcome::Done,
             StorageChange::Erase(request) => match self.erase_refusal(request) {
                 Some(refusal) => return refusal,
+                None if self.conflicts_with_timers(request) => return OUTDATED,
                 None => self.erase(index, request),
             },
             StorageChange::Retain(context, None) => drop(storage.retention.remove(context)),
@@ -121,7 +122,7 @@ impl State {
     /// Refuses a context without events of its own.
     #[must_use]
     pub fn refusal_unless_own(&self, context: ContextId) -> Option<Outcome> {
-        let Some(known) = self.contexts.get(&context) else { return Some(not_found(NotFound::Context(context))) };
+        let Some(known) = self.listed_context(context) else { return Some(not_found(NotFound::Context(context))) };
         (!known.merges.is_empty()).then(|| invalid(Invalid::MergedContext(known.name.clone())))
     }
 

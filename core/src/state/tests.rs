@@ -18,6 +18,7 @@ mod programs;
 mod reset;
 mod reshape;
 mod restore;
+mod timers;
 mod versions;
 mod workers;
 

@@ -1,11 +1,20 @@
-//! The workers that are connected to the nodes. The segments of a remote processor follow them.
+//! The workers that are connected to the nodes. The segments of a remote processor follow them. Also the deadlines
+//! of handlers, and what follows when one is missed.
 
-use super::{State, not_found};
+use alloc::boxed::Box;
+use core::time::Duration;
+
+use super::{State, advance::Held, not_found, processor_not_found};
 use crate::{
-    command::{Outcome, RefusalReason},
+    command::{Announcement, LetterMove, Outcome, RefusalReason, WorkerChange},
     id::{LogIndex, NodeId, ProcessorId, SessionId},
+    letter::Failure,
+    processor::Stall,
     reason::NotFound,
 };
+
+/// The wait before an abandoned attempt is repeated if there is no room to set its sequence aside.
+const NO_ROOM_WAIT_MS: u32 = 60_000;
 
 impl State {
     /// Returns the nodes that have workers of a processor, each with their number.
@@ -14,27 +23,69 @@ impl State {
         counts.filter(|(_, workers)| *workers > 0)
     }
 
-    /// Records how many workers of a processor a node has.
+    /// Returns the time for one attempt, if the processor has its own.
+    #[must_use]
+    pub fn deadline(&self, processor: ProcessorId) -> Option<Duration> {
+        self.deadlines.get(&processor).map(|ms| Duration::from_millis(u64::from(*ms)))
+    }
+
+    pub(super) fn change_workers(&mut self, index: LogIndex, change: &WorkerChange) -> Outcome {
+        match change {
+            WorkerChange::Announce(node, session, id, announced) => {
+                self.announce(index, (*node, *session), *id, announced)
+            }
+            WorkerChange::Deadline { operation, processor, deadline_ms } => {
+                let last = self.operations.back().filter(|last| (last.operation, last.index) == (*operation, index));
+                if last.is_none_or(|last| matches!(last.outcome, Outcome::Refused(_))) {
+                    return Outcome::Changed(0);
+                }
+                let Some(id) = self.id_of(processor) else { return processor_not_found(processor) };
+                self.changed = index;
+                Outcome::Changed(u64::from(self.deadlines.insert(id, *deadline_ms) != Some(*deadline_ms)))
+            }
+        }
+    }
+
+    /// Gives a claim a new epoch after an attempt under it was abandoned, unless it has one already. P5 depends on
+    /// this: the next attempt may overlap with the abandoned one, and a database can tell them apart only by epoch.
+    /// This is applied last, because the tokens and letters of the same command depend on the epoch that ends here.
+    pub(super) fn renew_abandoned(&mut self, index: LogIndex, id: ProcessorId, letter: &LetterMove, held: &Held) {
+        let LetterMove::Renew { segment, epoch } = letter else { return };
+        let Some(processor) = self.processors.get_mut(&id) else { return };
+        if let Some(share) = processor.segments.get_mut(segment).filter(|share| share.claim.epoch == *epoch) {
+            share.claim.renew(self.issued.next_epoch(), index);
+            // The owner forgets its refused letter with the epoch, and would try the event again at once.
+            if let Some(&position) = held.get(segment) {
+                let cause = "its handler did not answer, and no more can be set aside (sequences_max)".into();
+                let failure = Failure { attempt: 0, cause, wait_ms: NO_ROOM_WAIT_MS, random: 0, last: false };
+                share.stalled = Some(Box::new(Stall { position, failure, recorded: self.recorded }));
+            }
+            processor.changed = index;
+            self.mark_changed(index);
+        }
+    }
+
+    /// Records which workers of a processor a node has.
     pub(super) fn announce(
         &mut self,
         index: LogIndex,
         (node, session): (NodeId, SessionId),
         id: ProcessorId,
-        workers: u16,
+        announced: &Announcement,
     ) -> Outcome {
         let is_first = self.workers(id).next().is_none();
         let Some(live) = self.sessions.get_mut(&node).filter(|live| live.session == session) else {
             return Outcome::Refused(RefusalReason::Fenced);
         };
         let Some(processor) = self.processors.get_mut(&id) else { return not_found(NotFound::ProcessorNumber(id)) };
-        if u32::from(workers) > live.workers(id) {
+        if u32::from(announced.workers) > live.workers(id) {
             for share in processor.segments.values_mut() {
                 share.claim.admit_again(node);
                 // The back-off has grown for lack of a worker, and the next owner has one.
                 share.stalled.iter_mut().filter(|_| is_first).for_each(|stall| stall.failure.wait_ms = 0);
             }
         }
-        live.set_workers(id, workers.into(), |other| self.processors.contains_key(&other));
+        live.announce(id, announced, |other| self.processors.contains_key(&other));
         self.mark_changed(index);
         Outcome::Done
     }

@@ -1,13 +1,13 @@
 //! The settings, inputs, effects, reports and status of a worker.
 
-use alloc::{string::String, sync::Arc, vec::Vec};
+use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use core::time::Duration;
 
 use super::sequences::SetAsideSequences;
 use crate::{
     backoff::Backoff,
+    command::Output,
     command::{LetterMove, Right},
-    event::Event,
     id::{Epoch, Position, SegmentId},
     letter::{Found, SequenceKey},
     processor::OnError,
@@ -124,6 +124,9 @@ pub enum FaultKind {
     NoHandler,
     /// The event was not handled, because an earlier one of its sequence failed in the same run.
     Left,
+    /// Like `Unable`, but a later event of the run is done, so that the segment cannot wait with this one. It becomes a
+    /// letter that has used no attempt.
+    Deferred,
 }
 
 impl FaultKind {
@@ -136,7 +139,7 @@ impl FaultKind {
 
 /// Events that a handler emitted, each with the position of the event that it handled. They travel with the result of
 /// their run or try: letters of two components may have the same position.
-pub type EmittedFor = Vec<(Position, Vec<Event>)>;
+pub type EmittedFor = Vec<(Position, Output)>;
 
 /// An input of a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -166,6 +169,9 @@ pub enum Input<T> {
         /// What the handler emitted for the last one, if it handled that.
         emitted: EmittedFor,
     },
+    /// This [`Ran`](Self::Ran) or [`Tried`](Self::Tried), after which a handler may still run: it has missed its
+    /// deadline, or its connection has broken.
+    Abandoned(Box<Self>),
     /// The log was read for letters of a sequence.
     Listed {
         /// The sequence.
@@ -191,6 +197,14 @@ pub enum Input<T> {
     Drain,
     /// A requested time is reached.
     Woken,
+}
+
+impl<T> Input<T> {
+    /// Returns the result in an [`Abandoned`](Self::Abandoned); any other input as it is.
+    #[must_use]
+    pub fn result(&self) -> &Self {
+        if let Self::Abandoned(result) = self { result } else { self }
+    }
 }
 
 /// The most letters that are tried one after the other before the log learns of them.
@@ -266,8 +280,8 @@ pub struct Emitted {
     pub position: Position,
     /// If it was a letter, its sequence and the right to change it.
     pub letter: Option<(Right, SequenceKey)>,
-    /// The emitted events.
-    pub events: Vec<Event>,
+    /// What the handler emitted.
+    pub output: Output,
 }
 
 /// The phase of a worker that is paused because too many sequences fail.

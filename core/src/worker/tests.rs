@@ -1,5 +1,6 @@
 //! A worker alone: inputs and expected effects. Random orders are tested with its coordinator.
 
+mod abandoned;
 mod stalls;
 
 use std::{format, string::String, time::Duration, vec, vec::Vec};
@@ -109,6 +110,7 @@ fn describe(report: &Report) -> Vec<String> {
             format!("stall {position} {} {}", failure.attempt, failure.wait_ms)
         }
         LetterMove::Resume { position, .. } => format!("resume {position}"),
+        LetterMove::Renew { epoch, .. } => format!("renew {epoch}"),
         LetterMove::Return { sequence, .. } => format!("return {}", sequence.name),
         LetterMove::List { sequence, found, .. } => format!("list {} of {}", found.len(), sequence.name),
     });
@@ -232,6 +234,8 @@ fn p6_an_event_whose_handler_cannot_be_called_becomes_no_letter() {
         worker.step(T0, Input::Feed(vec![work(0, "a"), work(1, "b")]));
         let mut now = T0;
         for (attempt, wait) in [(1, 1_000), (2, 2_000), (3, 4_000)] {
+            // Only if the segment stops does the handler see this number.
+            let attempt = if on_error == OnError::Stop { 0 } else { attempt };
             let effects = worker.step(now, ran(0, unable()));
             assert_eq!(
                 (describe(&report(&effects)), runs(&effects)),
@@ -510,13 +514,13 @@ fn p5_what_two_components_emit_for_one_event_is_kept_apart() {
     assert_eq!(worker.step(T0, Input::SetAside { settled: 0, sequences }).len(), 2);
     let event = |kind: &str| Event { kind: kind.into(), ..Event::default() };
     for (nth, letter) in letters.iter().enumerate() {
-        let emitted = vec![(Position(4), vec![event(&format!("e{nth}"))])];
+        let emitted = vec![(Position(4), vec![event(&format!("e{nth}"))].into())];
         let result = Input::Tried { sequence: letter.clone(), positions: vec![Position(4)], fault: None, emitted };
-        let [Emitted { position, letter: Some((_, sequence)), events }] = &report(&worker.step(T0, result)).emitted[..]
+        let [Emitted { position, letter: Some((_, sequence)), output }] = &report(&worker.step(T0, result)).emitted[..]
         else {
             panic!("one event is emitted for each")
         };
-        assert_eq!((*position, sequence, &events[0].kind), (Position(4), letter, &format!("e{nth}")));
+        assert_eq!((*position, sequence, &output.events[0].kind), (Position(4), letter, &format!("e{nth}")));
     }
 }
 
@@ -565,7 +569,7 @@ fn a_worker_that_is_drained_does_not_pass_an_event_that_blocks_its_segment() {
     let mut worker = worker(OnError::SetAside);
     worker.step(T0, Input::Feed(vec![work(0, "a"), work(1, "b"), work(2, "c")]));
     worker.step(T0, Input::Drain);
-    let emitted = [0, 2].map(|at| (Position(at), vec![Event::default()])).into();
+    let emitted = [0, 2].map(|at| (Position(at), vec![Event::default()].into())).into();
     let effects = worker.step(T0, Input::Ran { handled: 1, fault: unable(), later: vec![None], emitted });
     let report = report(&effects);
     let emitted: Vec<_> = report.emitted.iter().map(|emitted| emitted.position.0).collect();

@@ -2,7 +2,7 @@
 replicas: 3
 image:
   repository: evener
-  tag: "0.2.0"
+  tag: "0.3.0"
   pullPolicy: IfNotPresent
 # The persistent volume of each node.
 storage: 20Gi
@@ -80,7 +80,7 @@ s3:
 axon:
   enabled: false
   port: 8124
-# Each is a Deployment of `evener bridge`. docs/kubernetes.md lists the fields. For example
+# Each is a Deployment of `evener bridge`. docs/reference/chart.md lists the fields. For example
 #   bridges: [{ name: orders-out, direction: out, url: "kafka://kafka:9092", topic: orders, tokenSecret: orders-out }]
 bridges: []
 networkPolicy:
@@ -112,7 +112,7 @@ backup:
   podAnnotations: {}
 restore:
   # A PersistentVolumeClaim with backups, or that of a stopped node. While it is set, the release has no nodes, and a
-  # job restores the volume of the first one. See docs/kubernetes.md.
+  # job restores the volume of the first one. See docs/operate/kubernetes.md.
   claim: ""
   # A backup on that volume, or a directory of scheduled backups, of which the newest is taken.
   path: ""

@@ -55,7 +55,7 @@ impl PlatformService for Control {
         &self,
         request: Request<ClientIdentification>,
     ) -> Result<Response<PlatformInfo>, Status> {
-        Session::of(&request).await?;
+        Session::of_control(&request).await?;
         let locating = async {
             loop {
                 match self.hosting.locate().await {
@@ -77,7 +77,7 @@ impl PlatformService for Control {
         &self,
         request: Request<Streaming<PlatformInboundInstruction>>,
     ) -> Result<Response<Self::OpenStreamStream>, Status> {
-        let session = Session::of(&request).await?;
+        let session = Session::of_control(&request).await?;
         check_streams(self.streams.len())?;
         let (control, (outbound, mut messages)) = (self.clone(), mpsc::channel(OUTBOUND_MESSAGES_MAX));
         self.streams.spawn(async move {
@@ -104,11 +104,13 @@ impl Control {
         outbound: &Outbound,
         instance: &mut Option<Arc<Instance>>,
     ) -> Result<(), Status> {
-        let mut may_report = true;
+        let (mut may_report, mut _registration) = (true, None);
         while let Some(PlatformInboundInstruction { request, instruction_id }) = inbound.message().await? {
             let is_supported = !matches!(request, None | Some(FromClient::SubscribeTopologyChanges(_)));
             match (request, &*instance) {
                 (Some(FromClient::Register(client)), None) => {
+                    _registration =
+                        Some(session.refusals.register(session.caller().connection(), &client.component_name));
                     *instance = Some(self.processors.connect(Instance::new(session.context_name(), client, outbound)));
                 }
                 (Some(FromClient::EventProcessorInfo(info)), Some(from)) if may_report => {

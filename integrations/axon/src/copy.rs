@@ -3,6 +3,7 @@
 //! Each append has the condition that the destination ends where its first event belongs. So the head of the
 //! destination is the progress, and another writer stops the copy instead of shifting its positions.
 
+mod snapshots;
 mod source;
 
 use std::{sync::Arc, time::Duration};
@@ -27,7 +28,7 @@ use crate::{
 use source::Source;
 
 /// Each event of an append may belong to another aggregate, whose revision is a condition.
-const BATCH_EVENTS_MAX: usize = Limits::DEFAULT.conditions_max as usize;
+const BATCH_EVENTS_MAX: usize = Limits::SMALL.conditions_max as usize;
 const RECONNECT_WAIT: Duration = Duration::from_secs(1);
 
 /// A copy of all events of a context. It resumes where an earlier one has stopped.
@@ -41,6 +42,8 @@ pub struct Migration {
     pub is_dcb: bool,
     /// Makes the copy wait for new events, and record its position in the destination under this name.
     pub follow: Option<String>,
+    /// Whether the latest snapshot of each aggregate is copied, once the copy has caught up. That is the default.
+    pub has_snapshots: bool,
 }
 
 /// What a copy reports while it runs.
@@ -51,13 +54,17 @@ pub enum Progress {
     Reached(Position),
     /// A store is unavailable, and the copy will try again.
     Waiting(ApiError),
+    /// So many snapshots have been copied.
+    Snapshots(u64),
+    /// The destination has refused a snapshot, which the application can take again.
+    SnapshotLeftOut(ApiError),
 }
 
 impl Migration {
     /// Creates a copy of the events that a context of aggregates has now.
     #[must_use]
     pub fn new(source: Channel, destination: Arc<dyn EventStore>) -> Self {
-        Self { source, destination, into: None, is_dcb: false, follow: None }
+        Self { source, destination, into: None, is_dcb: false, follow: None, has_snapshots: true }
     }
 
     /// Copies the events. A copy that follows its source returns only with an error.
@@ -65,11 +72,11 @@ impl Migration {
     /// # Errors
     /// If the destination has other events, or refuses one. What was copied until then stays.
     pub async fn run(&self, report: impl Fn(Progress)) -> Result<Copied, ApiError> {
-        let connection = &self.source.connection;
+        let (connection, mut needs_snapshots) = (&self.source.connection, self.has_snapshots && !self.is_dcb);
         loop {
             let version = connection.credentials_version();
             let may_repeat = |error: &ApiError| error.may_repeat() || connection.has_replaced(version, error);
-            match self.resume(&report).await {
+            match self.resume(&mut needs_snapshots, &report).await {
                 Err(error) if self.follow.is_some() && may_repeat(&error) => {
                     report(Progress::Waiting(error));
                     tokio::time::sleep(RECONNECT_WAIT).await;
@@ -79,7 +86,7 @@ impl Migration {
         }
     }
 
-    async fn resume(&self, report: impl Fn(Progress)) -> Result<Copied, ApiError> {
+    async fn resume(&self, needs_snapshots: &mut bool, report: impl Fn(Progress)) -> Result<Copied, ApiError> {
         let mut source = Source::new(self.source.clone(), self.is_dcb);
         let (end, start) = (source.head().await?, self.destination.head(self.context()).await?);
         if start > end {
@@ -95,9 +102,15 @@ impl Migration {
         }
         let (mut next, mut batches) = (start, events.ready_chunks(BATCH_EVENTS_MAX));
         report(Progress::Reached(next));
-        while (self.follow.is_some() || next < end)
-            && let Some(batch) = batches.next().await
-        {
+        loop {
+            if next >= end && *needs_snapshots {
+                snapshots::copy(&self.source, &*self.destination, self.context(), &report).await?;
+                *needs_snapshots = false;
+            }
+            if next >= end && self.follow.is_none() {
+                break;
+            }
+            let Some(batch) = batches.next().await else { break };
             next = self.store(next, batch.into_iter().collect::<Result<_, _>>()?).await?;
             report(Progress::Reached(next));
         }
@@ -135,10 +148,10 @@ impl Migration {
         batch.request.conditions.push(Condition { criteria: Criteria::ANY, marker: at });
         batch.request.tracking = self.follow.clone().map(|source| Tracking { source, position });
         let mut answer = self.destination.append(batch.request.clone()).await;
-        if batch.renew_taken_ids(&answer, at) {
-            answer = self.destination.append(batch.request).await;
+        if batch.renew_taken_ids(&answer, Some(at)) {
+            answer = self.destination.append(batch.request.clone()).await;
         }
-        match answer? {
+        match answer.map_err(|error| batch.explained(error))? {
             appended if appended.first == at => Ok(appended.next),
             appended => Err(diverged(format!("the destination has the event at position {}", appended.first))),
         }

@@ -12,9 +12,16 @@ use tonic::{Code, Status, metadata::MetadataValue};
 /// Clients accept 8 KiB of trailers, in which a byte of the description may take three.
 const DESCRIPTION_BYTES_MAX: usize = 2_000;
 
+/// Clients compare the descriptions of conflicts with Axon Server's, so those have no additions.
+const CONDITION_NOT_MET: &str =
+    "io.axoniq.axonserver.eventstore.api.ConsistencyConditionException: Consistency condition is not met.";
+
 /// Returns a status with one of Axon's codes, such as `AXONIQ-2000`.
 pub(crate) fn coded(code: Code, axon_code: &'static str, message: impl Display) -> Status {
-    let description = format!("[{axon_code}] {message}");
+    described(code, axon_code, &format!("[{axon_code}] {message}"))
+}
+
+fn described(code: Code, axon_code: &'static str, description: &str) -> Status {
     let mut status = Status::new(code, &description[..description.floor_char_boundary(DESCRIPTION_BYTES_MAX)]);
     status.metadata_mut().insert("axoniq-errorcode", MetadataValue::from_static(axon_code));
     status
@@ -24,8 +31,8 @@ pub(crate) fn coded(code: Code, axon_code: &'static str, message: impl Display) 
 pub(crate) fn status(error: &ApiError) -> Status {
     let hint = &*error.hint;
     let (code, axon_code, hint) = match error.class {
-        _ if error.is(&codes::REVISION) => (Code::OutOfRange, "AXONIQ-2000", "load the aggregate again, and retry"),
-        _ if error.is(&codes::CONDITION) => (Code::Cancelled, "AXONIQ-2000", "source the events again, and retry"),
+        _ if error.is(&codes::REVISION) => return coded(Code::OutOfRange, "AXONIQ-2000", &error.message),
+        _ if error.is(&codes::CONDITION) => return described(Code::Cancelled, "AXONIQ-2000", CONDITION_NOT_MET),
         _ if error.is(&codes::ERASED) => {
             (Code::FailedPrecondition, "AXONIQ-0001", "what depends on it cannot be loaded")
         }

@@ -19,14 +19,21 @@ const SESSION_WAIT: Duration = Duration::from_secs(2);
 /// See the [module](self).
 pub(crate) struct Hosting {
     pub node: Applications,
+    /// Whether applications are moving to the next host, and still get calls from this one.
+    pub is_moving: watch::Sender<bool>,
     since: watch::Sender<Option<Instant>>,
+    /// Whether applications may stay. That lasts into the handover.
+    is_open: watch::Sender<bool>,
+    /// The other node that was the host last.
+    other: parking_lot::Mutex<Option<String>>,
     /// When this node was last known to be the host. The lock also orders the checks.
     confirmed: Mutex<Instant>,
 }
 
 impl Hosting {
     pub(crate) fn new(node: Applications) -> Self {
-        Self { node, since: watch::Sender::new(None), confirmed: Mutex::new(Instant::now()) }
+        let (is_moving, since, is_open, other) = Default::default();
+        Self { node, is_moving, since, is_open, other, confirmed: Mutex::new(Instant::now()) }
     }
 
     /// Returns since when this node is the host, if it is.
@@ -34,10 +41,18 @@ impl Hosting {
         *self.since.borrow()
     }
 
+    /// Returns the other node that was the host last.
+    pub(crate) fn other(&self) -> Option<String> {
+        self.other.lock().clone()
+    }
+
     /// Returns the host according to the applied state.
     pub(crate) async fn refresh(&self) -> Host {
         let mut confirmed = self.confirmed.lock().await;
         let host = self.node.host().await;
+        if let Host::Other { node, .. } = &host {
+            *self.other.lock() = Some(node.clone());
+        }
         let since = match host {
             Host::Here => {
                 *confirmed = Instant::now();
@@ -49,6 +64,7 @@ impl Hosting {
         if since != self.since() {
             tracing::info!(?host, "the host of Axon applications has changed");
             self.since.send_replace(since);
+            self.is_open.send_if_modified(|is_open| since.is_some() && !std::mem::replace(is_open, true));
         }
         host
     }
@@ -67,9 +83,20 @@ impl Hosting {
         self.since().map(drop).ok_or_else(moved)
     }
 
-    /// Waits until this node is not the host.
-    pub(crate) async fn ended(&self) {
+    /// Waits until this node is no longer the host, and has not dismissed its applications yet.
+    pub(crate) async fn resigned(&self) {
+        let _ = self.is_open.subscribe().wait_for(|is_open| *is_open).await;
         let _ = self.since.subscribe().wait_for(Option::is_none).await;
+    }
+
+    /// Sends the applications away, unless this node is the host again.
+    pub(crate) fn dismiss(&self) {
+        self.is_open.send_modify(|is_open| *is_open = self.since().is_some());
+    }
+
+    /// Waits until the applications must leave.
+    pub(crate) async fn ended(&self) {
+        let _ = self.is_open.subscribe().wait_for(|is_open| !is_open && self.since().is_none()).await;
     }
 
     /// Waits until the applications have had the time to leave.

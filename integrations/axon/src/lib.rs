@@ -6,26 +6,31 @@
 #[doc(hidden)]
 pub mod proto;
 
+mod bounds;
 mod error;
 mod overruns;
+mod refusals;
 mod service;
 mod session;
 
 mod channel;
 mod mapping;
 
+mod contexts;
 mod copy;
 #[cfg(feature = "testing")]
 #[doc(hidden)]
 pub mod fuzz;
 mod store;
+mod streams;
 
 mod ack;
-mod bounds;
 mod hosting;
 
 mod bus;
 mod processors;
+
+mod handover;
 
 mod control;
 mod routing;

@@ -27,3 +27,7 @@ pub mod event {
 pub mod query {
     include!("generated/io.axoniq.axonserver.grpc.query.rs");
 }
+
+pub mod streams {
+    include!("generated/io.axoniq.axonserver.grpc.streams.rs");
+}

@@ -2,11 +2,31 @@
 
 use std::time::Duration;
 
-use axum::{Extension, http::Uri, middleware::map_response, response::Response};
-use evener::{node::NodeBuilder, protocol::Protocol};
+use axum::{
+    Extension,
+    body::Body,
+    extract::Request,
+    middleware::{Next, from_fn},
+    response::Response,
+};
+use evener::{
+    node::NodeBuilder,
+    protocol::{Caller, Protocol},
+};
 use tonic::{Code, Status};
 
-use crate::{error, overruns::Overruns, routing, session::TOKEN_HEADER, store};
+use crate::{
+    contexts, error,
+    overruns::Overruns,
+    proto::{
+        admin::context_admin_service_server::ContextAdminServiceServer,
+        streams::persistent_stream_service_server::PersistentStreamServiceServer,
+    },
+    refusals::Refusals,
+    routing, service,
+    session::TOKEN_HEADER,
+    store, streams,
+};
 
 /// An application has one connection, on which each pending command and each subscription query is a call. If they
 /// used up all calls, their handlers could not load aggregates, so the buses refuse overload well below this.
@@ -35,21 +55,30 @@ pub fn enable(builder: NodeBuilder) -> NodeBuilder {
     protocol.retry_time = RETRY_TIME;
     protocol.status = error::status;
     builder.protocol(protocol, |node, advertised| {
-        let routes = store::routes().merge(routing::routes(node, advertised));
-        routes.layer(Extension(Overruns::default())).layer(map_response(explained)).fallback(unimplemented)
+        let refusals = Refusals::default();
+        store::routes()
+            .merge(routing::routes(node, advertised, refusals.clone()))
+            .merge(service::routes(PersistentStreamServiceServer::new(streams::Service::default())))
+            .merge(service::routes(ContextAdminServiceServer::new(contexts::Service)))
+            .fallback(async || Status::unimplemented("").into_http::<Body>())
+            .layer(from_fn(explained))
+            .layer((Extension(Overruns::default()), Extension(refusals)))
     })
 }
 
-/// Adds the message that a generated service omits for an unknown method.
-async fn explained(uri: Uri, response: Response) -> Response {
-    match Status::from_header_map(response.headers()) {
-        Some(status) if status.code() == Code::Unimplemented && status.message().is_empty() => unimplemented(uri).await,
-        _ => response,
+/// Records a call that is not implemented, and adds the message that a generated service omits for an unknown method.
+async fn explained(refusals: Extension<Refusals>, caller: Extension<Caller>, request: Request, next: Next) -> Response {
+    let uri = request.uri().clone();
+    let response = next.run(request).await;
+    let Some(status) = Status::from_header_map(response.headers()).filter(|it| it.code() == Code::Unimplemented) else {
+        return response;
+    };
+    let (method, alternatives) =
+        (uri.path().rsplit('.').next().unwrap_or_default(), "docs/integrate/axon.md lists the alternatives");
+    refusals.record(caller.connection(), method, &format!("Evener does not implement it; {alternatives}"));
+    if !status.message().is_empty() {
+        return response;
     }
-}
-
-async fn unimplemented(uri: Uri) -> Response {
-    let method = uri.path().rsplit('.').next().unwrap_or_default();
-    let message = format!("Evener does not implement {method}; docs/axon.md in its manual lists the alternatives");
-    error::coded(Code::Unimplemented, "AXONIQ-1002", message).into_http()
+    error::coded(Code::Unimplemented, "AXONIQ-1002", format!("Evener does not implement {method}; {alternatives}"))
+        .into_http()
 }

@@ -37,7 +37,7 @@ const PARTITION_KEY: &str = "partitionkey";
 const KEY_BYTES_MAX: usize = 512;
 const KEY_PREFIX_BYTES: usize = 200;
 /// The size of a compressed CloudEvent after decompression: more than the largest event takes in JSON.
-const INFLATED_BYTES_MAX: usize = 2 << 20;
+const INFLATED_BYTES_MAX: usize = 8 << 20;
 
 /// How a message carries an event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,10 +1,12 @@
 //! Stores messages in order. Every event has an id that a repetition gets again, so all steps can be repeated.
 
+use std::collections::BTreeSet;
+
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener::{
     ContextId, Node, RawEvent,
     codes::{self, Code},
-    error::ApiError,
+    error::{ApiError, StoredId},
     integration::cloudevent,
     stores::EventStore,
 };
@@ -87,12 +89,9 @@ impl Inbox {
         while let Some(batch) = batches.pop() {
             let last = batch.last().expect("a batch is never empty");
             let tracking = tracked.map(|name| (name, last.next));
-            let outcome = if let [only] = batch {
-                self.store_one(&only.message, tracking).await?
-            } else {
-                let fit = *self.fit.lock();
-                let events = batch.iter().map(|received| received.message.event(&self.defaults, fit)).collect();
-                self.try_append(events, tracking).await?
+            let outcome = match batch {
+                [only] => self.store_one(&only.message, tracking).await?,
+                _ => self.store_batch(batch, tracking).await?,
             };
             match (outcome, batch.split_at(batch.len() / 2)) {
                 (Ok(is_new), _) => recorded = is_new.then_some(last.next).or(recorded),
@@ -101,6 +100,30 @@ impl Inbox {
             }
         }
         Ok(recorded)
+    }
+
+    /// Stores messages in one append, without those that are stored already, as after a redelivery.
+    async fn store_batch(&self, batch: &[Received], tracking: Option<(&str, u64)>) -> Result<Outcome, ApiError> {
+        let fit = *self.fit.lock();
+        let events = || batch.iter().map(|it| it.message.event(&self.defaults, fit)).collect::<Result<Vec<_>, _>>();
+        let refused = match events() {
+            Err(reason) => return Ok(Err(reason)),
+            Ok(events) => match self.append(events, tracking).await {
+                Err(error) if error.is(&codes::PARTLY_STORED) => error,
+                appended => return outcome_of(appended),
+            },
+        };
+        // An older server names no source, and an id alone may be that of another event.
+        let name = |it: &StoredId| Some((it.source.clone()?, it.given.clone().unwrap_or_else(|| it.id.to_string())));
+        let stored: BTreeSet<_> = refused.conflict.iter().flat_map(|it| &it.stored).filter_map(name).collect();
+        // They are made again, so that the usual batch is not copied.
+        let Ok(mut new) = events() else { return outcome_of(Err(refused)) };
+        new.retain(|event| event.given_id.clone().is_none_or(|id| !stored.contains(&(event.source.clone(), id))));
+        match new.len() {
+            0 => Ok(Ok(false)),
+            count if count == batch.len() => outcome_of(Err(refused)),
+            _ => outcome_of(self.append(new, tracking).await),
+        }
     }
 
     /// Stores one message, and changes its event no more than the limits of the cluster require.
@@ -120,25 +143,16 @@ impl Inbox {
                 continue;
             }
             tried.push(event.clone());
-            outcome = self.try_append(event.map(|event| vec![event]), tracking).await?;
+            outcome = match event {
+                Ok(event) => outcome_of(self.append(vec![event], tracking).await)?,
+                Err(reason) => Err(reason),
+            };
             if outcome.is_ok() {
                 *self.fit.lock() = fit;
                 break;
             }
         }
         Ok(outcome)
-    }
-
-    async fn try_append(
-        &self,
-        events: Result<Vec<RawEvent>, String>,
-        tracking: Option<(&str, u64)>,
-    ) -> Result<Outcome, ApiError> {
-        let Ok(events) = events else { return Ok(events.map(|_| false)) };
-        match self.append(events, tracking).await {
-            Err(error) if CAUSED_BY_EVENTS.iter().any(|code| error.is(code)) => Ok(Err(error.message)),
-            appended => appended.map(Ok),
-        }
     }
 
     pub(crate) async fn position(&self, tracked: &str) -> Result<Option<u64>, ApiError> {
@@ -197,6 +211,14 @@ impl Inbox {
     }
 }
 
+/// Separates the refusals that events cause from other errors.
+fn outcome_of(appended: Result<bool, ApiError>) -> Result<Outcome, ApiError> {
+    match appended {
+        Err(error) if CAUSED_BY_EVENTS.iter().any(|code| error.is(code)) => Ok(Err(error.message)),
+        appended => appended.map(Ok),
+    }
+}
+
 /// Returns the stream with the rejected messages of a bridge.
 pub(crate) fn rejected_stream(bridge: &str) -> String {
     format!("{bridge}-rejected")
@@ -214,4 +236,34 @@ pub(crate) fn to_json(message: &Message) -> Value {
         json["original"] = json!({"base64": BASE64_STANDARD.encode(original)});
     }
     json
+}
+
+#[cfg(test)]
+mod tests {
+    use evener::{Criteria, engine::ask};
+
+    use super::*;
+
+    fn received(next: u64) -> Received {
+        let (id, body) = (format!("m{next}"), Some(next.to_string().into_bytes()));
+        Received { message: Message { id, kind: "sent".into(), body, ..Message::default() }, next }
+    }
+
+    #[tokio::test]
+    async fn messages_among_redelivered_ones_are_stored_in_one_append() {
+        let node = Node::ephemeral().start().await.unwrap();
+        let inbox = Inbox::new(&node, ContextId::DEFAULT, "in", Defaults { source: "/queue".into(), kind: None });
+        let (even, all) = ((1..=50).map(|nth| 2 * nth), 1..=100);
+        inbox.store(&even.clone().map(received).collect::<Vec<_>>(), None).await.unwrap();
+        let applied = async || node.get(ask::Status).await.unwrap().applied;
+        let (before, batch) = (applied().await, all.clone().map(received).collect::<Vec<_>>());
+        assert_eq!(inbox.store(&batch, Some("queue")).await.unwrap(), Some(100));
+        assert!(applied().await < before + 10, "the 50 new messages do not have an entry each");
+        assert_eq!(inbox.position("queue").await.unwrap(), Some(100));
+
+        assert_eq!(inbox.store(&batch, None).await.unwrap(), None);
+        let stored = node.read(Criteria::ANY).await.unwrap().events;
+        let ids: Vec<_> = stored.iter().map(|stored| stored.event.given_id.clone().unwrap()).collect();
+        assert_eq!(ids, even.chain(all.step_by(2)).map(|nth| format!("m{nth}")).collect::<Vec<_>>());
+    }
 }

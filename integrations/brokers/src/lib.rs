@@ -1,7 +1,7 @@
 //! Bridges between Evener and Kafka or AMQP 0-9-1 brokers, as `evener bridge` runs them.
 //!
 //! [`Outbound`] publishes events at least once, in the order of each sequence. [`Inbound`] stores messages as events.
-//! The manual's page `docs/brokers.md` has the formats and guarantees.
+//! The manual's page `docs/reference/bridges.md` has the formats.
 //!
 //! This crate builds librdkafka, which needs `make`, a C++ compiler, `pkg-config` and the headers of OpenSSL.
 //!

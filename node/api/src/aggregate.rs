@@ -8,7 +8,7 @@ mod decision;
 mod several;
 mod snapshots;
 
-pub use decision::{Decision, DecisionError};
+pub use decision::{Decision, DecisionError, Timed};
 pub use several::{Decide, States};
 #[doc(hidden)]
 pub use snapshots::{Format, Unsaved};

@@ -82,9 +82,9 @@ codes! {
          their values have been encoded, so that a value may contain a comma.";
     BODY_TOO_LARGE = "EV0102" Invalid 413 "the body of a request is larger than the server accepts",
         "send fewer events in one request, and large payloads by reference",
-        "The length is checked before anything is read. One event may be up to 1,000,000 bytes (`event_bytes_max`), as \
-         may all events of an append together (`append_bytes_max`); the JSON of an append may be up to 4 MiB, and that \
-         of a batch of appends up to 16 MiB.";
+        "The length is checked before anything is read. `event_bytes_max` limits one event, and `append_bytes_max` \
+         all events of an append together; the JSON of an append may be up to 8 MiB, and that of a batch of appends up \
+         to 16 MiB.";
     NO_SUCH_ROUTE = "EV0103" Invalid 404 "there is no such route",
         "see GET /openapi.json for all routes",
         "The server has no such route: the path may be misspelt, or belong to a newer version than the \
@@ -507,7 +507,7 @@ codes! {
         "The demo compares the acknowledgements of its load, the events read back from each node, and what \
          the handlers wrote into their own files. These do not agree.";
     HARNESS = "EV0902" Refused 500 "the demo or the benchmark could not be run",
-        "check the nodes' logs in the directory that the message names, and run it again on an idle machine",
+        "correct what the message names, or try an idle machine; a directory that it names has the nodes' logs",
         "Nodes are started as child processes on free ports of the loopback address, in a temporary directory \
          (`TMPDIR`). If that is full or slow, or the machine is busy, they may not be ready in time. The \
          message names what failed.";

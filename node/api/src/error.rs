@@ -311,7 +311,7 @@ impl From<RefusalReason> for ApiError {
         };
         let error = Self::new(code, describe::refusal_reason(&why));
         match why {
-            RefusalReason::Invalid(Invalid::ContextWithEvents { .. }) => error.hint(
+            RefusalReason::Invalid(Invalid::ContextWithEvents { .. } | Invalid::ContextWithTimers(_)) => error.hint(
                 "to erase them permanently, add --erase-events, or send POST /erasures with \"delete_context\": true",
             ),
             _ => error,

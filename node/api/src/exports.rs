@@ -1,6 +1,6 @@
 //! The names that `evener` and `evener-client` take from this crate.
 
-pub use crate::aggregate::{Aggregate, Decision, DecisionError, Snapshots};
+pub use crate::aggregate::{Aggregate, Decision, DecisionError, Snapshots, Timed};
 pub use crate::api::{Erased, history::History};
 #[doc(inline)]
 pub use crate::client::Credentials;
@@ -8,8 +8,9 @@ pub use crate::event::LogEvent;
 #[doc(hidden)]
 pub use crate::handler::Every;
 pub use crate::handler::{
-    Attempt, Batch, Bincode, Claim, Codec, CodecError, Component, DurationExt, Emit, Error, Event, FromDelivery, Meta,
-    Outcome, Processor, Protobuf, Raw, RawBytes, ReplayContext, Replaying, Reset, Result, State, Tagged, tag_of,
+    Attempt, Batch, Bincode, Claim, Codec, CodecError, Component, Deadline, DurationExt, Emit, Error, Event,
+    FromDelivery, Meta, Outcome, Processor, Protobuf, Raw, RawBytes, ReplayContext, Replaying, Reset, Result, State,
+    Tagged, Timer, tag_of,
 };
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use crate::handler::{Checkpoint, CheckpointDatabase, HasPool};
@@ -25,7 +26,7 @@ pub use crate::{aggregate, codes, error, event, handler, status};
 #[doc(hidden)]
 pub use crate::{
     client, cloudevent,
-    model::{definition, definition_edit, promotion, reset, sequencing, start},
+    model::{deadline, definition, definition_edit, promotion, reset, sequencing, start},
     text::{json_text, masking, printable},
     trace, wire,
 };

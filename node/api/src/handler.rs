@@ -10,7 +10,9 @@ mod event;
 mod payload;
 #[doc(hidden)]
 pub mod tags;
+mod timer;
 
+mod deadline;
 mod delivery;
 
 #[doc(hidden)]
@@ -18,6 +20,7 @@ pub mod checkpoint;
 mod emit;
 mod error;
 mod extract;
+mod own_stream;
 
 mod batch;
 mod codec;
@@ -58,12 +61,15 @@ pub use codec::{Bincode, Codec, CodecError, Protobuf, RawBytes};
 #[doc(hidden)]
 pub use codec::{EncodedPayload, encode_with};
 pub use context_ref::ContextRef;
+pub use deadline::Deadline;
+#[doc(hidden)]
+pub use deadline::{Timing, missed};
 pub use delivery::{CAUSE_BYTES_MAX, Delivery, Row, Runner, SequenceNames, Verdict};
 #[doc(hidden)]
 pub use delivery::{MissingComponent, cause};
 pub use emit::Emit;
 #[doc(hidden)]
-pub use emit::EmittedEvents;
+pub use emit::{EmittedEvents, TimerSink};
 /// Deprecated: the former name of [`DurationExt`].
 // A second trait would make `30.secs()` ambiguous, and `#[deprecated]` has no effect on a re-export.
 #[doc(hidden)]
@@ -80,6 +86,8 @@ pub use incomplete::Incomplete;
 #[doc(hidden)]
 pub use letters::{LetterHost, Letters, NextLetter};
 #[doc(hidden)]
+pub use own_stream::{Loader, OwnStream, OwnStreams};
+#[doc(hidden)]
 pub use pool::{Handlers, Running};
 pub use processor::{Component, Processor, Ready, SEGMENTS};
 pub use reset::{FromState, Reset};
@@ -90,6 +98,7 @@ pub use sequence_lock::{SequenceGuard, SequenceLocks};
 #[doc(hidden)]
 pub use spans::Spans;
 pub use tags::{Tagged, tag_of};
+pub use timer::Timer;
 pub(crate) use watch::HandlerTimer;
 #[doc(hidden)]
 pub use watch::{BlockedThread, HandlerWatch};

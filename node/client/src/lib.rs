@@ -17,5 +17,5 @@ pub use evener_node::*;
 #[doc(inline)]
 pub use {
     evener_api::{api as engine, exports::*, settings},
-    evener_handles::{Node, node, prelude},
+    evener_handles::{Node, Process, node, prelude},
 };

@@ -8,4 +8,4 @@ pub mod node;
 pub mod prelude;
 pub mod stores;
 
-pub use node::Node;
+pub use node::{Node, Process};

@@ -7,7 +7,9 @@ mod append;
 mod context;
 mod decide;
 mod inline;
+mod listing;
 mod operate;
+mod process;
 mod read;
 mod retrying;
 mod snapshots;
@@ -52,6 +54,7 @@ pub use deprecated::Outside;
 #[cfg(feature = "server")]
 pub use evener_server::node::environment::Environment;
 pub use operate::{DeadLetters, ProcessorHandle, caused_by, failed_before, of_type, sequence};
+pub use process::Process;
 pub use read::Reading;
 pub(crate) use read::limited_page;
 pub use snapshots::StreamSnapshots;
@@ -167,6 +170,11 @@ impl Node {
     /// Appends raw events, each with its own id and stream: all or none, as [`Self::append`] does.
     pub fn append_raw(&self, events: impl IntoIterator<Item = RawEvent>) -> Append {
         Append::raw(self.clone(), events.into_iter().collect())
+    }
+
+    /// Sets or cancels a [`Timer`](crate::handler::Timer). [`Append::timer`] does that together with events.
+    pub fn timer(&self, timer: crate::handler::Timer) -> Append {
+        self.append_raw([]).timer(timer)
     }
 
     /// Reads an aggregate: its newest snapshot, and the events of its stream after it.

@@ -4,4 +4,5 @@ pub mod arguments;
 mod client_listener;
 mod definitions;
 pub mod environment;
+mod layout;
 pub mod running_node;

@@ -5,7 +5,7 @@
 
 mod connection;
 
-pub use crate::server::protocol::{Caller, Pages, Protocol, Reserved};
+pub use crate::server::protocol::{Caller, Pages, Protocol, Reserved, Task, Worker};
 pub use connection::Connection;
 
 /// Returns the gRPC code that Evener's own services give to an error.

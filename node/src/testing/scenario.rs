@@ -64,7 +64,8 @@ const STEP_WAIT: Duration = Duration::from_secs(3_600);
 pub struct Scenario {
     processor: Processor,
     given: Vec<RawEvent>,
-    when: Vec<RawEvent>,
+    /// Events, each time followed by a wait for timers.
+    when: Vec<(Vec<RawEvent>, Duration)>,
 }
 
 /// What a processor did with the events of a [`Scenario::when`].
@@ -89,16 +90,31 @@ impl Scenario {
 
     /// Adds events of a stream that are appended once the given ones are handled.
     pub fn when<E: Event>(mut self, stream: &str, events: impl IntoIterator<Item = E>) -> Self {
-        self.when.extend(encoded(stream, events));
+        match self.when.last_mut() {
+            Some((earlier, Duration::ZERO)) => earlier.extend(encoded(stream, events)),
+            _ => self.when.push((encoded(stream, events), Duration::ZERO)),
+        }
+        self
+    }
+
+    /// Lets time pass for timers, once the events before are handled. Those that become due fire in their order, and
+    /// their events are handled, and count as emitted. No other clock is affected, and the test does not wait.
+    pub fn advance(mut self, time: Duration) -> Self {
+        self.when.push((Vec::new(), time));
         self
     }
 
     async fn run(self) -> Result<ScenarioResult, ApiError> {
         let node = Node::ephemeral().processor(self.processor).start().await?;
-        let given = step(&node, self.given).await?;
+        let given = step(&node, self.given, Duration::ZERO).await?;
         assert!(given.set_aside.is_empty(), "a given event was set aside: {}", given.causes());
         assert!(given.skipped == 0, "a given event has failed and was skipped");
-        step(&node, self.when).await
+        let (mut result, mut emitted) = (ScenarioResult { emitted: Vec::new(), ..given }, Vec::new());
+        for (events, time) in self.when {
+            result = step(&node, events, time).await?;
+            emitted.append(&mut result.emitted);
+        }
+        Ok(ScenarioResult { emitted, ..result })
     }
 }
 
@@ -167,15 +183,23 @@ fn encoded<E: Event>(stream: &str, events: impl IntoIterator<Item = E>) -> Vec<R
     events.into_iter().map(raw).collect()
 }
 
-/// Appends events, and waits until the only processor has handled all events or set them aside for good.
-async fn step(node: &Node, events: Vec<RawEvent>) -> Result<ScenarioResult, ApiError> {
+/// Appends events and advances the time of timers. Returns once no timer is due, and the only processor has handled all
+/// events or set them aside for good.
+async fn step(node: &Node, events: Vec<RawEvent>, mut time: Duration) -> Result<ScenarioResult, ApiError> {
+    let cluster = &node.running().expect("the node runs in this process").cluster;
     let context = status(node).await?.context();
     let appended = EventStore::append(node, Request { context, events, ..Request::default() }).await?;
-    let begun = tokio::time::Instant::now();
+    let mut begun = tokio::time::Instant::now();
     loop {
-        let processor = status(node).await?;
-        let is_passed = processor.segments.iter().all(|segment| segment.token >= processor.head);
-        if is_passed && processor.set_aside.dead == processor.set_aside.sequences {
+        let (processor, now) = (status(node).await?, cluster.time_for_firing().unwrap_or_default());
+        let (head, due) = cluster.with_state(|state, _| (state.head(context).0, state.timers.first_due()));
+        let is_passed = processor.segments.iter().all(|segment| segment.token >= head);
+        let is_idle = is_passed && processor.set_aside.dead == processor.set_aside.sequences;
+        let wait = due.map_or(Duration::MAX, |due| due.since(now));
+        if is_idle && !wait.is_zero() && !time.is_zero() {
+            cluster.advance_timers(wait.min(time));
+            (time, begun) = (time.saturating_sub(wait), tokio::time::Instant::now());
+        } else if is_idle && !wait.is_zero() {
             let emitted = node.read(Criteria::ANY).context(&context.to_string()).from(appended.next);
             let (emitted, set_aside) = (emitted.await?.events, node.dead_letters(processor.name).list().await?);
             return Ok(ScenarioResult { node: node.clone(), emitted, set_aside, skipped: processor.skipped });

@@ -97,7 +97,7 @@ async fn a_replay_emits_what_was_not_emitted_before_if_that_is_requested() {
 #[tokio::test(start_paused = true)]
 async fn p10_emitted_events_have_the_limits_of_an_append() {
     async fn emit_too_much(_: Ordered, emit: Emit) {
-        emit.append_raw([RawEvent { kind: "t".into(), data: vec![0; 2_000_000], ..RawEvent::default() }]);
+        emit.append_raw([RawEvent { kind: "t".into(), data: vec![0; 4_200_000], ..RawEvent::default() }]);
     }
     let node = Node::ephemeral().processor(Processor::new("billing").on(emit_too_much)).start().await.unwrap();
     node.append("a", [Ordered { order: 7 }]).await.unwrap();

@@ -65,3 +65,28 @@ async fn a_function_of_the_program_names_sequences() {
     let status = node.processor("p").status().await.unwrap();
     assert_eq!(status.definition["sequencing"], "function:parity");
 }
+
+#[tokio::test(start_paused = true)]
+async fn p5_a_handler_is_cancelled_at_its_deadline_and_tried_again_under_a_higher_epoch() {
+    type Seen = Arc<Mutex<Vec<(u64, bool)>>>;
+    async fn slow(
+        _: Credited,
+        Attempt(attempt): Attempt,
+        claim: Claim,
+        deadline: crate::Deadline,
+        State(seen): State<Seen>,
+    ) {
+        assert_eq!(deadline.remaining(), Some(2.secs()));
+        seen.lock().unwrap().push((claim.epoch.0, false));
+        deadline.extend(if attempt == 1 { 3.secs() } else { 9.secs() });
+        tokio::time::sleep(5.secs()).await;
+        seen.lock().unwrap().push((claim.epoch.0, true));
+    }
+    let seen = Seen::default();
+    let processor = Processor::new("p").on(slow).deadline(2.secs()).with_state(seen.clone());
+    let node = Node::ephemeral().processor(processor).start().await.unwrap();
+    node.append("a", [Credited { account: 1, cents: 1 }]).await.unwrap();
+    tokio::time::sleep(20.secs()).await;
+    let seen = seen.lock().unwrap().clone();
+    assert!(matches!(seen[..], [(first, false), (second, false), (_, true)] if first < second), "{seen:?}");
+}

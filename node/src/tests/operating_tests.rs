@@ -9,8 +9,8 @@ use std::{
 };
 
 use evener_cluster::transport::SystemClock;
-use futures::future::BoxFuture;
-use tokio::time::{Instant, advance, interval};
+use futures::future::{BoxFuture, join_all};
+use tokio::time::{Instant, advance, interval, sleep};
 
 use crate::{
     actors::{Actors, NodeServices},
@@ -53,6 +53,50 @@ async fn progress_is_gathered_up_to_a_few_events_unless_a_client_waits_for_it() 
         node.caught_up("a").await.unwrap();
         assert!(begun.elapsed() < Duration::from_millis(20), "{:?} of virtual time", begun.elapsed());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_delay_joins_the_appends_of_many_writers_and_spares_a_lone_one() {
+    let delay = Duration::from_millis(5);
+    let node = &Node::ephemeral().operating(move |it| it.commit_delay = delay).start().await.unwrap();
+    let before = node.get(ask::Status).await.unwrap().applied;
+    let independent = (0..200).map(|nth| async move {
+        sleep(Duration::from_millis(nth)).await;
+        let begun = Instant::now();
+        node.append("s", [Tick { nth }]).await.unwrap();
+        begun.elapsed()
+    });
+    let slowest = join_all(independent).await.into_iter().max().unwrap();
+    let entries = node.get(ask::Status).await.unwrap().applied - before;
+    // An append may wait in the next batch while the batches in flight wait for their round.
+    assert!(entries <= 45 && slowest <= 2 * delay, "{entries} entries, {slowest:?} of virtual time");
+    let lone = async |node: &Node| {
+        let begun = Instant::now();
+        for nth in 0..1_000 {
+            node.append("s", [Tick { nth }]).await.unwrap();
+        }
+        begun.elapsed()
+    };
+    let (delayed, usual) = (lone(node).await, lone(&Node::ephemeral().start().await.unwrap()).await);
+    assert!(delayed <= usual + 15 * delay, "{delayed:?} of virtual time, and {usual:?} without the delay");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_delay_does_not_hold_back_full_rounds() {
+    #[derive(Event, Serialize, Deserialize)]
+    #[event(name = "page.v1")]
+    struct Page {
+        text: String,
+    }
+    let delay = Duration::from_millis(100);
+    let node = &Node::ephemeral().operating(move |it| it.commit_delay = delay).start().await.unwrap();
+    let begun = Instant::now();
+    let large = (0..40).map(|nth| async move {
+        sleep(Duration::from_millis(nth)).await;
+        node.append("s", [Page { text: "x".repeat(200_000) }]).await.unwrap();
+    });
+    join_all(large).await;
+    assert!(begun.elapsed() <= 3 * delay, "{:?} of virtual time", begun.elapsed());
 }
 
 /// Makes the first worker panic.

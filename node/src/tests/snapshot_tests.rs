@@ -202,11 +202,11 @@ async fn p10_a_snapshot_is_at_most_as_large_as_an_event() {
     let node = Node::ephemeral().start().await.unwrap();
     credit(&node, "a", 1).await;
     let account = node.snapshot("a");
-    account.save("text.v1", Position(0), &"x".repeat(999_000)).await.unwrap();
-    let error = account.save("text.v1", Position(0), &"x".repeat(1_000_000)).await.unwrap_err();
+    account.save("text.v1", Position(0), &"x".repeat(4_189_000)).await.unwrap();
+    let error = account.save("text.v1", Position(0), &"x".repeat(4_190_000)).await.unwrap_err();
     assert!(error.is(&codes::LIMIT) && error.message.contains("event_bytes_max"), "{error}");
     let page = account.read("text.v1").await.unwrap();
-    assert_eq!(page.snapshot.unwrap().json::<String>().unwrap().len(), 999_000);
+    assert_eq!(page.snapshot.unwrap().json::<String>().unwrap().len(), 4_189_000);
 }
 
 #[tokio::test]

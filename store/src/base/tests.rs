@@ -66,9 +66,18 @@ fn the_formats_have_their_fixtures() {
     let revisions = [((ContextId(2), Position(7)), 3)].into();
     let mut base = Base { at: LogIndex(9), term: Term(2), membership: vec![1], revisions, state: State::default() };
     base.state.safeguards.compaction = samples::compaction::state();
-    check_fixture("base-1.hex", &base.encode().unwrap());
+    let decoded = |hex: &str| {
+        let digits: String = hex.split_whitespace().collect();
+        let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
+        Base::decode(&(0..digits.len()).step_by(2).map(byte).collect::<Vec<_>>()).unwrap()
+    };
+    assert_eq!(decoded(include_str!("base-1.hex")), base);
+    base.state.deadlines.insert(evener_core::id::ProcessorId(1), 45_000);
+    assert_eq!(decoded(include_str!("base-2.hex")), base);
+    base.state.timers = samples::timers();
+    check_fixture("base-3.hex", &base.encode().unwrap());
     check_fixture("packed-2.hex", &hollow_chunk(6).1);
-    assert!(Base::decode(b"EVNRBASE\x02\0").unwrap_err().to_string().contains("newer build"));
+    assert!(Base::decode(b"EVNRBASE\x04\0").unwrap_err().to_string().contains("newer build"));
 }
 
 #[test]

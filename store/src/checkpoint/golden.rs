@@ -64,6 +64,8 @@ const GOLDEN: &[(u16, &str)] = &[
     (18, include_str!("golden/18.hex")),
     (19, include_str!("golden/19.hex")),
     (20, include_str!("golden/20.hex")),
+    (21, include_str!("golden/21.hex")),
+    (22, include_str!("golden/22.hex")),
 ];
 
 const RAISE: &str = "the layout of the replicated state, or the effect of commands on it, has changed: raise VERSION \
@@ -349,6 +351,8 @@ fn draining(state: &mut State) {
     state.access = access();
     state.storage = crate::samples::storage();
     state.safeguards = crate::samples::safeguards();
+    state.deadlines.insert(ProcessorId(1), 45_000);
+    state.timers = crate::samples::timers();
     let processor = state.processors.get_mut(&ProcessorId(3)).unwrap();
     let sequence = SequenceKey { component: ComponentId(0), name: "r".into() };
     processor.recalled.insert(sequence, Loan { node: NodeId(2), epoch: Epoch(5) });
@@ -478,15 +482,21 @@ fn the_golden_checkpoint_of_this_version_round_trips() {
 }
 
 #[test]
-fn the_golden_checkpoint_of_version_19_is_converted() {
-    let (read, _) = SavedCheckpoint::read(&disk_with(bytes_of(include_str!("golden/19.hex"))));
-    let state = codec::decode_image::<State>(&read[0].checkpoint.image).unwrap();
-    assert_eq!(state, State { safeguards: Default::default(), ..rich() });
+fn the_golden_checkpoints_of_versions_19_to_21_are_converted() {
+    let converted = |golden| {
+        let (read, _) = SavedCheckpoint::read(&disk_with(bytes_of(golden)));
+        codec::decode_image::<State>(&read[0].checkpoint.image).unwrap()
+    };
+    let of_21 = State { timers: Default::default(), ..rich() };
+    assert_eq!(converted(include_str!("golden/21.hex")), of_21);
+    let of_20 = State { deadlines: Default::default(), ..of_21 };
+    assert_eq!(converted(include_str!("golden/20.hex")), of_20);
+    assert_eq!(converted(include_str!("golden/19.hex")), State { safeguards: Default::default(), ..of_20 });
 }
 
 #[test]
 fn golden_checkpoints_of_other_versions_are_skipped() {
-    let older = GOLDEN.iter().filter(|(version, _)| *version < super::CONVERTED.version);
+    let older = GOLDEN.iter().filter(|(version, _)| *version < super::CONVERTED[0].version);
     // The one of version 1 that a data directory of that time has is read with the whole directory.
     for (version, golden) in older {
         let (read, failed) = SavedCheckpoint::read(&disk_with(bytes_of(golden)));

@@ -47,6 +47,9 @@ pub struct EventParts<'b> {
     pub data: &'b [u8],
 }
 
+/// The type, the stream and the key of an event.
+pub type EventNames<'b> = (&'b str, Option<&'b str>, Option<&'b str>);
+
 /// Reads the event in `bytes` without copying its texts.
 pub(crate) fn borrow_event(bytes: &[u8]) -> Result<EncodedEvent<'_>, DecodeError> {
     check_limit(WHAT, "message_bytes_max", MESSAGE_BYTES_MAX, bytes)?;
@@ -58,6 +61,12 @@ pub(crate) fn borrow_event(bytes: &[u8]) -> Result<EncodedEvent<'_>, DecodeError
 pub(crate) fn event_parts(bytes: &[u8]) -> Result<EventParts<'_>, DecodeError> {
     let EncodedEvent { kind, stream, key, data_kind, data, .. } = borrow_event(bytes)?;
     Ok(EventParts { kind, stream, key, data_kind, data })
+}
+
+/// Returns the type, the stream and the key of the event in `bytes`. It reads no further, and checks nothing else.
+#[inline]
+pub(crate) fn event_names(bytes: &[u8]) -> Result<EventNames<'_>, DecodeError> {
+    Values::of(bytes).and_then(Values::names).map_err(|fault| fault.in_event(bytes))
 }
 
 /// Turns the event in `bytes` into its stub, which has the same length.
@@ -156,6 +165,18 @@ impl<'b> Values<'b> {
             data,
             erasable,
         })
+    }
+
+    #[inline(always)]
+    fn names(mut self) -> Result<EventNames<'b>, Fault> {
+        let (kind, stream) = (self.text("")?, self.optional(0, "")?);
+        if !self.has(1) {
+            return Ok((kind, stream, None));
+        }
+        for _ in 0..self.count()? {
+            self.counted()?;
+        }
+        Ok((kind, stream, Some(self.text("")?)))
     }
 
     /// Returns as many of the next bytes as are plainly ASCII. Short texts are, together with their lengths, and one

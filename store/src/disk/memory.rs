@@ -31,6 +31,7 @@ struct Shared {
     fault_hook: Mutex<Option<FaultHook>>,
     /// The limit of the total bytes, if any.
     capacity: Mutex<Option<u64>>,
+    used_by_others: Mutex<u64>,
     writes: AtomicU64,
     syncs: AtomicU64,
 }
@@ -75,6 +76,7 @@ impl MemoryDisk {
             sync_scheduler: Mutex::default(),
             fault_hook: Mutex::default(),
             capacity: Mutex::default(),
+            used_by_others: Mutex::default(),
             writes: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
         };
@@ -103,6 +105,12 @@ impl MemoryDisk {
         if std::mem::take(&mut self.shared.queue.lock().stalled) {
             self.shared.schedule();
         }
+    }
+
+    /// Reports so many bytes less as free, without limiting its files.
+    #[cfg(test)]
+    pub(crate) fn set_used_by_others(&self, bytes: u64) {
+        *self.shared.used_by_others.lock() = bytes;
     }
 
     /// Returns the limit of the total bytes of its files.
@@ -238,7 +246,8 @@ impl Disk for MemoryDisk {
 
     fn space(&self) -> io::Result<Space> {
         let total = self.capacity().unwrap_or(u64::MAX);
-        Ok(Space { free: total.saturating_sub(self.shared.image.lock().used()), total })
+        let used = self.shared.image.lock().used() + *self.shared.used_by_others.lock();
+        Ok(Space { free: total.saturating_sub(used), total })
     }
 
     fn name(&self) -> String {

@@ -2,6 +2,7 @@
 
 mod orders;
 mod snapshots;
+mod timers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +26,7 @@ use super::Eraser;
 use crate::{
     codec::{EncodedEvent, borrow_event},
     events::{EventReader, ReadError},
-    frame::FRAME_BYTES_MAX,
+    frame::STEP_BYTES,
     index::{EventLocation, Index, Wanted},
 };
 
@@ -86,7 +87,7 @@ impl Selection {
     ) -> io::Result<BTreeSet<T>> {
         let mut all = BTreeSet::new();
         for found in self.matches(&reader.index) {
-            let read = reader.fetch_stored(&found?, FRAME_BYTES_MAX, |location, _, _, event| {
+            let read = reader.fetch_stored(&found?, STEP_BYTES, |location, _, _, event| {
                 all.extend(map(location.index, &borrow_event(event)?));
                 Ok(false)
             });
@@ -161,6 +162,7 @@ impl Survey {
             Target::Before(_, before) | Target::Expired(before) => *before,
             _ => erasure.index.next(),
         };
+        self.add_records(reader, (target, &events), storage.rules.all_before(context)..end)?;
         if let Target::Before(..) | Target::Expired(_) | Target::Context = target {
             let entries = storage.rules.all_before(context)..end;
             self.add_chunks(index, events.clone().in_entries(index, entries.clone())?)?;

@@ -19,7 +19,9 @@ use parking_lot::{Condvar, Mutex};
 
 use super::{LogEvent, ReadError};
 use crate::{
-    codec::{DecodeError, EventParts, event_parts, is_stub, tags_of},
+    codec::{
+        DecodeError, EncodedEvent, EventNames, EventParts, borrow_event, event_names, event_parts, is_stub, tags_of,
+    },
     index::Index,
 };
 
@@ -124,8 +126,28 @@ impl BlockEvent {
         event_parts(&self.bytes)
     }
 
+    /// Returns its type, its stream and its key, without checking the rest.
+    ///
+    /// # Errors
+    ///
+    /// They cannot be decoded.
+    #[inline]
+    pub fn names(&self) -> Result<EventNames<'_>, DecodeError> {
+        event_names(&self.bytes)
+    }
+
+    /// Returns all its fields, without copying them.
+    ///
+    /// # Errors
+    ///
+    /// The event cannot be decoded.
+    pub fn content(&self) -> Result<EncodedEvent<'_>, DecodeError> {
+        borrow_event(&self.bytes)
+    }
+
     /// Returns whether it is the stub of an erased event.
     #[must_use]
+    #[inline]
     pub fn is_erased(&self) -> bool {
         is_stub(&self.bytes)
     }

@@ -151,6 +151,23 @@ impl LogEvent {
         &self.bytes[self.data as usize..]
     }
 
+    /// Returns a decoded copy. Unlike a clone of what it dereferences to, this does not keep a second one.
+    #[must_use]
+    pub fn to_stored(&self) -> Stored {
+        self.decoded.get().cloned().unwrap_or_else(|| self.decode())
+    }
+
+    fn decode(&self) -> Stored {
+        let event = take_event(&self.bytes).expect(CHECKED);
+        let revision = self.index.as_ref().and_then(|(index, context)| {
+            let named = event.stream.as_deref().map(|stream| (stream, self.position));
+            let found = index.revisions(*context, [named].into_iter());
+            let failed = |error| tracing::error!(%error, position = %self.position, "failed to read a revision");
+            found.map_err(failed).ok()?.pop()?
+        });
+        Stored { position: self.position, revision, recorded: self.recorded, event }
+    }
+
     fn text(&self, place: &Range<u32>) -> &str {
         let bytes = &self.bytes[place.start as usize..place.end as usize];
         std::str::from_utf8(bytes).expect(CHECKED)
@@ -164,16 +181,7 @@ impl Deref for LogEvent {
     type Target = Stored;
 
     fn deref(&self) -> &Stored {
-        self.decoded.get_or_init(|| {
-            let event = take_event(&self.bytes).expect(CHECKED);
-            let revision = self.index.as_ref().and_then(|(index, context)| {
-                let named = event.stream.as_deref().map(|stream| (stream, self.position));
-                let found = index.revisions(*context, [named].into_iter());
-                let failed = |error| tracing::error!(%error, position = %self.position, "failed to read a revision");
-                found.map_err(failed).ok()?.pop()?
-            });
-            Stored { position: self.position, revision, recorded: self.recorded, event }
-        })
+        self.decoded.get_or_init(|| self.decode())
     }
 }
 

@@ -143,6 +143,7 @@ proptest! {
             let found: Vec<_> = (0..block.len()).map(|nth| Stored::clone(&block.event(nth).unwrap())).collect();
             for (event, expected) in block.iter().zip(&expected) {
                 let parts = event.parts().unwrap();
+                assert_eq!(event.names().unwrap(), (parts.kind, parts.stream, parts.key));
                 prop_assert_eq!((parts.kind, parts.data), (&*expected.event.kind, &*expected.event.data));
                 prop_assert_eq!(event.tags().unwrap(), expected.event.tags.iter().collect::<Vec<_>>());
             }

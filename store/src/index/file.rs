@@ -6,9 +6,9 @@
 //! [checksums](super::checksums) of long entries, the contents, which list the offsets, and a last page that locates
 //! the contents.
 //!
-//! All but the contents and the filters are [tables](super::table). The filters are in memory. They contain the ids and
-//! the streams, because those of each new event are looked up. The filters of small files also contain the other names:
-//! there are many small files, and a lookup would read each of them.
+//! All but the contents and the filters are [tables](super::table). The filters are in memory, within a
+//! [budget](super::filter_budget). They contain the ids and the streams, because those of each new event are looked up.
+//! The filters of small files also contain the other names: there are many small files, and a lookup would read each.
 
 use std::{
     io,
@@ -52,18 +52,35 @@ pub(super) const MAGIC: &[u8; 8] = b"EVNRINDX";
 /// The version of the format. A file of another version is built again. It changes whenever the same events give other
 /// bytes, because a damaged file is replaced while it is read.
 pub(super) const VERSION: u32 = 7;
+const EXTENSION: &str = ".index";
+const CATALOG_EXTENSION: &str = ".names";
 /// Files that were merged less often have all their names in the filter. The others have most of the events, and there
 /// are seldom more than ten.
 const FILTERED_LEVELS: u8 = 2;
 
 /// Returns the name of the file for the entries `[first, next)`.
 pub(super) fn file_name(first: LogIndex, next: LogIndex) -> String {
-    format!("{DIRECTORY}/{:020}-{:020}.index", first.0, next.0)
+    format!("{DIRECTORY}/{:020}-{:020}{EXTENSION}", first.0, next.0)
+}
+
+/// Returns the name of the [catalog](super::catalog) of that file.
+pub(super) fn catalog_name(first: LogIndex, next: LogIndex) -> String {
+    file_name(first, next).replace(EXTENSION, CATALOG_EXTENSION)
+}
+
+/// Removes the file for these entries, with its catalog.
+pub(super) fn remove(disk: &dyn Disk, first: LogIndex, next: LogIndex) -> io::Result<()> {
+    disk.perform([file_name(first, next), catalog_name(first, next)].map(|file| Op::Remove { file }).into())
+}
+
+/// Returns the entries that a catalog is for, by its name in the data directory.
+pub(crate) fn catalog_entries(file: &str) -> Option<(LogIndex, LogIndex)> {
+    entries_in(&format!("{}{EXTENSION}", file.strip_suffix(CATALOG_EXTENSION)?))
 }
 
 /// Returns the entries that a file is for, by its name in the directory.
 pub(super) fn entries_of(name: &str) -> Option<(LogIndex, LogIndex)> {
-    let (first, next) = name.strip_suffix(".index")?.split_once('-')?;
+    let (first, next) = name.strip_suffix(EXTENSION)?.split_once('-')?;
     let range = (LogIndex(first.parse().ok()?), LogIndex(next.parse().ok()?));
     (file_name(range.0, range.1).strip_prefix(DIRECTORY)?.strip_prefix('/')? == name).then_some(range)
 }
@@ -203,6 +220,8 @@ pub(super) struct FilePart {
     layout: u32,
     /// Whether a larger file replaces it.
     obsolete: AtomicBool,
+    /// Whether its filters stay on the disk, and are not just about to be loaded.
+    pub is_beyond_budget: AtomicBool,
 }
 
 /// What an index file covers.
@@ -216,14 +235,9 @@ pub(super) struct FileRange {
 }
 
 impl FilePart {
-    /// Opens the file for the entries `[first, next)` and checks what it reads of it.
+    /// Opens the file for the entries `[first, next)` and checks what it reads of it. Until its filters are
+    /// [loaded](Self::load_filters), each lookup reads the file.
     pub(super) fn open(disk: Arc<dyn Disk>, first: LogIndex, next: LogIndex) -> io::Result<Self> {
-        let part = Self::open_without_filters(disk, first, next)?;
-        part.load_filters().map(|()| part)
-    }
-
-    /// Opens it in the same way. Until its filters are [loaded](Self::load_filters), each lookup reads the file.
-    pub(super) fn open_without_filters(disk: Arc<dyn Disk>, first: LogIndex, next: LogIndex) -> io::Result<Self> {
         let file = Arc::new(PageFile::open(disk, file_name(first, next))?);
         let damage = |found: &str| io::Error::from(Damage::new(&file.file, 0, found));
         let end = file.read((file.pages - 1) * CONTENT_BYTES as u64, 28)?;
@@ -245,7 +259,7 @@ impl FilePart {
         let contexts = contexts.collect::<io::Result<_>>()?;
         let contents = FileRange { cluster, first, next, term, level };
         let checksums = Table::open(&file, checksums)?;
-        Ok(Self { file, contents, contexts, checksums, layout, obsolete: AtomicBool::new(false) })
+        Ok(Self { file, contents, contexts, checksums, layout, obsolete: false.into(), is_beyond_budget: false.into() })
     }
 
     /// Reads those of its filters that are not in memory, unless a larger file has replaced it.
@@ -261,6 +275,11 @@ impl FilePart {
     /// Frees the memory of its filters, although searches that began earlier may still use the file.
     pub(super) fn unload_filters(&self) {
         self.contexts.iter().for_each(|context| *context.filters.write() = None);
+    }
+
+    /// Returns whether its filters of a context are about to be loaded.
+    pub(super) fn awaits_filters(&self, context: ContextId) -> bool {
+        self.context(context).is_some_and(|context| !context.has_filters()) && !self.is_beyond_budget.load(Relaxed)
     }
 
     /// Returns the bytes of its filters.
@@ -298,7 +317,7 @@ impl FilePart {
     /// same entries has valid pages too, and may have its tables in other places.
     pub(super) fn verify(&self) -> io::Result<()> {
         pages::verify(&*self.file.disk, &self.file.file)?;
-        let now = Self::open_without_filters(self.file.disk.clone(), self.contents.first, self.contents.next)?;
+        let now = Self::open(self.file.disk.clone(), self.contents.first, self.contents.next)?;
         let replaced = || Damage::new(&self.file.file, 0, "another file has replaced it").into();
         if now.layout == self.layout && !self.file.is_retired.load(SeqCst) { Ok(()) } else { Err(replaced()) }
     }
@@ -306,11 +325,10 @@ impl FilePart {
 
 impl Drop for FilePart {
     fn drop(&mut self) {
-        if self.obsolete.load(Relaxed) {
-            let remove = Op::Remove { file: self.file.file.clone() };
-            if let Err(error) = self.file.disk.perform(vec![remove]) {
-                tracing::warn!(%error, "failed to remove an index file that was merged into a larger one");
-            }
+        if self.obsolete.load(Relaxed)
+            && let Err(error) = remove(&*self.file.disk, self.contents.first, self.contents.next)
+        {
+            tracing::warn!(%error, "failed to remove an index file that was merged into a larger one");
         }
     }
 }

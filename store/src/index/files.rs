@@ -17,8 +17,9 @@ use parking_lot::Mutex;
 
 use super::{
     CompletePart, Index, OnDamage, Parts, Shared,
-    file::{FilePart, FileRange, entries_in, entries_of},
+    file::{FilePart, FileRange, catalog_entries, entries_in, entries_of, remove},
     filter::PIECE_BYTES,
+    filter_budget::FILTER_BYTES_MAX,
     memory::MemoryPart,
     name::NameKey,
     pages::{self, DIRECTORY, UNFINISHED},
@@ -48,29 +49,34 @@ pub(super) struct Sizes {
     pub part_events: usize,
     /// The files of one size that are merged into a larger one.
     pub merged_files: usize,
+    /// The memory for the filters of all files.
+    pub filter_bytes_max: u64,
 }
 
-pub(super) const SIZES: Sizes = Sizes { part_events: PART_EVENTS, merged_files: MERGED_FILES };
+pub(super) const SIZES: Sizes =
+    Sizes { part_events: PART_EVENTS, merged_files: MERGED_FILES, filter_bytes_max: FILTER_BYTES_MAX };
 
 /// The number of chunks of the log that fit into the space that a merge leaves free.
 const FREE_CHUNKS: u64 = 4;
 /// One part in this many of a disk stays free beside a merge: more than what is reserved by default.
 const FREE_SHARE: u64 = 50;
+/// The most bytes of that part, because the reserve has a bound too.
+const FREE_BYTES_MAX: u64 = 8 << 30;
 /// The most events in a file: smaller than what an ordinal can count.
 pub(super) const FILE_EVENTS_MAX: u64 = 1 << 31;
 /// Filters of more bytes are loaded only after those that they replace are freed.
 const LARGE_FILTER_BYTES: u64 = 16 * PIECE_BYTES as u64;
 /// The bytes of the log that are read at once to build the index.
-const READ_BYTES: usize = 1 << 20;
+pub(super) const READ_BYTES: usize = 1 << 20;
 
 /// The place and the origin of index files.
 #[derive(Clone)]
 pub(super) struct Files {
-    disk: Arc<dyn Disk>,
+    pub disk: Arc<dyn Disk>,
     cluster: ClusterId,
-    journal: Journal,
+    pub journal: Journal,
     /// Whether the node stops, so that no file is completed.
-    stopped: Arc<AtomicBool>,
+    pub stopped: Arc<AtomicBool>,
     /// Whether the last merge that was due lacked space.
     lacks_space: Arc<AtomicBool>,
     pub sizes: Sizes,
@@ -112,7 +118,7 @@ impl Index {
             // which this start applies the log is ahead of the state.
             let part = if from < next || to > applied { None } else { files.usable(from, to) };
             let Some(part) = part else {
-                files.remove(from, to)?;
+                remove(&*files.disk, from, to)?;
                 continue;
             };
             index.index_entries(next, from)?;
@@ -121,9 +127,10 @@ impl Index {
             if index.adopt(part) {
                 next = to;
             } else {
-                files.remove(from, to)?;
+                remove(&*files.disk, from, to)?;
             }
         }
+        index.repairing(|| index.fit_filters(None))?;
         index.index_entries(next, applied)?;
         index.0.parts.write().raise_heads();
         Ok(index)
@@ -247,15 +254,17 @@ impl Index {
             let in_memory = |part: &CompletePart| matches!(part, CompletePart::Memory(_));
             let Some(nth) = complete.iter().position(in_memory) else { return Ok(()) };
             let CompletePart::Memory(part) = &complete[nth] else { return Ok(()) };
-            let file = files.write_part(part, &complete[..nth])?;
-            file.load_filters()?;
-            self.replace(Arc::new(file));
+            let file = Arc::new(files.write_part(part, &complete[..nth])?);
+            self.fit_filters(Some(&file))?;
+            self.replace(file);
         }
     }
 
     /// Merges files as long as there are enough of one size, the smallest size first.
     fn merge_files(&self) -> io::Result<()> {
         let Some(files) = &self.0.files else { return Ok(()) };
+        // Loading them may have failed after the last merge.
+        self.fit_filters(None)?;
         let mut level = 0;
         while let Some(merging) = self.0.merging.get(usize::from(level)) {
             // Large files take minutes; meanwhile another thread merges smaller ones.
@@ -277,8 +286,6 @@ impl Index {
             CompletePart::Memory(_) => None,
         });
         let written: Vec<&Arc<FilePart>> = written.collect();
-        // Loading them may have failed after the last merge.
-        written.iter().filter(|part| part.contents.level == level + 1).try_for_each(|part| part.load_filters())?;
         let is_due = |parts: &&[&Arc<FilePart>]| {
             parts.iter().all(|part| part.contents.level == level)
                 && parts.iter().map(|part| part.events()).sum::<u64>() <= FILE_EVENTS_MAX
@@ -290,13 +297,13 @@ impl Index {
         // file, which is slower, for about a millisecond for each megabyte of them.
         let is_large = file.filter_bytes() > LARGE_FILTER_BYTES;
         if !is_large {
-            file.load_filters()?;
+            self.fit_filters(Some(&file))?;
         }
         self.replace(file.clone());
         merged.iter().for_each(|part| part.remove_later());
         if is_large {
             merged.iter().for_each(|part| part.unload_filters());
-            file.load_filters()?;
+            self.fit_filters(None)?;
         }
         Ok(true)
     }
@@ -395,7 +402,7 @@ impl Index {
         let parts =
             Parts { compaction, heads: heads.collect(), complete: complete[..nth].into(), recent, ..Parts::default() };
         let again = Self(
-            Arc::new(Shared { parts: parts.into(), files: Some(files.clone()), ..Shared::default() }),
+            Arc::new(Shared { parts: parts.into(), files: Some(files.clone()), is_rebuild: true, ..Shared::default() }),
             OnDamage::Repair,
         );
         let revisions = again.index_entries(first, next)?;
@@ -423,7 +430,10 @@ impl Index {
                 file
             }
         };
-        file.load_filters()?;
+        match damaged.is_beyond_budget.load(Relaxed) {
+            true => file.is_beyond_budget.store(true, Relaxed),
+            false => file.load_filters()?,
+        }
         self.replace(Arc::new(file));
         Ok(())
     }
@@ -481,14 +491,16 @@ pub(super) fn stream_events(
 impl Files {
     /// Returns the entries of the files in the directory: by their first entry, the largest file first.
     fn found(&self) -> io::Result<Vec<(LogIndex, LogIndex)>> {
-        let mut found = Vec::new();
-        for name in self.disk.list(DIRECTORY)? {
-            match entries_of(&name) {
-                Some(range) => found.push(range),
-                None if name.ends_with(UNFINISHED) => {
-                    self.disk.perform(vec![Op::Remove { file: format!("{DIRECTORY}/{name}") }])?;
+        let names = self.disk.list(DIRECTORY)?;
+        let mut found: Vec<_> = names.iter().filter_map(|name| entries_of(name)).collect();
+        for name in names.iter().filter(|name| entries_of(name).is_none()) {
+            let file = format!("{DIRECTORY}/{name}");
+            match catalog_entries(&file) {
+                Some(range) if found.contains(&range) => {}
+                None if !name.ends_with(UNFINISHED) => {
+                    tracing::warn!(name, "unexpected file in the directory of the index");
                 }
-                None => tracing::warn!(name, "unexpected file in the directory of the index"),
+                _ => self.disk.perform(vec![Op::Remove { file }])?,
             }
         }
         found.sort_by_key(|(first, next)| (*first, Reverse(*next)));
@@ -512,10 +524,6 @@ impl Files {
         None
     }
 
-    fn remove(&self, first: LogIndex, next: LogIndex) -> io::Result<()> {
-        self.disk.perform(vec![Op::Remove { file: super::file::file_name(first, next) }])
-    }
-
     /// Writes a part that follows `earlier` ones.
     fn write_part(&self, part: &MemoryPart, earlier: &[CompletePart]) -> io::Result<FilePart> {
         let mut sorted: Vec<(ContextId, SortedContext<'_>)> = Vec::with_capacity(part.contexts.len());
@@ -528,7 +536,10 @@ impl Files {
         let contexts = sorted.iter().map(|(context, sorted)| (*context, vec![sorted as &dyn Source]));
         let sources =
             Sources { contexts: contexts.collect(), checksums: vec![Records::of(part.checksums.iter().copied())] };
-        write_file(&self.disk, &self.stopped, self.range(part.first, part.next, 0)?, sources)
+        let file = write_file(&self.disk, &self.stopped, self.range(part.first, part.next, 0)?, sources)?;
+        drop(sorted);
+        self.catalog_part(&file.contents, part);
+        Ok(file)
     }
 
     /// Returns whether a file of this size leaves space for the next chunk.
@@ -536,12 +547,17 @@ impl Files {
         self.disk.space().is_ok_and(|space| space.free >= bytes + self.journal.chunk_bytes())
     }
 
+    /// Returns the bytes that optional files leave free; those that a request needs leave `1 / part` of the share.
+    pub(super) fn space_for_log(&self, space: Space, part: u64) -> u64 {
+        (self.journal.chunk_bytes() * FREE_CHUNKS).max((space.total / FREE_SHARE).min(FREE_BYTES_MAX) / part)
+    }
+
     /// Returns whether the disk has space for the merged file beside the merged ones, and as much again for the log. An
     /// index of more files is only slower, and a full disk would stop appends.
     fn has_space_to_merge(&self, parts: &[&Arc<FilePart>]) -> bool {
         let bytes = parts.iter().map(|part| part.bytes()).sum::<u64>();
-        let Ok(Space { free, total }) = self.disk.space() else { return false };
-        let needed = bytes + bytes.max(self.journal.chunk_bytes() * FREE_CHUNKS).max(total / FREE_SHARE);
+        let Ok(space) = self.disk.space() else { return false };
+        let (free, needed) = (space.free, bytes + bytes.max(self.space_for_log(space, 1)));
         let has_space = free >= needed;
         if self.lacks_space.swap(!has_space, Relaxed) == has_space && !has_space {
             tracing::warn!(free, needed, "files of the index are not merged: free space on the disk of this node");
@@ -558,7 +574,10 @@ impl Files {
         floors: &Floors,
     ) -> io::Result<FilePart> {
         let next = parts.last().map_or(first, |part| part.contents.next);
-        write_file(&self.disk, &self.stopped, self.range(first, next, level)?, Kept::of(parts, floors)?.sources()?)
+        let range = self.range(first, next, level)?;
+        let file = write_file(&self.disk, &self.stopped, range, Kept::of(parts, floors)?.sources()?)?;
+        self.merge_catalogs(&file.contents, parts, floors);
+        Ok(file)
     }
 
     fn range(&self, first: LogIndex, next: LogIndex, level: u8) -> io::Result<FileRange> {

@@ -13,7 +13,7 @@ use evener_core::{
 
 use super::{
     ApplyError, CompletePart, DIRECTORY, Index, Parts,
-    files::{SIZES, stream_events},
+    files::{SIZES, Sizes, stream_events},
     memory::MemoryPart,
     part::Part,
     trimmed::KeptNames,
@@ -26,9 +26,16 @@ use crate::{
 
 impl Index {
     /// Does what [`open`](Self::open) does for a log that may be compacted, and whose applied entries give this state.
-    pub fn open_for(disk: &Arc<dyn Disk>, cluster: ClusterId, journal: &Journal, state: &State) -> io::Result<Self> {
+    /// Its filters take at most `filter_bytes_max` of memory.
+    pub fn open_for(
+        disk: &Arc<dyn Disk>,
+        cluster: ClusterId,
+        journal: &Journal,
+        state: &State,
+        filter_bytes_max: u64,
+    ) -> io::Result<Self> {
         let compaction = &state.safeguards.compaction;
-        let open = || Self::open_with(disk.clone(), cluster, journal, SIZES, compaction);
+        let open = || Self::open_with(disk.clone(), cluster, journal, Sizes { filter_bytes_max, ..SIZES }, compaction);
         let opened = open();
         let lacks_events = match &opened {
             Ok(index) => state.contexts.iter().any(|(id, context)| index.head(*id) < context.tail.head()),

@@ -160,6 +160,13 @@ impl MemoryContext {
         prefetched(ids, |id| self.ids.prefetch(hash(&self.hasher, id.key)))
     }
 
+    /// Returns the kind and the text of the name with this number, and its last event.
+    pub(super) fn name(&self, number: usize) -> (NameKind, &[u8], Position) {
+        let known = self.names.name(number);
+        let ((kind, text), last) = (self.names.text_of(known), known.postings[known.postings.len() - 1]);
+        (kind, text, Position(self.first.0 + u64::from(last)))
+    }
+
     /// Returns the number of events of a stream before these, its events in this part, if the base tells it.
     pub(super) fn earlier_in_base(&self, base: &Revisions, context: ContextId, events: &[Ordinal]) -> Option<u64> {
         if base.is_empty() {

@@ -2,13 +2,16 @@
 //!
 //! A table consists of blocks. A block contains for each column its least number and the bits that are needed for what
 //! the others have beyond it, and then that much of each record. So records within a block have the same length and are
-//! found by their number, and a number takes only as many bits as it needs among its neighbours. In memory are the
-//! number and the key of the first record of each block: a search reads one block.
+//! found by their number, and a number takes only as many bits as it needs among its neighbours. A search finds its
+//! block by the [fences], and reads only that one.
+
+mod fences;
 
 use std::{io, marker::PhantomData, mem, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
+use self::fences::{Fence, Fences, Search};
 use super::{
     pages::{CONTENT_BYTES, PAGE_BYTES, PageFile, PageWriter, number},
     records::Records,
@@ -23,16 +26,12 @@ const COUNT_BYTES: usize = 2;
 const COLUMN_BYTES: usize = 9;
 /// The most records in a block. It matters only for equal ones, which take no bits.
 const RECORDS_MAX: usize = 1 << 15;
-/// The bytes of a fence.
-const FENCE_BYTES: usize = 16;
 /// The blocks that are read at a time when a whole table is read.
 const SEQUENTIAL: usize = 32;
 /// The bytes that are read for a number, which may begin within a byte.
 const WORD_BYTES: usize = 16;
 /// The records beside the last result in which a search looks first.
 const NEAR: u64 = 8;
-/// The fences beside the likely one in which a search looks first.
-const NEAR_FENCES: usize = 16;
 
 /// The least number of scattered reads that are started at the same time.
 pub(crate) const PREFETCH_READS_MIN: usize = 3;
@@ -69,13 +68,6 @@ pub(super) struct Place {
     offset: u64,
     /// The bytes of all blocks. Their fences follow.
     bytes: u64,
-}
-
-/// The first record of a block.
-#[derive(Clone, Copy, Debug)]
-struct Fence {
-    nth: u64,
-    key: u64,
 }
 
 /// The records of a block that is not written yet.
@@ -223,21 +215,24 @@ impl<'o, 'd, R: Record> TableWriter<'o, 'd, R> {
 pub(super) struct Table<R> {
     file: Arc<PageFile>,
     place: Place,
-    fences: Vec<Fence>,
+    fences: Fences,
     kind: PhantomData<R>,
 }
 
 impl<R: Record> Table<R> {
     /// Opens a table and reads its fences.
     pub(super) fn open(file: &Arc<PageFile>, place: Place) -> io::Result<Self> {
+        Self::with_stride(file, place, Fences::stride_for(file.pages))
+    }
+
+    /// Opens a table, and keeps one in `stride` of its fences.
+    fn with_stride(file: &Arc<PageFile>, place: Place, stride: usize) -> io::Result<Self> {
         let end = place.offset.checked_add(place.bytes);
         let Some(end) = end.filter(|end| *end <= file.pages * CONTENT_BYTES as u64) else {
             return Err(Damage::new(&file.file, 0, "a table ends after the end of the file").into());
         };
-        let bytes = file.read(end, place.bytes.div_ceil(CONTENT_BYTES as u64) as usize * FENCE_BYTES)?;
-        let fence = |fence: &[u8]| Fence { nth: number(&fence[..8]), key: number(&fence[8..]) };
-        let fences: Vec<Fence> = bytes.chunks_exact(FENCE_BYTES).map(fence).collect();
-        if fences.is_empty() && place.records > 0 {
+        let fences = Fences::open(file, end, place.bytes.div_ceil(CONTENT_BYTES as u64) as usize, stride)?;
+        if fences.kept.is_empty() && place.records > 0 {
             return Err(Damage::new(&file.file, 0, "a table with records has no bytes").into());
         }
         Ok(Self { file: file.clone(), place, fences, kind: PhantomData })
@@ -256,6 +251,7 @@ impl<R: Record> Table<R> {
     pub(super) fn part(&self, from: u64, to: u64) -> List<'_, R> {
         List {
             table: self,
+            fences: self.fences(),
             first: from,
             len: to - from,
             step: 1,
@@ -265,23 +261,29 @@ impl<R: Record> Table<R> {
         }
     }
 
-    /// Starts to load the block that has this record.
+    fn fences(&self) -> Search<'_> {
+        self.fences.search(&self.file)
+    }
+
+    /// Starts to load the block that has this record. Like the other hints, it leaves errors to the read that follows.
     pub(super) fn prefetch(&self, nth: u64) {
-        self.prefetch_block(self.fences.partition_point(|fence| fence.nth <= nth));
+        self.prefetch_block(self.fences().before_record(nth + 1).unwrap_or_default());
     }
 
     /// Starts to load the block in which a search for this key begins.
     pub(super) fn prefetch_key(&self, key: u64) {
-        self.prefetch_block(self.fences.partition_point(|fence| fence.key < key));
+        let mut fences = self.fences();
+        self.prefetch_block(fences.before_key(0..fences.len(), key).unwrap_or_default());
     }
 
     /// Starts to load the blocks in which searches for these keys begin, unless they are few or seem to be cached.
     pub(super) fn prefetch_scattered(&self, keys: impl Iterator<Item = u64>) {
-        let (mut blocks, mut keys_of_last) = (Vec::new(), 0..0);
+        let (mut fences, mut blocks, mut keys_of_last) = (self.fences(), Vec::new(), 0..0);
         for key in keys {
             if !keys_of_last.contains(&key) {
-                let after = self.fences.partition_point(|fence| fence.key < key);
-                let first_key = |nth: usize| self.fences.get(nth).map_or(u64::MAX, |fence| fence.key.saturating_add(1));
+                let Ok(after) = fences.before_key(0..fences.len(), key) else { return };
+                let mut first_key =
+                    |nth| fences.get(nth).ok().flatten().map_or(u64::MAX, |it| it.key.saturating_add(1));
                 keys_of_last = first_key(after.saturating_sub(1))..first_key(after);
                 blocks.push(after);
             }
@@ -318,6 +320,7 @@ impl<R: Record> Table<R> {
 /// Consecutive records of a table, and the block read last, because the next record is usually near.
 pub(super) struct List<'t, R> {
     table: &'t Table<R>,
+    fences: Search<'t>,
     first: u64,
     len: u64,
     /// The blocks that are read at a time.
@@ -382,13 +385,16 @@ impl<R: Record> List<'_, R> {
         if is_known {
             (from, to) = (known.start, known.end);
         } else {
-            let fences = &self.table.fences;
-            let after = if from == 0 { 1 } else { fences.partition_point(|fence| fence.nth <= from) };
-            let is_rest = to == self.table.len();
-            let end = if is_rest { fences.len() } else { fences.partition_point(|fence| fence.nth < to).max(after) };
-            let next = after + fences_before(&fences[after..end], key);
-            to = if next < end { fences[next].nth } else { to };
-            from = if next > after { fences[next - 1].nth } else { from };
+            let fences = &mut self.fences;
+            let after = if from == 0 { 1 } else { fences.before_record(from + 1)? };
+            let end = if to == self.table.len() { fences.len() } else { fences.before_record(to)?.max(after) };
+            let next = fences.before_key(after..end, key)?;
+            if next < end {
+                to = fences.get(next)?.map_or(to, |fence| fence.nth);
+            }
+            if next > after {
+                from = fences.get(next - 1)?.map_or(from, |fence| fence.nth);
+            }
             self.enter_block(next.saturating_sub(1), from)?;
         }
         Ok(search(from, to, |nth| self.key(nth) < key) - self.first)
@@ -416,17 +422,18 @@ impl<R: Record> List<'_, R> {
 
     #[inline(never)]
     fn enter_other(&mut self, record: u64) -> io::Result<()> {
-        let fences = &self.table.fences;
-        let starts_before = |nth: usize| fences.get(nth).is_some_and(|fence| fence.nth <= record);
-        let next = self.block.nth + 1;
-        let is_next = starts_before(next) && !starts_before(next + 1);
-        let nth = if is_next { next } else { fences.partition_point(|fence| fence.nth <= record).saturating_sub(1) };
+        let (fences, next) = (&mut self.fences, self.block.nth + 1);
+        let mut starts_before = |nth| fences.get(nth).map(|fence| fence.is_some_and(|fence| fence.nth <= record));
+        // Without a current block, checking the next one would only cost a read.
+        let is_next = self.block.to > 0 && starts_before(next)? && !starts_before(next + 1)?;
+        let nth = if is_next { next } else { fences.before_record(record + 1)?.saturating_sub(1) };
         self.enter_block(nth, record)
     }
 
     /// Goes to a block, which should have this record.
     fn enter_block(&mut self, nth: usize, record: u64) -> io::Result<()> {
-        let Table { fences, place, file, .. } = self.table;
+        let Table { place, file, .. } = self.table;
+        let (fence, to) = (self.fences.get(nth)?, self.fences.get(nth + 1)?.map_or(place.records, |next| next.nth));
         let held = self.window.len().div_ceil(CONTENT_BYTES);
         if !(self.loaded..self.loaded + held).contains(&nth) {
             let from = (nth * CONTENT_BYTES) as u64;
@@ -434,17 +441,14 @@ impl<R: Record> List<'_, R> {
             self.window = file.read(place.offset + from, len)?;
             self.loaded = nth;
         }
-        let to = fences.get(nth + 1).map_or(place.records, |next| next.nth);
         let at = (nth - self.loaded) * CONTENT_BYTES;
         let block = Block::parse(&self.window[at..self.window.len().min(at + CONTENT_BYTES)], R::COLUMNS).filter(
-            |(_, records)| {
-                fences.get(nth).is_some_and(|fence| fence.nth + records == to && (fence.nth..to).contains(&record))
-            },
+            |(_, records)| fence.is_some_and(|fence| fence.nth + records == to && (fence.nth..to).contains(&record)),
         );
         if let Some((block, records)) = block {
             self.block = Block { nth, from: to - records, to, bit: at * 8 + block.bit, ..block };
             // The checksums would not show that the file was replaced by one whose tables are elsewhere.
-            if self.key(self.block.from) == fences[nth].key {
+            if fence.is_some_and(|fence| fence.key == self.key(self.block.from)) {
                 return Ok(());
             }
         }
@@ -452,18 +456,6 @@ impl<R: Record> List<'_, R> {
         let page = self.table.offset_before(nth + 1);
         Err(Damage::new(&file.file, page, "a block of a table does not match its recorded location").into())
     }
-}
-
-/// Returns the number of fences before a key. Keys are hashes in most tables, so it looks first where the key would be
-/// if they were evenly distributed: each step of a binary search in a large table waits for the memory.
-fn fences_before(fences: &[Fence], key: u64) -> usize {
-    let [first, .., last] = fences else { return fences.partition_point(|fence| fence.key < key) };
-    let share = key.saturating_sub(first.key) as f64 / last.key.saturating_sub(first.key).max(1) as f64;
-    let likely = ((share * fences.len() as f64) as usize).min(fences.len() - 1);
-    let (from, to) = (likely.saturating_sub(NEAR_FENCES), fences.len().min(likely + NEAR_FENCES));
-    let is_near = (from == 0 || fences[from].key < key) && (to == fences.len() || fences[to - 1].key >= key);
-    let (from, to) = if is_near { (from, to) } else { (0, fences.len()) };
-    from + fences[from..to].partition_point(|fence| fence.key < key)
 }
 
 /// Returns the last bytes of a window as a word.

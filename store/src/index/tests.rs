@@ -1,3 +1,5 @@
+mod listing;
+
 use evener_core::{
     append::History,
     criteria::{Criteria, Criterion},
@@ -19,7 +21,7 @@ use crate::{
 
 const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(7));
 /// Small files that are merged often.
-const SIZES: Sizes = Sizes { part_events: 3, merged_files: 3 };
+const SIZES: Sizes = Sizes { part_events: 3, merged_files: 3, filter_bytes_max: FILTER_BYTES_MAX };
 
 /// Returns the index of the log as a start builds it, most of it in files, and its disk.
 fn in_files(log: &Log) -> (Index, Arc<dyn Disk>, Journal) {
@@ -285,6 +287,31 @@ fn large_filters_are_freed_by_a_merge_and_searches_that_began_before_it_find_eve
 }
 
 #[test]
+fn p10_filters_stay_within_their_budget_and_every_id_is_found_without_them() {
+    let events = || samples::SampleCommand::Stored(vec![Event { stream: Some("s".into()), ..Event::default() }; 200]);
+    let (log, nothing) = (Log::new((0..26).map(|_| (0, vec![events()])).collect()), Log::default().journal());
+    let (disk, sizes): (Arc<dyn Disk>, _) = (Arc::new(MemoryDisk::new()), Sizes { filter_bytes_max: 3_000, ..SIZES });
+    let open = |journal| Index::open_with(disk.clone(), CLUSTER, journal, sizes, &Compaction::default()).unwrap();
+    let journal = log.journal();
+    let index = open(&nothing).with_journal(journal.clone());
+    for (at, recorded, entry, outcomes) in &log.entries {
+        index.apply(*at, *recorded, entry, &encode_entry(entry), outcomes);
+        assert!(index.complete_recent_part(1));
+        index.write_files().unwrap();
+        assert!(index.filter_bytes().0 <= 3_000, "{:?}", index.filter_bytes());
+    }
+    let ids: Vec<_> = log.history[0].iter().map(|logged| logged.event.id).collect();
+    let check = |index: Index| {
+        let (loaded, all) = index.filter_bytes();
+        assert!((1_000..=3_000).contains(&loaded) && all > 6_000, "{loaded} of {all} bytes");
+        assert_eq!(index.without_repairs().view().with_ids(ContextId::DEFAULT, &ids).unwrap().len(), ids.len());
+        assert_eq!(index.view().stream_head(ContextId::DEFAULT, "s").unwrap(), Some(Revision(26 * 200 - 1)));
+    };
+    check(index);
+    check(open(&journal));
+}
+
+#[test]
 fn files_are_merged_only_if_the_disk_has_space_and_a_failed_write_leaves_no_file() {
     let (log, disk) = (one_by_one(27, |_| vec![]), MemoryDisk::new());
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
@@ -308,7 +335,7 @@ fn files_are_merged_only_if_the_disk_has_space_and_a_failed_write_leaves_no_file
     assert_eq!(files_on(&shared), []);
     disk.set_capacity(None);
     index.write_files().unwrap();
-    assert_eq!(files_on(&shared).len(), 1);
+    assert_eq!(files_on(&shared).len(), 2, "a file and its catalog");
 }
 
 #[test]
@@ -426,7 +453,7 @@ fn p8_an_index_file_of_another_range_is_built_again() {
     let (disk, journal): (Arc<dyn Disk>, _) = (Arc::new(MemoryDisk::new()), log.journal());
     drop(open_small(disk.clone(), CLUSTER, &journal).unwrap());
     let (files, expected) = (files_on(&disk), answers(&log, &log.index(), &journal));
-    for (from, to) in [(1, 2), (2, 1)] {
+    for (from, to) in [(2, 4), (4, 2)] {
         disk.perform(vec![Op::Rename { from: files[from].0.clone(), to: files[to].0.clone() }]).unwrap();
         let index = open_small(disk.clone(), CLUSTER, &journal).unwrap();
         assert_eq!(files_on(&disk), files);

@@ -49,9 +49,9 @@ impl Index {
                     return Ok(());
                 }
                 let level = (events / files.sizes.part_events as u64).max(1).ilog(files.sizes.merged_files as u64);
-                let file = files.merge(&merged, merged[0].contents.first, level as u8, &floors)?;
-                file.load_filters()?;
-                self.replace(Arc::new(file));
+                let file = Arc::new(files.merge(&merged, merged[0].contents.first, level as u8, &floors)?);
+                self.fit_filters(Some(&file))?;
+                self.replace(file);
                 merged.iter().for_each(|file| file.remove_later());
             }
         })
@@ -63,7 +63,7 @@ impl Index {
         if self.written_next() > compacted.base.at { compacted.floors } else { Floors::new() }
     }
 
-    fn written(&self) -> Vec<Arc<FilePart>> {
+    pub(super) fn written(&self) -> Vec<Arc<FilePart>> {
         let file = |part: &CompletePart| if let CompletePart::File(file) = part { Some(file.clone()) } else { None };
         self.0.parts.read().complete.iter().map_while(file).collect()
     }

@@ -1,6 +1,6 @@
 //! The history at one moment, which conditions of appends are checked against.
 
-use std::{collections::BTreeMap, io};
+use std::io;
 
 use evener_core::{
     criteria::Criterion,
@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use uuid::Uuid;
 
 use super::{
-    Index, OnDamage,
+    CompletePart, Index, OnDamage,
     id_key::WantedId,
     name::{Name, NameKind},
     part::Part,
@@ -26,13 +26,13 @@ const UNFILTERED_IDS_MAX: usize = 4;
 #[derive(Clone, Debug)]
 pub struct IndexView<'i> {
     index: &'i Index,
-    /// In the order of the contexts. Each append takes a view, and most clusters have two contexts.
+    /// In the order of the contexts. Each append takes a view of one.
     heads: SmallVec<[(ContextId, Position); 2]>,
 }
 
 impl<'i> IndexView<'i> {
-    pub(super) fn new(index: &'i Index, heads: &BTreeMap<ContextId, Position>) -> Self {
-        Self { index, heads: heads.iter().map(|(context, head)| (*context, *head)).collect() }
+    pub(super) fn new<'h>(index: &'i Index, heads: impl IntoIterator<Item = (&'h ContextId, &'h Position)>) -> Self {
+        Self { index, heads: heads.into_iter().map(|(context, head)| (*context, *head)).collect() }
     }
 
     /// Returns the head of a context: the position of its next event.
@@ -118,8 +118,9 @@ impl<'i> IndexView<'i> {
                 }
                 (found, parts.complete.clone())
             };
-            let mut files = complete.iter().filter_map(|part| part.file_context(context));
-            if self.index.1 == OnDamage::Fail && ids.len() > UNFILTERED_IDS_MAX && files.any(|it| !it.has_filters()) {
+            // Files beyond the budget are read all the same: on other threads, appends would overtake each other.
+            let awaits = |part: &_| matches!(part, CompletePart::File(file) if file.awaits_filters(context));
+            if self.index.1 == OnDamage::Fail && ids.len() > UNFILTERED_IDS_MAX && complete.iter().any(awaits) {
                 return Err(io::Error::new(io::ErrorKind::WouldBlock, "the filters of an index file are not loaded"));
             }
             for part in complete.iter().filter_map(|part| part.context(context)) {

@@ -54,7 +54,7 @@ pub(super) fn write_file(
         let _ = disk.perform(vec![Op::Remove { file: file_name(first, next) + UNFINISHED }]);
         return Err(error);
     }
-    FilePart::open_without_filters(disk.clone(), first, next)
+    FilePart::open(disk.clone(), first, next)
 }
 
 fn write_contents(disk: &Arc<dyn Disk>, stopped: &AtomicBool, range: FileRange, of: Sources<'_>) -> io::Result<()> {

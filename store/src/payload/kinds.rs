@@ -21,10 +21,11 @@
 //! | 17 | `Access` | the value |
 //! | 18 | `Announce` | the node, its session, the processor and the number of workers |
 //! | 19 | `Storage` | the value |
+//! | 20 | `Workers` | the value |
 //!
 //! ```text
 //! version 0           [body]
-//! version 1 to 10     [len v][len bytes of fields][body]
+//! version 1 to 12     [len v][len bytes of fields][body]
 //! ```
 //!
 //! A command has the lowest version that can represent it, so commands without new fields are written as before, at no
@@ -39,12 +40,12 @@
 //!   handler `Remote`, the policy `FirstOf` and the selection `Caused` in version 4; `Scale`, `MergeContexts`, the
 //!   handler `WebhookBatch` and the policies `Function` and `Components` in version 5; the selections `FailedBefore`
 //!   and `OfType` in version 6; `List` of letters in version 7; `ResetAsNew` in version 9; the changes of storage and
-//!   access of level 17 in version 10.) Otherwise the older build would skip the command as unreadable, and its state
-//!   would diverge.
+//!   access of level 17 in version 10; `Renew` of letters in version 11.) Otherwise the older build would skip the
+//!   command as unreadable, and its state would diverge.
 //! - *The meaning of a field or the order changes*: a new kind.
 //! - *A feature level changes what existing commands do*: the commands that set it get the next version, and so do
 //!   checkpoints, so that an older build stops before it applies them in its own way. (Level 12 came in version 8,
-//!   level 13 in version 9, and level 17 in version 10.)
+//!   level 13 in version 9, level 17 in version 10, level 18 in version 11, and level 19 in version 12.)
 
 use evener_core::{
     append::Append,
@@ -57,7 +58,9 @@ use evener_core::{
 
 use super::{
     KIND_APPEND, KIND_EMIT, check_append, kind_of, put_append, split_emit, take_append, version_of,
-    versioned::{put_bootstrap, put_operate, put_tracking, take_bootstrap, take_operate, unknown_field},
+    versioned::{
+        emit_fields, put_bootstrap, put_operate, put_timers, put_tracking, take_bootstrap, take_operate, unknown_field,
+    },
 };
 use crate::{
     codec::{DecodeError, EncodedEvent, put, take_body},
@@ -65,15 +68,15 @@ use crate::{
     varint,
 };
 
-/// The kind number of a change of storage, the latest kind.
-const KIND_STORAGE: u16 = 19;
+/// The kind number of a change of workers, the latest kind.
+const KIND_WORKERS: u16 = 20;
 
 const EMIT_HEAD: &str = "the head of emitted events";
 
 /// The version from which on a body has fields.
 const VERSION_FIELDS: u16 = 1;
 /// The latest version of every kind.
-pub(super) const VERSION: u16 = 10;
+pub(super) const VERSION: u16 = 12;
 
 /// Writes the body of a command and returns its row: kind and version.
 pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) -> u16 {
@@ -106,9 +109,11 @@ pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) -> u16 {
         Command::Surveyed(surveyed) => put(out, surveyed),
         Command::Storage(change) => put(out, change),
         Command::Access(change) => put(out, change),
+        Command::Workers(change) => put(out, change),
         Command::Announce(node, session, processor, workers) => put(out, &(node, session, processor, workers)),
         Command::Unreadable { body, .. } => out.extend_from_slice(body),
     }
+    put_timers(&mut fields, command.append().and_then(|append| append.timers.as_deref()));
     put_fields(out, from, &fields, kind, version_needed(command))
 }
 
@@ -149,7 +154,9 @@ fn version_needed(command: &Command) -> u16 {
 
 fn version_of_level(level: FeatureLevel) -> u16 {
     match level {
-        _ if level >= FeatureLevel::SAFEGUARDS => 10,
+        _ if level >= FeatureLevel::TIMERS => 12,
+        FeatureLevel::DEADLINES => 11,
+        FeatureLevel::SAFEGUARDS => 10,
         _ if level >= FeatureLevel::DRAINS => 9,
         FeatureLevel::RECHECKS => 8,
         _ => 0,
@@ -160,6 +167,7 @@ fn version_of_letter(letter: &LetterMove) -> u16 {
     match letter {
         LetterMove::Tried { .. } => 1,
         LetterMove::List { .. } => 7,
+        LetterMove::Renew { .. } => 11,
         _ => 0,
     }
 }
@@ -218,7 +226,8 @@ const fn number_of(command: &Command) -> u16 {
         Command::Surveyed(_) => 16,
         Command::Access(_) => 17,
         Command::Announce(..) => 18,
-        Command::Storage(_) => KIND_STORAGE,
+        Command::Storage(_) => 19,
+        Command::Workers(_) => KIND_WORKERS,
         Command::Unreadable { kind, .. } => *kind,
     }
 }
@@ -250,11 +259,11 @@ pub(super) fn take_command<'p, E: From<EncodedEvent<'p>>>(
     body: &'p [u8],
 ) -> Result<Command<E>, DecodeError> {
     let kind = kind_of(row);
-    if !(1..=KIND_STORAGE).contains(&kind) {
+    if !(1..=KIND_WORKERS).contains(&kind) {
         return Err(DecodeError::UnknownKind { number, kind });
     }
     let (fields, body) = fields_and_body(row, body)?;
-    if !matches!(kind, 1 | KIND_APPEND | 11) {
+    if !matches!(kind, 1 | KIND_APPEND | 11 | KIND_EMIT) {
         no_fields(fields)?;
     }
     Ok(match kind {
@@ -280,11 +289,18 @@ pub(super) fn take_command<'p, E: From<EncodedEvent<'p>>>(
         KIND_EMIT => {
             let (head, append) = split_emit(body)?;
             let (node, session, processor, handled) = take_body(EMIT_HEAD, head)?;
-            Command::Emit(Emit { node, session, processor, handled, append: take_append(append, &[])? })
+            Command::Emit(Emit {
+                node,
+                session,
+                processor,
+                handled,
+                append: take_append(append, emit_fields(fields)?)?,
+            })
         }
         15 => Command::Restore(take_body("a restore", body)?),
         16 => Command::Surveyed(take_body("the result of a survey", body)?),
-        KIND_STORAGE => Command::Storage(take_body("a change of storage", body)?),
+        19 => Command::Storage(take_body("a change of storage", body)?),
+        KIND_WORKERS => Command::Workers(take_body("a change of workers", body)?),
         17 => Command::Access(take_body("a change of access", body)?),
         _ => {
             let (node, session, processor, workers) = take_body("an announcement of workers", body)?;
@@ -311,10 +327,9 @@ pub(super) fn check_command(number: usize, row: u16, body: &[u8]) -> Result<(), 
     if kind_of(row) == KIND_APPEND {
         return check_append(body, fields);
     }
-    no_fields(fields)?;
     let (head, append) = split_emit(body)?;
     take_body::<(NodeId, SessionId, ProcessorId, Handled)>(EMIT_HEAD, head)?;
-    check_append(append, &[])
+    check_append(append, emit_fields(fields)?)
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ use evener_core::{
 use proptest::{collection::vec, option, prelude::*};
 
 use super::*;
-use crate::codec::take_event;
+use crate::codec::{event_names, take_event};
 use crate::{
     codec::{ENTRY_BYTES_MAX, decode_image, decode_message, encode_image, encode_message},
     samples::{self, Log},
@@ -276,6 +276,7 @@ fn full_append() -> Append {
         ],
         events: vec![full, Event::default(), binary],
         tracking: None,
+        timers: None,
     }
 }
 
@@ -378,6 +379,20 @@ fn a_given_id_round_trips_and_a_uuid_takes_sixteen_bytes() {
 }
 
 #[test]
+fn the_names_of_an_event_are_read_without_the_rest() {
+    let optional = [None, Some("é".repeat(200))];
+    for (stream, key) in optional.iter().flat_map(|stream| [(stream, None), (stream, Some("k"))]) {
+        for tags in [vec![], vec!["a=1".to_owned(), "b".repeat(300)]] {
+            let (stream, key) = (stream.clone(), key.map(str::to_owned));
+            let (event, mut bytes) = (Event { kind: "t".into(), stream, key, tags, ..Event::default() }, Vec::new());
+            put_event(&mut bytes, &event);
+            assert_eq!(event_names(&bytes), Ok(("t", event.stream.as_deref(), event.key.as_deref())));
+            assert!(event_names(&bytes[..19]).is_err());
+        }
+    }
+}
+
+#[test]
 fn a_single_event_has_a_small_overhead() {
     let event = Event { kind: "k".into(), source: "s".into(), data: vec![1; 200], ..Event::default() };
     let request = Request { events: vec![event.clone()], ..Request::default() };
@@ -423,7 +438,7 @@ fn lengths_are_checked_before_memory_is_allocated() {
 fn a_message_over_its_limit_is_rejected_by_both_sides() {
     let text = "x".repeat(MESSAGE_BYTES_MAX);
     let error = encode_message(&text).unwrap_err();
-    assert!(error.to_string().contains("the limit message_bytes_max allows 4194304"), "{error}");
+    assert!(error.to_string().contains("the limit message_bytes_max allows 7340032"), "{error}");
     let long = encode_image(&text);
     assert!(matches!(decode_message::<String>(&long), Err(DecodeError::Limit { .. })));
     assert_eq!(decode_image::<String>(&long).unwrap(), text);

@@ -8,6 +8,7 @@
 //! |---|---|---|
 //! | `Bootstrap` | 1 | limits after the first 26, each as its number and its value, two varints |
 //! | `Append` | 1 | the position of a source to record, a varint, and the source, UTF-8 |
+//! | `Append`, `Emit` | 2 | the effect on timers, encoded by [`codec`](crate::codec) |
 //! | `Operate` | 1 | the principal, UTF-8 |
 //! | | 2 | limits of `SetLimits`, as above |
 //! | | 3 | how many events of a segment are handled at the same time, a varint: of `Create` if it is not 1, of `Edit` |
@@ -24,6 +25,7 @@ use evener_core::{
     replay::ResetTo,
     scale::Scale,
     sequence::Sequencing,
+    timer::Effect,
     tracking::Tracking,
     version::Promote,
 };
@@ -43,6 +45,7 @@ const APPEND: &str = "an append";
 
 const BOOTSTRAP_LIMITS: u32 = 1;
 const APPEND_TRACKING: u32 = 1;
+const APPEND_TIMERS: u32 = 2;
 const OPERATE_PRINCIPAL: u32 = 1;
 const OPERATE_LIMITS: u32 = 2;
 const OPERATE_CONCURRENCY: u32 = 3;
@@ -189,20 +192,42 @@ pub(super) fn put_tracking(fields: &mut Fields, tracking: Option<&Tracking>) {
     }
 }
 
-/// Reads the position of a source from the fields of an append.
-pub(super) fn take_tracking(fields: &[u8]) -> Result<Option<Tracking>, DecodeError> {
-    let broken = || DecodeError::Invalid { what: APPEND, cause: "the position of its source is malformed".into() };
-    let mut tracking = None;
-    for field in fields_of(APPEND, fields) {
-        let mut bytes = match field? {
-            (APPEND_TRACKING, bytes) => bytes,
-            (tag, _) => return Err(unknown_field(APPEND, tag)),
-        };
-        let position = varint::decode(&mut bytes).map_err(|_| broken())?;
-        let source = std::str::from_utf8(bytes).map_err(|_| broken())?.to_owned();
-        tracking = Some(Tracking { source, position });
+/// Adds the effect on timers to the fields of an append.
+pub(super) fn put_timers(fields: &mut Fields, effect: Option<&Effect>) {
+    if let Some(effect) = effect {
+        let mut bytes = Vec::new();
+        put(&mut bytes, effect);
+        fields.put(APPEND_TIMERS, &bytes);
     }
-    Ok(tracking)
+}
+
+/// Returns the fields of emitted events, which have none of those of an append but the effect on timers.
+pub(super) fn emit_fields(fields: &[u8]) -> Result<&[u8], DecodeError> {
+    for field in fields_of(APPEND, fields) {
+        match field? {
+            (APPEND_TIMERS, _) => {}
+            (tag, _) => return Err(unknown_field(APPEND, tag)),
+        }
+    }
+    Ok(fields)
+}
+
+/// Reads the position of a source and the effect on timers from the fields of an append.
+pub(super) fn take_append_fields(fields: &[u8]) -> Result<(Option<Tracking>, Option<Box<Effect>>), DecodeError> {
+    let broken = || DecodeError::Invalid { what: APPEND, cause: "the position of its source is malformed".into() };
+    let (mut tracking, mut timers) = (None, None);
+    for field in fields_of(APPEND, fields) {
+        match field? {
+            (APPEND_TRACKING, mut bytes) => {
+                let position = varint::decode(&mut bytes).map_err(|_| broken())?;
+                let source = std::str::from_utf8(bytes).map_err(|_| broken())?.to_owned();
+                tracking = Some(Tracking { source, position });
+            }
+            (APPEND_TIMERS, bytes) => timers = Some(Box::new(crate::codec::take("the timers of an append", bytes)?)),
+            (tag, _) => return Err(unknown_field(APPEND, tag)),
+        }
+    }
+    Ok((tracking, timers))
 }
 
 /// Writes the body of an operator's change, and the fields that version 0 does not have.

@@ -56,6 +56,8 @@ pub struct Writer {
     marker: Position,
     /// The last stored append.
     last: Option<(usize, Request)>,
+    /// How many more of its events may be longer than a group of writes.
+    large_events: u32,
 }
 
 impl Writer {
@@ -63,13 +65,29 @@ impl Writer {
     pub fn new(context: &RunContext, number: u64, rng: &SimRng) -> Self {
         let rng = rng.derive(&format!("client {number}"));
         let (context, target) = (context.clone(), ContextId::DEFAULT);
-        Self { context, target, number, rng, own_stream: 0, own_length: 0, marker: Position(0), last: None }
+        Self {
+            context,
+            target,
+            number,
+            rng,
+            own_stream: 0,
+            own_length: 0,
+            marker: Position(0),
+            last: None,
+            large_events: 0,
+        }
     }
 
     /// Makes it append to another context of events than the default one.
     #[must_use]
     pub fn in_context(self, target: ContextId) -> Self {
         Self { target, ..self }
+    }
+
+    /// Makes up to so many of its events several megabytes long.
+    #[must_use]
+    pub fn with_large_events(self, large_events: u32) -> Self {
+        Self { large_events, ..self }
     }
 
     /// Appends until the run stops.
@@ -94,6 +112,11 @@ impl Writer {
         let count = self.rng.pick(&[1, 1, 1, 2, 5]);
         let mut request = Request { request: self.rng.uuid(), context: self.target, ..Request::default() };
         request.events = (0..count).map(|_| self.event(&stream)).collect();
+        if self.large_events > 0 && self.rng.once_in(25) {
+            self.large_events -= 1;
+            let size = self.rng.pick(&[1_100_000, 2_200_000, 4_150_000]);
+            request.events[0].data = format!("\"{}\"", "x".repeat(size)).into_bytes();
+        }
         if own {
             self.add_expectation(&stream, &mut request);
         } else if self.rng.once_in(4) {

@@ -186,4 +186,6 @@ pub enum Recovery {
     ObjectRepair,
     /// The stub of an expired event was dropped.
     Dropped,
+    /// A timer has fired.
+    Fired,
 }

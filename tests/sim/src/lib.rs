@@ -43,9 +43,11 @@ pub mod backups;
 pub mod database;
 mod erasures;
 pub mod exactly_once;
+mod managers;
 mod quoting;
 mod restores;
 mod retention;
+mod timers;
 
 pub mod final_check;
 pub mod log_cursor;

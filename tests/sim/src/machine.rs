@@ -1,9 +1,15 @@
 //! A machine: a host on the simulated network, a disk that outlives its processes, and at most one process at a time.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::Arc,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 
 use evener::{
     actors::{Actors, Embedded, NodeServices, Settings},
+    engine::Service,
     engine::{Engine, Permissions, measure_paces},
     handler::Handlers,
     metrics::Metrics,
@@ -60,6 +66,7 @@ pub struct Machine {
     clock: SimClock,
     /// The error of its clock while no fault changes it.
     clock_offset_ms: i64,
+    has_had_wrong_clock: AtomicBool,
     inner: Mutex<Inner>,
 }
 
@@ -104,6 +111,8 @@ pub struct Process {
     /// The engine that answers requests.
     pub engine: Engine,
     actors: Actors,
+    /// Where its process managers read.
+    _reader: Arc<dyn Service>,
     /// The configuration of the actors, through which workers connect.
     pub settings: Settings,
     /// Cancelled when the process is killed. Its clients notice that, as they would notice a closed socket.
@@ -183,6 +192,7 @@ impl Machine {
             monitor: monitor.clone(),
             clock,
             clock_offset_ms,
+            has_had_wrong_clock: AtomicBool::new(false),
             inner: Mutex::new(inner),
         })
     }
@@ -250,6 +260,12 @@ impl Machine {
     /// Sets the wall clock ahead of, or behind, its normal offset.
     pub fn jump_clock(&self, by_ms: i64) {
         self.clock.set_offset(self.clock_offset_ms + by_ms);
+        self.has_had_wrong_clock.fetch_or(by_ms != 0, Relaxed);
+    }
+
+    /// Returns whether a fault has ever changed its clock.
+    pub fn has_had_wrong_clock(&self) -> bool {
+        self.has_had_wrong_clock.load(Relaxed)
     }
 
     /// Installs a build with this feature level, for the next process.
@@ -339,9 +355,11 @@ impl Machine {
         settings.programs.answer_wait = workers::ANSWER_WAIT;
         let starting = async {
             let cluster = starting.await.map_err(|error| error.to_string())?;
-            let (engine, actors) =
-                self.actors(&cluster, &settings, seed, handler_context.embedded(cluster.me(), &killed)).await?;
-            Ok::<_, String>((cluster, engine, actors))
+            let embedded = handler_context.embedded(cluster.me(), &killed);
+            let (engine, actors) = self.actors(&cluster, &settings, seed, embedded.clone()).await?;
+            let reader: Arc<dyn Service> = Arc::new(engine.clone());
+            embedded.iter().for_each(|(_, runner)| runner.read_from(&reader));
+            Ok::<_, String>((cluster, engine, actors, reader))
         };
         let started = tokio::select! {
             biased;
@@ -349,12 +367,12 @@ impl Machine {
             started = starting => started,
         };
         match started {
-            Ok((cluster, engine, actors)) => {
+            Ok((cluster, engine, actors, _reader)) => {
                 self.trace.record(format_args!("{} is up as node {}", self.name, cluster.me()));
                 let watch = self.monitor.clone().watch(cluster.clone(), disk);
                 tokio::spawn(killed.clone().run_until_cancelled_owned(watch));
                 tokio::spawn(killed.clone().run_until_cancelled_owned(measure_paces(engine.clone())));
-                let process = Process { cluster, engine, actors, settings, killed };
+                let process = Process { cluster, engine, actors, _reader, settings, killed };
                 self.inner.lock().slot = Slot::Up(process.clone());
                 Ok(Some(process))
             }

@@ -88,7 +88,18 @@ impl Plan {
         if case.scenario.map_or_else(|| rng.once_in(4), |kind| kind == FaultKind::Upgrade) {
             plan.levels = plan.older_levels(&mut rng);
         }
+        if plan.large_events() > 0 {
+            // A backup that has begun copies them at its low rate.
+            plan.liveness *= 4;
+        }
         plan
+    }
+
+    /// Returns how many large events each client may append. They need the current level, and time to be copied.
+    #[must_use]
+    pub fn large_events(&self) -> u32 {
+        let has_some = self.levels.is_empty() && self.chunk_bytes >= 1 << 20 && self.scenario.is_none();
+        if has_some && SimRng::new(self.seed).derive("large events").once_in(2) { 2 } else { 0 }
     }
 
     /// Draws the levels of the founders. The first has the lowest, since no older build could join it.

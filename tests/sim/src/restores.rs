@@ -20,6 +20,7 @@ use evener_store::{
     disk::{DiskImage, MemoryDisk},
 };
 use parking_lot::Mutex;
+use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -131,7 +132,11 @@ impl Restores {
         let names: Vec<_> = vault.objects.lock().keys().rev().filter_map(kept).chain([None]).collect();
         let promised = *self.promised.lock();
         let is_intact = |name: &Option<String>| {
-            in_bucket::verify(vault.clone(), name.as_deref()).is_ok_and(|it| it.ok && it.events >= promised)
+            // After a wrong clock, the last name is not that of the latest backup.
+            let key = name.as_ref().map_or("backup.json".to_owned(), |name| format!("{name}/backup.json"));
+            let manifest = vault.objects.lock().get(&key).and_then(|it| serde_json::from_slice::<Value>(it).ok());
+            manifest.and_then(|it| it["cut"]["heads"]["default"].as_u64()) >= promised
+                && in_bucket::verify(vault.clone(), name.as_deref()).is_ok_and(|it| it.ok)
         };
         names
             .into_iter()
@@ -189,6 +194,7 @@ impl Restores {
         let node = started.ok_or_else(|| format!("the node of {what} does not start"))?.cluster;
         *archive.inner.fault.lock() = None;
         let restored = read_log(&node, ContextId::DEFAULT)?;
+        Box::pin(super::timers::check_restored(&node)).await?;
         machine.kill();
         let original = read_log(&self.cluster.members()[0].1.cluster, ContextId::DEFAULT)?;
         let is_same = |(ours, theirs): &(&LogEvent, &LogEvent)| ours == theirs || theirs.event.is_erased();

@@ -33,6 +33,7 @@ use super::{
     settle::Settling,
     sim_cluster::{SimCluster, poll, until},
     sim_rng::SimRng,
+    timers::Timers,
     tokens,
     trace::Trace,
     turnover, verdicts,
@@ -119,6 +120,8 @@ impl Run {
         let compacts = self.plan.scenario.is_none() && SimRng::new(self.plan.seed).derive("compacts").once_in(3);
         let clicks = compacts.then(|| Clicks::new(&self.context, &self.cluster, self.plan.seed));
         load.extend(clicks.clone().map(|clicks| tokio::spawn(clicks.run())));
+        let timers = Timers::are_in(&self.plan).then(|| Timers::new(&self.context, &self.cluster, self.plan.seed));
+        load.extend(timers.clone().map(|timers| tokio::spawn(timers.run())));
         let faults = timeout(self.plan.safety + FAULT_OVERRUN_MAX, self.injector.run(&self.plan));
         faults.await.map_err(|_| "the cluster made no progress during a staged fault")?;
         if self.injector.effective_faults.kinds().any(|kind| kind.is_fatal()) {
@@ -137,6 +140,9 @@ impl Run {
         final_check::check(plan, cluster);
         if let Some(erasures) = erasures.filter(|_| cluster.monitor.violations().is_empty()) {
             cluster.monitor.report(Box::pin(erasures.check()).await);
+        }
+        if let Some(timers) = timers.filter(|_| cluster.monitor.violations().is_empty()) {
+            cluster.monitor.report(Box::pin(timers.check()).await);
         }
         if let Some(restores) = restores.filter(|_| cluster.monitor.violations().is_empty()) {
             cluster.monitor.report(Box::pin(restores.check()).await);
@@ -182,8 +188,11 @@ impl Run {
     /// Starts the clients, the operators and the change of the members.
     fn start_load(&self) -> Vec<JoinHandle<()>> {
         let (rng, context) = (SimRng::new(self.plan.seed), &self.context);
-        let mut load: Vec<_> =
-            (1..=self.plan.clients).map(|number| tokio::spawn(Writer::new(context, number, &rng).run())).collect();
+        let mut load: Vec<_> = (1..=self.plan.clients)
+            .map(|number| {
+                tokio::spawn(Writer::new(context, number, &rng).with_large_events(self.plan.large_events()).run())
+            })
+            .collect();
         load.push(tokio::spawn(client::read(context.clone(), rng.derive("reader"))));
         load.push(tokio::spawn(turnover::run(self.cluster.clone(), self.plan.clone())));
         if self.plan.local_chunks.is_some() {

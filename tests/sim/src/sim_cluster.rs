@@ -29,8 +29,8 @@ use crate::oracle::Violation;
 const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// The error of a broken disk.
 const DISK_ERROR: &str = "the disk failed";
-/// The error of a node that has fallen behind a compaction, and starts while the bucket is unavailable.
-const BASE_ERROR: &str = "failed to read the base of the log: the archive cannot be read now";
+/// The error of a node that needs archived entries to start, such as a base, while the bucket is unavailable.
+const BASE_ERROR: &str = "the archive cannot be read now";
 
 /// The machines of a run and their network. Clones share them.
 #[derive(Clone)]
@@ -73,6 +73,13 @@ impl SimCluster {
         // Small enough that a run has checkpoints and index files.
         config.checkpoint.entries = (plan.chunk_bytes >> 9).max(128) / if plan.is_busy { 1 } else { 2 };
         config.checkpoint.index_events = 50;
+        if plan.seed.is_multiple_of(3) {
+            // Room for the filters of about two files.
+            config.checkpoint.index_filter_bytes = 512;
+        }
+        if plan.seed.is_multiple_of(7) {
+            config.proposer.spacing = Duration::from_millis(5);
+        }
         config.searches.is_inline = true;
         // Short enough that a fault outlasts it.
         config.replace_voter_after = Duration::from_secs(1);
@@ -81,6 +88,9 @@ impl SimCluster {
         config.capabilities = handlers::capabilities();
         config.capabilities.extend(exactly_once::capabilities().into_iter().filter(|_| plan.application));
         config.capabilities.extend(plan.erases.then(|| (super::quoting::NAME.into(), vec![1])));
+        config
+            .capabilities
+            .extend(super::timers::Timers::are_in(plan).then(|| (super::managers::NAME.into(), vec![1])));
         // Slow enough that faults interrupt the work on a chunk.
         config.storage.bytes_per_second = (4 << 20).min(plan.chunk_bytes * 128);
         if let Some(chunks) = plan.local_chunks {

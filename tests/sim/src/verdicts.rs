@@ -9,6 +9,7 @@ use evener::{
     engine::{Ask, GetOverview},
     handler::{Delivery, Verdict},
 };
+use evener_cluster::Cluster;
 use evener_core::{
     backoff::Backoff,
     command::{Change, Command, Operate},
@@ -16,6 +17,7 @@ use evener_core::{
     processor::Definition,
     state::State,
 };
+use evener_store::events::Stored;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -55,34 +57,40 @@ impl Stuck {
     }
 }
 
-/// The oldest unhandled event of a processor, as a node sees it.
-type Front = (NodeId, ProcessorId, Generation, Position);
+/// The oldest unhandled event of a processor, as a node sees it, and whether it is set aside: the age of a letter
+/// counts from then. The generations are the present one and that after the pending resets: the verdict counts from
+/// when a reset is accepted, and again from when it takes effect.
+type Front = (NodeId, ProcessorId, [Generation; 2], Position, bool);
 
 /// Checks the verdicts of all nodes, until it is dropped.
 pub(super) async fn observe(cluster: SimCluster) {
-    let mut since = BTreeMap::<Front, (Instant, CancellationToken)>::new();
+    let mut since = BTreeMap::<Front, (Instant, CancellationToken, Position)>::new();
     loop {
         sleep(INTERVAL).await;
         // A process knows only what it has seen itself.
-        since.retain(|_, (_, killed)| !killed.is_cancelled());
+        since.retain(|_, (_, killed, _)| !killed.is_cancelled());
         let mut seen = BTreeMap::new();
         for (machine, process) in cluster.members() {
             let fronts = || fronts(process.cluster.me(), &process.cluster.state());
-            let new = (Instant::now(), process.killed.clone());
-            seen.extend(fronts().into_keys().map(|front| (front, since.get(&front).unwrap_or(&new).clone())));
-            let is_overdue = |front: &Front| since.get(front).is_some_and(|(at, _)| at.elapsed() > STANDSTILL_MAX);
+            let new = |front: &Front| (Instant::now(), process.killed.clone(), head(&process.cluster, front.1));
+            let known = |front| (front, since.get(&front).cloned().unwrap_or_else(|| new(&front)));
+            seen.extend(fronts().into_keys().map(known));
+            let is_overdue = |front: &Front| {
+                let old = since.get(front).filter(|(at, ..)| at.elapsed() > STANDSTILL_MAX);
+                old.is_some_and(|(.., head)| has_event(&process.cluster, front, *head))
+            };
             let overdue: Vec<_> = fronts().into_keys().filter(is_overdue).collect();
             if overdue.is_empty() {
                 continue;
             }
             let asking = GetOverview::default().send(&process.engine);
             let Some(Ok(overview)) = process.killed.run_until_cancelled(asking).await else { continue };
-            for (front, name) in fronts().into_iter().filter(|(front, _)| overdue.contains(front)) {
+            // Meanwhile the segment with the waiting event may have moved on, and left an idle one at the same front.
+            for (front, name) in fronts().into_iter().filter(|(front, _)| overdue.contains(front) && is_overdue(front))
+            {
                 let Some(shown) = overview.processors.iter().find(|shown| shown.name == name) else { continue };
                 cluster.trace.record(format_args!("{name} stands still; {} says {}", machine.name, shown.verdict));
-                // While nothing can be committed, the tokens of segments without events stand still too.
-                let is_idle = shown.lag_events + shown.set_aside.letters == 0 && overview.health.verdict != "ok";
-                if shown.verdict == "ok" && !is_idle {
+                if shown.verdict == "ok" {
                     let what = format!("{} says that {name} is ok, though it stands at {}", machine.name, front.3);
                     cluster.monitor.report([Violation { promise: "verdict", what }]);
                 }
@@ -97,10 +105,36 @@ fn fronts(node: NodeId, state: &State) -> BTreeMap<Front, String> {
     let running = state.processors.values().filter(|it| !it.role.is_released() && it.definition.criteria.is_any());
     let fronts = running.filter_map(|it| {
         let unread = it.low().filter(|low| *low < state.readable_until(it));
-        let oldest = it.set_aside.values().map(|aside| aside.first().position).chain(unread).min()?;
-        Some(((node, it.id, it.generation, oldest), state.address(it)))
+        let letters = it.set_aside.values().map(|aside| (aside.first().position, true));
+        let (oldest, is_letter) = letters.chain(unread.map(|low| (low, false))).min_by_key(|(at, _)| *at)?;
+        let generations = [it.generation, state.after_resets(it.id)?.generation];
+        Some(((node, it.id, generations, oldest, is_letter), state.address(it)))
     });
     fronts.collect()
+}
+
+fn head(node: &Cluster, processor: ProcessorId) -> Position {
+    let state = node.state();
+    state.processors.get(&processor).map_or(Position(0), |it| state.readable_until(it))
+}
+
+/// Returns whether an event before `head` waits at this front. While nothing can be committed, the tokens of segments
+/// without events stand still too.
+fn has_event(node: &Cluster, &(_, id, _, oldest, is_letter): &Front, head: Position) -> bool {
+    let Some(processor) = node.state().processors.get(&id).cloned() else { return false };
+    let Definition { context, sequencing, .. } = &processor.definition;
+    let waits = |stored: Stored| {
+        let mut shares = processor.segments.values().filter(|share| share.token.low() == oldest);
+        shares.any(|share| {
+            let (component, policy) = sequencing.component_of(share.segment);
+            let hash = component.hash(&policy.name(&stored.event));
+            !stored.event.is_erased() && share.segment.holds(hash) && share.token.wants(hash, stored.position)
+        })
+    };
+    // Only the program knows the sequences that it names, so any event counts.
+    sequencing.needs_program()
+        || is_letter
+        || (oldest.0..head.0).filter_map(|at| node.events().get(*context, Position(at)).ok()?).any(waits)
 }
 
 /// Lets a processor and its next version get stuck for longer than the observer tolerates.

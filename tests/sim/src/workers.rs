@@ -7,6 +7,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use evener::handler::Delivery;
 use evener_core::{
     command::{Change, LetterChange, Selection},
+    id::FeatureLevel,
     processor::{Definition, Handler},
 };
 use parking_lot::Mutex;
@@ -75,8 +76,13 @@ impl Workers {
                 None => Duration::ZERO,
             };
             uncounted.take_if(|_| !duration.is_zero()).into_iter().for_each(|kind| self.count(kind));
+            let mut history = self.handlers.history.lock();
+            history.abandoned_epochs.extend((duration >= ANSWER_WAIT).then_some(delivery.epoch));
+            if process.cluster.state().level >= FeatureLevel::DEADLINES {
+                history.renews_from.get_or_insert(self.run.trace.now());
+            }
             async move {
-                let (began, key) = (self.run.trace.now(), (delivery.stored.position, delivery.attempt));
+                let (began, key) = (self.run.trace.now(), (delivery.stored.position, delivery.attempt, delivery.epoch));
                 running.lock().insert(key);
                 sleep(duration).await;
                 running.lock().remove(&key);
@@ -91,6 +97,7 @@ impl Workers {
             // After the faults it stays.
             Some(()) = self.run.stop.run_until_cancelled(sleep(stay)) => if !running.lock().is_empty() {
                 self.count(FaultKind::LeavingWorker);
+                self.handlers.history.lock().abandoned_epochs.extend(running.lock().iter().map(|(.., epoch)| *epoch));
             }
         }
     }

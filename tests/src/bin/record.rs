@@ -4,7 +4,7 @@
 //! replaying TAB context` per delivery to its own file, named after the process ids of the node and of itself. Every
 //! attempt at an event of a stream listed in `FOLDER/fail-always` fails, as long as it is listed, and so do the first
 //! three attempts at the positions in `FOLDER/fail-thrice`. Each delivery takes at least the microseconds in
-//! `FOLDER/delay-us`.
+//! `FOLDER/delay-us`, and four times as long while `FOLDER/brake` exists.
 
 use std::{
     fs::{OpenOptions, read_to_string},
@@ -27,7 +27,7 @@ fn main() -> io::Result<()> {
         let (stream, kind) = (event["subject"].as_str().unwrap_or(""), event["type"].as_str().unwrap_or(""));
         let attempt = asked["attempt"].as_u64().unwrap_or(0);
         if let Some(delay) = delay {
-            std::thread::sleep(Duration::from_micros(delay));
+            std::thread::sleep(Duration::from_micros(delay) * if folder.join("brake").exists() { 4 } else { 1 });
         }
         let (segment, epoch, position) = (&asked["segment"], &asked["epoch"], &event["position"]);
         let named = |list: &str, what: &str| {

@@ -45,7 +45,7 @@ async fn p10_oversized_appends_are_rejected_with_the_name_of_the_limit() {
     let mut cluster = TestCluster::new(EVENER);
     cluster.add_node("n1", &[]).await;
     cluster.run_ok(&["append", "a", "--type", "t.v1", "--data", "1"]).await;
-    let large = "x".repeat(1_100_000);
+    let large = "x".repeat(4_200_000);
     let file = cluster.folder().join("large.ndjson");
     let line = format!(r#"{{"specversion":"1.0","id":"b","source":"t","type":"t.v1","data":"{large}"}}"#);
     std::fs::write(&file, event(1) + "\n" + &line + "\n").unwrap();

@@ -23,8 +23,22 @@ async fn the_benchmarks_of_processors_report_their_results() {
     assert_eq!((&segments["moved"], &segments["moved_min"]), (&25.into(), &25.into()), "{segments}");
     assert_eq!(bench("scale --nodes 2 --for 100ms").await[1]["on"], "workers");
     assert!(bench("steady --nodes 1 --rate 20 --for 2s").await["events"].as_u64() > Some(0));
+    let tailed = bench("steady --nodes 1 --rate 20 --for 2s --tail --probe").await;
+    assert!(
+        tailed["p50_ms"].as_f64() > Some(0.0) && tailed["stalls"]["slowest_sync_ms"].as_f64() > Some(0.0),
+        "{tailed}"
+    );
+    assert_eq!(bench("commands --nodes 1 --streams 10 --clients 2 --for 100ms").await[0]["clients"], 2);
     let takeover = bench("takeover --rounds 1 --scenario owner-frozen").await;
     assert!(takeover["rows"][0]["claims_changed"].as_u64() >= Some(5), "{takeover}");
+}
+
+#[tokio::test]
+async fn the_benchmark_of_shapes_reports_each_line_with_its_control() {
+    for (shapes, lines) in [("contexts,loads", 6), ("processors,tails", 3), ("overload", 4), ("tokens", 4)] {
+        let rows = bench(&format!("shapes --shape {shapes} --shrink 200 --for 100ms")).await;
+        assert_eq!(rows.as_array().unwrap().iter().filter(|row| row["control"].is_f64()).count(), lines, "{rows}");
+    }
 }
 
 #[tokio::test]
@@ -36,7 +50,7 @@ async fn the_benchmarks_of_the_log_report_their_results() {
     let small = async |name: &str| bench(&format!("{name} --events 500 --batch 10 --for 100ms")).await;
     assert_eq!(small("read").await.as_array().unwrap().len(), 5);
     assert_eq!(small("condition").await["rows"][4]["conditions"], "worst");
-    assert_eq!(small("growth").await["rows"][10]["events"], 500);
+    assert_eq!(small("growth --filter-bytes 1MiB").await["rows"][10]["events"], 500);
     let other = tempfile::tempdir().unwrap();
     assert!(small(&format!("join --new-folder {}", other.path().display())).await["caught_up_s"].as_f64() > Some(0.0));
     assert_eq!(other.path().read_dir().unwrap().count(), 0, "the data of the new node is removed");

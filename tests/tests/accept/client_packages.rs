@@ -24,10 +24,48 @@ pub(super) fn python() -> PathBuf {
             copy_sources(&Path::new(TOP).join("clients/python"), &source);
             // It builds the source distribution and from that the wheel, so both must be complete.
             run(Command::new(builder).args(["-m", "build"]).current_dir(&source));
-            python_with(folder, &[file_ending(&source.join("dist"), ".whl").to_str().unwrap()]);
+            let built = file_ending(&source.join("dist"), ".whl");
+            let wheel = folder.join(built.file_name().unwrap());
+            fs::copy(built, &wheel).unwrap();
+            python_with(folder, &[wheel.to_str().unwrap()]);
         })
     });
     FOLDER.path.join("python/bin/python")
+}
+
+/// Returns the Python of a virtual environment with the wheel, its database drivers and the tools of its tests.
+pub(super) fn python_with_drivers() -> PathBuf {
+    static FOLDER: LazyLock<RunFolder> = LazyLock::new(|| {
+        RunFolder::new("python-drivers", |folder| {
+            let lists = ["clients/python/tests", "tests/workers"].map(|at| format!("-r{TOP}/{at}/requirements.txt"));
+            let wheel = file_ending(python().ancestors().nth(3).unwrap(), ".whl");
+            python_with(folder, &[wheel.to_str().unwrap(), &lists[0], &lists[1]]);
+        })
+    });
+    FOLDER.path.join("python/bin/python")
+}
+
+/// Returns the folder of an npm project with the client's tests, their database drivers and the tarball.
+pub(super) fn npm_project_with_drivers() -> &'static Path {
+    static FOLDER: LazyLock<RunFolder> = LazyLock::new(|| {
+        RunFolder::new("npm-drivers", |folder| {
+            copy_sources(&Path::new(TOP).join("clients/typescript/tests"), folder);
+            fs::copy(Path::new(TOP).join("tests/workers/worker.mjs"), folder.join("worker.mjs")).unwrap();
+            let install = ["install", "--include=dev", "--no-audit", "--no-fund"];
+            run(Command::new("npm").args(install).arg(file_ending(npm_project(), ".tgz")).current_dir(folder));
+        })
+    });
+    &FOLDER.path
+}
+
+/// Copies an npm project to a folder, and builds it there with the tarball as its client.
+pub(super) fn build_npm_example(example: &Path, folder: &Path) {
+    copy_sources(example, folder);
+    // It takes minutes to compile the driver for SQLite again.
+    run(Command::new("cp").arg("-a").arg(npm_project_with_drivers().join("node_modules")).arg(folder));
+    let install = ["install", "--include=dev", "--no-audit", "--no-fund"];
+    run(Command::new("npm").args(install).arg(file_ending(npm_project(), ".tgz")).current_dir(folder));
+    run(Command::new("npm").args(["run", "build"]).current_dir(folder));
 }
 
 /// Returns the Python of a new virtual environment with these packages.
@@ -47,7 +85,8 @@ pub(super) fn npm_project() -> &'static Path {
             copy_sources(&Path::new(TOP).join("clients/typescript"), build.path());
             run(Command::new("npm").arg("pack").current_dir(&build));
             fs::write(folder.join("package.json"), r#"{"private": true}"#).unwrap();
-            let tarball = file_ending(build.path(), ".tgz");
+            let tarball = folder.join("evener.tgz");
+            fs::copy(file_ending(build.path(), ".tgz"), &tarball).unwrap();
             run(Command::new("npm").args(["install", "--no-audit", "--no-fund"]).arg(tarball).current_dir(folder));
         })
     });

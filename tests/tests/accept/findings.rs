@@ -221,13 +221,15 @@ async fn unowned_lagging_and_hot_segments_are_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_and_one_that_is_filling_up_are_reported() {
-    let mut cluster = one_node(&["--health-window", "10s", "--disk-time-min", "36500d"]).await;
+    // With the default reserve, the finding would also depend on how full the machine's disk is.
+    let mut cluster =
+        one_node(&["--health-window", "10s", "--disk-time-min", "36500d", "--disk-reserve", "1MiB"]).await;
     cluster.add_node("n2", &["--disk-reserve", "1000000GiB"]).await;
     let full = appears(&cluster, "disk-full").await;
     assert_eq!((&*full.subject, &*full.severity), ("node/n2", "critical"));
     assert!(cluster.get("n2", "/readyz").await.starts_with("disk: appends are refused"));
     run(&cluster, &full.remedy).await;
-    restart(&mut cluster, "n2", 2, &[]).await;
+    restart(&mut cluster, "n2", 1, &["1MiB"]).await;
     clears(&cluster, "disk-full").await;
     cluster.run_ok(&["import", &damage::file_of_events(&cluster)]).await;
     assert!(appears(&cluster, "disk-low").await.message.contains("left at the recent rate"));

@@ -49,6 +49,8 @@ async fn p1_p3_p5_p7_kills_of_secure_nodes_lose_nothing_and_store_nothing_twice(
 async fn kill_in_the_middle(mut cluster: TestCluster, path: &Path) {
     let folder = cluster.new_folder("seen");
     std::fs::write(folder.join("delay-us"), HANDLING_US).unwrap();
+    // On a busy machine, the handlers would otherwise finish before the leader is back.
+    std::fs::write(folder.join("brake"), "").unwrap();
     let exec = format!("exec {RECORD} {}", folder.display());
     cluster.run_ok(&["processor", "create", "receipts", "--exec", &exec]).await;
     cluster.wait_for("receipts", "shared", |processor| balanced_over(processor, &cluster.running())).await;
@@ -56,6 +58,7 @@ async fn kill_in_the_middle(mut cluster: TestCluster, path: &Path) {
     let (leader, first) = import_while_the_leader_is_killed(&cluster, path).await;
     cluster.reap(&leader).await;
     cluster.start(&leader).await;
+    std::fs::remove_file(folder.join("brake")).unwrap();
     let owner = owner_half_way(&cluster, &folder).await;
     let second = cluster.kill(&owner).await;
     cluster.start(&owner).await;

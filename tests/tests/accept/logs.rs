@@ -151,5 +151,5 @@ async fn a_filter_names_modules_below_evener_whichever_crate_they_are_in() {
     let lines = log.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
     let mut targets: Vec<_> = lines.map(|line| line["target"].clone()).collect();
     targets.dedup();
-    assert_eq!(targets, ["evener::node::running_node", "evener::node::lifecycle"], "{log}");
+    assert_eq!(targets, ["evener::node::running_node", "evener::node::layout", "evener::node::lifecycle"], "{log}");
 }

@@ -1,6 +1,7 @@
 //! The examples in the manual, pasted into Bash as a reader would paste them. Only the port numbers are replaced.
 //!
-//! Every command must succeed, and a `text` block after an `sh` block must match its output.
+//! Every command must succeed, and a `text` block after an `sh` block must match its output. After each page, the
+//! cluster must be healthy.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,8 +18,8 @@ use tokio::{process::Command, time::timeout};
 
 use super::EVENER;
 
-const TUTORIAL: &str = "docs/tutorial.md";
-const RUNBOOK: &str = "docs/operations.md";
+const TUTORIAL: &str = "docs/learn/tutorial.md";
+const RUNBOOK: &str = "docs/operate/runbook.md";
 
 /// The line that separates the output of two blocks.
 const SEPARATOR: &str = "----- next block -----";
@@ -33,28 +34,51 @@ while read -r line; do
     esac
 done
 END
-evener processor create totals --exec 'sh totals.sh'
+evener processor create totals --type credited --exec 'sh totals.sh'
 evener wait caught-up totals"#;
 
-/// The sections of the runbook that get a cluster of their own, with the commands that prepare it. They check the
-/// procedure; `recovery.rs` tests recovery from real damage.
-const INCIDENTS: [(&[&str], &str); 7] = [
-    (&["Add a node", "Remove a node"], ""),
+/// The tutorial's correction of that event.
+const CORRECTION: &str = r#"evener dead-letter edit totals --sequence account-7 --data '{"cents": 5}'
+evener wait caught-up totals --strict"#;
+
+/// The nodes' settings for the verdict. They ignore what a busy machine causes. They report a failing sequence, a
+/// waiting event or an overdue timer after a second instead of a minute, so that a test sees what a reader would.
+const HEALTH_SETTINGS: [(&str, &str); 2] =
+    [("EVENER_HEALTH__IGNORE", "slow-fsync,disk-low,clock-skew,backup-overdue"), ("EVENER_HEALTH__LAG_MAX", "1s")];
+
+/// Lets that second pass, and then waits up to a minute for the verdict `ok`.
+const HEALTHY: &str = r#"sleep 1
+SECONDS=0
+until verdict=$(evener doctor 2>&1); do
+    if ((SECONDS > 60)); then echo "the cluster is not healthy: $verdict"; exit 1; fi
+    sleep 0.1
+done"#;
+
+/// The sections of the runbook that get a cluster of their own, with the commands that prepare it, and the last steps
+/// that the section gives only in words. They check the procedure; `recovery.rs` tests recovery from real damage.
+const INCIDENTS: [(&[&str], &str, &str); 7] = [
+    (&["Add a node", "Remove a node"], "", ""),
     (
         &["A segment is stalled by an event"],
         "evener processor create ledger --exec 'sh totals.sh' --segments 1 --on-error stop
          until evener processor show ledger | grep skip-event; do sleep 0.1; done",
+        "",
     ),
     // Otherwise the replay could end before it is abandoned.
-    (&["Events must be handled again"], "evener processor pause totals"),
-    (&["A node is down"], "crash 3"),
-    (&["No majority is left"], "crash 2 3"),
-    (&["A majority of the disks is lost", "No leader after a power cut"], "crash 1 2 3"),
-    (&["A node has diverged"], "crash 3"),
+    (&["Events must be handled again"], "evener processor pause totals", ""),
+    (&["A node is down", "A node has diverged"], "crash 3", ""),
+    (&["No majority is left"], "crash 2 3", "restart n2 4760 4761; restart n3 4770 4771"),
+    (&["A majority of the disks is lost"], "crash 1 2 3", ""),
+    (
+        &["No leader after a power cut"],
+        "crash 1 2 3",
+        "restart n1 4750 4751; restart n2 4760 4761; restart n3 4770 4771",
+    ),
 ];
 
-/// Defines `crash`, which kills jobs by their numbers and waits for them.
-const CRASH: &str = "crash() { for job; do pid=$(jobs -p %$job); kill -9 $pid; wait $pid || true; done; }";
+/// Defines `crash`, which kills jobs by their numbers and waits for them, and `restart`, which takes a name and ports.
+const FUNCTIONS: &str = "crash() { for job; do pid=$(jobs -p %$job); kill -9 $pid; wait $pid || true; done; }
+restart() { evener serve --name $1 --data $1 --listen 127.0.0.1:$2 --peer-listen 127.0.0.1:$3 >>$1.log 2>&1 & }";
 
 fn shell(text: &str) -> Vec<Block> {
     vec![Block { heading: "preparation".into(), language: "sh".into(), text: text.into() }]
@@ -67,9 +91,19 @@ fn sections(file: &str, headings: &[&str]) -> Vec<Block> {
     found
 }
 
-/// Returns the blocks that start the tutorial's cluster, with its events and a processor.
-fn tutorial_cluster() -> Vec<Block> {
+/// Returns the blocks of a page, followed by the check that the cluster is healthy.
+fn page(file: &str) -> Vec<Block> {
+    [blocks(file), shell(HEALTHY)].concat()
+}
+
+/// Returns the blocks that start the tutorial's cluster, with its events and a processor that fails on one of them.
+fn failing_cluster() -> Vec<Block> {
     [sections(TUTORIAL, &["Start three nodes", "Store events"]), shell(TOTALS)].concat()
+}
+
+/// Returns the blocks that start a cluster like the one that the tutorial leaves.
+fn tutorial_cluster() -> Vec<Block> {
+    [failing_cluster(), shell(CORRECTION)].concat()
 }
 
 /// Replaces the manual's port numbers with free ones, which stay reserved in `ports`.
@@ -93,7 +127,7 @@ async fn run(script: &str) -> String {
     let mut bash = Command::new("bash");
     bash.args(["-ec", &script]).current_dir(files.folder()).process_group(0);
     bash.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
-    bash.env("TMPDIR", files.folder()).env("CHECKOUT", manual::root());
+    bash.env("TMPDIR", files.folder()).env("CHECKOUT", manual::root()).envs(HEALTH_SETTINGS);
     let mut bash = bash.stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output).spawn().unwrap();
     let kill_group = format!("kill -9 -- -{}", bash.id().unwrap());
     let status = timeout(TIMEOUT * 5, bash.wait()).await;
@@ -127,15 +161,17 @@ async fn paste(blocks: &[Block]) {
 #[tokio::test]
 #[ignore = "needs Python"]
 async fn the_tutorial_works_when_pasted() {
-    paste(&blocks(TUTORIAL)).await;
+    let mut running = blocks(TUTORIAL);
+    let stop = running.iter().rposition(|block| block.text.contains("kill $(jobs -p)")).expect("it stops its nodes");
+    let stopping = running.split_off(stop);
+    paste(&[running, shell(HEALTHY), stopping].concat()).await;
 }
 
 #[tokio::test]
 async fn the_pages_on_concepts_backups_upgrades_and_imports_work_when_pasted() {
-    let pages = ["docs/concepts.md", "docs/health.md", "docs/backup.md", "docs/upgrading.md", "docs/import.md"]
-        .map(blocks)
-        .concat();
-    paste(&[tutorial_cluster(), pages].concat()).await;
+    let pages =
+        ["docs/learn/concepts.md", "docs/operate/health.md", "docs/operate/backup.md", "docs/operate/upgrading.md"];
+    paste(&[tutorial_cluster(), pages.map(page).concat(), page("docs/integrate/import.md")].concat()).await;
 }
 
 #[tokio::test]
@@ -146,33 +182,37 @@ async fn the_page_on_erasure_works_when_pasted() {
          export EVENER_SERVER=127.0.0.1:4750
          evener wait ready",
     );
-    paste(&[node.clone(), blocks("docs/erasure.md")].concat()).await;
-    paste(&[node, blocks("docs/retention.md"), blocks("docs/compaction.md")].concat()).await;
+    paste(&[node.clone(), page("docs/operate/erasure.md")].concat()).await;
+    paste(&[node.clone(), page("docs/build/timers.md")].concat()).await;
+    paste(&[node, page("docs/operate/retention.md"), page("docs/operate/compaction.md")].concat()).await;
 }
 
 #[tokio::test]
 #[ignore = "needs Python, curl and grpcurl"]
 async fn the_page_on_other_languages_works_when_pasted() {
-    paste(&[tutorial_cluster(), blocks("docs/other-languages.md")].concat()).await;
+    paste(&[tutorial_cluster(), page("docs/build/other-languages.md")].concat()).await;
 }
 
 #[tokio::test]
 #[ignore = "needs curl"]
 async fn the_pages_on_security_work_when_pasted() {
-    paste(&["docs/security.md", "docs/certificates.md"].map(blocks).concat()).await;
+    paste(&["docs/operate/security.md", "docs/operate/certificates.md"].map(page).concat()).await;
 }
 
 #[tokio::test]
 async fn the_routine_commands_of_the_runbook_work_when_pasted() {
-    let mut routine = blocks(RUNBOOK);
-    routine.retain(|block| !INCIDENTS.iter().any(|(headings, _)| headings.contains(&&*block.heading)));
-    paste(&[tutorial_cluster(), routine].concat()).await;
+    let mut routine = page(RUNBOOK);
+    routine.retain(|block| !INCIDENTS.iter().any(|(headings, _, _)| headings.contains(&&*block.heading)));
+    // This also shows that the check at the end would notice a sequence that keeps failing.
+    let unhealthy = shell("until evener doctor 2>&1 | grep sequences-failing; do sleep 0.1; done");
+    paste(&[failing_cluster(), unhealthy, routine].concat()).await;
 }
 
 #[tokio::test]
 async fn the_procedures_for_incidents_work_when_pasted() {
-    for (headings, incident) in INCIDENTS {
-        paste(&[tutorial_cluster(), shell(CRASH), shell(incident), sections(RUNBOOK, headings)].concat()).await;
+    for (headings, incident, last_steps) in INCIDENTS {
+        let before = [tutorial_cluster(), shell(FUNCTIONS), shell(incident)].concat();
+        paste(&[before, sections(RUNBOOK, headings), shell(last_steps), shell(HEALTHY)].concat()).await;
     }
 }
 
@@ -213,7 +253,7 @@ async fn the_readme_of_the_typescript_client_works_when_followed() {
 #[tokio::test]
 async fn commands_that_the_text_mentions_exist_with_their_flags() {
     let mut commands = BTreeSet::new();
-    for file in manual::documents().iter().filter(|file| !file.starts_with("docs/reference/")) {
+    for file in manual::documents().iter().filter(|file| !manual::read(file).starts_with("<!-- Generated")) {
         let prose = manual::prose(&manual::read(file));
         let code = prose.split('`').skip(1).step_by(2);
         commands.extend(code.filter_map(|code| code.strip_prefix("evener ")).map(String::from));

@@ -19,6 +19,7 @@ EXAMPLES: dict[str, list[object]] = {
     "/snapshots": [{"stream": "s", "name": "v1", "position": 0, "data": 1}],
     "/processors": [{"name": "example", "remote": True, "operation": "00000000-0000-4000-8000-00000000e7e7"}],
     "/erasures": [{"stream": "s", "reason": "example"}],
+    "/timers": [{"timers": [{"key": "k", "in_ms": 3600000, "event": {"type": "t"}, "conditions": [CONDITION]}]}],
     "/tokens": [{"name": "example", "roles": ["read"], "expires": "1d"}],
 }
 

@@ -114,10 +114,11 @@ async fn p5_a_program_commits_nothing_for_a_node_that_has_lost_the_segment() {
     let node = Node::connect(&cluster.all_urls()).unwrap();
     let (release, is_released) = watch::channel(false);
     let app = App { pool: pool.clone(), calls: Arc::default(), is_released };
-    let processor = Processor::new("accounts").on(credit).segments(1).with_state(app.clone());
-    let working = tokio::spawn({
-        let node = node.clone();
-        async move { node.work(processor).await }
+    // One for each node: a worker does not run two attempts of a sequence at the same time.
+    let working = ["n1", "n2", "n3"].map(|name| {
+        let processor = Processor::new("accounts").on(credit).segments(1).with_state(app.clone());
+        let node = Node::connect(&cluster.url(name)).unwrap();
+        tokio::spawn(async move { node.work(processor).await })
     });
     node.append("a", [Credited { account: 0 }]).await.unwrap();
     // The program creates the processor.
@@ -142,5 +143,5 @@ async fn p5_a_program_commits_nothing_for_a_node_that_has_lost_the_segment() {
     cluster.thaw(&owner).await;
     cluster.wait_passed("accounts").await;
     assert_eq!(entries().await, [0, 1]);
-    working.abort();
+    working.iter().for_each(tokio::task::JoinHandle::abort);
 }

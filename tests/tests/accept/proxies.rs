@@ -63,7 +63,7 @@ impl Proxy {
             ("/etc/nginx/evener-ca.pem", ca.as_str()),
             ("/etc/nginx", folder.as_str()),
         ];
-        let mut text = manual::blocks("docs/proxies.md").swap_remove(0).text;
+        let mut text = manual::blocks("docs/operate/proxies.md").swap_remove(0).text;
         for &(from, to) in local.iter().chain(changes) {
             assert!(text.contains(from), "the manual has no `{from}`");
             text = text.replace(from, to);

@@ -35,7 +35,9 @@ pub(super) fn first_program<'d>(document: &'d str, language: &str) -> &'d str {
 async fn the_program_in_the_readme_of_the_python_client_handles_events() {
     let cluster = TestCluster::three_nodes(EVENER, &[]).await;
     let python = python();
-    cluster.run_ok(&["processor", "create", "python-totals", "--remote", "--segments", "6"]).await;
+    cluster
+        .run_ok(&["processor", "create", "python-totals", "--remote", "--segments", "6", "--type", "deposited"])
+        .await;
     let readme = include_str!("../../../clients/python/README.md");
     let nodes = ["n1", "n2", "n3"].map(|name| format!("{:?}", cluster.url(name))).join(", ");
     let program = first_program(readme, "python").replace(NODES, &nodes);
@@ -52,7 +54,7 @@ async fn the_program_in_the_readme_of_the_python_client_handles_events() {
     assert_eq!(printed, ["account-7 100", "account-8 250"]);
     for number in 0..30 {
         let data = format!("{{\"cents\":{number}}}");
-        cluster.run_ok(&["append", &format!("s{}", number % 10), "--type", "credited", "--data", &data]).await;
+        cluster.run_ok(&["append", &format!("s{}", number % 10), "--type", "deposited", "--data", &data]).await;
     }
     let processor = cluster.wait_passed("python-totals").await;
     assert_eq!(processor.set_aside.sequences, 0, "{processor:?}");

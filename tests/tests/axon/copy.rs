@@ -2,12 +2,13 @@
 
 use std::process::Stdio;
 
-use evener_axon::proto::event::Event;
+use evener_axon::proto::event::{Event, GetAggregateEventsRequest};
 use evener_tests::test_cluster::TIMEOUT;
 use tokio::{process::Command, time::timeout};
 
 use crate::{
     EVENER,
+    bus::clients::assert_has,
     store::{Nodes, event, payload, samples, tagged},
 };
 
@@ -102,4 +103,33 @@ async fn the_source_gets_only_the_token_that_is_given_for_it() {
     let [from, to] = urls(&nodes, &nodes).map(|url| url.replace("axon:", "axons:"));
     assert_fails(&nodes, &[&from, &to, "--source-ca", &ca], "no access token").await;
     nodes.cluster.run_ok(&["copy", &from, &to, "--source-ca", &ca, "--source-token-file", &token]).await;
+}
+
+#[tokio::test]
+async fn the_latest_snapshots_are_copied_once() {
+    let ((old, source), (new, destination)) = tokio::join!(Nodes::one(), Nodes::one());
+    source.append((0..1_500).map(|n| event(&format!("a\n{}", n % 2), n / 2))).await.unwrap();
+    source.append([event("large", 0), event("none", 0)]).await.unwrap();
+    let latest = [event("a\n0", 749), event("a\n1", 20)];
+    let large = Event { payload: payload(vec![1; 1_500_000]), ..event("large", 0) };
+    for snapshot in [event("a\n1", 10), large.clone()].into_iter().chain(latest.clone()) {
+        source.store().append_snapshot(snapshot).await.unwrap();
+    }
+    let [from, to] = urls(&old, &new);
+    let copy = async |flags: &[&str]| {
+        let output = new.cluster.run(&[&["copy", &from, &to], flags].concat()).await;
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    assert!(!copy(&["--no-snapshots"]).await.contains("snapshot"));
+    new.cluster.run_ok(&["cluster", "set-limit", "event_bytes_max", "100000"]).await;
+    assert_has(&copy(&[]).await, &["2 snapshots copied", "the snapshot of \"large\" is left out"]);
+    new.cluster.run_ok(&["cluster", "set-limit", "event_bytes_max", "4190000"]).await;
+    assert_has(&copy(&[]).await, &["1 snapshot copied"]);
+    for sent in latest.into_iter().chain([large]) {
+        let aggregate_id = sent.aggregate_identifier.clone();
+        let request = GetAggregateEventsRequest { aggregate_id, allow_snapshots: true, ..Default::default() };
+        let first = destination.store().list_aggregate_events(request).await.unwrap().into_inner().message().await;
+        assert!(first.unwrap() == Some(Event { snapshot: true, ..sent }));
+    }
 }

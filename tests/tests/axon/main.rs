@@ -6,8 +6,10 @@ mod bus;
 mod processors;
 mod store;
 
+mod contexts;
 mod copy;
 mod sample;
+mod streams;
 mod suites;
 
 const EVENER: &str = env!("CARGO_BIN_EXE_evener-under-test");

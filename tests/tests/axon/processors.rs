@@ -85,6 +85,18 @@ async fn segments_are_balanced_and_any_node_changes_them() {
 }
 
 #[tokio::test]
+async fn a_start_is_sent_although_the_last_report_says_that_the_processor_runs() {
+    let (nodes, channel) = &Nodes::with_channel().await;
+    let mut control = Control::open(channel, "a").await;
+    control.send(FromClient::EventProcessorInfo(report([(0, 1, 0)])));
+    until(async || nodes.cluster.run_ok(&["processor", "list"]).await.contains(NAME)).await;
+    let mut admin = EventProcessorAdminServiceClient::new(channel.clone());
+    let _starting = tokio::spawn(async move { admin.start_event_processor(identifier()).await });
+    let sent = crate::bus::clients::soon(control.inbound.message()).await.unwrap().unwrap();
+    assert!(format!("{sent:?}").contains("StartEventProcessor"), "{sent:?}");
+}
+
+#[tokio::test]
 async fn a_token_beyond_the_head_is_a_finding_until_it_is_reset() {
     let (nodes, channel) = &Nodes::with_channel().await;
     let cluster = &nodes.cluster;

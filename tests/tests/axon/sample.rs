@@ -10,6 +10,7 @@ mod rig;
 
 mod features;
 mod load;
+mod streams;
 
 use evener::engine::Processor;
 use evener_tests::test_cluster::balanced_over;
@@ -44,6 +45,9 @@ async fn two_instances_stay_exact_through_operations_and_kills() {
     features::a_saga_and_queries(&a, &b).await;
 
     let load = Load::start([&a, &b]).await;
+    streams::a_rolling_restart(cluster, &load, [&a, &b]).await;
+    let mut reminders = streams::Reminders::default();
+    cluster.wait_for(BALANCES, "balanced", is_balanced).await;
     cluster.run_ok(&["processor", "split", BALANCES]).await;
     assert_eq!(rig.database.owners().await.len(), 17);
     cluster.wait_for(BALANCES, "split", |now| now.segments.len() == 17 && is_balanced(now)).await;
@@ -51,19 +55,23 @@ async fn two_instances_stay_exact_through_operations_and_kills() {
     let host = cluster.processor(BALANCES).await.definition["host"].as_str().unwrap().to_owned();
     until("a leader other than the host", async || cluster.leader().await != host).await;
     let leader = cluster.leader().await;
+    reminders.schedule(&a).await;
     cluster.kill(&leader).await;
     load.advances(&[&a, &b]).await;
     assert_eq!(load.errors(), [""; 0], "the loss of the leader fails no command");
     cluster.start(&leader).await;
     cluster.run_ok(&["wait", "voters", "3"]).await;
 
+    reminders.schedule(&b).await;
     cluster.kill(&host).await;
     load.advances(&[&a, &b]).await;
     cluster.start(&host).await;
 
+    reminders.schedule(&b).await;
     drop(b);
     load.advances(&[&a]).await;
     load.stop_and_check(&a).await;
+    reminders.check(&a).await;
 
     // This follows the check, because the framework repeats the events of the half that was ahead.
     cluster.wait_for(BALANCES, "taken over", |now| balanced_over(now, &["a".into()])).await;

@@ -4,6 +4,7 @@ mod aggregates;
 mod dcb;
 mod format;
 mod port;
+mod scheduler;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -67,7 +68,7 @@ impl Nodes {
 pub(crate) struct Client(Channel);
 
 impl Client {
-    fn store(&self) -> EventStoreClient<Channel> {
+    pub(crate) fn store(&self) -> EventStoreClient<Channel> {
         EventStoreClient::new(self.0.clone())
     }
 

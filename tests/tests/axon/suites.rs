@@ -30,6 +30,7 @@ async fn run_suites(version: u32, count: usize) {
     let mut java = Command::new(top.join("target/ci/jdk/bin/java"));
     java.env("AXON_ADDRESS", nodes.address("n1")).env("EVENER_SERVER", nodes.cluster.url("n1"));
     java.env("SECURE_ADDRESS", secure.address("n1")).env("SECURE_DATA", secure.cluster.folder().join("n1"));
+    java.env("EVENER", crate::EVENER);
     java.env("AXONIQ_UPDATE_CHECKER_DISABLED", "true").arg(format!("-Duser.home={}", classes.display()));
     java.args(JVM).args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", &path]);
     java.args(["org.junit.platform.console.ConsoleLauncher", "execute", "--disable-ansi-colors", "--scan-classpath"]);
@@ -47,7 +48,7 @@ async fn output(command: &mut Command) -> String {
 #[tokio::test]
 #[ignore = "needs Java 21 and the jars of Axon Framework 4"]
 async fn the_connector_and_the_storage_engine_suite_of_axon_4_pass() {
-    run_suites(4, 25).await;
+    run_suites(4, 28).await;
 }
 
 #[tokio::test]

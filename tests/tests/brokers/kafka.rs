@@ -23,6 +23,7 @@ async fn bridges_exchange_events_with_kafka() {
     }
     let from_file = ("user@", "--sasl scram-sha-512 --broker-password-file password");
     common::tls_and_logins_work(rig, [("user:%73ecret@", "--sasl scram-sha-256"), from_file]).await;
+    a_bridge_exits_cleanly_while_its_client_is_still_closing(rig).await;
     common::a_refused_event_delays_only_its_sequence(rig, json!({"max.message.bytes": "100000"}), "too large").await;
     every_message_is_stored_or_kept(rig).await;
     bytes_come_back_exactly(rig).await;
@@ -37,7 +38,19 @@ async fn bridges_exchange_events_with_kafka() {
     common::kills_lose_repeat_and_reorder_nothing(rig, &mut broker, json!({"partitions": "3"})).await;
 }
 
+/// A client that reconnects at once is likely to be inside OpenSSL when its process exits.
+async fn a_bridge_exits_cleanly_while_its_client_is_still_closing(rig: &Rig) {
+    let url = format!("kafkas://user:secret@{}", rig.addresses()[1]);
+    let flags = "--kafka-property reconnect.backoff.ms=0 --kafka-property enable.sparse.connections=false";
+    for _ in 0..8 {
+        for mut bridge in [(); 10].map(|()| rig.bridge_to(&url, "out", "tls", flags)) {
+            bridge.exits(2, "TLS failed").await;
+        }
+    }
+}
+
 async fn every_message_is_stored_or_kept(rig: &mut Rig) {
+    rig.cluster.run_ok(&["cluster", "set-limit", "event_bytes_max", "1000000"]).await;
     rig.create("mixed", json!({"max.message.bytes": "2000000"})).await;
     let messages = json!([
         {"max.request.size": 2_000_000},

@@ -8,6 +8,7 @@ mod archive;
 mod canary;
 mod erased_backups;
 mod erasure_cost;
+mod large_events;
 mod last_copy;
 mod older_release;
 mod restores;

@@ -47,7 +47,7 @@ fn values_render_as_their_cases_say() {
 #[test]
 #[ignore = "needs Helm"]
 fn documented_installations_are_secure_without_access_to_the_cluster() {
-    let commands = docs::commands(&read("docs/kubernetes.md"));
+    let commands = docs::commands(&read("docs/operate/kubernetes.md"));
     let installs: Vec<_> = commands.iter().filter_map(|(_, command)| command.strip_prefix("helm install ")).collect();
     assert!(!installs.is_empty());
     for install in installs {

@@ -1,5 +1,7 @@
 //! Tests of the files beside the code: documents and `deploy/`.
 
+use std::collections::BTreeSet;
+
 use evener::settings::{Sources, TABLE};
 use evener_tests::manual::{self, read};
 
@@ -22,12 +24,48 @@ fn a_link_to_a_missing_file_or_heading_is_dead() {
 }
 
 #[test]
-fn the_readme_links_to_every_page_of_the_manual() {
-    let readme = read("README.md");
-    let pages: Vec<_> = manual::documents().into_iter().filter(|file| file.starts_with("docs/")).collect();
-    assert!(pages.iter().any(|page| page == "docs/tutorial.md"), "{pages:?}");
-    for page in pages {
-        assert!(readme.contains(&format!("]({page})")), "{page}");
+fn the_readme_links_to_the_index_and_the_index_to_every_page_of_the_manual() {
+    assert!(read("README.md").contains("](docs/README.md)"));
+    let (index, documents) = (read("docs/README.md"), manual::documents());
+    let pages: Vec<_> = documents.iter().filter_map(|file| file.strip_prefix("docs/")).collect();
+    assert!(pages.contains(&"learn/tutorial.md"), "{pages:?}");
+    // `operations.md` only points deployed alerts to the runbook.
+    for page in pages.into_iter().filter(|page| !matches!(*page, "README.md" | "operations.md")) {
+        assert!(index.contains(&format!("]({page})")), "docs/README.md does not link to {page}");
+    }
+}
+
+/// Returns whether `excerpt` consists of consecutive lines of `program`, apart from their indentation.
+fn is_excerpt(excerpt: &str, program: &str) -> bool {
+    let excerpt: Vec<_> = excerpt.lines().map(str::trim_start).collect();
+    let program: Vec<_> = program.lines().map(str::trim_start).collect();
+    !excerpt.is_empty() && program.windows(excerpt.len()).any(|lines| lines == excerpt.as_slice())
+}
+
+/// The excerpts do not compile on their own, so they are not doctests. `accept/orders.rs` runs the whole programs.
+#[test]
+fn the_code_in_the_guide_to_the_order_service_is_that_of_the_examples() {
+    let mut languages = BTreeSet::new();
+    for block in manual::blocks("docs/build/order-service.md") {
+        let file = match block.language.as_str() {
+            "rust,ignore" => "examples/rust/src/main.rs",
+            "python" => "examples/python/orders.py",
+            "typescript" => "examples/typescript/orders.ts",
+            "sh" | "text" => continue,
+            other => panic!("{}: no example is written in `{other}`", block.heading),
+        };
+        assert!(is_excerpt(&block.text, &read(file)), "{}: {file} does not contain\n{}", block.heading, block.text);
+        languages.insert(block.language);
+    }
+    assert_eq!(languages.len(), 3, "{languages:?}");
+}
+
+#[test]
+fn an_excerpt_may_differ_only_in_its_indentation() {
+    let program = "a {\n    b(1)\n    c\n}\n";
+    assert!(is_excerpt("b(1)\nc", program));
+    for excerpt in ["b(2)\nc", "a {\nc", "c\nb(1)", "b(", ""] {
+        assert!(!is_excerpt(excerpt, program), "{excerpt}");
     }
 }
 

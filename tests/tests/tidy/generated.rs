@@ -66,7 +66,8 @@ fn the_code_of_the_grpc_interface_is_generated_from_its_protos() {
 #[test]
 fn the_code_of_the_axon_interface_is_generated_from_its_protos() {
     let out = tempfile::tempdir().unwrap();
-    let protos = ["admin", "command", "control", "dcb", "event", "query"].map(|name| format!("{name}.proto"));
+    let protos = ["admin", "command", "control", "dcb", "event", "persistent-streams", "query"]
+        .map(|name| format!("{name}.proto"));
     let files = protox::compile(protos, [top().join("integrations/axon/proto")]).unwrap();
     let builder = tonic_prost_build::configure().build_transport(false).btree_map(".").bytes(".");
     builder.emit_rerun_if_changed(false).out_dir(out.path()).compile_fds(files).unwrap();

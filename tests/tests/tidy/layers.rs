@@ -138,6 +138,11 @@ pub(crate) const LAYERS: &[Layer] = &[
             "sqlx",
         ]),
     },
+    Layer {
+        package: "orders",
+        folder: "examples/rust",
+        allowed: Allowed::Only(&["evener-client", "serde", "sqlx", "tokio"]),
+    },
     Layer { package: "evener-tests", folder: "tests", allowed: Allowed::AllExcept(&[]) },
 ];
 

@@ -8,6 +8,7 @@ mod deploy;
 mod deploy_tools;
 mod docs;
 mod documents;
+mod findings;
 mod generated;
 mod layers;
 mod reference;

@@ -6,7 +6,7 @@ use clap::{Arg, Command};
 use evener::{codes, settings::TABLE};
 use evener_core::limits::Limits;
 
-use crate::{deploy, top};
+use crate::{deploy, findings, top};
 
 const GENERATE: &str = "EVENER_GENERATE=1 cargo test --workspace --test tidy";
 
@@ -17,6 +17,7 @@ fn the_reference_is_generated_from_the_code() {
         ("settings", settings()),
         ("limits", limits()),
         ("metrics", metrics()),
+        ("findings", health_findings()),
         ("errors", errors()),
     ];
     for (name, page) in pages {
@@ -123,6 +124,15 @@ fn metrics() -> String {
     format!(
         "# Metrics\n\nEach node serves these at `GET /metrics`, for Prometheus.\n\n{}",
         table(["metric", "type", "labels", "meaning"], rows)
+    )
+}
+
+fn health_findings() -> String {
+    format!(
+        "# Findings\n\nThe [health verdict](../operate/health.md) is the worst severity among these findings. Each \
+         name links to the page that helps. The node that answers applies its own [settings](settings.md), whose \
+         defaults are in parentheses, so give all nodes the same.\n\n{}",
+        table(["finding", "severity", "condition"], findings::rows())
     )
 }
 

@@ -45,6 +45,11 @@ class EventsStub(object):
                 request_serializer=evener_dot_v1_dot_evener__pb2.AppendRequest.SerializeToString,
                 response_deserializer=evener_dot_v1_dot_evener__pb2.AppendStreamResponse.FromString,
                 _registered_method=True)
+        self.AppendWithTimers = channel.unary_unary(
+                '/evener.v1.Events/AppendWithTimers',
+                request_serializer=evener_dot_v1_dot_evener__pb2.AppendWithTimersRequest.SerializeToString,
+                response_deserializer=evener_dot_v1_dot_evener__pb2.AppendResponse.FromString,
+                _registered_method=True)
         self.Read = channel.unary_stream(
                 '/evener.v1.Events/Read',
                 request_serializer=evener_dot_v1_dot_evener__pb2.ReadRequest.SerializeToString,
@@ -70,6 +75,16 @@ class EventsStub(object):
                 request_serializer=evener_dot_v1_dot_evener__pb2.TrackedRequest.SerializeToString,
                 response_deserializer=evener_dot_v1_dot_evener__pb2.TrackedResponse.FromString,
                 _registered_method=True)
+        self.ListStreams = channel.unary_unary(
+                '/evener.v1.Events/ListStreams',
+                request_serializer=evener_dot_v1_dot_evener__pb2.ListRequest.SerializeToString,
+                response_deserializer=evener_dot_v1_dot_evener__pb2.ListStreamsResponse.FromString,
+                _registered_method=True)
+        self.ListTypes = channel.unary_unary(
+                '/evener.v1.Events/ListTypes',
+                request_serializer=evener_dot_v1_dot_evener__pb2.ListRequest.SerializeToString,
+                response_deserializer=evener_dot_v1_dot_evener__pb2.ListTypesResponse.FromString,
+                _registered_method=True)
         self.Erase = channel.unary_unary(
                 '/evener.v1.Events/Erase',
                 request_serializer=evener_dot_v1_dot_evener__pb2.EraseRequest.SerializeToString,
@@ -92,6 +107,13 @@ class EventsServicer(object):
         """Appends many times over one stream. Each request succeeds or fails alone; the answers are in the order of the
         requests. Several are in progress at a time and may be stored in any order: wait for an answer before sending a
         request that depends on it. If the node ends the call with an `Error`, the unanswered requests had no effect.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AppendWithTimers(self, request, context):
+        """Sets and cancels timers, and appends events, of which there may be none: all of that, or nothing.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -132,6 +154,20 @@ class EventsServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListStreams(self, request, context):
+        """Lists the streams of a context with their revisions, in the order of the UTF-8 bytes of their names.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListTypes(self, request, context):
+        """Lists the event types of a context with their counts, in the same order.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Erase(self, request, context):
         """Erases the payloads and extensions of events permanently, and answers once no active node shows them. It needs the
         role `admin`.
@@ -152,6 +188,11 @@ def add_EventsServicer_to_server(servicer, server):
                     servicer.AppendStream,
                     request_deserializer=evener_dot_v1_dot_evener__pb2.AppendRequest.FromString,
                     response_serializer=evener_dot_v1_dot_evener__pb2.AppendStreamResponse.SerializeToString,
+            ),
+            'AppendWithTimers': grpc.unary_unary_rpc_method_handler(
+                    servicer.AppendWithTimers,
+                    request_deserializer=evener_dot_v1_dot_evener__pb2.AppendWithTimersRequest.FromString,
+                    response_serializer=evener_dot_v1_dot_evener__pb2.AppendResponse.SerializeToString,
             ),
             'Read': grpc.unary_stream_rpc_method_handler(
                     servicer.Read,
@@ -177,6 +218,16 @@ def add_EventsServicer_to_server(servicer, server):
                     servicer.Tracked,
                     request_deserializer=evener_dot_v1_dot_evener__pb2.TrackedRequest.FromString,
                     response_serializer=evener_dot_v1_dot_evener__pb2.TrackedResponse.SerializeToString,
+            ),
+            'ListStreams': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListStreams,
+                    request_deserializer=evener_dot_v1_dot_evener__pb2.ListRequest.FromString,
+                    response_serializer=evener_dot_v1_dot_evener__pb2.ListStreamsResponse.SerializeToString,
+            ),
+            'ListTypes': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListTypes,
+                    request_deserializer=evener_dot_v1_dot_evener__pb2.ListRequest.FromString,
+                    response_serializer=evener_dot_v1_dot_evener__pb2.ListTypesResponse.SerializeToString,
             ),
             'Erase': grpc.unary_unary_rpc_method_handler(
                     servicer.Erase,
@@ -239,6 +290,33 @@ class Events(object):
             '/evener.v1.Events/AppendStream',
             evener_dot_v1_dot_evener__pb2.AppendRequest.SerializeToString,
             evener_dot_v1_dot_evener__pb2.AppendStreamResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AppendWithTimers(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/evener.v1.Events/AppendWithTimers',
+            evener_dot_v1_dot_evener__pb2.AppendWithTimersRequest.SerializeToString,
+            evener_dot_v1_dot_evener__pb2.AppendResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -385,6 +463,60 @@ class Events(object):
             _registered_method=True)
 
     @staticmethod
+    def ListStreams(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/evener.v1.Events/ListStreams',
+            evener_dot_v1_dot_evener__pb2.ListRequest.SerializeToString,
+            evener_dot_v1_dot_evener__pb2.ListStreamsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListTypes(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/evener.v1.Events/ListTypes',
+            evener_dot_v1_dot_evener__pb2.ListRequest.SerializeToString,
+            evener_dot_v1_dot_evener__pb2.ListTypesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
     def Erase(request,
             target,
             options=(),
@@ -441,6 +573,7 @@ class ProcessingServicer(object):
 
         To end, the program sends `Stop` and answers what it has: then the node ends the call. If the connection breaks,
         unanswered events have failed and are retried, since one of them may be the cause.
+        docs/reference/worker-protocol.md has all rules.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -43,6 +43,9 @@ async fn p2_each_append_of_a_batch_gets_its_own_positions_in_one_entry() {
     let cluster = TestCluster::configured(90, 3, |config| config.checkpoint.index_events = usize::MAX).await;
     for (nth, node) in &cluster.nodes {
         let first = 1_000 * u128::from(*nth);
+        // The first batch after the limits were set is checked again, append by append.
+        append_all(node, &[short([first + 999])]).await.remove(0).unwrap();
+        cluster.same().await;
         let requests: Vec<_> = (0..50).map(|nth| short((0..=nth % 3).map(|id| first + 3 * nth + id))).collect();
         let before = node.status().applied;
         let answers = join_all(queue(node, &requests)).await;

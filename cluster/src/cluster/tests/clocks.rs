@@ -1,6 +1,9 @@
 //! Clocks that stop or are wrong.
 
-use evener_core::id::SessionId;
+use evener_core::{
+    id::SessionId,
+    timer::{Due, NewTimer, TimerChange},
+};
 
 use super::*;
 
@@ -34,6 +37,34 @@ async fn a_node_that_was_suspended_begins_a_new_session() {
         let (before, after): (Vec<_>, Vec<_>) = (others(before), others(sessions(&cluster)));
         assert_eq!(before, after, "the other nodes keep their sessions");
     }
+}
+
+/// Sets a timer on the leader, and asserts that it is due neither early nor much later than its delay says.
+async fn check_delay(cluster: &TestCluster) {
+    let (node, delay) = (&cluster.nodes[&cluster.leader().unwrap()], Duration::from_secs(60));
+    let (event, earliest) = (event(1).events.remove(0), node.wall.wall().after(delay));
+    let set = Some(NewTimer { due: Due::After(delay), event, conditions: Vec::new(), expect: Vec::new() });
+    let request = Request { request: Uuid::from_u128(1), ..Request::default() };
+    node.append_timed(&request, &[TimerChange { key: "k".into(), set }]).await.unwrap();
+    cluster.same().await;
+    let (due, latest) = (node.state().timers.first_due().unwrap(), earliest.after(Duration::from_secs(1)));
+    assert!((earliest..latest).contains(&due), "{due:?}, {earliest:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_links_do_not_shorten_the_delay_of_a_timer() {
+    let cluster = TestCluster::bootstrapped(1, 3).await;
+    cluster.net.set_latency(Duration::from_millis(40), Duration::from_millis(40));
+    pass(Duration::from_secs(3)).await;
+    check_delay(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_suspend_does_not_shorten_the_delay_of_a_timer() {
+    let cluster = TestCluster::bootstrapped(1, 3).await;
+    pass(Duration::from_secs(3)).await;
+    cluster.clocks.values().for_each(|clock| clock.suspend(Duration::from_secs(10)));
+    check_delay(&cluster).await;
 }
 
 /// Returns the time that the log recorded last, and the correct time.

@@ -2,6 +2,7 @@
 
 mod pace;
 mod with_erasures;
+mod with_timers;
 
 use evener_core::{
     append::{Condition, Expect, Expected},

@@ -65,11 +65,12 @@ impl TestCluster {
         loop {
             assert_eq!(self.nodes[&nth].status().stopped, None);
             let damage = verify_directory(&self.disks[&nth]).unwrap().unwrap().log.damage;
-            // At rest, a chunk without its footer is one that a start seals.
-            let mut sealed = self.nodes[&nth].journal.chunks().into_iter().filter(|chunk| chunk.hash.is_some());
+            // At rest, a chunk whose footer is missing or has a sector of zeros is one that a start seals.
+            let journal = &self.nodes[&nth].journal;
+            let mut sealed = journal.chunks().into_iter().filter(|chunk| chunk.hash.is_some());
             let has_footer =
                 |chunk: ChunkInfo| self.disks[&nth].len(&chunk_file(chunk.first)).unwrap() == Some(chunk.bytes);
-            if damage.is_empty() && sealed.all(has_footer) && self.can_read(nth) {
+            if damage.is_empty() && sealed.all(has_footer) && self.can_read(nth) && journal.verify().is_ok() {
                 return;
             }
             assert!(begun.elapsed() < TEST_TIMEOUT, "n{nth} is never repaired: {damage:?}");
@@ -112,6 +113,25 @@ async fn p8_a_damaged_chunk_that_fills_up_gets_the_hash_of_what_was_written_and_
     assert_eq!(cluster.nodes[&2].journal.chunks(), cluster.nodes[&1].journal.chunks());
     assert!(!cluster.can_read(2));
     cluster.until_repaired(2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn p8_a_footer_of_zeros_is_repaired_although_it_looks_like_a_torn_write() {
+    let cluster = TestCluster::filled(79, 3, cold).await;
+    // After a read, the node has what it needs of the footer in memory.
+    assert!(cluster.can_read(2));
+    let (file, disk) = (cluster.chunk(1), &cluster.disks[&2]);
+    let len = disk.len(&file).unwrap().unwrap();
+    let whole = disk.read(&file, 0, len as usize).unwrap();
+    let offset = (0..len).rfind(|at| whole[*at as usize..].starts_with(b"EVNRFOOT")).unwrap();
+    disk.perform(vec![Op::Write { file: file.clone(), offset, bytes: vec![0; (len - offset) as usize].into() }])
+        .unwrap();
+    assert_eq!(verify_directory(disk).unwrap().unwrap().log.damage, []);
+    assert!(cluster.can_read(2), "only the journal's verification finds the damage");
+    assert!(cluster.nodes[&2].journal.verify().unwrap_err().to_string().contains("there is no footer here"));
+    cluster.until_repaired(2).await;
+    cluster.assert_whole(2, cluster.nodes[&1].status().head.0).await;
+    assert_eq!(disk.read(&file, 0, len as usize).unwrap(), whole);
 }
 
 #[tokio::test(start_paused = true)]
@@ -317,7 +337,8 @@ async fn p8_a_frame_that_a_lost_write_has_left_is_replaced_and_no_other() {
 async fn p8_a_running_node_verifies_and_repairs_each_of_its_other_files_on_request() {
     let cluster = TestCluster::filled(77, 1, cold_without_scrubbing).await;
     let names = || cluster.disks[&1].image().files().into_iter().map(|(file, _)| file);
-    let index: Vec<_> = names().filter(|file| file.starts_with("index/")).collect();
+    // A catalog is checked and repaired when it is read.
+    let index: Vec<_> = names().filter(|file| file.ends_with(".index")).collect();
     assert!(!index.is_empty(), "it has index files");
     for file in index.into_iter().chain(["identity", "vote", "checkpoint"].map(String::from)) {
         cluster.flip(1, &file, 20);

@@ -129,3 +129,21 @@ async fn a_node_on_a_full_disk_starts_once_there_is_space() {
 fn is_full(error: &StartError) -> bool {
     matches!(error, StartError::Open(OpenError::Io { source, .. }) if source.kind() == ErrorKind::StorageFull)
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pending_timer_does_not_keep_a_full_disk_from_being_freed() {
+    use evener_core::{
+        erasure::{Erase, StorageChange},
+        timer::{Due, NewTimer, TimerChange},
+    };
+
+    let cluster = TestCluster::bootstrapped(39, 3).await;
+    let (node, event) = (&cluster.nodes[&2], event(1_000_000).events.remove(0));
+    let timer = NewTimer { due: Due::At(Timestamp(u64::MAX)), event, conditions: Vec::new(), expect: Vec::new() };
+    node.append_timed(&Request::default(), &[TimerChange { key: "k".into(), set: Some(timer) }]).await.unwrap();
+    cluster.set_capacity(Some(CAPACITY));
+    assert_eq!(cluster.fill(1, 1).await.1.reason, Some(ErrorReason::DiskReserve));
+    let request = node.prepare_erasure("default", Selector::Before(node.log_time())).await.unwrap();
+    node.change_storage(StorageChange::Erase(Erase { id: Uuid::from_u128(1), ..request })).await.unwrap();
+    assert!(node.timers(ContextId::DEFAULT, ("", None), 1).await.unwrap().0[0].append.is_some());
+}

@@ -157,6 +157,19 @@ async fn a_removed_node_stops_and_reports_its_removal() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_voter_learns_that_it_is_no_longer_needed_after_its_removal() {
+    let cluster = TestCluster::bootstrapped(14, 5).await;
+    cluster.net.partition(&["n3"], &["n1", "n2", "n4", "n5"]);
+    cluster.nodes[&1].transfer(NodeId(2)).await.unwrap();
+    cluster.nodes[&2].remove(NodeId(3)).await.unwrap();
+    pass(Duration::from_millis(200)).await;
+    cluster.net.heal();
+    let begun = Instant::now();
+    cluster.until("node 3 stops", |cluster| cluster.nodes[&3].stopped().borrow().is_some()).await;
+    assert!(begun.elapsed() < Duration::from_secs(20), "{:?} of simulated time", begun.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn p7_the_others_can_write_after_the_only_voter_was_removed() {
     for seed in 40..50 {
         let mut cluster = TestCluster::bootstrapped(seed, 2).await;

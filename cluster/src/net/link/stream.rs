@@ -24,6 +24,7 @@ use crate::net::message::{Kind, Message, PAYLOAD_BYTES_MAX, Role};
 
 /// Credit is returned in parts of this size, so that it takes few messages.
 const CREDIT_BYTES_MIN: u32 = (STREAM_WINDOW_BYTES / 8) as u32;
+const _: () = assert!(PAYLOAD_BYTES_MAX + CREDIT_BYTES_MIN as usize <= STREAM_WINDOW_BYTES);
 
 /// The reason why a stream ended early.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -292,7 +292,7 @@ async fn a_service_that_ends_leaves_no_task_behind() {
 #[tokio::test]
 async fn handlers_over_the_limit_are_refused_with_a_hint() {
     let t = pair();
-    let most = LINK_HANDLERS_BYTES_MAX / (4 << 20);
+    let most = LINK_HANDLERS_BYTES_MAX / PAYLOAD_BYTES_MAX;
     let long = Bytes::from(vec![0; PAYLOAD_BYTES_MAX]);
     let waiting: Vec<_> = (0..most)
         .map(|_| {
@@ -332,7 +332,7 @@ async fn a_full_queue_refuses_a_cast() {
     let (link, _far) = half();
     let long = Bytes::from(vec![0; PAYLOAD_BYTES_MAX]);
     let sent = (0..100).map_while(|_| link.cast(ECHO, long.clone()).ok()).count();
-    assert!((4..8).contains(&sent), "{sent}");
+    assert!((2..4).contains(&sent), "{sent}");
     assert!(matches!(link.cast(ECHO, long), Err(CallError::Overloaded { limit: "link_queue_bytes_max", .. })));
 }
 

@@ -127,7 +127,7 @@ impl Plan {
         check_applied(report)?;
         let at_cut = at_cut.unwrap_or_else(|| whole.fork());
         let (then, end) = (at_cut.state(), whole.state());
-        let of_users = end.contexts.iter().filter(|(id, _)| **id != ContextId::SYSTEM);
+        let of_users = end.listed_contexts().filter(|(id, _)| **id != ContextId::SYSTEM);
         let later = of_users.map(|(id, it)| (it.name.clone(), end.head(*id).0.saturating_sub(then.head(*id).0)));
         let left_out = later.filter(|(_, events)| *events > 0).collect();
         let (restored, losses) = (describe(sizes.last, &then), Losses::between(&then, &end, &sizes));
@@ -210,9 +210,9 @@ impl Sizes {
 
 impl Losses {
     fn between(then: &State, end: &State, sizes: &Sizes) -> Self {
-        let name = |id: &ContextId| Some(then.contexts.get(id)?.name.clone());
+        let name = |id: &ContextId| Some(then.contexts.get(id).filter(|_| *id != ContextId::TIMERS)?.name.clone());
         let stubs = sizes.stubs.iter().filter(|(_, stubs)| **stubs > 0);
-        let contexts = end.contexts.iter().filter(|(id, _)| !then.contexts.contains_key(id));
+        let contexts = end.listed_contexts().filter(|(id, _)| !then.contexts.contains_key(id));
         let processors = end.processors.values().filter(|processor| !then.processors.contains_key(&processor.id));
         let erasures = end.storage.erasures.iter().map(|erasure| &erasure.request);
         let erasures = erasures.filter(|it| !matches!(it.target, Target::Expired(_)));

@@ -304,3 +304,20 @@ fn an_abandoned_outbox_awaits_its_answer_and_is_empty_after_it() {
     setup.outbox.take_back(Moment(0));
     assert!(setup.outbox.is_empty());
 }
+
+#[test]
+fn p5_a_renewal_waits_for_emitted_events_but_no_failure_overtakes_it() {
+    let failure = Failure { attempt: 1, cause: String::new(), wait_ms: 0, random: 0, last: false };
+    let (sequence, position) = (SequenceKey { component: ComponentId(0), name: "a".into() }, Position(5));
+    let aside = LetterMove::SetAside { segment: SEGMENT, epoch: EPOCH, sequence, position, kind: "t".into(), failure };
+    let letters = vec![LetterMove::Renew { segment: SEGMENT, epoch: EPOCH }, aside];
+    for (emitted_at, letters_max, expected) in [(4, 9, 0), (6, 9, 2), (6, 1, 0)] {
+        let emitted =
+            vec![crate::worker::Emitted { position: Position(emitted_at), letter: None, output: Vec::new().into() }];
+        let (mut outbox, mut sent) = (Outbox::default(), Vec::new());
+        outbox.receive(Report { number: 1, done: 2, letters: letters.clone(), emitted, drained: false });
+        let (mut room, _) = Room::of(Bounds { progress_letters_max: letters_max, ..Bounds::default() });
+        outbox.send(Moment(0), Position(7), &mut room, &mut sent);
+        assert_eq!((sent.len(), outbox.letters.len()), (expected, 2 - expected));
+    }
+}

@@ -9,7 +9,8 @@ use super::{
 use crate::{
     checkpoint::{Checkpoint, Origin, Row},
     command::{Change, Command, LetterMove, Outcome, RefusalReason, TokenMove},
-    id::{Epoch, FeatureLevel, Generation, Position, SegmentId},
+    id::{Epoch, FeatureLevel, Generation, LogIndex, Position, SegmentId},
+    interest::{Interest, Interests},
     letter::{Failure, Letters},
     processor::Handler,
     reason::{Invalid, NotFound},
@@ -59,6 +60,25 @@ pub(super) fn hook_done(log: &mut Log, node: u64, phase: ReplayPhase) -> Outcome
     let generation = log.processor().generation;
     let node = crate::id::NodeId(node);
     log.apply(Command::HookDone(HookDone { node, session, processor, generation, phase }))
+}
+
+#[test]
+fn a_wait_for_a_processor_ends_at_its_goal_or_a_reset_and_not_at_other_progress() {
+    let (mut log, mut interests) = (set_up(OnError::SetAside, EVENTS as usize), Interests::default());
+    for goal in [5, EVENTS] {
+        interests.add(Interest::in_progress(log.processor().id, Position(goal)), Position(0), goal);
+    }
+    let mut woken = |log: &Log| {
+        interests.on_commands(&log.state, LogIndex(log.index));
+        interests.take_due().copied().collect::<Vec<_>>()
+    };
+    for (next, expected) in [(4, &[][..]), (5, &[5])] {
+        let moves = tokens(&log, next);
+        assert_eq!(send(&mut log, 1, vec![], moves), []);
+        assert_eq!(woken(&log), expected);
+    }
+    reset(&mut log, ResetTo::Beginning);
+    assert_eq!(woken(&log), [5, EVENTS]);
 }
 
 #[test]

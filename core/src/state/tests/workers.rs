@@ -1,13 +1,19 @@
 //! Segments of remote processors follow their workers.
 
-use std::boxed::Box;
+use std::{boxed::Box, time::Duration, vec};
 
-use super::{Log, OnError, definition};
+use uuid::Uuid;
+
+use super::{
+    Log, OnError, definition,
+    letters::{failure, key, place, send, set_aside, set_up},
+};
 use crate::{
     balance::plan,
-    command::{Change, Command, Outcome, RefusalReason},
-    id::{NodeId, SessionId},
-    processor::{Definition, Handler},
+    command::{Announcement, Change, Command, Entry, LetterMove, Operate, Outcome, RefusalReason, Right, WorkerChange},
+    id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, SessionId},
+    letter::Failure,
+    processor::{Definition, DefinitionEdit, Handler},
 };
 
 #[test]
@@ -23,4 +29,78 @@ fn p7_segments_are_shared_by_the_workers_of_the_nodes() {
     }
     let stale = log.apply(Command::Announce(NodeId(1), SessionId(99), id, 1));
     assert_eq!((stale, log.state.workers(id).count()), (Outcome::Refused(RefusalReason::Fenced), 0));
+}
+
+#[test]
+fn hung_workers_are_announced_and_forgotten() {
+    let mut log = set_up(OnError::SetAside, 0);
+    let (id, session) = (log.processor().id, log.session(1).unwrap());
+    for announced in [Announcement { workers: 2, stand_ins: 2, overdue: vec![0, 7] }, Announcement::default()] {
+        log.apply(Command::Workers(WorkerChange::Announce(NodeId(1), session, id, announced.clone())));
+        assert_eq!(log.state.sessions[&NodeId(1)].announced(id), announced);
+    }
+}
+
+#[test]
+fn p5_a_failure_and_the_renewal_of_its_claim_take_effect_together_and_once() {
+    let mut log = set_up(OnError::SetAside, 1);
+    let (segment, epoch) = place(&log, "s0");
+    let letters = vec![LetterMove::Renew { segment, epoch }, set_aside(&log, "s0", 0, 1)];
+    assert_eq!(send(&mut log, 1, letters, vec![]), []);
+    let renewed = place(&log, "s0").1;
+    assert!(renewed > epoch && log.processor().set_aside[&key("s0")].first().attempts == 1);
+    send(&mut log, 2, vec![LetterMove::Renew { segment, epoch }], vec![]);
+    assert_eq!(place(&log, "s0").1, renewed);
+}
+
+#[test]
+fn p6_an_abandoned_event_for_which_there_is_no_room_stalls_its_segment() {
+    let mut log = set_up(OnError::SetAside, 1);
+    log.state.limits.sequences_max = 0;
+    let (segment, epoch) = place(&log, "s0");
+    let letters = vec![LetterMove::Renew { segment, epoch }, set_aside(&log, "s0", 0, 1)];
+    assert_eq!(send(&mut log, 1, letters, vec![]).len(), 1);
+    let stall = log.processor().segments[&segment].stalled.as_ref().unwrap();
+    assert!(place(&log, "s0").1 > epoch && stall.failure.cause.contains("sequences_max") && stall.failure.wait_ms > 0);
+}
+
+#[test]
+fn a_handler_that_cannot_be_called_leaves_the_cause_of_the_last_attempt() {
+    for (level, cause) in [(FeatureLevel::DEADLINES, "attempt 1 failed"), (FeatureLevel::SAFEGUARDS, "no program")] {
+        let mut log = set_up(OnError::Stop, 1);
+        log.state.sessions.retain(|node, _| *node == NodeId(1));
+        log.state.level = level;
+        let ((segment, epoch), position) = (place(&log, "s0"), Position(0));
+        let absent = Failure { cause: "no program".into(), ..failure(1, false) };
+        let stall = |failure, unable| LetterMove::Stall { segment, epoch, position, failure, unable };
+        let (right, sequence) = (Right::Claim(segment, epoch), key("s0"));
+        let tried = LetterMove::Tried { right, sequence, position, revision: 0, failure: absent.clone(), unable: true };
+        let letters = vec![set_aside(&log, "s0", 0, 1), tried, stall(failure(1, false), false), stall(absent, true)];
+        assert_eq!(send(&mut log, 1, letters, vec![]), []);
+        let (aside, stalled) = (&log.processor().set_aside[&key("s0")], &log.processor().segments[&segment].stalled);
+        assert_eq!([&aside.cause, &stalled.as_ref().unwrap().failure.cause], [cause; 2]);
+    }
+}
+
+#[test]
+fn a_deadline_is_set_only_with_a_new_operation_that_succeeds() {
+    let mut log = set_up(OnError::SetAside, 0);
+    let (id, name) = (log.processor().id, log.processor().definition.name.clone());
+    for (operation, attempts, deadline_ms, expected) in
+        [(1, 3, 500, 500), (2, 3, 900, 900), (1, 3, 500, 900), (3, 0, 700, 900)]
+    {
+        let operation = Uuid::from_u128(900 + operation);
+        let change =
+            Change::Edit(name.clone(), DefinitionEdit { attempts: Some(attempts), ..DefinitionEdit::default() });
+        let commands = vec![
+            Command::Operate(Operate { operation, principal: None, reason: None, change }),
+            Command::Workers(WorkerChange::Deadline { operation, processor: name.clone(), deadline_ms }),
+        ];
+        log.index += 1;
+        let entry: Entry = Entry { proposed: log.state.recorded, context: ContextId::DEFAULT, commands };
+        log.state.apply(LogIndex(log.index), &entry);
+        assert_eq!(log.state.deadline(id), Some(Duration::from_millis(expected)));
+    }
+    log.change(Change::Delete(name));
+    assert!(log.state.deadlines.is_empty());
 }

@@ -4,13 +4,15 @@ use super::*;
 
 #[test]
 fn an_event_is_not_tried_again_while_the_report_of_its_stall_may_move_the_claim() {
-    for (failure, later, input) in [(unable(), T0, Input::Available), (fault(), T0.after(WAIT), Input::Woken)] {
+    for (failure, later, input, attempt) in
+        [(unable(), T0, Input::Available, 1), (fault(), T0.after(WAIT), Input::Woken, 2)]
+    {
         let mut worker = worker(OnError::Stop);
         worker.step(T0, Input::Feed(vec![work(0, "a")]));
         let effects = worker.step(T0, ran(0, failure));
         assert_eq!(runs(&worker.step(later, input)), []);
         assert_eq!(runs(&worker.step(later, Input::SetAside { settled: 0, sequences: [].into() })), []);
-        assert_eq!(runs(&settle(&mut worker, later, &effects)), [(vec![0], 2)]);
+        assert_eq!(runs(&settle(&mut worker, later, &effects)), [(vec![0], attempt)]);
     }
 }
 

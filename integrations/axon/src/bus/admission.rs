@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, watch},
     task::yield_now,
-    time::timeout,
+    time::{sleep, timeout},
 };
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
@@ -22,12 +22,17 @@ const CALL_BYTES: usize = 8 << 10;
 const OPENING_WAIT: Duration = Duration::from_millis(250);
 /// How long a stopping node admits calls while others are in progress, since their handlers may make them.
 const NESTED_WAIT: Duration = Duration::from_secs(3);
+/// The bus is quiet if no call runs at so many polls in a row.
+const QUIET_POLLS: u32 = 25;
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// See the [module](self).
 pub(crate) struct Admission {
     requests: Arc<Semaphore>,
     responses: Arc<Semaphore>,
     calls: TaskTracker,
+    /// Whether new calls are held back. Each such call has a receiver.
+    is_holding: watch::Sender<bool>,
     /// The last number that a subscription query was given, and those that have not reached their handlers.
     opening: watch::Sender<(u64, BTreeSet<u64>)>,
 }
@@ -38,7 +43,13 @@ pub(super) struct Opening(Arc<Admission>, u64);
 impl Default for Admission {
     fn default() -> Self {
         let [requests, responses] = [BUS_BYTES_MAX; 2].map(Semaphore::new).map(Arc::new);
-        Self { requests, responses, calls: TaskTracker::new(), opening: watch::Sender::default() }
+        Self {
+            requests,
+            responses,
+            calls: TaskTracker::new(),
+            is_holding: watch::Sender::new(false),
+            opening: watch::Sender::default(),
+        }
     }
 }
 
@@ -60,6 +71,9 @@ impl Admission {
     /// has opened just before, which would then miss updates.
     pub(super) async fn admit(&self, bytes: usize) -> Result<(OwnedSemaphorePermit, TaskTrackerToken), String> {
         let admitted = (self.reserve(bytes)?, self.calls.token());
+        if *self.is_holding.borrow() {
+            let _ = self.is_holding.subscribe().wait_for(|is| !is).await;
+        }
         yield_now().await;
         let mut opening = self.opening.subscribe();
         let last = opening.borrow().0;
@@ -81,6 +95,20 @@ impl Admission {
 
     pub(super) fn mailbox<T>(&self) -> Arc<Mailbox<T>> {
         Arc::new(Mailbox::new(self.responses.clone()))
+    }
+
+    /// Begins to hold new commands and queries back, or lets them continue.
+    pub(crate) fn hold(&self, is_holding: bool) {
+        self.is_holding.send_replace(is_holding);
+    }
+
+    /// Waits until no call has been running for a moment, in which a caller that has its answer makes its next call.
+    pub(crate) async fn quiet(&self) {
+        let mut polls = 0;
+        while polls < QUIET_POLLS {
+            polls = if self.calls.len() > self.is_holding.receiver_count() { 0 } else { polls + 1 };
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Waits for the commands and queries in progress, and refuses further ones.

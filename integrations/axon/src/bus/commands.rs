@@ -52,7 +52,9 @@ impl CommandService for CommandBus {
         request: Request<Streaming<CommandProviderOutbound>>,
     ) -> Result<Response<Self::OpenStreamStream>, Status> {
         let bus = self.clone();
-        let serving = self.handlers.clone().serve(request, move |_, handler, message| bus.receive(handler, message));
+        let leaves = |it: &CommandProviderOutbound| matches!(it.request, Some(FromHandler::Unsubscribe(_)));
+        let serving =
+            self.handlers.clone().serve(request, leaves, move |_, handler, message| bus.receive(handler, message));
         serving.await.map(Response::new)
     }
 
@@ -115,8 +117,7 @@ impl CommandBus {
             let scored = handlers.map(|it| (score(key, it.client(), it.load_factor(name).unwrap_or(0)), it));
             // Of two streams of one client, this takes the later one.
             let Some((_, handler)) = scored.max_by(|(a, _), (b, _)| a.total_cmp(b)) else {
-                let why =
-                    format!("no handler for command {name}: start an application that handles it in this context");
+                let why = format!("No Handler for command: {name}");
                 return Err(error_message(NO_HANDLER, why));
             };
             let (message, client) = (to_handler(ToHandler::Command(command.clone())), handler.client());

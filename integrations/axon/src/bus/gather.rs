@@ -1,8 +1,9 @@
 //! One query on its way to one instance of each application that handles it, and the responses that its caller gets.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
+    time::Duration,
 };
 
 use evener::ContextId;
@@ -36,6 +37,8 @@ const NO_HANDLER: &str = "AXONIQ-5000";
 /// The permits of a streaming query before the size of its responses is known, and the most that it gets later.
 const WINDOW_MIN: usize = 8;
 const WINDOW_MAX: usize = 256;
+/// How long an error in a stream waits for a further result, which shows that it is the error of another handler.
+const ERROR_WAIT: Duration = Duration::from_secs(5);
 /// The number of recent queries whose ids are not used again.
 const RECENT_IDS: usize = 256;
 
@@ -75,6 +78,8 @@ pub(super) struct Gather {
     has_answer: bool,
     /// Whether a handler has completed a stream without responses, which is a success too.
     has_empty_stream: bool,
+    /// The handlers of a streaming query that have sent an error.
+    failed: BTreeSet<u64>,
     /// The error that ends the query unless another handler succeeds.
     error: Option<QueryResponse>,
 }
@@ -113,6 +118,7 @@ impl Gather {
             tickets,
             has_answer: false,
             has_empty_stream: false,
+            failed: BTreeSet::new(),
             error: None,
         };
         match timeout_at(deadline, gather.router.handlers.wait_for(context, &gather.request.query)).await {
@@ -130,7 +136,7 @@ impl Gather {
                 break self.error.take().filter(|_| self.has_answer || !self.has_empty_stream)?;
             }
             let reply = match self.kind {
-                Kind::Streaming { .. } if self.has_answer => Ok(self.replies.next().await),
+                Kind::Streaming { .. } if self.has_answer && self.error.is_none() => Ok(self.replies.next().await),
                 _ => timeout_at(self.deadline, self.replies.next()).await,
             };
             match reply {
@@ -192,12 +198,23 @@ impl Gather {
         let ticket = self.tickets.remove(&from)?;
         let handler = ticket.handler.clone();
         match reply {
+            // The handlers of one instance share its stream, so the results of another one may follow.
+            Reply::Response(it) if is_error(&it) && matches!(self.kind, Kind::Streaming { .. }) => {
+                handler.notify(flow_control(&self.request.message_identifier, 1));
+                self.tickets.insert(from, ticket);
+                self.failed.insert(from);
+                self.hold(it);
+                if self.has_answer {
+                    self.deadline = Instant::now() + ERROR_WAIT;
+                }
+            }
             Reply::Response(it) if is_error(&it) && !self.has_answer && !self.is_scatter() => self.hold(it),
             Reply::Response(response) => {
                 self.tickets.insert(from, ticket);
                 self.accept(&handler, response.encoded_len());
                 return Some(response);
             }
+            Reply::Complete if self.failed.contains(&from) => {}
             Reply::Complete => self.has_empty_stream |= !self.has_answer && matches!(self.kind, Kind::Streaming { .. }),
             Reply::Returned => {
                 let mut others = self.router.handlers.of(self.context, &self.request.query);
@@ -276,10 +293,7 @@ fn flow_control(id: &str, permits: usize) -> QueryProviderInbound {
 }
 
 pub(super) fn no_handler(name: &str) -> ErrorMessage {
-    error_message(
-        NO_HANDLER,
-        format!("no handler for query {name}: start an application that handles it in this context"),
-    )
+    error_message(NO_HANDLER, format!("No handler for query: {name}"))
 }
 
 pub(super) fn not_dispatched(name: &str, why: impl std::fmt::Display) -> ErrorMessage {

@@ -11,7 +11,7 @@ use std::{
 
 use evener::{ContextId, engine::Role};
 use futures::{
-    StreamExt,
+    FutureExt, StreamExt,
     stream::{self, BoxStream},
 };
 use parking_lot::Mutex;
@@ -26,9 +26,17 @@ use super::handler::Handler;
 use crate::{bounds::check_streams, hosting::Hosting, session::Session};
 
 /// How long a request waits for a handler: applications do not wait until their subscriptions are acknowledged.
-const HANDLER_WAIT: Duration = Duration::from_secs(1);
+const HANDLER_WAIT: Duration = Duration::from_millis(200);
+
+/// How long subscriptions are expected after a handler's stream has opened or ended.
+const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 /// How long a new host expects handlers to arrive. Clients try to connect every two seconds.
 const ARRIVAL_WAIT: Duration = Duration::from_secs(5);
+/// The same if it has succeeded another host. Handlers leave a frozen one only after the timeout of their pings.
+const SUCCESSION_WAIT: Duration = Duration::from_secs(25);
+
+/// The most unsubscriptions of a handler that wait for the end of a handover.
+const DEFERRED_MAX: usize = 4_096;
 
 type Shared<M, R> = Arc<Handler<M, R>>;
 
@@ -39,11 +47,20 @@ pub(super) struct Handlers<M, R> {
     pub subscribed: Notify,
     all: Mutex<BTreeMap<(ContextId, u64), Shared<M, R>>>,
     opened: AtomicU64,
+    /// Until when subscriptions are expected in each context.
+    expected: Mutex<BTreeMap<ContextId, Instant>>,
 }
 
 impl<M: Message + Default + 'static, R: Message + Default + 'static> Handlers<M, R> {
     pub(super) fn new(hosting: Arc<Hosting>) -> Arc<Self> {
-        Arc::new(Self { hosting, subscribed: Notify::new(), all: Mutex::default(), opened: AtomicU64::new(0) })
+        let (subscribed, all, opened, expected) = Default::default();
+        Arc::new(Self { hosting, subscribed, all, opened, expected })
+    }
+
+    fn expect_subscriptions(&self, context: ContextId) {
+        let (now, mut expected) = (Instant::now(), self.expected.lock());
+        expected.retain(|_, until| *until > now);
+        expected.insert(context, now + RECONNECT_WAIT);
     }
 
     /// Returns the handlers of a name.
@@ -53,16 +70,18 @@ impl<M: Message + Default + 'static, R: Message + Default + 'static> Handlers<M,
         of_context.filter(|handler| handler.load_factor(name).is_some()).cloned().collect()
     }
 
-    /// Returns the handlers of a name, after a short wait if there are none. Fails if they may be on another node.
+    /// Returns the handlers of a name, after a wait if one may be connecting. Fails if they may be on another node.
     pub(super) async fn wait_for(&self, context: ContextId, name: &str) -> Result<Vec<Shared<M, R>>, String> {
         let earliest = Instant::now() + HANDLER_WAIT;
+        let earliest = self.expected.lock().get(&context).map_or(earliest, |until| earliest.max(*until));
         loop {
             let (subscribed, found) = (self.subscribed.notified(), self.of(context, name));
             if !found.is_empty() {
                 return Ok(found);
             }
             self.hosting.require().await.map_err(|moved| moved.message().to_owned())?;
-            let deadline = self.hosting.since().map_or(earliest, |since| earliest.max(since + ARRIVAL_WAIT));
+            let wait = if self.hosting.other().is_some() { SUCCESSION_WAIT } else { ARRIVAL_WAIT };
+            let deadline = self.hosting.since().map_or(earliest, |since| earliest.max(since + wait));
             if Instant::now() >= deadline {
                 return Ok(self.of(context, name));
             }
@@ -70,10 +89,12 @@ impl<M: Message + Default + 'static, R: Message + Default + 'static> Handlers<M,
         }
     }
 
-    /// Serves the stream of a handler. `receive` takes each of its messages.
+    /// Serves the stream of a handler. `receive` takes each of its messages, but during a
+    /// [handover](crate::handover) the unsubscriptions, which `leaves` recognizes, only at its end.
     pub(super) async fn serve<I: Send + 'static>(
         self: Arc<Self>,
         request: Request<Streaming<I>>,
+        leaves: fn(&I) -> bool,
         receive: impl Fn(ContextId, &Handler<M, R>, I) + Send + Sync + 'static,
     ) -> Result<BoxStream<'static, Result<M, Status>>, Status> {
         let session = Session::of(&request).await?;
@@ -82,21 +103,36 @@ impl<M: Message + Default + 'static, R: Message + Default + 'static> Handlers<M,
         check_streams(self.all.lock().len())?;
         let (handler, mut inbound) = (Arc::new(Handler::new(self.opened.fetch_add(1, Relaxed))), request.into_inner());
         let key = (session.context(), handler.id);
+        self.expect_subscriptions(key.0);
         self.all.lock().insert(key, handler.clone());
         let (sending, receiver) = (handler.clone(), session.clone());
         tokio::spawn(async move {
             let read = async {
-                while let Some(message) = inbound.message().await? {
+                let (mut deferred, mut is_moving) = (Vec::new(), self.hosting.is_moving.subscribe());
+                loop {
+                    let message = tokio::select! {
+                        biased;
+                        _ = is_moving.wait_for(|is| !is).map(drop), if !deferred.is_empty() => None,
+                        message = inbound.message() => Some(message?),
+                    };
                     session.check(Role::Process)?;
-                    receive(session.context(), &handler, message);
+                    match message {
+                        None => deferred.drain(..).for_each(|it| receive(session.context(), &handler, it)),
+                        Some(None) => return Ok(()),
+                        Some(Some(it)) if *is_moving.borrow() && leaves(&it) && deferred.len() < DEFERRED_MAX => {
+                            deferred.push(it);
+                        }
+                        Some(Some(it)) => receive(session.context(), &handler, it),
+                    }
                 }
-                Ok(())
             };
-            handler.close(tokio::select! {
+            let end = tokio::select! {
                 end = read => end,
                 status = session.ended() => Err(status),
                 status = self.hosting.closed() => Err(status),
-            });
+            };
+            self.expect_subscriptions(key.0);
+            handler.close(end);
             self.all.lock().remove(&key);
         });
         let closing = CloseOnDrop(sending);

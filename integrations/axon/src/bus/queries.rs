@@ -47,7 +47,9 @@ impl QueryService for QueryBus {
         request: Request<Streaming<QueryProviderOutbound>>,
     ) -> Result<Response<Self::OpenStreamStream>, Status> {
         let (bus, handlers) = (self.clone(), self.0.router.handlers.clone());
-        let serving = handlers.serve(request, move |context, handler, message| bus.receive(context, handler, message));
+        let leaves = |it: &QueryProviderOutbound| matches!(it.request, Some(FromHandler::Unsubscribe(_)));
+        let serving =
+            handlers.serve(request, leaves, move |context, handler, message| bus.receive(context, handler, message));
         serving.await.map(Response::new)
     }
 

@@ -17,7 +17,7 @@ use crate::{
         event::{self, Mapped},
     },
     proto::event::{
-        GetEventsRequest, GetLastTokenRequest,
+        Event, GetAggregateSnapshotsRequest, GetEventsRequest, GetLastTokenRequest,
         dcb::{
             GetHeadRequest, GetTagsRequest, SequencedEvent, StreamEventsRequest, TaggedEvent,
             dcb_event_store_client::DcbEventStoreClient,
@@ -70,6 +70,21 @@ impl Source {
         let end = stream::iter([Err(Status::unavailable("it has closed the stream"))]);
         Ok(events.map_err(failed)?.chain(end).map_err(failed).boxed())
     }
+}
+
+/// Returns the latest snapshot of an aggregate.
+pub(super) async fn snapshot(channel: &Channel, aggregate_id: String) -> Result<Option<Event>, ApiError> {
+    let mut client = EventStoreClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let request =
+        GetAggregateSnapshotsRequest { aggregate_id, max_sequence: i64::MAX, max_results: 1, ..Default::default() };
+    let first = async {
+        let mut all = client.list_aggregate_snapshots(request).await?.into_inner();
+        let first = all.message().await?;
+        // A call that is dropped before its end is reset, and servers limit resets.
+        while all.message().await?.is_some() {}
+        Ok(Response::new(first))
+    };
+    answer(first).await.map_err(failed)
 }
 
 async fn of_aggregates(mut client: EventStoreClient<Channel>, from: i64) -> Result<Events<Status>, Status> {

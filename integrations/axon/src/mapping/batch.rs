@@ -29,8 +29,7 @@ impl Batch {
         if let Some(stream) = &event.stream {
             let previous = self.sequences.insert(stream.clone(), sequence);
             if sequence < 0 || previous.is_some_and(|previous| previous != sequence - 1) {
-                let message = format!("invalid sequence number {sequence} for aggregate {stream:?}");
-                return Err(ApiError::new(&codes::REVISION, message + ": numbers start at 0 and have no gaps"));
+                return Err(wrong_sequence(stream, sequence, previous.map_or(0, |last| last.saturating_add(1))));
             }
             if previous.is_none() {
                 let at = u64::try_from(sequence - 1).map_or(Expected::NoStream, |last| Expected::At(Revision(last)));
@@ -45,14 +44,26 @@ impl Batch {
         Ok(())
     }
 
+    /// Describes a conflict of its append in terms of sequence numbers.
+    pub(crate) fn explained(&self, error: ApiError) -> ApiError {
+        let conflict = error.conflict.as_ref().filter(|_| error.is(&codes::REVISION));
+        let Some((stream, actual)) = conflict.and_then(|it| Some((it.stream.as_ref()?, it.revision))) else {
+            return error;
+        };
+        let sent = self.request.expect.iter().find(|it| it.stream == *stream).map_or(0, |it| match it.at {
+            Expected::At(last) => last.0.cast_signed() + 1,
+            _ => 0,
+        });
+        wrong_sequence(stream, sent, actual.map_or(0, |last| last.cast_signed() + 1))
+    }
+
     /// Gives the events new ids if an attempt has shown that earlier events have theirs, which Axon allows. Returns
     /// whether to append again.
     ///
-    /// `head` was read before the attempt. A repetition at or after it is the attempt itself, which was sent twice
-    /// because the leader changed.
-    pub(crate) fn renew_taken_ids(&mut self, answer: &Result<Appended, ApiError>, head: Position) -> bool {
+    /// A repetition at or after `own_from` is the attempt itself, which was sent twice because the leader changed.
+    pub(crate) fn renew_taken_ids(&mut self, answer: &Result<Appended, ApiError>, own_from: Option<Position>) -> bool {
         let are_taken = match answer {
-            Ok(appended) => appended.repeated && appended.first < head,
+            Ok(appended) => appended.repeated && own_from.is_none_or(|from| appended.first < from),
             Err(error) => [codes::PARTLY_STORED, codes::OTHER_CONTENT, codes::ONLY_STUBS].iter().any(|it| error.is(it)),
         };
         if are_taken {
@@ -60,4 +71,11 @@ impl Batch {
         }
         are_taken
     }
+}
+
+/// Clients parse this text.
+fn wrong_sequence(stream: &str, sent: i64, expected: i64) -> ApiError {
+    let aggregate = super::text::original(stream.into());
+    let message = format!("Invalid sequence number {sent} for aggregate {aggregate}, expected {expected}");
+    ApiError::new(&codes::REVISION, message)
 }

@@ -77,7 +77,7 @@ pub(crate) fn to_stored(sent: Event) -> Mapped {
 }
 
 /// Gives an event an id that no other has. Axon's clients still see its original identifier.
-pub(super) fn make_unique(event: &mut RawEvent) {
+pub(crate) fn make_unique(event: &mut RawEvent) {
     let original = event.given_id.as_deref().and_then(|id| id.split(text::END).next()).unwrap_or_default();
     let id = format!("{original}{}{}", text::END, Uuid::new_v4().simple());
     (event.id, event.given_id) = (cloudevent::derived_id(SOURCE, &id), Some(id));

@@ -46,7 +46,7 @@ pub(super) fn from_extensions<'e>(find: impl Fn(&str) -> Option<&'e str>) -> Met
 }
 
 /// Returns a value as text, which is all that the DCB store has; `None` for null.
-pub(super) fn to_text(value: MetaDataValue) -> Option<String> {
+pub(crate) fn to_text(value: MetaDataValue) -> Option<String> {
     Some(match value.data? {
         Data::TextValue(text) => text,
         Data::NumberValue(number) => number.to_string(),

@@ -44,6 +44,6 @@ pub(super) fn unescape(stored: &str) -> Vec<u8> {
 }
 
 /// Returns the text that a stored one stands for.
-pub(super) fn original(stored: String) -> String {
+pub(crate) fn original(stored: String) -> String {
     if stored.contains(ESCAPE) { String::from_utf8(unescape(&stored)).unwrap_or(stored) } else { stored }
 }

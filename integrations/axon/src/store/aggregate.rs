@@ -1,14 +1,6 @@
 //! The events and snapshots of one aggregate, by sequence number.
-//!
-//! A snapshot is one of Evener's own, of the aggregate's stream. Its data is the protobuf message that was sent.
 
-use evener::{
-    Position,
-    engine::{Read, SaveSnapshot},
-    event::Stored,
-    integration::ask,
-};
-use evener_core::event::DataKind;
+use evener::{Position, engine::Read, event::Stored, integration::ask};
 use futures::{StreamExt, TryStreamExt, future::ok, stream};
 use prost::Message;
 use tonic::{Code, Status};
@@ -16,11 +8,10 @@ use tonic::{Code, Status};
 use super::log::{Items, Log, local};
 use crate::{
     error::coded,
-    mapping::{event::from_stored, text},
+    mapping::{event::from_stored, snapshot, text},
     proto::event::Event,
 };
 
-const SNAPSHOT_NAME: &str = "axon.snapshot.v1";
 /// An event this close to the end of its stream is found by reading backwards, and others by bisection.
 const NEAR_EVENTS: i64 = 256;
 
@@ -69,18 +60,23 @@ impl Aggregate {
     pub(super) async fn save(self, snapshot: Event) -> Result<(), Status> {
         let sequence = snapshot.aggregate_sequence_number;
         let Some(position) = self.position_of(sequence).await? else {
-            let message = format!("aggregate {:?} has no event {sequence} to take a snapshot at", self.stream);
+            // Clients compare this text.
+            let message = format!(
+                "Invalid sequence number while storing snapshot. Highest aggregate {} sequence number: {}, snapshot \
+                 sequence {sequence}.",
+                snapshot.aggregate_identifier,
+                self.highest().await?
+            );
             return Err(coded(Code::OutOfRange, "AXONIQ-2000", message));
         };
         let Self { log: Log(session), stream } = self;
-        let (context, name, data) = (session.context(), SNAPSHOT_NAME.into(), snapshot.encode_to_vec());
-        let save = SaveSnapshot { context, stream, name, position, data_kind: DataKind::Binary, data };
+        let save = snapshot::to_stored(session.context(), stream, position, &snapshot);
         session.caller().get(ask::SaveSnapshot(save)).await.map(drop).map_err(|error| session.status(error))
     }
 
     /// Returns the highest snapshot of events before `to`, and the position of its last event.
     async fn snapshot_before(&self, to: Option<Position>) -> Result<Option<(Event, Position)>, Status> {
-        let page = self.log.empty_page(Read { to, snapshot: Some(SNAPSHOT_NAME.into()), ..self.read() }).await?;
+        let page = self.log.empty_page(Read { to, snapshot: Some(snapshot::NAME.into()), ..self.read() }).await?;
         Ok(page.snapshot.and_then(|found| {
             let sent = Event::decode(&found.data[..]).ok()?;
             Some((Event { snapshot: true, ..sent }, found.position))

@@ -81,11 +81,11 @@ impl Transaction {
                 condition.marker = condition.marker.min(self.log.head().await?);
             }
         }
-        let mut answer = session.caller().append(&self.batch.request).await;
-        if self.batch.renew_taken_ids(&answer, applied) {
+        let (mut answer, own_from) = session.caller().append_traceably(&self.batch.request).await;
+        if self.batch.renew_taken_ids(&answer, own_from) {
             answer = session.caller().append(&self.batch.request).await;
         }
-        answer.map_err(|error| session.status(error))
+        answer.map_err(|error| session.status(self.batch.explained(error)))
     }
 }
 

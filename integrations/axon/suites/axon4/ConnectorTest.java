@@ -6,13 +6,20 @@ import com.google.protobuf.ByteString;
 import io.axoniq.axonserver.connector.event.AppendEventsTransaction;
 import io.axoniq.axonserver.connector.event.EventChannel;
 import io.axoniq.axonserver.grpc.SerializedObject;
+import io.axoniq.axonserver.grpc.admin.CreateContextRequest;
 import io.axoniq.axonserver.grpc.event.Event;
 import io.grpc.Status;
 import io.grpc.netty.shaded.io.grpc.netty.GrpcSslContexts;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
+import java.util.Map;
+import org.axonframework.axonserver.connector.AxonServerConnectionManager;
+import org.axonframework.axonserver.connector.event.axon.AxonServerEventScheduler;
+import org.axonframework.eventhandling.GenericEventMessage;
+import org.axonframework.serialization.json.JacksonSerializer;
 import org.junit.jupiter.api.Test;
 
 /** What depends on the connector's own use of HTTP/2 and TLS. */
@@ -68,7 +75,7 @@ class ConnectorTest {
     void aRefusalBeforeTheCommitReachesTheClient() throws Exception {
         var transaction = Node.connect(Node.newContext()).eventChannel().startAppendEventsTransaction();
         var payload = SerializedObject.newBuilder().setData(ByteString.copyFrom(new byte[100_000]));
-        for (int n = 0; n < 40; n++) {
+        for (int n = 0; n < 60; n++) {
             transaction.appendEvent(event(n).toBuilder().setPayload(payload).build());
         }
         var refusal = assertThrows(Exception.class, transaction.commit()::get);
@@ -78,13 +85,51 @@ class ConnectorTest {
     @Test
     void otherCallsAreUnimplementedWithAMessage() throws Exception {
         var connection = Node.connect(Node.newContext());
-        var calls = List.of(connection.eventChannel().scheduleEvent(Instant.now(), event(0)),
-            connection.eventChannel().persistentStreams(), connection.dcbEventChannel().addTags(0, List.of()));
+        var calls = List.of(connection.adminChannel().getAllUsers(),
+            connection.dcbEventChannel().addTags(0, List.of()));
         for (var call : calls) {
             var status = Status.fromThrowable(assertThrows(Exception.class, call::get));
             assertEquals(Status.Code.UNIMPLEMENTED, status.getCode());
             assertTrue(status.getDescription().contains("Evener does not implement"), status.toString());
         }
+    }
+
+    @Test
+    void theFrameworksSchedulerPublishesWhatIsNeitherCancelledNorReplaced() throws Exception {
+        var configuration = Node.configuration();
+        var connections = AxonServerConnectionManager.builder().axonServerConfiguration(configuration).build();
+        var serializer = JacksonSerializer.defaultSerializer();
+        var scheduler = AxonServerEventScheduler.builder().connectionManager(connections).eventSerializer(serializer)
+            .build();
+        scheduler.start();
+        var later = Duration.ofSeconds(4);
+        scheduler.cancelSchedule(scheduler.schedule(later, "cancelled"));
+        var replaced = scheduler.schedule(later, "replaced");
+        var due = Instant.ofEpochMilli(System.currentTimeMillis()).plus(later);
+        scheduler.reschedule(replaced, due, "moved");
+        var twice = GenericEventMessage.asEventMessage("twice").andMetaData(Map.of("key", "value"));
+        scheduler.schedule(due.plusMillis(1), twice);
+        scheduler.reschedule(null, due.plusMillis(2), twice);
+
+        try (var stream = Node.connect(configuration.getContext()).eventChannel().openStream(-1, 100)) {
+            var events = List.of(stream.next().getEvent(), stream.next().getEvent(), stream.next().getEvent());
+            assertEquals(List.of("\"moved\"", "\"twice\"", "\"twice\""),
+                events.stream().map(it -> it.getPayload().getData().toStringUtf8()).toList());
+            assertTrue(System.currentTimeMillis() >= due.toEpochMilli());
+            assertEquals(due.toEpochMilli(), events.get(0).getTimestamp());
+            assertEquals("value", events.get(2).getMetaDataOrThrow("key").getTextValue());
+        }
+        connections.shutdown();
+    }
+
+    @Test
+    void contextsAreAdministeredAsTheMultitenancyExtensionDoes() throws Exception {
+        var admin = Node.connect("_admin").adminChannel();
+        var name = "tenant-" + System.nanoTime();
+        admin.createContext(CreateContextRequest.newBuilder().setName(name).build()).get();
+        assertEquals("default", admin.getContextOverview(name).get().getReplicationGroup().getName());
+        assertTrue(admin.getAllContexts().get().stream().anyMatch(it -> it.getName().equals(name)));
+        assertUnused(Node.connect(name).eventChannel());
     }
 
     @Test

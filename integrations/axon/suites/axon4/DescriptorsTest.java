@@ -9,6 +9,7 @@ import io.axoniq.axonserver.grpc.control.Heartbeat;
 import io.axoniq.axonserver.grpc.event.Confirmation;
 import io.axoniq.axonserver.grpc.event.dcb.TaggedEvent;
 import io.axoniq.axonserver.grpc.query.QueryRequest;
+import io.axoniq.axonserver.grpc.streams.StreamSignal;
 import java.util.List;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
@@ -20,7 +21,7 @@ class DescriptorsTest {
     void everyMessageAndMethodIsTheConnectors() throws Exception {
         var files = Stream.of(ErrorMessage.getDescriptor(), Heartbeat.getDescriptor(), CommandResponse.getDescriptor(),
                 QueryRequest.getDescriptor(), Confirmation.getDescriptor(), TaggedEvent.getDescriptor(),
-                MoveSegment.getDescriptor())
+                MoveSegment.getDescriptor(), StreamSignal.getDescriptor())
             .collect(Collectors.toMap(message -> message.getFile().getPackage(), message -> message.getFile()));
         var set = DescriptorProtos.FileDescriptorSet.parseFrom(getClass().getResourceAsStream("/descriptors.bin"));
         assertEquals(files.size(), set.getFileCount());

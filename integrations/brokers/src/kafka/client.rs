@@ -28,6 +28,8 @@ const NO_ID: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
 /// Returns the settings of a client: the common ones, then `own`, then the user's.
 pub(super) fn config(broker: &Broker, own: &[(&str, &str)]) -> ClientConfig {
+    // Otherwise OpenSSL frees its state when the process exits, while librdkafka's threads may still use it.
+    openssl_sys::init();
     let has_sasl = broker.login.is_some() || broker.properties.contains_key("sasl.mechanism");
     let protocol = ["plaintext", "ssl", "sasl_plaintext", "sasl_ssl"];
     let mut config = ClientConfig::new();

@@ -12,6 +12,7 @@ mod erasure;
 mod handling;
 #[doc(hidden)]
 pub mod history;
+mod listing;
 mod overview;
 mod read_events;
 mod released;
@@ -22,6 +23,8 @@ mod retention;
 pub mod retry;
 mod service;
 mod time_range;
+#[doc(hidden)]
+pub mod timers;
 pub(crate) mod unknown_outcome;
 mod verbs;
 mod what;
@@ -40,6 +43,7 @@ pub use erased::Erased;
 pub use erasure::{Erase, Erasure, Erasures, ListErasures};
 pub use evener_core::access::Role;
 pub use handling::{Handling, ShowHandling};
+pub use listing::{ListStreams, ListTypes, ListedStream, ListedType, NAMES_PAGE, NAMES_PAGE_MAX, StreamPage, TypePage};
 pub use overview::{
     Explain, Explanation, Finding, GetHealth, GetOverview, Health, ListActors, ListSettings, NodeActors, NodeSettings,
     NodeStorage, NodeSummary, Overview, ProcessorSummary, Sample, Vitals,
@@ -69,6 +73,12 @@ pub use service::{Answer, AnyReply, AnyRequest, BackupPurpose, BackupStep, MakeC
 pub use service::{GetCluster, GetStatus};
 #[doc(hidden)]
 pub use time_range::TimeRange;
+pub use timers::{
+    CancelTimer, CancelledTimer, ListTimers, PauseTimers, PendingTimer, ResumeTimers, TIMERS_PAGE, TIMERS_PAGE_MAX,
+    TimerPage, TimerSummary,
+};
+#[doc(hidden)]
+pub use timers::{TimedAppend, TimersChanged};
 pub(crate) use verbs::verbs;
 #[doc(hidden)]
 pub use verbs::{Effect, TABLE, Verb, VerbEntry};

@@ -105,6 +105,9 @@ pub struct Overview {
     /// The bridges to brokers.
     #[serde(default)]
     pub bridges: Vec<Bridge>,
+    /// The timers of all contexts.
+    #[serde(default)]
+    pub timers: super::TimerSummary,
     /// The measurements of this node during `health.window`, the oldest first.
     pub samples: Vec<Sample>,
 }

@@ -28,7 +28,7 @@ pub trait Answers: Send + Sync + 'static {
 
     /// Returns the limits in force, as far as this node knows them.
     fn limits(&self) -> Limits {
-        Limits::DEFAULT
+        Limits::SMALL
     }
 }
 
@@ -194,7 +194,7 @@ impl From<Change> for MakeChange {
         if let What::Reset(_, request) = &mut change.what {
             reset = request.take_options(reset);
         }
-        Self { change, reset }
+        Self { change, reset, deadline: None }
     }
 }
 

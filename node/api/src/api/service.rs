@@ -60,6 +60,14 @@ pub struct MakeChange {
     pub change: Change,
     /// The options of a reset.
     pub reset: ResetOptions,
+    /// The deadline of a processor that is created or edited.
+    pub deadline: Option<std::time::Duration>,
+}
+
+impl From<super::What> for MakeChange {
+    fn from(what: super::What) -> Self {
+        Change::new(what).into()
+    }
 }
 
 /// A request of a backup.

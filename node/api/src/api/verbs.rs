@@ -158,6 +158,21 @@ macro_rules! verbs {
             ForgetBridge: Changes(Operate) DELETE "/bridges/{name}", "bridge forget",
                 "remove a stopped inbound bridge from the status and the verdict",
                 api::ForgetBridge => api::Bridge;
+            ChangeTimers: Appends(Append) POST "/timers", "timer set",
+                "set and cancel timers, atomically with any events",
+                api::TimedAppend => api::TimersChanged;
+            CancelTimer: Appends(Append) DELETE "/timers/{key}", "timer cancel", "cancel a timer",
+                api::CancelTimer => api::CancelledTimer;
+            Timers: Reads(Read) GET "/timers", "timer list", "list the pending timers of a context",
+                api::ListTimers => api::TimerPage;
+            PauseTimers: Changes(Operate) POST "/cluster/pause-timers", "timer pause", "keep all timers from firing",
+                api::PauseTimers => api::TimerSummary;
+            ResumeTimers: Changes(Operate) POST "/cluster/resume-timers", "timer resume", "let timers fire again",
+                api::ResumeTimers => api::TimerSummary;
+            Streams: Reads(Read) GET "/streams", "streams", "list the streams of a context, with their revisions",
+                api::ListStreams => api::StreamPage;
+            Types: Reads(Read) GET "/types", "types", "list the event types of a context, with their counts",
+                api::ListTypes => api::TypePage;
         }
     };
 }

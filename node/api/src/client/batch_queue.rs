@@ -1,7 +1,14 @@
 //! Natural batching: while batches are in flight, further appends wait and become the next batch. There is no timer: a
-//! single append is sent immediately, and batches grow with the load.
+//! single append is sent immediately, and batches grow with the load. A client with one writer bypasses the queue.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use evener_core::append::Appended;
@@ -26,13 +33,46 @@ const DIVIDED_BYTES: usize = 64 << 10;
 const QUEUE_APPENDS_MAX: usize = 16_384;
 /// How long after its deadline an append waits for the error of its batch, which names the server and the cause.
 const ERROR_WAIT: Duration = Duration::from_millis(100);
+/// After this many appends in a row that overlapped with no other, the next ones bypass the queue.
+const LONE_APPENDS_MIN: usize = 16;
 
 /// The server to which an append was sent, and the result.
 type Attempt = (Arc<str>, Result<Appended, ApiError>);
 
 /// The queue in front of the batches.
 #[derive(Debug)]
-pub(super) struct BatchQueue(mpsc::Sender<PendingAppend>);
+pub(super) struct BatchQueue {
+    queue: mpsc::Sender<PendingAppend>,
+    /// The appends in progress.
+    active: AtomicUsize,
+    /// The appends since two have overlapped, or one was abandoned.
+    lone: AtomicUsize,
+}
+
+/// An append in progress.
+pub(super) struct Active<'q> {
+    of: &'q BatchQueue,
+    /// Whether a batch would probably have no other append.
+    pub is_lone: bool,
+    has_ended: bool,
+}
+
+impl Active<'_> {
+    /// Records that its caller has waited for the end of the attempt.
+    pub(super) fn end(mut self) {
+        self.has_ended = true;
+    }
+}
+
+impl Drop for Active<'_> {
+    fn drop(&mut self) {
+        self.of.active.fetch_sub(1, Relaxed);
+        // Only the queue's task outlasts an impatient caller, and so can find that the server no longer answers.
+        if !self.has_ended {
+            self.of.lone.store(0, Relaxed);
+        }
+    }
+}
 
 #[derive(Debug)]
 struct PendingAppend {
@@ -46,12 +86,20 @@ impl BatchQueue {
     pub(super) fn start(client: Client) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_APPENDS_MAX);
         tokio::spawn(run(client, waiting));
-        Self(queue)
+        Self { queue, active: AtomicUsize::new(0), lone: AtomicUsize::new(0) }
+    }
+
+    /// Counts an append as in progress, until the result is dropped.
+    pub(super) fn enter(&self) -> Active<'_> {
+        let overlaps = self.active.fetch_add(1, Relaxed) > 0;
+        let lone = if overlaps { 0 } else { self.lone.load(Relaxed).saturating_add(1) };
+        self.lone.store(lone, Relaxed);
+        Active { of: self, is_lone: lone > LONE_APPENDS_MIN, has_ended: false }
     }
 
     /// Returns whether its task runs.
     pub(super) fn is_running(&self) -> bool {
-        !self.0.is_closed()
+        !self.queue.is_closed()
     }
 
     /// Sends an encoded append once, with the next batch; `until` is its deadline.
@@ -59,7 +107,7 @@ impl BatchQueue {
         let (answer, answered) = oneshot::channel();
         let attempt = async {
             // If the task has ended, the sender of the answer is dropped.
-            let _ = self.0.send(PendingAppend { message, until, answer }).await;
+            let _ = self.queue.send(PendingAppend { message, until, answer }).await;
             answered.await
         };
         let latest = until.unwrap_or_else(|| Instant::now() + ATTEMPT_TIMEOUT) + ERROR_WAIT;
@@ -151,6 +199,25 @@ mod tests {
         assert_eq!((next_batch(&mut backlog, 1).len(), backlog.len()), (2, 2));
         let mut backlog: VecDeque<PendingAppend> = [BATCH_BYTES + 1, 1].map(waiting).into();
         assert_eq!((next_batch(&mut backlog, 1).len(), backlog.len()), (1, 1), "one that is too large goes alone");
+    }
+
+    #[test]
+    fn only_a_writer_that_has_been_alone_and_patient_for_a_while_bypasses_the_queue() {
+        let queue = BatchQueue { queue: mpsc::channel(1).0, active: AtomicUsize::new(0), lone: AtomicUsize::new(0) };
+        let bypasses = || {
+            let active = queue.enter();
+            let is_lone = active.is_lone;
+            active.end();
+            is_lone
+        };
+        for is_abandoned in [false, true, false] {
+            assert!((0..LONE_APPENDS_MIN).all(|_| !bypasses()) && bypasses());
+            let first = queue.enter();
+            if !is_abandoned {
+                assert!(!bypasses(), "it overlaps");
+                first.end();
+            }
+        }
     }
 
     #[test]

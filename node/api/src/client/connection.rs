@@ -15,6 +15,7 @@ use hyper::{
 };
 use hyper_util::rt::TokioExecutor;
 use prost::Message;
+use tokio::runtime::{self, Handle};
 use tonic::{Status, Streaming, body::Body, codec::Codec as _};
 
 use super::transport::Transport;
@@ -32,7 +33,7 @@ use crate::{
     },
 };
 
-/// The longest accepted message: a server sends at most 128 KiB of events, or a single one of 1 MB, and a snapshot.
+/// The longest accepted message: a server sends at most 128 KiB of events, or a single one of 5 MB, or a snapshot.
 const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// The longest frame of HTTP/2 that the server may send: a page fits, since each frame costs a system call.
 const FRAME_BYTES_MAX: u32 = 256 << 10;
@@ -60,6 +61,8 @@ pub(crate) struct Connection {
     server: String,
     /// The version of the credentials with which it was opened.
     pub(super) access_version: u64,
+    /// The runtime of its task.
+    pub(super) runtime: runtime::Id,
     bearer: Option<HeaderValue>,
     sender: SendRequest<Body>,
     /// The call `AppendStream`, which stays open between batches.
@@ -77,7 +80,14 @@ impl Connection {
         // It ends with the sender and its calls, which also report its errors.
         tokio::spawn(driver);
         let (access_version, bearer) = (access.version, access.bearer(server));
-        Ok(Self { server: server.to_owned(), access_version, bearer, sender, appends: None })
+        Ok(Self {
+            server: server.to_owned(),
+            access_version,
+            runtime: Handle::current().id(),
+            bearer,
+            sender,
+            appends: None,
+        })
     }
 
     /// Returns the URL of its server.

@@ -61,7 +61,7 @@ pub use reading::{Line, Reading};
 pub use transport::ATTEMPT_TIMEOUT;
 
 use address::is_https;
-use batch_queue::BatchQueue;
+use batch_queue::{Active, BatchQueue};
 use liveness::NoAnswer;
 use pool::Pool;
 use retries::{Retries, RetryTime};
@@ -170,11 +170,13 @@ impl Client {
         loop {
             let access_version = self.access_version();
             // The queue ends with the runtime on which it was first used.
-            let (server, answer) = if !has_conditions && queue.is_running() {
-                queue.append(message.clone(), retries.until()).await
-            } else {
-                Box::pin(self.append_alone(message.clone(), retries.until())).await
+            let active = (!has_conditions && queue.is_running()).then(|| queue.enter());
+            let (server, answer) = match &active {
+                Some(active) if active.is_lone => Box::pin(self.append_at_once(message.clone(), retries.until())).await,
+                Some(_) => queue.append(message.clone(), retries.until()).await,
+                None => Box::pin(self.append_alone(message.clone(), retries.until())).await,
             };
+            active.into_iter().for_each(Active::end);
             match answer {
                 Ok(appended) => return Ok(appended),
                 Err(error) => Box::pin(self.retry(&mut retries, error, &server, access_version)).await?,
@@ -182,13 +184,18 @@ impl Client {
         }
     }
 
-    /// Sends an append once, on a connection of its own; returns the server and the result.
+    /// Sends an append once, when fewer than [`LONE_APPENDS_MAX`] others that avoid the queue are in progress.
     async fn append_alone(&self, message: Bytes, until: Option<Instant>) -> (Arc<str>, Result<Appended, ApiError>) {
         let latest = until.unwrap_or_else(|| Instant::now() + ATTEMPT_TIMEOUT);
         let Ok(_slot) = timeout_at(latest, self.alone.acquire()).await else {
             let why = format!("{LONE_APPENDS_MAX} other appends with conditions from this client are still pending");
             return (Arc::default(), Err(ApiError::new(&codes::OVERLOADED, why)));
         };
+        self.append_at_once(message, until).await
+    }
+
+    /// Sends an append once, on a connection of its own; returns the server and the result.
+    async fn append_at_once(&self, message: Bytes, until: Option<Instant>) -> (Arc<str>, Result<Appended, ApiError>) {
         let server: Arc<str> = self.servers.current().into();
         let answers = self.append_to(&server, until, message, 1).await;
         (server, answers.and_then(|mut answers| answers.pop().expect("each append is answered")))
@@ -403,7 +410,7 @@ impl Service for Client {
     }
 
     fn limits_in_force(&self) -> Limits {
-        Limits::DEFAULT
+        Limits::SMALL
     }
 }
 

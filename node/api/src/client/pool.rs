@@ -7,6 +7,7 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::{
+    runtime::Handle,
     task::JoinHandle,
     time::{Instant, sleep},
 };
@@ -32,10 +33,13 @@ struct Idle {
 
 impl Pool {
     /// Removes and returns the open connection to `server` that was used last, and has this version of the credentials.
+    /// It is one of this runtime: another runtime may not be running the task of its connection.
     pub(super) fn take(&self, server: &str, access_version: u64) -> Option<Connection> {
-        let connections = &mut self.0.lock().connections;
+        let (connections, runtime) = (&mut self.0.lock().connections, Handle::current().id());
         loop {
-            let at = connections.iter().rposition(|(_, connection)| connection.server() == server)?;
+            let at = connections
+                .iter()
+                .rposition(|(_, connection)| connection.server() == server && connection.runtime == runtime)?;
             let (since, mut connection) = connections.remove(at);
             if since.elapsed() < IDLE_TIME && connection.access_version == access_version && connection.is_open() {
                 return Some(connection);

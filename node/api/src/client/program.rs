@@ -1,6 +1,9 @@
 //! A program that handles the events of a processor without being a member of the cluster: the client of the gRPC
 //! call `Work`.
 
+mod attempts;
+mod identity;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
@@ -14,7 +17,7 @@ use evener_core::{
     replay::ReplayPhase,
     sequence::Sequencing,
 };
-use futures::{SinkExt, channel::mpsc};
+use futures::{FutureExt, SinkExt, channel::mpsc};
 use hyper::{Uri, header::AUTHORIZATION};
 use hyper_util::{
     client::legacy,
@@ -27,27 +30,30 @@ use tokio::{
     time::{Instant, error::Elapsed, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, body::Body, metadata::MetadataMap};
+use tonic::{Status, Streaming, body::Body, metadata::MetadataMap};
 
+use self::attempts::{Attempt, Attempts};
+pub use self::identity::Identity;
 use super::{Client, access::Access, address::is_https, handshake, transport::Transport};
 use crate::{
     codes,
     connector::Connector,
     error::ApiError,
     handler::{
-        CREDITS_MAX, Delivery, EmittedEvents, Handlers, MissingComponent, OpenTransaction, Reset, Runner,
-        SegmentCheckpoint, SequenceGuard, Verdict, cause, sequence_of,
+        CREDITS_MAX, Delivery, EmittedEvents, Handlers, MissingComponent, OpenTransaction, OwnStream, Reset, Runner,
+        SegmentCheckpoint, SequenceGuard, TimerSink, Timing, Verdict, cause, sequence_of,
     },
     wire::{
-        APPEND_BYTES_MAX,
+        ANSWER_BYTES_MAX,
         protobuf::{
             checkpoint,
             error::error_of,
             generated::evener::{
                 self, Accepted, Answer, CheckpointSave, NameSequences, Offer, SequenceNames, Stop, WorkRequest,
-                answer::Verdict as TheirVerdict, processing_client::ProcessingClient, work_request::Request,
-                work_response::Response,
+                WorkResponse, answer::Verdict as TheirVerdict, processing_client::ProcessingClient,
+                work_request::Request, work_response::Response,
             },
+            timers,
             values::stored,
         },
     },
@@ -75,6 +81,7 @@ pub struct Work {
     pub batches: BTreeMap<String, u32>,
     /// Whether a handler can emit events.
     pub emits: bool,
+    pub identity: Arc<Identity>,
 }
 
 impl Work {
@@ -91,6 +98,11 @@ impl Work {
             checks_after: !self.emits,
             batches: self.batches.clone(),
             heartbeats: true,
+            worker: self.identity.name.clone(),
+            instance: self.identity.instance,
+            cancels: true,
+            declaration: self.identity.declaration(),
+            own_streams: self.runner.has_own_streams(),
         }
     }
 }
@@ -127,6 +139,7 @@ pub async fn handle_events(client: &Client, server: &str, work: Work, stop: Canc
             work: work.clone(),
             stop: stop.clone(),
             handlers: handlers.clone(),
+            takes_timers: false,
         };
         if let Err(status) = program.serve().await {
             let error = error_of(&status);
@@ -179,6 +192,14 @@ fn log_failure(processor: &str, server: &str, why: &str, needs_token: bool) {
     }
 }
 
+/// Waits for the next message. Under load, most have arrived already, and need no timer.
+async fn receive(responses: &mut Streaming<WorkResponse>, limit: Duration) -> Result<Option<WorkResponse>, Status> {
+    match responses.message().now_or_never() {
+        Some(response) => response,
+        None => timeout(limit, responses.message()).await.map_err(silent)?,
+    }
+}
+
 fn silent(_: Elapsed) -> Status {
     Status::unavailable(format!("the node was silent for {SILENCE_MAX:?}"))
 }
@@ -193,6 +214,8 @@ struct Program {
     work: Work,
     stop: CancellationToken,
     handlers: Handlers,
+    /// Whether the node takes timers.
+    takes_timers: bool,
 }
 
 impl Program {
@@ -202,8 +225,7 @@ impl Program {
         let (mut requests, outgoing) = mpsc::channel(CREDITS_MAX as usize + 2);
         let request = |request| WorkRequest { request: Some(request) };
         let (Work { processor, runner, .. }, offer) = (self.work.clone(), self.work.offer());
-        let in_order = offer.in_order;
-        let needed = (offer.checkpoint, offer.hooks);
+        let (in_order, needed) = (offer.in_order, (offer.checkpoint, offer.hooks));
         let _ = requests.send(request(Request::Offer(offer))).await;
         let outgoing = tonic::Request::from_parts(self.metadata.clone(), tonic::Extensions::new(), outgoing);
         let stop = self.stop.clone();
@@ -212,6 +234,7 @@ impl Program {
         let mut responses = connected.map_err(silent)??.into_inner();
         // If the connection is lost, its events have failed: the handlers end when this is dropped.
         let mut running = JoinSet::new();
+        let mut attempts = Attempts::new(requests.clone());
         // The events of each segment that wait for the earlier ones.
         let mut segments = BTreeMap::new();
         // A node of an earlier version sends no heartbeats, and may be silent for any time.
@@ -222,28 +245,37 @@ impl Program {
                 let _ = requests.send(request(Request::Stop(Stop {}))).await;
             }
             let response = tokio::select! {
-                response = timeout(silence_max, responses.message()) => response.map_err(silent)??,
-                () = self.stop.cancelled(), if !is_stopping => continue,
+                biased;
                 Some(_) = running.join_next() => continue,
+                response = receive(&mut responses, silence_max) => response?,
+                () = self.stop.cancelled(), if !is_stopping => continue,
             };
-            let mut requests = requests.clone();
             match response.map(|response| response.response) {
                 None => return Ok(()),
-                Some(Some(Response::Accepted(accepted))) => check_accepted(needed, accepted)?,
+                Some(Some(Response::Accepted(accepted))) => {
+                    check_accepted(needed, &accepted)?;
+                    self.takes_timers = accepted.timers;
+                    self.work.identity.accepted(&processor, accepted);
+                }
+                Some(Some(Response::Cancel(evener::Cancel { delivery, reason }))) => {
+                    if attempts.cancel(delivery) {
+                        crate::log::warn!(%processor, reason, "cancelling a handler");
+                    }
+                }
                 // Events that are set aside do not wait for those of their segment.
                 Some(Some(Response::Delivery(delivery))) if in_order && !delivery.set_aside => {
                     let segment = segments.entry(delivery.segment).or_insert_with(|| {
                         let (segment, mut waiting) = unbounded_channel();
-                        let program = self.clone();
+                        let (program, mut requests) = (self.clone(), requests.clone());
                         let (processor, id) = (program.work.processor.clone(), SegmentId(delivery.segment));
                         let handling = self.handlers.spawn(processor, id, |timer| async move {
                             let mut unhandled = Unhandled::default();
-                            while let Some(delivery) = waiting.recv().await {
+                            while let Some((delivery, attempt)) = waiting.recv().await {
                                 let timer = timer.clone();
                                 let run = |runner, batch| async move { timer.handle_batch(&runner, batch).await };
                                 let answer = match unhandled.leaves(&delivery) {
                                     Some(answer) => answer,
-                                    None => program.handle(delivery, run).await,
+                                    None => program.handle(delivery, attempt, run).await,
                                 };
                                 unhandled.learn(&answer);
                                 let _ = requests.send(request(Request::Answer(answer))).await;
@@ -252,19 +284,21 @@ impl Program {
                         running.spawn(async move { drop(handling.await) });
                         segment
                     });
-                    let _ = segment.send(delivery);
+                    let attempt = attempts.add(delivery.delivery);
+                    let _ = segment.send((delivery, attempt));
                 }
                 Some(Some(Response::Delivery(delivery))) => {
-                    let handlers = self.handlers.clone();
-                    let answer = self.handle(delivery, move |runner, batch| handlers.run_batch(runner, batch));
+                    let (handlers, attempt) = (self.handlers.clone(), attempts.add(delivery.delivery));
+                    let answer = self.handle(delivery, attempt, move |runner, batch| handlers.run_batch(runner, batch));
+                    let mut requests = requests.clone();
                     running.spawn(async move { drop(requests.send(request(Request::Answer(answer.await))).await) });
                 }
                 Some(Some(Response::Hook(hook))) => {
-                    let answer = self.run_hook(hook);
+                    let (answer, mut requests) = (self.run_hook(attempts.add(hook.number), hook), requests.clone());
                     running.spawn(async move { drop(requests.send(request(Request::Answer(answer.await))).await) });
                 }
                 Some(Some(Response::Claim(claim))) => {
-                    let (store, processor) = (runner.store(), processor.clone());
+                    let (store, processor, mut requests) = (runner.store(), processor.clone(), requests.clone());
                     running.spawn(async move {
                         for tables in checkpoint::answer(store.as_deref(), &processor, &claim).await {
                             let _ = requests.send(request(Request::Tables(tables))).await;
@@ -272,7 +306,7 @@ impl Program {
                     });
                 }
                 Some(Some(Response::Name(asked))) => {
-                    let runner = self.runner_of(&asked.component);
+                    let (runner, mut requests) = (self.runner_of(&asked.component), requests.clone());
                     running.spawn(async move {
                         let names = names(&*runner, asked);
                         let _ = requests.send(request(Request::Names(names))).await;
@@ -281,7 +315,7 @@ impl Program {
                 // It is a heartbeat. A proxy also ends a call whose requests pause.
                 Some(None) => {
                     silence_max = SILENCE_MAX;
-                    let _ = requests.try_send(WorkRequest::default());
+                    let _ = requests.clone().try_send(WorkRequest::default());
                 }
             }
         }
@@ -302,21 +336,32 @@ impl Program {
     }
 
     /// Handles an event or a batch by calling its runner with `run`, and returns the answer.
-    fn handle<R, F>(&self, delivery: evener::Delivery, run: R) -> impl Future<Output = Answer> + Send + use<R, F>
+    fn handle<R, F>(
+        &self,
+        mut delivery: evener::Delivery,
+        attempt: Attempt,
+        run: R,
+    ) -> impl Future<Output = Answer> + Send + use<R, F>
     where
-        R: FnOnce(Arc<dyn Runner>, Vec<Delivery>) -> F,
+        R: FnOnce(Arc<dyn Runner>, Vec<Delivery>) -> F + Send,
         F: Future<Output = Verdict> + Send,
     {
-        let number = delivery.delivery;
-        let runner = self.runner_of(&delivery.component);
-        let handling = self.batch(delivery).map(|batch| {
+        let (number, sequences) = (delivery.delivery, std::mem::take(&mut delivery.sequence));
+        let allowed = (delivery.deadline_ms > 0).then(|| Duration::from_millis(delivery.deadline_ms.into()));
+        let (runner, locks) = (self.runner_of(&delivery.component), self.work.identity.locks.clone());
+        let position = Position(delivery.event.as_ref().map_or(0, |event| event.position));
+        let (timers, takes_timers) =
+            (if self.work.emits { TimerSink::open() } else { TimerSink::default() }, self.takes_timers);
+        let handling = self.batch(delivery, &timers).map(|batch| {
             let knows = batch.iter().all(|delivery| runner.knows(&delivery.stored));
             let progress = batch[0].checkpoint.clone();
-            (knows.then(|| run(runner, batch)), progress)
+            (knows.then_some(batch), progress)
         });
         async move {
             let (verdict, progress) = match handling {
-                Ok((Some(handling), progress)) => (handling.await, progress),
+                Ok((Some(batch), progress)) => {
+                    (attempt.run(batch, (&locks, &sequences), allowed, |batch| run(runner, batch)).await, progress)
+                }
                 // The processor was changed for a later program since this one has started.
                 Ok((None, progress)) => {
                     (Verdict::retry("the program that is connected has no handler for this event"), progress)
@@ -324,19 +369,35 @@ impl Program {
                 // The others are handled on.
                 Err(error) => (Verdict::SetAside { cause: cause(error.to_string()) }, Arc::default()),
             };
-            let answer = answer(number, verdict, &progress);
+            let answer = match timers.take(position) {
+                set if set.is_empty() || !matches!(verdict, Verdict::Emitted { .. }) => {
+                    answer(number, verdict, &progress)
+                }
+                _ if !takes_timers => {
+                    let cause = "the node runs an earlier version, which has no timers: upgrade it".to_owned();
+                    answer(number, Verdict::Unable { cause, after: Some(RECONNECT_DELAY_MAX) }, &progress)
+                }
+                set => {
+                    let timers = set.into_iter().map(timers::emitted).collect();
+                    Answer {
+                        timers,
+                        verdict: TheirVerdict::HandledWithTimers.into(),
+                        ..answer(number, verdict, &progress)
+                    }
+                }
+            };
             let bytes = answer.encoded_len() + REQUEST_BYTES;
-            if bytes <= APPEND_BYTES_MAX {
+            if bytes <= ANSWER_BYTES_MAX {
                 return answer;
             }
-            // The node would end the connection, and all other events of it would have failed.
-            let why = format!("the handler emitted {bytes} bytes of events, and at most {APPEND_BYTES_MAX}");
+            // A node of an earlier version would end the connection, and all its other events would have failed.
+            let why = format!("the handler emitted {bytes} bytes of events, and at most {ANSWER_BYTES_MAX}");
             self::answer(number, Verdict::retry(why + " are accepted"), &progress)
         }
     }
 
     /// Runs a hook of a replay, and returns the answer.
-    fn run_hook(&self, hook: evener::Hook) -> impl Future<Output = Answer> + Send + use<> {
+    fn run_hook(&self, attempt: Attempt, hook: evener::Hook) -> impl Future<Output = Answer> + Send + use<> {
         let (Work { processor, runner, .. }, handlers) = (self.work.clone(), self.handlers.clone());
         async move {
             let progress = match progress(&processor, hook.save.as_ref()) {
@@ -353,15 +414,20 @@ impl Program {
                 from: Position(hook.from),
                 context: hook.context,
             };
-            let ran = handlers.run_hook(runner, phase, Reset::new(processor, &own, progress.clone())).await;
+            let running = handlers.run_hook(runner, phase, Reset::new(processor, &own, progress.clone()));
+            let Some(ran) = attempt.0.unless_cancelled(running).await else {
+                return answer(hook.number, Verdict::retry("the hook was cancelled"), &progress);
+            };
             answer(hook.number, ran.map_or_else(Verdict::from, |()| Verdict::Handled), &progress)
         }
     }
 
     /// Returns a delivery for each event of the message: at least one.
-    fn batch(&self, mut delivery: evener::Delivery) -> Result<Vec<Delivery>, ApiError> {
+    fn batch(&self, mut delivery: evener::Delivery, timers: &TimerSink) -> Result<Vec<Delivery>, ApiError> {
         let following = std::mem::take(&mut delivery.following);
-        let mut batch = vec![self.delivery(delivery)?];
+        let (context, name) = (std::mem::take(&mut delivery.own_context), std::mem::take(&mut delivery.own_stream));
+        let emitted = EmittedEvents::new(timers.clone(), (!name.is_empty()).then(|| OwnStream::new(context, name)));
+        let mut batch = vec![Delivery { emitted, ..self.delivery(delivery)? }];
         for event in following {
             batch.push(Delivery { stored: Arc::new(stored(event)?.into()), ..batch[0].clone() });
         }
@@ -386,6 +452,7 @@ impl Program {
             checkpoint: progress(&self.work.processor, delivery.save.as_ref())?,
             transaction: OpenTransaction::default(),
             guard: SequenceGuard::default(),
+            timing: Timing::default(),
         })
     }
 }
@@ -402,7 +469,7 @@ impl Unhandled {
     }
 
     fn learn(&mut self, answer: &Answer) {
-        if !matches!(answer.verdict(), TheirVerdict::Handled | TheirVerdict::Skip) {
+        if !matches!(answer.verdict(), TheirVerdict::Handled | TheirVerdict::HandledWithTimers | TheirVerdict::Skip) {
             self.0.insert(answer.delivery);
             if self.0.len() > CREDITS_MAX as usize {
                 // A delivery names only one that was unanswered when it was sent.
@@ -428,7 +495,7 @@ fn progress(processor: &Arc<str>, save: Option<&CheckpointSave>) -> Result<Arc<S
 }
 
 /// Checks that the node can do what the program needs: checkpoints, and hooks.
-fn check_accepted(needed: (bool, bool), accepted: Accepted) -> Result<(), Status> {
+fn check_accepted(needed: (bool, bool), accepted: &Accepted) -> Result<(), Status> {
     if needed == (accepted.checkpoint, accepted.hooks) {
         return Ok(());
     }
@@ -445,7 +512,7 @@ fn answer(delivery: u64, verdict: Verdict, progress: &SegmentCheckpoint) -> Answ
     let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
     match verdict {
         Verdict::Unable { cause, .. } if progress.is_unknown() => answer(TheirVerdict::Unknown, cause),
-        Verdict::Unable { cause, .. } if progress.is_given() => answer(TheirVerdict::Unable, cause),
+        Verdict::Unable { cause, after: None } if progress.is_given() => answer(TheirVerdict::Unable, cause),
         Verdict::Handled => answer(TheirVerdict::Handled, String::new()),
         Verdict::Emitted { events } => {
             // The node assigns the ids.

@@ -4,7 +4,7 @@ use std::{ops::Deref, sync::Arc};
 
 use futures::future::BoxFuture;
 
-use super::{Claim, Delivery, Event, FromDelivery, Meta, Result, decode};
+use super::{Claim, Deadline, Delivery, Event, FromDelivery, Meta, Result, decode};
 use crate::Position;
 
 /// The maximum number of events in a batch.
@@ -16,6 +16,7 @@ pub const BATCH_EVENTS_MAX: usize = 256;
 pub struct Batch<E> {
     events: Vec<Delivered<E>>,
     claim: Claim,
+    deadline: Deadline,
 }
 
 /// An event of a batch.
@@ -47,7 +48,7 @@ impl<E: Event> Batch<E> {
             }));
         }
         let first = deliveries.first().expect("a batch has an event");
-        Ok(Self { events, claim: Claim::from_delivery(first, &())? })
+        Ok(Self { events, claim: Claim::from_delivery(first, &())?, deadline: first.timing.deadline.clone() })
     }
 }
 
@@ -56,6 +57,12 @@ impl<E> Batch<E> {
     #[must_use]
     pub const fn claim(&self) -> &Claim {
         &self.claim
+    }
+
+    /// Returns the time that the handler has for all of them.
+    #[must_use]
+    pub const fn deadline(&self) -> &Deadline {
+        &self.deadline
     }
 }
 

@@ -10,7 +10,7 @@ use evener_core::{
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::Instant;
 
-use super::{EmittedEvents, OpenTransaction, Reset, Result, SegmentCheckpoint, SequenceGuard, Store, Tables};
+use super::{EmittedEvents, OpenTransaction, Reset, Result, SegmentCheckpoint, SequenceGuard, Store, Tables, Timing};
 use crate::event::LogEvent;
 
 /// The maximum bytes of a stored cause; longer ones are truncated. The replicated state may hold thousands of causes.
@@ -53,6 +53,9 @@ pub struct Delivery {
     /// The sequence's lock, held while the event is handled.
     #[doc(hidden)]
     pub guard: SequenceGuard,
+    /// The time that the handler has.
+    #[doc(hidden)]
+    pub timing: Timing,
 }
 
 #[cfg(feature = "testing")]
@@ -212,6 +215,14 @@ pub trait Runner: Send + Sync + 'static {
     fn ask_sequences(&self, _function: &str, _events: &[Arc<LogEvent>]) -> Option<SequenceNames> {
         None
     }
+
+    /// Returns whether it has a process manager, whose deliveries need their [own streams](super::OwnStream).
+    fn has_own_streams(&self) -> bool {
+        false
+    }
+
+    /// Sets where its process managers read their state.
+    fn read_from(&self, _service: &Arc<dyn crate::api::Service>) {}
 
     /// Returns whether events that are emitted in a replay are appended.
     fn emits_in_replay(&self) -> bool {

@@ -1,12 +1,15 @@
 //! The handler parameter that appends events exactly once.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 
-use evener_core::event::Event as RawEvent;
+use evener_core::{command::Output, event::Event as RawEvent, id::Position, timer::TimerChange};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::{Delivery, Event, FromDelivery, Result, Verdict, encode};
+use super::{Delivery, Error, Event, FromDelivery, Result, Timer, Verdict, encode};
 
 /// Appends events exactly once for each event that is handled.
 ///
@@ -39,7 +42,7 @@ use super::{Delivery, Event, FromDelivery, Result, Verdict, encode};
 /// [`emit_in_replay`](super::Processor::emit_in_replay). All events that are emitted for one event form one append, and
 /// the limits of an append apply.
 #[derive(Clone, Debug)]
-pub struct Emit(Arc<Mutex<Vec<RawEvent>>>);
+pub struct Emit(Arc<Mutex<Output>>);
 
 impl Emit {
     /// Emits events to a stream.
@@ -55,13 +58,23 @@ impl Emit {
     /// Emits events with attributes of their own, such as tags. Their ids are replaced, and an empty source becomes
     /// that of the processor.
     pub fn append_raw(&self, events: impl IntoIterator<Item = RawEvent>) {
-        self.0.lock().extend(events);
+        self.0.lock().events.extend(events);
+    }
+
+    /// Sets or cancels a timer, in the same entry of the log. The id of its event is replaced. In a replay, timers are
+    /// left as they are.
+    ///
+    /// # Errors
+    /// If its event cannot be written as JSON.
+    pub fn timer(&self, timer: Timer) -> Result {
+        self.0.lock().timers.push(timer.into_change().map_err(Error::retry)?);
+        Ok(())
     }
 }
 
 impl<S> FromDelivery<S> for Emit {
     fn from_delivery(delivery: &Delivery, _: &S) -> Result<Self> {
-        Ok(Self(delivery.emitted.events().clone()))
+        Ok(Self(delivery.emitted.output.get_or_init(Arc::default).clone()))
     }
 
     fn emits() -> bool {
@@ -69,21 +82,72 @@ impl<S> FromDelivery<S> for Emit {
     }
 }
 
-/// The events that handlers have emitted for one delivery. It allocates nothing until a handler takes [`Emit`].
+/// What handlers have emitted for one delivery. It allocates nothing until a handler takes [`Emit`].
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]
-pub struct EmittedEvents(OnceLock<Arc<Mutex<Vec<RawEvent>>>>);
+pub struct EmittedEvents {
+    output: OnceLock<Arc<Mutex<Output>>>,
+    pub timers: TimerSink,
+    /// The stream with the state of its sequence, if the processor has a process manager.
+    pub own_stream: Option<Arc<super::OwnStream>>,
+}
 
 impl EmittedEvents {
-    fn events(&self) -> &Arc<Mutex<Vec<RawEvent>>> {
-        self.0.get_or_init(Arc::default)
+    #[must_use]
+    pub fn new(timers: TimerSink, own_stream: Option<Arc<super::OwnStream>>) -> Self {
+        Self { output: OnceLock::new(), timers, own_stream }
     }
 
-    /// Returns the verdict of handlers that have handled the event.
-    pub(super) fn verdict(&self) -> Verdict {
-        match self.0.get().map(|events| std::mem::take(&mut *events.lock())) {
-            Some(events) if !events.is_empty() => Verdict::Emitted { events },
+    /// Returns the events that were emitted to a stream so far.
+    #[must_use]
+    pub fn in_stream(&self, stream: &str) -> Vec<RawEvent> {
+        let Some(output) = self.output.get() else { return Vec::new() };
+        output.lock().events.iter().filter(|event| event.stream.as_deref() == Some(stream)).cloned().collect()
+    }
+
+    /// Returns the verdict of handlers that have handled the event at this position.
+    pub(super) fn verdict(&self, position: Position) -> Verdict {
+        match self.output.get().map(|output| std::mem::take(&mut *output.lock())) {
+            Some(output) if output != Output::default() => self.timers.verdict(position, output),
             _ => Verdict::Handled,
         }
+    }
+}
+
+/// Carries the timers of handlers to whatever takes their verdicts, because [`Verdict`] is released and cannot grow.
+/// The default refuses them.
+#[derive(Clone, Debug, Default)]
+#[doc(hidden)]
+pub struct TimerSink(Option<Arc<Mutex<ByPosition>>>);
+
+type ByPosition = BTreeMap<Position, Vec<TimerChange>>;
+
+impl TimerSink {
+    /// Creates one that takes timers.
+    #[must_use]
+    pub fn open() -> Self {
+        Self(Some(Arc::default()))
+    }
+
+    /// Keeps the timers of the event at a position, in place of those of an earlier attempt, and returns its verdict.
+    #[must_use]
+    pub fn verdict(&self, position: Position, Output { events, timers }: Output) -> Verdict {
+        match &self.0 {
+            Some(all) => drop(all.lock().insert(position, timers)),
+            None if timers.is_empty() => {}
+            None => {
+                return Verdict::retry(
+                    "only a cluster has timers: handlers that run inline, or on a store in PostgreSQL or MongoDB, \
+                     cannot set or cancel them",
+                );
+            }
+        }
+        Verdict::Emitted { events }
+    }
+
+    /// Returns the timers that belong to a verdict with emitted events.
+    #[must_use]
+    pub fn take(&self, position: Position) -> Vec<TimerChange> {
+        self.0.as_ref().and_then(|all| all.lock().remove(&position)).unwrap_or_default()
     }
 }

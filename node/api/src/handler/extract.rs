@@ -32,7 +32,8 @@ use crate::event::LogEvent;
     label = "not provided by the delivery or the state",
     note = "call `.with_state(…)` after `.on(…)`: it gives the state only to the handlers before it",
     note = "after the event a handler may take: `State<S>`, `Position`, `Meta`, `Attempt`, `Claim`, `Emit`, \
-            `Replaying`, `ReplayContext<T>`, and `Checkpoint<DB>` with the feature `postgres` or `sqlite`",
+            `Process<A>`, `Replaying`, `ReplayContext<T>`, and `Checkpoint<DB>` with the feature \
+            `postgres` or `sqlite`",
     note = "`State<S>` has the type passed to `.with_state(…)`, which is the same for all handlers of a processor",
     note = "for a type of your own, implement `evener::FromDelivery<{S}>` for it"
 )]
@@ -47,6 +48,12 @@ pub trait FromDelivery<S>: Sized + Send {
     #[doc(hidden)]
     fn emits() -> bool {
         false
+    }
+
+    /// Returns what loads it before the call, if this is the state of a process manager.
+    #[doc(hidden)]
+    fn loader() -> Option<super::Loader> {
+        None
     }
 
     /// Returns the database in which the processor stores its progress, if this is its `Checkpoint`.

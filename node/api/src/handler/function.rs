@@ -92,6 +92,10 @@ macro_rules! functions {
                 false $(|| <$arg as FromDelivery<S>>::emits())*
             }
 
+            fn loader() -> Option<super::Loader> {
+                None$(.or_else(<$arg as FromDelivery<S>>::loader))*
+            }
+
             #[allow(unused_variables)]
             fn store(state: &S) -> Option<Arc<dyn Store>> {
                 None$(.or_else(|| $arg::store(state)))*

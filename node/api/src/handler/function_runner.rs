@@ -5,6 +5,7 @@ use std::{
     collections::BTreeMap,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
+    time::Duration,
 };
 
 use evener_core::{
@@ -16,8 +17,12 @@ use evener_core::{
 use futures::{FutureExt, future::BoxFuture};
 
 use super::{
-    BATCH_EVENTS_MAX, Delivery, Error, MissingComponent, Reset, Result, Runner, Verdict, batch::BatchCall,
-    checkpoint::Store, reset::Hooks,
+    BATCH_EVENTS_MAX, Deadline, Delivery, Error, MissingComponent, Reset, Result, Runner, Verdict,
+    batch::BatchCall,
+    checkpoint::Store,
+    missed,
+    own_stream::{Loader, Reader},
+    reset::Hooks,
 };
 use crate::event::LogEvent;
 
@@ -30,6 +35,8 @@ pub(super) struct BoundHandler<S> {
     /// The event types it handles; `None` for all.
     pub names: Option<&'static [&'static str]>,
     pub call: Call<S>,
+    /// Loads its state, if it is a process manager.
+    pub loader: Option<Loader>,
     /// Whether it is not called for replayed events.
     pub no_replay: bool,
 }
@@ -43,8 +50,8 @@ pub(super) struct BoundBatch<S> {
     pub no_replay: bool,
 }
 
-/// A handler's call, and whether it is not made for replayed events.
-type OptionalCall = (Call<()>, bool);
+/// A handler's call, whether it is not made for replayed events, and what loads its state from where.
+type OptionalCall = (Call<()>, bool, Option<(Loader, Reader)>);
 
 /// Runs the handler functions of a processor.
 pub(super) struct FunctionRunner {
@@ -63,10 +70,14 @@ pub(super) struct FunctionRunner {
     decide: Option<FailurePolicy>,
     /// The events of a segment that are handled at the same time.
     concurrency: usize,
+    /// The time for one attempt, if the program limits it.
+    deadline: Option<Duration>,
     /// The runners of its components. Then it has no handlers of its own.
     components: BTreeMap<String, Arc<Self>>,
     /// Which events the program handles, with all components.
     criteria: Arc<Criteria>,
+    /// Where its process managers read, if it has any.
+    reader: Option<Reader>,
 }
 
 /// Decides what happens to an event whose handler has failed with this error, at this attempt.
@@ -83,10 +94,13 @@ impl FunctionRunner {
         store: Option<Arc<dyn Store>>,
         emits_in_replay: bool,
     ) -> Self {
+        let reader = handlers.iter().any(|handler| handler.loader.is_some()).then(Reader::default);
         let of = |wanted: Option<&str>| -> Arc<[OptionalCall]> {
             let takes = |names: Option<&[&str]>| names.is_none_or(|names| wanted.is_some_and(|w| names.contains(&w)));
             let taking = handlers.iter().filter(|handler| takes(handler.names));
-            taking.map(|handler| (handler.call.clone(), handler.no_replay)).collect()
+            taking
+                .map(|handler| (handler.call.clone(), handler.no_replay, handler.loader.zip(reader.clone())))
+                .collect()
         };
         let named = handlers.iter().filter_map(|handler| handler.names).flatten();
         let by_type = named.map(|name| (*name, of(Some(name)))).collect();
@@ -100,8 +114,10 @@ impl FunctionRunner {
             sequence: None,
             decide: None,
             concurrency: 1,
+            deadline: None,
             components: BTreeMap::new(),
             criteria: Arc::default(),
+            reader,
         }
     }
 
@@ -125,6 +141,35 @@ impl FunctionRunner {
         Self { concurrency, ..self }
     }
 
+    /// Sets the time for one attempt.
+    pub(super) fn limited(self, deadline: Option<Duration>) -> Self {
+        Self { deadline, ..self }
+    }
+
+    /// Returns the time for these deliveries, unless it is unlimited or a node watches it already.
+    fn limit(&self, deliveries: &[Delivery]) -> Option<Duration> {
+        self.deadline.filter(|_| deliveries.first().is_some_and(|first| first.timing.deadline.remaining().is_none()))
+    }
+
+    /// Handles events, and cancels the handler at its deadline.
+    fn run_within(&self, allowed: Duration, mut deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {
+        let deadline = Deadline::new(drop);
+        deadline.begin(allowed);
+        deliveries.iter_mut().for_each(|delivery| delivery.timing.deadline = deadline.clone());
+        let timing = deliveries[0].timing.clone();
+        let handling = self.run_batch(deliveries);
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                verdict = handling => verdict,
+                () = deadline.enforce() => {
+                    timing.abandon();
+                    Verdict::retry(missed("the handler", allowed))
+                }
+            }
+        })
+    }
+
     /// Sets the runners of its components.
     pub(super) fn with_components(self, components: BTreeMap<String, Arc<Self>>) -> Self {
         Self { components, ..self }
@@ -133,7 +178,7 @@ impl FunctionRunner {
 
 impl Runner for FunctionRunner {
     fn run(&self, delivery: Delivery) -> BoxFuture<'static, Verdict> {
-        if self.batch.is_some() {
+        if self.batch.is_some() || self.limit(std::slice::from_ref(&delivery)).is_some() {
             return self.run_batch(vec![delivery]);
         }
         if !self.knows(&delivery.stored) {
@@ -147,7 +192,9 @@ impl Runner for FunctionRunner {
         let Some(store) = self.store.clone() else {
             return Box::pin(async move {
                 let called = caught("handler", call_all(&calls, &delivery)).await;
-                called.map_err(decided(&decide, &delivery)).map_or_else(Verdict::from, |()| delivery.emitted.verdict())
+                called
+                    .map_err(decided(&decide, &delivery))
+                    .map_or_else(Verdict::from, |()| delivery.emitted.verdict(delivery.stored.position))
             });
         };
         let progress = delivery.checkpoint.clone();
@@ -155,7 +202,7 @@ impl Runner for FunctionRunner {
             Box::pin(async move {
                 let delivery = deliveries.swap_remove(0);
                 caught("handler", call_all(&calls, &delivery)).await.map_err(decided(&decide, &delivery))?;
-                match delivery.emitted.verdict() {
+                match delivery.emitted.verdict(delivery.stored.position) {
                     Verdict::Handled => Ok(()),
                     _ => Err(Error::set_aside(
                         "a handler with a `Checkpoint` cannot emit events, since the log and its database do not \
@@ -194,6 +241,15 @@ impl Runner for FunctionRunner {
         self.sequence.as_ref()?(event)
     }
 
+    fn has_own_streams(&self) -> bool {
+        self.reader.is_some() || self.components.values().any(|component| component.has_own_streams())
+    }
+
+    fn read_from(&self, service: &Arc<dyn crate::api::Service>) {
+        self.reader.iter().for_each(|reader| reader.set(service));
+        self.components.values().for_each(|component| component.read_from(service));
+    }
+
     fn emits_in_replay(&self) -> bool {
         self.emits_in_replay
     }
@@ -207,6 +263,9 @@ impl Runner for FunctionRunner {
     }
 
     fn run_batch(&self, mut deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {
+        if let Some(allowed) = self.limit(&deliveries) {
+            return self.run_within(allowed, deliveries);
+        }
         let Some(BoundBatch { call, no_replay, .. }) = &self.batch else {
             debug_assert_eq!(deliveries.len(), 1, "it takes one event at a time");
             return self.run(deliveries.swap_remove(0));
@@ -288,9 +347,12 @@ fn not_known(delivery: &Delivery) -> BoxFuture<'static, Verdict> {
 
 /// Calls the handlers of an event, in order.
 async fn call_all(calls: &[OptionalCall], delivery: &Delivery) -> Result {
-    for (call, no_replay) in calls {
+    for (call, no_replay, state) in calls {
         let (mut number, mut more) = (0, !(*no_replay && delivery.replaying));
         while more {
+            if let Some((loader, reader)) = state {
+                reader.load(*loader, delivery.emitted.own_stream.as_ref()).await?;
+            }
             let (handling, others) = call(delivery, &(), number);
             handling.await?;
             (number, more) = (number + 1, others);

@@ -11,7 +11,9 @@ use evener_core::{
 };
 use tokio::time::Instant;
 
-use super::{Delivery, Emitted, Handlers, Host, Runner, SequenceGuard, SequenceLocks, run::unless_unwanted, stubs};
+use super::{
+    Delivery, Emitted, Handlers, Host, Runner, SequenceGuard, SequenceLocks, Timing, run::unless_unwanted, stubs,
+};
 use crate::event::LogEvent;
 
 /// How long letters of a sequence are tried one after the other before the results are reported.
@@ -69,6 +71,7 @@ pub struct Letters<H, D> {
     pub runner: Arc<dyn Runner>,
     pub processor: Arc<str>,
     pub right: Right,
+    pub timing: Timing,
     /// Makes the delivery of an event from its attempt and whether it is a replay.
     pub deliver: D,
 }
@@ -89,6 +92,7 @@ impl<H: LetterHost, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> 
             positions.push(letter.position);
             fault = self.handle_one(sequence, letter, emitted).await;
             let ends = fault.is_some()
+                || self.timing.is_abandoned()
                 || !emitted.is_empty()
                 || positions.len() >= TRY_LETTERS_MAX
                 || begun.elapsed() > TRY_TIME_MAX;

@@ -157,7 +157,7 @@ impl HandlerTimer {
         let _guards: Vec<_> = deliveries.iter().map(|delivery| delivery.guard.clone()).collect();
         let spans = Spans::begin(&deliveries);
         let call = Self::caught(async { runner.run_batch(deliveries).await });
-        if let Some(spans) = spans { spans.around(call).await } else { call.await }
+        if let Some(spans) = spans { Box::pin(spans.around(call)).await } else { call.await }
     }
 
     /// Handles events one after the other, as [`Runner::run_row`] says.

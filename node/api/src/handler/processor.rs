@@ -8,6 +8,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use evener_core::{
     backoff::Backoff,
+    command::DEADLINES,
     context,
     criteria::Criteria,
     id::ContextId,
@@ -90,6 +91,7 @@ pub struct Processor<S = ()> {
     /// Decides about events that fail, if the program does.
     decide: Option<FailurePolicy>,
     concurrency: usize,
+    deadline: Option<Duration>,
     /// Its components, each as a processor of this name. Then it has no handlers of its own.
     components: Vec<Self>,
 }
@@ -143,6 +145,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             sequence: None,
             decide: None,
             concurrency: 1,
+            deadline: None,
             components: Vec::new(),
         }
     }
@@ -154,10 +157,11 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         H: Handler<Shape, On: Event, Args: FromDelivery<S> + 'static, Handling: Handling>,
     {
         let store = Arc::new(|state: &S| H::Args::store(state));
-        self.taking::<H::Args>().bind_typed(store, move |event, delivery, state| {
+        self.bind_typed(store, move |event, delivery, state| {
             let handling = handler.call(event, H::Args::from_delivery(delivery, state)?);
             Ok(async move { handling.await.into_result() }.boxed())
         })
+        .taking::<H::Args>()
     }
 
     /// Adds a plain function that may block; it runs on its own thread. It cannot be interrupted: if its claim is lost
@@ -167,7 +171,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         H: BlockingHandler<Shape, On: Event, Args: FromDelivery<S> + 'static, Returns: Outcome>,
     {
         let store = Arc::new(|state: &S| H::Args::store(state));
-        self.taking::<H::Args>().bind_typed(store, move |event, delivery, state| {
+        self.bind_typed(store, move |event, delivery, state| {
             let args = H::Args::from_delivery(delivery, state)?;
             let (handler, guard) = (handler.clone(), delivery.guard.clone());
             let blocking = move || {
@@ -187,6 +191,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             }
             .boxed())
         })
+        .taking::<H::Args>()
     }
 
     /// Adds an `async fn` that takes events of every type, undecoded. [`Self::types`] and [`Self::tags`] restrict them.
@@ -195,11 +200,12 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         H: Handler<Shape, On = Raw, Args: FromDelivery<S>, Handling: Handling>,
     {
         let store = Arc::new(|state: &S| H::Args::store(state));
-        self.taking::<H::Args>().bind(None, store, move |delivery, state, _| {
+        self.bind(None, store, move |delivery, state, _| {
             let args = H::Args::from_delivery(delivery, state)?;
             let handling = handler.call(Raw::new(delivery.stored.clone()), args);
             Ok((async move { handling.await.into_result() }.boxed(), false))
         })
+        .taking::<H::Args>()
     }
 
     /// Sets an `async fn` that takes many events at a time, to write them in one transaction: a [`Batch`] of one event
@@ -252,8 +258,12 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         self
     }
 
-    /// Records what a handler takes besides its event.
-    fn taking<Args: FromDelivery<S>>(self) -> Self {
+    /// Records what the last handler takes besides its event.
+    fn taking<Args: FromDelivery<S>>(mut self) -> Self {
+        if let Some(handler) = self.handlers.last_mut() {
+            // In a replay, a process manager would meet old events with the state that followed them.
+            (handler.loader, handler.no_replay) = (Args::loader(), Args::loader().is_some());
+        }
         Self { emits: self.emits || Args::emits(), ..self }
     }
 
@@ -284,7 +294,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             Ok(handling) => handling,
             Err(error) => (Box::pin(std::future::ready(Err(error))), false),
         });
-        self.handlers.push(BoundHandler { names, call, no_replay: false });
+        self.handlers.push(BoundHandler { names, call, loader: None, no_replay: false });
         self.stores.push(store);
         self
     }
@@ -382,6 +392,14 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     pub fn retry(mut self, first: Duration, max: Duration, attempts: u32) -> Self {
         let millis = |wait: Duration| u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
         self.definition.backoff = Backoff { first_ms: millis(first), max_ms: millis(max), attempts };
+        self
+    }
+
+    /// Sets the time for one attempt, from 100 ms to 24 hours. A handler that takes longer is cancelled, unless it
+    /// extends its [`Deadline`](super::Deadline), and the next attempt has a higher epoch. By default a handler in a
+    /// node has no deadline, and one in a worker has 30 s.
+    pub fn deadline(mut self, deadline: Duration) -> Self {
+        self.deadline = Some(deadline.clamp(*DEADLINES.start(), *DEADLINES.end()));
         self
     }
 

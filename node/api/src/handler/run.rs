@@ -11,15 +11,13 @@ use std::{
 };
 
 use evener_core::{
-    event::Event,
-    id::Position,
     processor::OnError,
     worker::{Fault, FaultKind, Work},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::{task::coop::consume_budget, time::Instant};
 
-use super::{Delivery, HandlerTimer, Row, Runner, SequenceGuard, SequenceLocks, Verdict, stubs};
+use super::{Delivery, HandlerTimer, Row, Runner, SequenceGuard, SequenceLocks, Timing, Verdict, stubs};
 use crate::event::LogEvent;
 
 /// How long a run lasts before its results are reported, unless a single event takes longer: if the process is killed,
@@ -32,7 +30,7 @@ const LEASE_CHECK: Duration = Duration::from_millis(1);
 
 /// Events to be appended, each with the position of the event that was handled.
 #[doc(hidden)]
-pub type Emitted = Vec<(Position, Vec<Event>)>;
+pub type Emitted = evener_core::worker::EmittedFor;
 
 /// What a run needs of the node or program that handles the events.
 #[doc(hidden)]
@@ -40,6 +38,11 @@ pub trait Host: Send + Sync + 'static {
     /// Returns while the lease is held, which entitles to handle events. Otherwise it never returns: the caller is
     /// about to be cancelled.
     fn lease_held(&self) -> impl Future<Output = ()> + Send;
+
+    /// Returns whether a run may begin, which may take a moment to find out. Otherwise it handles nothing.
+    fn may_begin(&self) -> impl Future<Output = bool> + Send {
+        std::future::ready(true)
+    }
 
     /// Takes the verdict on an event. Adds what its handler emitted, and returns the fault if it failed.
     fn accept(&self, event: &LogEvent, replaying: bool, verdict: Verdict, emitted: &mut Emitted) -> Option<Fault>;
@@ -52,6 +55,26 @@ pub trait Host: Send + Sync + 'static {
     /// Returns whether the processor gets the stubs of erased events.
     fn wants_stubs(&self) -> bool {
         false
+    }
+
+    /// Returns the processor's own deadline.
+    fn deadline(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Returns whether the log gives a claim a new epoch after an attempt was abandoned.
+    fn renews_claims(&self) -> bool {
+        false
+    }
+
+    /// Returns where the timers of its handlers go.
+    fn timers(&self) -> super::TimerSink {
+        super::TimerSink::default()
+    }
+
+    /// Returns what names the streams of process managers, if the runner has any.
+    fn own_streams(&self) -> Option<Arc<super::OwnStreams>> {
+        None
     }
 
     /// Returns a random number, which varies the wait after a fault.
@@ -101,6 +124,8 @@ pub struct Run<H, D> {
     pub row_length: Arc<AtomicUsize>,
     /// Set to end the run after the event that is being handled.
     pub stop: Arc<AtomicBool>,
+    /// That of its deliveries. Nothing is begun after one of them was abandoned.
+    pub timing: Timing,
     /// Makes the delivery of an event from its attempt and whether it is a replay.
     pub deliver: D,
 }
@@ -116,6 +141,9 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         mut attempt: u32,
         emitted: &mut Emitted,
     ) -> Ran {
+        if !self.host.may_begin().await {
+            return Ran::default();
+        }
         if self.runner.batch_events_max() > 1 {
             return self.handle_batches(timer, works, attempt, emitted).await;
         }
@@ -130,7 +158,7 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         let (begun, mut handled, mut checked) = (Instant::now(), 0, None);
         let mut now = begun;
         for work in works {
-            if self.stop.load(Relaxed) || (handled > 0 && now - begun > RUN_MAX) {
+            if self.is_over() || (handled > 0 && now - begun > RUN_MAX) {
                 break;
             }
             let guard = self.locks.lock(self.processor, work.hash).await;
@@ -156,6 +184,10 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         Ran::until(handled, None)
     }
 
+    fn is_over(&self) -> bool {
+        self.stop.load(Relaxed) || self.timing.is_abandoned()
+    }
+
     /// Handles several events at the same time, in order within each sequence. They are begun in order, and all that
     /// were begun are finished, so that none has to be handled again.
     async fn handle_concurrently(
@@ -174,7 +206,7 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
                 && running.len() < self.runner.concurrency()
                 // Until the first one ends, as many are begun as the handler takes.
                 && (next == running.len() || begun.elapsed() <= RUN_MAX)
-                && !self.stop.load(Relaxed)
+                && !self.is_over()
                 // An event that the program has no handler for blocks the segment, so it is alone.
                 && (running.is_empty() || self.runner.knows(&work.event))
                 && sequences.insert(work.hash)
@@ -193,11 +225,11 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         }
         emitted.sort_by_key(|(position, _)| *position);
         faults.truncate(next);
-        // An event that blocks the segment is handled again with all that follow it. If one of them is done, it is set
-        // aside instead.
+        // An event that blocks the segment is handled again with all that follow it. If one of them is done, it
+        // becomes a letter instead.
         let done = faults.iter().rposition(Option::is_none).unwrap_or(0);
         for fault in faults[..done].iter_mut().flatten().filter(|fault| fault.kind == FaultKind::Unable) {
-            fault.kind = FaultKind::Retry;
+            fault.kind = FaultKind::Deferred;
         }
         let handled = faults.iter().position(Option::is_some).unwrap_or(next);
         let mut rest = faults.into_iter().skip(handled);
@@ -230,7 +262,7 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         emitted: &mut Emitted,
     ) -> Ran {
         let (begun, mut handled, row_min) = (Instant::now(), 0, self.runner.row_min());
-        while handled < works.len() && !self.stop.load(Relaxed) && (handled == 0 || begun.elapsed() <= RUN_MAX) {
+        while handled < works.len() && !self.is_over() && (handled == 0 || begun.elapsed() <= RUN_MAX) {
             let size = self.row_length.load(Relaxed).clamp(row_min, self.runner.row_max().max(row_min));
             // An event that is tried again is alone, since the others are not.
             let row = self.row(&works[handled..], if attempt > 1 { 1 } else { size });
@@ -289,7 +321,7 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         let (begun, events_max) = (Instant::now(), self.runner.batch_events_max());
         let halved = self.row_length.load(Relaxed);
         let (mut handled, mut size) = (0, if halved > 0 { halved.min(events_max) } else { events_max });
-        while handled < works.len() && !self.stop.load(Relaxed) && (handled == 0 || begun.elapsed() <= RUN_MAX) {
+        while handled < works.len() && !self.is_over() && (handled == 0 || begun.elapsed() <= RUN_MAX) {
             let next = &works[handled..works.len().min(handled + size)];
             // A request says once for all of its events whether they are replays.
             let batch = next.chunk_by(|a, b| a.replaying == b.replaying).next().unwrap_or(next);
@@ -306,7 +338,7 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
                     batch[1..].iter().for_each(|work| drop(accept(work, Verdict::Handled)));
                     (handled, attempt) = (handled + batch.len(), 1);
                     if batch.len() == size {
-                        self.row_length.store(0, Relaxed);
+                        self.row_length.store(2 * size, Relaxed);
                     }
                     size = (2 * size).min(events_max);
                 }
@@ -316,6 +348,12 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
                     return Ran::until(handled, Some(fault));
                 }
                 Some(fault) if batch.len() == 1 => return Ran::until(handled, Some(fault)),
+                // The half must not run beside the batch. The worker that resumes the stall begins with small batches.
+                Some(fault) if self.timing.is_abandoned() => {
+                    self.row_length.store(batch.len() / 2, Relaxed);
+                    let after = Some(Duration::ZERO);
+                    return Ran::until(handled, Some(Fault { kind: FaultKind::Unable, after, ..fault }));
+                }
                 // The handler asks to be left alone for a while, and it is not known which event failed.
                 Some(fault) if fault.after.is_some() => {
                     return Ran::until(handled, Some(Fault { kind: FaultKind::Unable, ..fault }));
@@ -370,231 +408,4 @@ pub fn fault_of(verdict: Verdict, random: u16) -> Option<Fault> {
 }
 
 #[cfg(test)]
-mod tests {
-    use evener_core::id::SegmentId;
-    use futures::future::{BoxFuture, ready};
-    use parking_lot::Mutex;
-
-    use super::*;
-    use crate::{handler::Handlers, handler::sample::delivery};
-
-    struct Nowhere;
-
-    impl Host for Nowhere {
-        async fn lease_held(&self) {}
-
-        fn accept(&self, _: &LogEvent, _: bool, verdict: Verdict, _: &mut Emitted) -> Option<Fault> {
-            fault_of(verdict, self.random())
-        }
-
-        fn random(&self) -> u16 {
-            0
-        }
-    }
-
-    /// Answers a batch of this size in this way, and records the sizes.
-    struct Receiver(fn(usize) -> Verdict, Arc<Mutex<Vec<usize>>>);
-
-    impl Runner for Receiver {
-        fn run(&self, _: Delivery) -> BoxFuture<'static, Verdict> {
-            unreachable!("it takes batches")
-        }
-
-        fn batch_events_max(&self) -> usize {
-            8
-        }
-
-        fn run_batch(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {
-            self.1.lock().push(deliveries.len());
-            Box::pin(ready(self.0(deliveries.len())))
-        }
-    }
-
-    /// Returns the sizes of the batches of a run of eight events, and its result.
-    async fn run(answer: fn(usize) -> Verdict) -> (Vec<usize>, usize, Option<FaultKind>) {
-        let sizes = Arc::default();
-        let Ran { handled, fault, .. } = run_by(Arc::new(Receiver(answer, Arc::clone(&sizes))), 8).await;
-        let sizes = sizes.lock().clone();
-        (sizes, handled, fault.map(|fault| fault.kind))
-    }
-
-    /// Returns the result of a run of eight events of this many sequences.
-    async fn run_by(runner: Arc<dyn Runner>, sequences: u64) -> Ran {
-        run_after(Arc::default(), runner, sequences).await
-    }
-
-    /// Does the same after a run that has left this length.
-    async fn run_after(row_length: Arc<AtomicUsize>, runner: Arc<dyn Runner>, sequences: u64) -> Ran {
-        let work = move |nth| {
-            let event = delivery(0, nth).stored;
-            Work { position: Position(nth), hash: nth % sequences, replaying: false, event }
-        };
-        let handlers = Handlers::current();
-        let run = Run {
-            host: Nowhere,
-            runner,
-            locks: handlers.sequence_locks().clone(),
-            processor: 0,
-            on_error: OnError::SetAside,
-            row_length,
-            stop: Arc::default(),
-            deliver: |stored, _, _, guard| Delivery { stored, guard, ..delivery(0, 0) },
-        };
-        let (done, wait) = tokio::sync::oneshot::channel();
-        let _task = handlers.spawn("p".into(), SegmentId(0), |timer| async move {
-            let _ = done.send(run.handle(&timer, (0..8).map(work).collect(), 1, &mut Vec::new()).await);
-        });
-        wait.await.unwrap()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_batch_is_halved_only_if_one_of_its_events_may_be_at_fault() {
-        let (sizes, handled, fault) = run(|_| Verdict::retry("no")).await;
-        assert_eq!((&sizes[..], handled, fault), (&[8, 4, 2, 1][..], 0, Some(FaultKind::Retry)));
-        assert_eq!(run(|_| Verdict::unable("overloaded")).await, (vec![8], 0, Some(FaultKind::Unable)));
-        let later = |_| Verdict::Retry { cause: "later".into(), after: Some(Duration::from_secs(9)) };
-        assert_eq!(run(later).await, (vec![8], 0, Some(FaultKind::Unable)));
-        let (sizes, handled, fault) = run(|size| if size > 3 { Verdict::retry("no") } else { Verdict::Handled }).await;
-        assert_eq!((&sizes[..3], handled, fault), (&[8, 4, 2][..], 8, None));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn p6_halving_continues_after_a_batch_has_ended_its_program() {
-        let (sizes, length) = (Arc::default(), Arc::default());
-        let ends = |size| if size == 8 { Verdict::retry("lost") } else { Verdict::unable("no program") };
-        run_after(Arc::clone(&length), Arc::new(Receiver(ends, Arc::clone(&sizes))), 8).await;
-        for _ in 0..2 {
-            run_after(Arc::clone(&length), Arc::new(Receiver(|_| Verdict::Handled, Arc::clone(&sizes))), 8).await;
-        }
-        assert_eq!(*sizes.lock(), [8, 4, 4, 4, 8]);
-    }
-
-    /// Takes rows of up to eight events, and records them. Fails for these, and answers no more than three. May take
-    /// several events of a sequence.
-    struct Rows(&'static [u64], Arc<Mutex<Vec<Vec<u64>>>>, bool);
-
-    impl Runner for Rows {
-        fn run(&self, _: Delivery) -> BoxFuture<'static, Verdict> {
-            unreachable!("it takes rows")
-        }
-
-        fn row_max(&self) -> usize {
-            8
-        }
-
-        fn row_repeats(&self) -> bool {
-            self.2
-        }
-
-        fn run_row(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Row> {
-            let row: Vec<u64> = deliveries.iter().map(|delivery| delivery.stored.position.0).collect();
-            let answer = |position| if self.0.contains(position) { Verdict::retry("no") } else { Verdict::Handled };
-            let verdicts = row.iter().take(3).map(answer).collect();
-            self.1.lock().push(row);
-            Box::pin(ready(Row { verdicts, took: Duration::ZERO }))
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_fast_program_gets_events_of_different_sequences_in_rows() {
-        let run = async |fails, sequences, repeats| {
-            let rows = Arc::default();
-            let ran = run_by(Arc::new(Rows(fails, Arc::clone(&rows), repeats)), sequences).await;
-            let later: Vec<bool> = ran.later.iter().map(Option::is_some).collect();
-            let rows = rows.lock().clone();
-            (rows, ran.handled, ran.fault.is_some(), later)
-        };
-        let rows = vec![vec![0], vec![1, 2, 3, 4], vec![4], vec![5, 6, 7]];
-        assert_eq!(
-            run(&[], 8, false).await,
-            (rows.clone(), 8, false, vec![]),
-            "what was not answered begins the next row"
-        );
-        assert_eq!(run(&[], 1, true).await, (rows, 8, false, vec![]), "of one sequence");
-        let rows = vec![vec![0], vec![1, 2], vec![3, 4], vec![5, 6], vec![7]];
-        assert_eq!(run(&[], 2, false).await, (rows, 8, false, vec![]), "a sequence has one event in a row");
-        assert_eq!(run(&[1, 3], 8, false).await, (vec![vec![0], vec![1, 2, 3, 4]], 1, true, vec![false, true]));
-    }
-
-    /// Takes 2 ms for each event, several at a time, and fails for these in this way. Records when it begins and ends
-    /// each.
-    struct Slow(&'static [u64], fn() -> Verdict, Arc<Mutex<Vec<String>>>);
-
-    impl Runner for Slow {
-        fn run(&self, delivery: Delivery) -> BoxFuture<'static, Verdict> {
-            let (position, log, failure) = (delivery.stored.position.0, self.2.clone(), self.1);
-            let fails = self.0.contains(&position);
-            Box::pin(async move {
-                log.lock().push(format!("+{position}"));
-                tokio::time::sleep(Duration::from_millis(2)).await;
-                log.lock().push(format!("-{position}"));
-                if fails { failure() } else { Verdict::Handled }
-            })
-        }
-
-        fn concurrency(&self) -> usize {
-            3
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn several_events_are_handled_at_a_time_in_order_within_each_sequence() {
-        let run = async |fails, sequences| {
-            let log = Arc::default();
-            let ran = run_by(Arc::new(Slow(fails, || Verdict::retry("no"), Arc::clone(&log))), sequences).await;
-            let faults: Vec<bool> = ran.later.iter().map(Option::is_some).collect();
-            let log = log.lock().join(" ");
-            (log, ran.handled, ran.fault.is_some(), faults)
-        };
-        let all = "+0 +1 +2 -0 -1 -2 +3 +4 +5 -3 -4 -5 +6 +7 -6 -7";
-        assert_eq!(run(&[], 8).await, (all.into(), 8, false, vec![]));
-        let pairs = "+0 +1 -0 -1 +2 +3 -2 -3 +4 +5 -4 -5";
-        assert_eq!(run(&[], 2).await, (pairs.into(), 6, false, vec![]), "a run ends after 5 ms");
-        // What was begun beside an event that fails is finished, and not handled again.
-        let (log, handled, failed, later) = run(&[3, 5], 8).await;
-        assert_eq!((&*log, handled, failed), ("+0 +1 +2 -0 -1 -2 +3 +4 +5 -3 -4 -5", 3, true));
-        assert_eq!(later, [false, true]);
-    }
-
-    /// Handles three events at the same time, and records the numbers of those that it is given together.
-    struct AtOnce(Arc<Mutex<Vec<usize>>>);
-
-    impl Runner for AtOnce {
-        fn run(&self, _: Delivery) -> BoxFuture<'static, Verdict> {
-            unreachable!("it takes rows")
-        }
-
-        fn row_min(&self) -> usize {
-            3
-        }
-
-        fn row_max(&self) -> usize {
-            3
-        }
-
-        fn run_row(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Row> {
-            self.0.lock().push(deliveries.len());
-            Box::pin(async move {
-                tokio::time::sleep(Duration::from_millis(2)).await;
-                Row { verdicts: vec![Verdict::Handled; deliveries.len()], took: Duration::from_millis(2) }
-            })
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_program_that_handles_several_events_at_the_same_time_gets_them_however_slow_it_is() {
-        let rows = Arc::default();
-        let ran = run_by(Arc::new(AtOnce(Arc::clone(&rows))), 8).await;
-        assert_eq!((ran.handled, &rows.lock()[..]), (8, &[3, 3, 2][..]));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_event_blocks_the_segment_only_if_no_later_one_is_done() {
-        let kinds = async |fails| {
-            let ran = run_by(Arc::new(Slow(fails, || Verdict::unable("no"), Arc::default())), 8).await;
-            [ran.fault].into_iter().chain(ran.later).map(|fault| fault.map(|fault| fault.kind)).collect::<Vec<_>>()
-        };
-        assert_eq!(kinds(&[0, 2]).await, [Some(FaultKind::Retry), None, Some(FaultKind::Unable)]);
-        assert_eq!(kinds(&[0, 1, 2]).await, [Some(FaultKind::Unable); 3]);
-    }
-}
+mod tests;

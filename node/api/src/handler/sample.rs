@@ -31,6 +31,7 @@ pub fn delivery(segment: u32, position: u64) -> Delivery {
         checkpoint: Default::default(),
         transaction: Default::default(),
         guard: Default::default(),
+        timing: Default::default(),
         stored: Arc::new(LogEvent::from(stored)),
     }
 }

@@ -4,7 +4,12 @@
 //! Every event takes such a lock, and almost none has to wait for it, so a lock is an entry in a table while it is
 //! held, and nothing else. Its key is a hash: two sequences with the same hash are handled one after the other.
 
-use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
 
 use evener_core::hash;
 use parking_lot::Mutex;
@@ -15,12 +20,18 @@ use tokio::{
 
 /// A longer wait is logged; most cancelled handlers end immediately.
 const LOG_AFTER: Duration = Duration::from_secs(1);
+/// The number of tables. The low bits of a hash choose both its table and its segment, so segments seldom share one.
+const TABLES: usize = 64;
 
-/// The sequences that are being handled on one node, each with a notification for those that wait for it. Clones share
-/// them.
-#[derive(Clone, Default)]
+/// The sequences that are being handled on one node. Clones share them.
+#[derive(Clone)]
 #[doc(hidden)]
-pub struct SequenceLocks(Arc<Mutex<HashMap<u64, Option<Arc<Notify>>>>>);
+pub struct SequenceLocks(Arc<[Arc<Table>; TABLES]>);
+
+/// Held locks, each with a notification for those that wait for it. It has a cache line of its own.
+#[derive(Default)]
+#[repr(align(64))]
+struct Table(Mutex<BTreeMap<u64, Option<Arc<Notify>>>>);
 
 /// The right to handle an event of a sequence on this node. It is released with the last clone, so that a handler that
 /// cannot be stopped keeps one.
@@ -31,7 +42,7 @@ pub struct SequenceGuard {
 }
 
 struct HeldLock {
-    locks: SequenceLocks,
+    table: Arc<Table>,
     key: u64,
     sequence: u64,
 }
@@ -54,30 +65,50 @@ impl SequenceLocks {
     /// Waits until nothing handles an event of the sequence with this hash.
     #[doc(hidden)]
     pub async fn lock(&self, processor: u64, sequence: u64) -> SequenceGuard {
-        // Rotated, so that a processor named like a sequence is not a special case.
-        let key = processor.rotate_left(32) ^ sequence;
-        if let Err(released) = self.try_lock(key) {
-            self.wait(key, released).await;
+        let (table, key) = self.place(processor, sequence);
+        if let Err(released) = table.try_lock(key) {
+            Box::pin(table.wait(key, released)).await;
         }
-        SequenceGuard { held: Some(Arc::new(HeldLock { locks: self.clone(), key, sequence })) }
+        SequenceGuard { held: Some(Arc::new(HeldLock { table: table.clone(), key, sequence })) }
     }
 
+    /// Takes the lock, unless that needs a wait.
+    pub(crate) fn lock_if_free(&self, processor: u64, sequence: u64) -> Option<SequenceGuard> {
+        let (table, key) = self.place(processor, sequence);
+        table.try_lock(key).ok()?;
+        Some(SequenceGuard { held: Some(Arc::new(HeldLock { table: table.clone(), key, sequence })) })
+    }
+
+    /// Returns the table of a lock, and its key there.
+    fn place(&self, processor: u64, sequence: u64) -> (&Arc<Table>, u64) {
+        // Rotated, so that a processor named like a sequence is not a special case.
+        let key = processor.rotate_left(32) ^ sequence;
+        (&self.0[key as usize % TABLES], key)
+    }
+}
+
+impl Default for SequenceLocks {
+    fn default() -> Self {
+        Self(Arc::new(std::array::from_fn(|_| Arc::default())))
+    }
+}
+
+impl Table {
     /// Takes the lock, or returns the future that ends with its release.
     fn try_lock(&self, key: u64) -> Result<(), OwnedNotified> {
-        let mut table = self.0.lock();
-        match table.get_mut(&key) {
-            None => {
-                table.insert(key, None);
+        match self.0.lock().entry(key) {
+            Entry::Vacant(place) => {
+                place.insert(None);
                 Ok(())
             }
             // Created while the table is locked, so that it is notified of every later release.
-            Some(waiting) => Err(waiting.get_or_insert_default().clone().notified_owned()),
+            Entry::Occupied(waiting) => Err(waiting.into_mut().get_or_insert_default().clone().notified_owned()),
         }
     }
 
     /// Waits for the lock and takes it.
     async fn wait(&self, key: u64, mut released: OwnedNotified) {
-        let mut taken = Box::pin(async {
+        let mut taken = std::pin::pin!(async {
             loop {
                 released.await;
                 match self.try_lock(key) {
@@ -95,7 +126,7 @@ impl SequenceLocks {
 
 impl Drop for HeldLock {
     fn drop(&mut self) {
-        let waiting = self.locks.0.lock().remove(&self.key).flatten();
+        let waiting = self.table.0.lock().remove(&self.key).flatten();
         if let Some(waiting) = waiting {
             waiting.notify_waiters();
         }
@@ -135,7 +166,7 @@ mod tests {
         drop(kept);
         drop(second.await);
         drop(third.await);
-        assert!(locks.0.lock().is_empty(), "nothing is remembered");
+        assert!(locks.0.iter().all(|table| table.0.lock().is_empty()), "nothing is remembered");
     }
 
     #[tokio::test]

@@ -58,6 +58,7 @@ fn delivery<E: Event>(event: &E) -> Delivery {
     raw.extensions = vec![("level".into(), "3".into())];
     let stored = Stored { position: Position(12), revision: Some(Revision(4)), recorded: Timestamp(99), event: raw };
     Delivery {
+        timing: Default::default(),
         processor: "balances".into(),
         segment: SegmentId(3),
         mask: 3,

@@ -1,5 +1,6 @@
 //! What users define and request: processors, their starts, resets and promotions, and snapshots.
 
+pub mod deadline;
 pub mod definition;
 pub mod definition_edit;
 pub mod promotion;

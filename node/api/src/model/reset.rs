@@ -95,7 +95,7 @@ impl ResetRequest {
     }
 
     /// Sets [`ResetOptions::as_new`]. The flag is kept in `context`, so assigning that field drops it.
-    #[deprecated(since = "0.2.0", note = "pass `ResetOptions::default().as_new()` to `reset_with`")]
+    #[deprecated(since = "0.3.0", note = "pass `ResetOptions::default().as_new()` to `reset_with`")]
     #[must_use]
     pub fn as_new(mut self) -> Self {
         let options = self.take_options(ResetOptions::default().as_new());
@@ -152,7 +152,7 @@ impl ResetRequest {
 
 impl ResetAt {
     /// Returns a time in RFC 3339 that implies [`ResetOptions::producer_time`].
-    #[deprecated(since = "0.2.0", note = "pass `ResetOptions::default().producer_time()` to `reset_with`")]
+    #[deprecated(since = "0.3.0", note = "pass `ResetOptions::default().producer_time()` to `reset_with`")]
     #[must_use]
     pub fn producer_time(time: &str) -> Self {
         Self::Time(format!("{PRODUCER_TIME}{time}"))

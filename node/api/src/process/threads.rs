@@ -1,6 +1,6 @@
-//! The runtimes of a node. A process has three, so that a blocking handler delays no request, and neither delays a
-//! heartbeat: for the cluster, for the node itself, and for handlers; on a small machine another one for requests. In a
-//! test or a simulation all are the one runtime that controls the time.
+//! The runtimes of a node. A process has four, so that a blocking handler delays no request, and neither delays a
+//! heartbeat: for the cluster, for the actors, for requests and for handlers. In a test or a simulation all are the one
+//! runtime that controls the time.
 
 use std::{future::Future, io, sync::Arc};
 

@@ -279,6 +279,7 @@ fn limit_reached(reached: &LimitReached) -> String {
     let what = match (limit, sequence) {
         (_, Some(sequence)) => format!("the sequence {sequence:?} already has {max} letters"),
         (LimitName::Sequences, None) => format!("{max} sequences are already set aside"),
+        (LimitName::Timers, None) => format!("{max} timers are already pending: cancel some, or wait until they fire"),
         _ => format!("there are already {max}"),
     };
     format!("{}: {what}", limit.name())
@@ -351,6 +352,7 @@ fn invalid(wrong: &Invalid) -> String {
             "the context {name} cannot both drop stubs and be `system`, part of a merged context, or the \
              successor of a deleted context with that name"
         ),
+        Invalid::ContextWithTimers(name) => format!("the context {name} has had timers, whose events are stored"),
         Invalid::SourceContext { name, merged } => {
             format!("the merged context {merged} has or had the context {name} as a source: delete {merged} first")
         }
@@ -417,6 +419,8 @@ fn measured(of: &Measured) -> String {
         Measured::EditedPayload => "bytes of an edited payload",
         Measured::SequencedBys => "names of sequences to choose from",
         Measured::Components => "components of a processor",
+        Measured::TimerKey => "bytes of a timer's key",
+        Measured::Timer(nth) => return format!("bytes of timer {nth} with its key and conditions"),
         Measured::EditedPayloads => "bytes of edited payloads of a processor",
         Measured::ContextName => "bytes of a context's name",
         Measured::TrackedSource => "bytes of the name of a source",

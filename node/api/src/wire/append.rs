@@ -24,25 +24,25 @@ pub const BATCH_APPENDS_MAX: usize = 4_096;
 #[schemars(rename = "Append")]
 #[serde(deny_unknown_fields)]
 pub(super) struct Body<'a> {
-    request_id: Option<Uuid>,
-    context: Option<String>,
+    pub request_id: Option<Uuid>,
+    pub context: Option<String>,
     #[serde(borrow)]
     #[schemars(with = "Vec<crate::model::schema::CloudEvent>")]
-    events: Vec<&'a RawValue>,
+    pub events: Vec<&'a RawValue>,
     #[serde(default)]
     #[schemars(with = "Vec<crate::model::schema::Condition>")]
-    conditions: Vec<Condition>,
+    pub conditions: Vec<Condition>,
     #[serde(default)]
-    expect: Vec<Expectation>,
+    pub expect: Vec<Expectation>,
     #[schemars(with = "Option<crate::model::schema::Tracking>")]
-    tracking: Option<Tracking>,
+    pub tracking: Option<Tracking>,
 }
 
 /// The expected revision of a stream, in JSON.
 #[derive(Clone, Debug, Deserialize, Serialize, schemars::JsonSchema)]
 #[schemars(inline)]
 #[serde(deny_unknown_fields)]
-struct Expectation {
+pub(super) struct Expectation {
     stream: String,
     revision: At,
 }
@@ -91,29 +91,35 @@ pub fn parse_in(of_query: Option<ContextId>, body: &[u8]) -> Result<Request, Api
     };
     let body: Body<'_> = serde_json::from_slice(super::without_bom(body))
         .map_err(|error| malformed::of_body(body).unwrap_or_else(|| wrong(error)))?;
-    let mut events = Vec::with_capacity(body.events.len());
-    for (n, event) in body.events.iter().enumerate() {
-        let wrong = |error| ApiError::new(&codes::BAD_EVENT, format!("event {n} of the append: {error}"));
-        let explained = |error| malformed::of_other_store(event.get().as_bytes()).unwrap_or_else(|| wrong(error));
-        events.push(cloudevent::from_json(event.get()).map_err(explained)?);
-    }
-    let context = match (of_query, body.context.as_deref().map(context::of)) {
-        (Some(one), Some(other)) if one != other => {
-            return Err(query::bad("context", "differs from `context` in the body: omit one of them"));
+    body.into_request(of_query)
+}
+
+impl Body<'_> {
+    pub(super) fn into_request(self, of_query: Option<ContextId>) -> Result<Request, ApiError> {
+        let mut events = Vec::with_capacity(self.events.len());
+        for (n, event) in self.events.iter().enumerate() {
+            let wrong = |error| ApiError::new(&codes::BAD_EVENT, format!("event {n} of the append: {error}"));
+            let explained = |error| malformed::of_other_store(event.get().as_bytes()).unwrap_or_else(|| wrong(error));
+            events.push(cloudevent::from_json(event.get()).map_err(explained)?);
         }
-        (Some(context), _) | (_, Some(context)) => context,
-        (None, None) => ContextId::DEFAULT,
-    };
-    let request = body.request_id.unwrap_or_else(|| cloudevent::request_id(&events));
-    let expect = body.expect.into_iter().map(|expect| Expect { stream: expect.stream, at: expect.revision.into() });
-    Ok(Request {
-        context,
-        request,
-        conditions: body.conditions,
-        expect: expect.collect(),
-        events,
-        tracking: body.tracking,
-    })
+        let context = match (of_query, self.context.as_deref().map(context::of)) {
+            (Some(one), Some(other)) if one != other => {
+                return Err(query::bad("context", "differs from `context` in the body: omit one of them"));
+            }
+            (Some(context), _) | (_, Some(context)) => context,
+            (None, None) => ContextId::DEFAULT,
+        };
+        let request = self.request_id.unwrap_or_else(|| cloudevent::request_id(&events));
+        let expect = self.expect.into_iter().map(Expect::from);
+        Ok(Request {
+            context,
+            request,
+            conditions: self.conditions,
+            expect: expect.collect(),
+            events,
+            tracking: self.tracking,
+        })
+    }
 }
 
 /// Encodes an append as one line.
@@ -157,6 +163,12 @@ impl From<At> for Expected {
             At::Word(Word::None) => Self::NoStream,
             At::Word(Word::Any) => Self::Any,
         }
+    }
+}
+
+impl From<Expectation> for Expect {
+    fn from(expect: Expectation) -> Self {
+        Self { stream: expect.stream, at: expect.revision.into() }
     }
 }
 

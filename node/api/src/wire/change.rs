@@ -17,7 +17,7 @@ use crate::{
     api::{Change, MakeChange, Verb, What},
     codes,
     error::ApiError,
-    model::reset::ResetOptions,
+    model::{deadline, reset::ResetOptions},
 };
 
 /// Generates the functions that read and write the body of each change.
@@ -84,10 +84,12 @@ pub(super) fn parse_request(verb: Verb, call: &Call) -> Result<MakeChange, ApiEr
     take_data(&call.body, &mut fields);
     let common = common(&mut fields, &call.query)?;
     let reset = if verb == Verb::Reset { reset::take_options(&mut fields)? } else { ResetOptions::default() };
+    let defines = matches!(verb, Verb::Create | Verb::EditProcessor);
+    let deadline = if defines { deadline::take(&mut fields)? } else { None };
     let what = read(verb, call, fields)?;
     let operation = common.operation.unwrap_or_else(Uuid::new_v4);
     let change = Change { operation, principal: None, reason: common.reason, dry_run: common.dry_run, what };
-    Ok(MakeChange { change, reset })
+    Ok(MakeChange { change, reset, deadline })
 }
 
 /// Encodes a change.
@@ -96,23 +98,23 @@ pub fn write(change: &Change) -> Call {
     write_request(&change.clone().into())
 }
 
-pub(super) fn write_request(MakeChange { change, reset }: &MakeChange) -> Call {
+pub(super) fn write_request(MakeChange { change, reset, deadline }: &MakeChange) -> Call {
     let common = Common { operation: Some(change.operation), reason: change.reason.clone(), dry_run: change.dry_run };
     let (name, fields) = fields_of(&change.what);
     let mut body = value(common);
-    body.extend(fields.into_iter().chain(reset::options(*reset)));
+    body.extend(fields.into_iter().chain(reset::options(*reset)).chain(deadline::field(*deadline)));
     Call { path: name.into_iter().cloned().collect(), body: with_data(body), ..Call::default() }
 }
 
 /// Returns all fields of a change as an object, with its path parameter as `name`.
-pub(super) fn all_fields(MakeChange { change, reset }: &MakeChange) -> Value {
+pub(super) fn all_fields(MakeChange { change, reset, deadline }: &MakeChange) -> Value {
     let (name, mut fields) = fields_of(&change.what);
     fields.extend(value(Common {
         operation: Some(change.operation),
         reason: change.reason.clone(),
         dry_run: change.dry_run,
     }));
-    fields.extend(reset::options(*reset));
+    fields.extend(reset::options(*reset).chain(deadline::field(*deadline)));
     fields.extend(name.map(|name| ("name".to_owned(), plain(name))));
     fields.into()
 }

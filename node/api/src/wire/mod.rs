@@ -22,6 +22,7 @@ mod reset;
 pub mod schema;
 mod selection;
 pub mod snapshot;
+pub mod timers;
 
 use serde::Deserialize;
 
@@ -35,8 +36,10 @@ pub use reply::read as read_answer;
 pub use reply::{appended_line, decode, decode_reply, encode, encode_reply};
 pub use request::fields_of;
 
-/// Maximum body of an append: 1,000,000 bytes of events, whose JSON may be several times as long.
-pub const APPEND_BYTES_MAX: usize = 4 << 20;
+/// Maximum body of an append: 5,000,000 bytes of events, whose JSON is longer.
+pub const APPEND_BYTES_MAX: usize = 8 << 20;
+/// Maximum size of a worker's answer, which every release accepts.
+pub const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// A request in its HTTP encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

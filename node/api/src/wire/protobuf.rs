@@ -6,7 +6,9 @@ pub mod codec;
 pub mod error;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
+pub mod oversized;
 pub mod requests;
+pub mod timers;
 pub mod values;
 
 use hyper::{HeaderMap, header::CONTENT_TYPE};

@@ -144,7 +144,7 @@ mod tests {
     };
 
     fn reset(request: ResetRequest, reset: ResetOptions) -> AnyRequest {
-        AnyRequest::Change(MakeChange { change: Change::new(What::Reset("p".into(), request)), reset })
+        AnyRequest::Change(MakeChange { change: Change::new(What::Reset("p".into(), request)), reset, deadline: None })
     }
 
     #[test]

@@ -64,7 +64,7 @@ impl Target {
 
     /// Returns clients that are spread over all nodes, each with connections of its own.
     pub(super) async fn remote(nodes: &Nodes, clients: usize) -> Result<Self, String> {
-        let credentials = nodes.writer_credentials().await?;
+        let credentials = nodes.writer_credentials("writer").await?;
         let mut urls: Vec<_> = nodes.each_url().into_iter().map(|(_, url)| url).collect();
         let handles = (0..clients).map(|_| {
             let client = Node::connect_with(&urls.join(","), credentials.clone()).map_err(failed);

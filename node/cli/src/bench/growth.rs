@@ -6,7 +6,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use evener::{Criteria, Criterion, Node, Position, error::ApiError, node::Reading};
+use evener::{
+    Criteria, Criterion, Node, Position,
+    error::ApiError,
+    node::Reading,
+    settings::{Size, Value},
+};
 use rand::{SeedableRng, rngs::SmallRng};
 use rustix::process::Signal;
 use serde::Serialize;
@@ -14,7 +19,7 @@ use serde::Serialize;
 use super::{
     condition::{self, ConditionResults},
     disk,
-    load::{Load, RARE, failed, read_back, start},
+    load::{Load, RARE, failed, read_back, start_with},
     meter::{Latencies, Meter, memory_mb, peak_memory_mb, rounded},
 };
 use crate::harness::{Nodes, TimeShares};
@@ -103,12 +108,14 @@ pub(crate) struct GrowthRow {
 /// If the run fails, or events are missing.
 pub(crate) async fn run_growth(
     load: Load,
+    filter_bytes: Option<Size>,
     time: Duration,
     program: &Path,
     folder: &Path,
     mut report: impl FnMut(&GrowthRow),
 ) -> Result<GrowthResults, String> {
-    let node = start(folder).await?;
+    let node =
+        start_with(folder, |settings| settings.filter_bytes = filter_bytes.unwrap_or(settings.filter_bytes)).await?;
     let (mut rows, mut cold, mut from, mut written) = (Vec::new(), Vec::new(), 0, 0);
     let mut random = SmallRng::seed_from_u64(u64::MAX);
     for percent in [1].into_iter().chain((10..=100).step_by(10)) {
@@ -144,7 +151,8 @@ pub(crate) async fn run_growth(
     node.stop().await;
     let first = 10.0 / (1.0 / rows[0].appended_per_s + 9.0 / rows[1].appended_per_s);
     let last_to_first = rounded(rows[10].appended_per_s / first);
-    let mut nodes = Nodes::new(program, folder, 1)?;
+    let budget = filter_bytes.map(|size| format!("--filter-bytes={}", size.show()).into());
+    let mut nodes = Nodes::with_command(program, folder, 1, ["serve".into()].into_iter().chain(budget).collect())?;
     let restarted = restart(&mut nodes, load, time).await;
     nodes.stop().await;
     Ok(GrowthResults { rows, last_to_first, peak_memory_mb, at_end, cold, restarted: restarted? })

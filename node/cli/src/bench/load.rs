@@ -2,7 +2,11 @@
 
 use std::path::Path;
 
-use evener::{Criteria, Node, Position, RawEvent, error::ApiError, settings::Settings};
+use evener::{
+    Criteria, Node, Position, RawEvent,
+    error::ApiError,
+    settings::{OperatingSettings, Settings},
+};
 use evener_core::event::DataKind;
 use futures::{StreamExt, TryStreamExt, stream};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
@@ -72,6 +76,11 @@ impl Load {
 
 /// Starts a node of its own cluster, named and placed in `folder` as the first of [`Nodes`](crate::harness::Nodes) is.
 pub(super) async fn start(folder: &Path) -> Result<Node, String> {
+    start_with(folder, |_| {}).await
+}
+
+/// Does the same with other operating settings.
+pub(super) async fn start_with(folder: &Path, change: impl FnOnce(&mut OperatingSettings)) -> Result<Node, String> {
     let start = Node::with(Settings::default()).set(|settings| {
         settings.name = "n1".into();
         settings.data = folder.join("n1");
@@ -79,7 +88,7 @@ pub(super) async fn start(folder: &Path) -> Result<Node, String> {
         settings.peer_listen = ANY_PORT.parse().expect("it is an address");
         settings.bootstrap = true;
     });
-    let node = start.start().await.map_err(failed)?;
+    let node = start.operating(change).start().await.map_err(failed)?;
     node.ready().await;
     Ok(node)
 }

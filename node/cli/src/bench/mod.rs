@@ -17,9 +17,12 @@ mod read;
 mod scale;
 mod segments;
 mod set_aside;
+mod shapes;
+mod stalls;
 mod steady;
 mod takeover;
 mod timed_load;
+mod timers;
 
 use std::{
     ffi::OsString,
@@ -44,9 +47,11 @@ pub(crate) use read::{ReadRow, run_read};
 pub(crate) use scale::{limited_processor, run_scale};
 pub(crate) use segments::SegmentsResults;
 pub(crate) use set_aside::{SetAsideResults, set_aside_processors};
-pub(crate) use steady::run_steady;
+pub(crate) use shapes::{Shape, run_commands, run_shapes};
+pub(crate) use steady::{Consumer, run_steady};
 pub(crate) use takeover::{Scenario, TakeoverResults};
 pub(crate) use timed_load::timed_processor;
+pub(crate) use timers::run_timers;
 
 /// The hidden subcommand that runs a node with a processor of a benchmark.
 const NODE_COMMAND: &str = "bench-node";
@@ -249,8 +254,18 @@ async fn with_nodes<T>(
     flags: &[OsString],
     measure: impl AsyncFnOnce(&mut Nodes) -> Result<T, String>,
 ) -> Result<Option<T>, String> {
+    with_command(program, count, [&[NODE_COMMAND.into()], flags].concat(), measure).await
+}
+
+/// Does the same with nodes that this subcommand runs.
+async fn with_command<T>(
+    program: &Path,
+    count: usize,
+    command: Vec<OsString>,
+    measure: impl AsyncFnOnce(&mut Nodes) -> Result<T, String>,
+) -> Result<Option<T>, String> {
     let (mut interrupt, folder) = (Interrupt::listen(), temporary_folder()?);
-    let mut nodes = Nodes::with_command(program, folder.path(), count, [&[NODE_COMMAND.into()], flags].concat())?;
+    let mut nodes = Nodes::with_command(program, folder.path(), count, command)?;
     let measured = tokio::select! {
         measured = async {
             nodes.start().await?;

@@ -45,6 +45,17 @@ pub(crate) fn answer_events() -> io::Result<()> {
 
 /// Creates a processor whose program each node starts.
 pub(super) async fn create(client: &Client, program: &Path, name: &str, segments: u32) -> Result<(), String> {
+    create_for(client, program, name, segments, Criteria::ANY).await
+}
+
+/// Creates such a processor of some events.
+pub(super) async fn create_for(
+    client: &Client,
+    program: &Path,
+    name: &str,
+    segments: u32,
+    criteria: Criteria,
+) -> Result<(), String> {
     let program = program.display().to_string().replace('\'', r"'\''");
     let definition = Definition {
         name: name.into(),
@@ -52,7 +63,7 @@ pub(super) async fn create(client: &Client, program: &Path, name: &str, segments
         handler: Handler::Exec(format!("exec '{program}' {COMMAND}")),
         segments,
         start: Start::Beginning,
-        criteria: Criteria::ANY,
+        criteria,
         sequencing: Sequencing::KeyElseStream,
         on_error: OnError::SetAside,
         backoff: Backoff::default(),

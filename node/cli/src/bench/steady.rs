@@ -1,6 +1,7 @@
-//! What an event costs at an everyday rate: CPU time, log entries, and the time until its handler is called.
+//! What an event costs at an everyday rate: CPU time, log entries, and the time until its handler is called,
+//! or a tail has it.
 
-use std::{path::Path, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use evener::{client::Client, engine::ask, handler::SEGMENTS};
 use serde::Serialize;
@@ -8,14 +9,25 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     process::{Load, wait_passed},
-    programs, temporary_folder,
-    timed_load::{self, PROCESSOR, TimedLoad, now_us},
-    with_nodes,
+    programs,
+    stalls::{Probe, Stalls},
+    temporary_folder,
+    timed_load::{self, PROCESSOR, TimedLoad, TimedTail, now_us},
+    with_command, with_nodes,
 };
 use crate::harness::{MachineTime, Nodes, TimeShares, cpu_seconds};
 
 /// The time under load before the measurement.
 const WARM_UP: Duration = Duration::from_secs(1);
+
+/// Who gets the events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Consumer {
+    /// This many processors. The first is embedded and timed, and the others are programs.
+    Processors(usize),
+    /// A client, over the network.
+    Tail,
+}
 
 /// The measurements of a run.
 #[derive(Clone, Debug, Serialize)]
@@ -28,42 +40,57 @@ pub(crate) struct SteadyResults {
     pub cores: f64,
     /// The log entries for each of them.
     pub entries_per_event: f64,
-    /// The median time from append to handler.
+    /// The median time from append to consumer.
     pub p50_ms: f64,
     /// Its 99th percentile.
     pub p99_ms: f64,
+    /// The stalls, if the disk was probed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stalls: Option<Stalls>,
     /// How busy the machine was.
     #[serde(flatten)]
     pub machine: TimeShares,
 }
 
-/// Appends single events at `rate`. The first processor is embedded, and the others are programs. Returns `None` if
-/// interrupted.
+/// Appends single events at `rate`. Returns `None` if interrupted.
 pub(crate) async fn run_steady(
     program: &Path,
     nodes: usize,
-    processors: usize,
+    consumer: Consumer,
     rate: u64,
     time: Duration,
+    probes: bool,
 ) -> Result<Option<SteadyResults>, String> {
     let records = temporary_folder()?;
-    with_nodes(program, nodes, &["--records".into(), records.path().into()], async |nodes| {
-        let client = Client::connect(&nodes.urls()).map_err(|error| error.to_string())?;
-        for nth in 1..processors {
-            programs::create(&client, program, &format!("program-{nth}"), SEGMENTS).await?;
+    let run = async |nodes: &mut Nodes| {
+        let connect = || Client::connect(&nodes.urls()).map_err(|error| error.to_string());
+        let (client, mut tail) = (connect()?, None);
+        match consumer {
+            Consumer::Processors(count) => {
+                for nth in 1..count {
+                    programs::create(&client, program, &format!("program-{nth}"), SEGMENTS).await?;
+                }
+            }
+            Consumer::Tail => tail = Some(TimedTail::start(&connect()?)),
         }
-        measure(nodes, &client, records.path(), rate, time).await
-    })
-    .await
+        measure(nodes, &client, records.path(), tail, rate, time, probes).await
+    };
+    match consumer {
+        Consumer::Processors(_) => with_nodes(program, nodes, &["--records".into(), records.path().into()], run).await,
+        Consumer::Tail => with_command(program, nodes, vec!["serve".into()], run).await,
+    }
 }
 
 async fn measure(
     nodes: &Nodes,
     client: &Client,
     records: &Path,
+    tail: Option<TimedTail>,
     rate: u64,
     time: Duration,
+    probes: bool,
 ) -> Result<SteadyResults, String> {
+    let probe = probes.then(|| Probe::start(records)).transpose()?;
     let status = async || client.get(ask::Status).await.map_err(|error| error.to_string());
     let (load, processes) = (TimedLoad::with_interval(client.clone(), 1_000_000 / rate), nodes.process_ids());
     sleep(WARM_UP).await;
@@ -72,11 +99,18 @@ async fn measure(
     sleep(time).await;
     let (machine, cpu, time) = (machine.shares(), cpu_seconds(&processes) - cpu, begun.elapsed());
     let (acknowledged, after) = (load.stop(), status().await?);
-    wait_passed(&Load { only: None, events: after.head, keys: 0, bytes: 0 }, client, PROCESSOR).await?;
-    let records = timed_load::read(records)?;
-    let latencies =
-        acknowledged.iter().filter(|it| it.due >= from_us).map(|it| Some(records.get(&it.number)?.latencies[0]));
-    let mut latencies = latencies.collect::<Option<Vec<u64>>>().ok_or("an acknowledged event was not handled")?;
+    let consumed: BTreeMap<u64, u64> = match tail {
+        Some(tail) => tail.stop_at(after.head).await?,
+        None => {
+            wait_passed(&Load { only: None, events: after.head, keys: 0, bytes: 0 }, client, PROCESSOR).await?;
+            timed_load::read(records)?.into_iter().map(|(number, record)| (number, record.latencies[0])).collect()
+        }
+    };
+    let timings =
+        acknowledged.iter().filter(|it| it.due >= from_us).map(|it| Some((it.due, *consumed.get(&it.number)?)));
+    let timings = timings.collect::<Option<Vec<_>>>().ok_or("an acknowledged event was not consumed")?;
+    let stalls = probe.map(|probe| probe.stop(&timings)).transpose()?;
+    let mut latencies: Vec<_> = timings.iter().map(|(_, latency)| *latency).collect();
     latencies.sort_unstable();
     let percentile =
         |share: usize| latencies.get(latencies.len() * share / 100).ok_or("no event was stored: measure for longer");
@@ -88,6 +122,7 @@ async fn measure(
         entries_per_event: (after.applied - before.applied) as f64 / events as f64,
         p50_ms: *percentile(50)? as f64 / 1_000.0,
         p99_ms: *percentile(99)? as f64 / 1_000.0,
+        stalls,
         machine,
     })
 }

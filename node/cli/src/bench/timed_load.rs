@@ -12,13 +12,14 @@ use std::{
 
 use evener::{
     client::Client,
+    engine::Read,
     handler::encode,
     prelude::{Claim, Event, Processor, Result as HandlerResult, State},
 };
 use evener_core::append;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, sync::watch, task::JoinHandle, time::timeout};
 use uuid::Uuid;
 
 /// The processor.
@@ -27,6 +28,8 @@ pub(super) const PROCESSOR: &str = "timed";
 const INTERVAL_US: u64 = 1_000;
 /// The number of keys.
 const KEYS: u64 = 1_000;
+/// How long a tail may take for the last events.
+const TAIL_WAIT: Duration = Duration::from_secs(30);
 
 /// A running load. It ends when it is dropped.
 pub(super) struct TimedLoad(Arc<Mutex<Vec<Acknowledged>>>);
@@ -105,6 +108,44 @@ pub(crate) fn timed_processor(folder: &Path) -> std::io::Result<Processor> {
     let path = folder.join(format!("{}.txt", std::process::id()));
     let file = OpenOptions::new().create(true).append(true).open(path)?;
     Ok(Processor::new(PROCESSOR).on(record).with_state(Arc::new(Mutex::new(file))))
+}
+
+/// A tail that records when it gets each event.
+pub(super) struct TimedTail {
+    /// The latencies by the numbers of the events, and the position after the last one.
+    seen: watch::Receiver<(BTreeMap<u64, u64>, u64)>,
+    task: JoinHandle<Result<(), String>>,
+}
+
+impl TimedTail {
+    pub(super) fn start(client: &Client) -> Self {
+        let (mut tail, (record, seen)) = (client.tail(Read::default()), watch::channel((BTreeMap::new(), 0)));
+        let task = tokio::spawn(async move {
+            while let Some(page) = tail.page().await.map_err(|error| error.to_string())? {
+                for stored in page.unpack().map_err(|error| error.to_string())?.events {
+                    let event: Timed = serde_json::from_slice(&stored.event.data).map_err(|error| error.to_string())?;
+                    record.send_modify(|(latencies, next)| {
+                        latencies.insert(event.number, now_us().saturating_sub(event.due_us));
+                        *next = stored.position.0 + 1;
+                    });
+                }
+            }
+            Ok(())
+        });
+        Self { seen, task }
+    }
+
+    /// Waits for the events before `head`, and returns the latencies by the numbers of the events.
+    pub(super) async fn stop_at(mut self, head: u64) -> Result<BTreeMap<u64, u64>, String> {
+        let reached = timeout(TAIL_WAIT, self.seen.wait_for(|(_, next)| *next >= head)).await;
+        let latencies = reached.ok().and_then(|seen| Some(seen.ok()?.0.clone()));
+        self.task.abort();
+        match (latencies, self.task.await) {
+            (Some(latencies), _) => Ok(latencies),
+            (None, Ok(Err(why))) => Err(format!("the tail has ended: {why}")),
+            (None, _) => Err(format!("the tail did not get the last events within {TAIL_WAIT:?}")),
+        }
+    }
 }
 
 /// An event as the handlers have recorded it.

@@ -125,7 +125,7 @@ impl Args {
 
     fn request(&self) -> Result<Request, ApiError> {
         let event = self.event()?;
-        let expect = self.expect.as_deref().map(|word| self.expectation(word)).transpose()?;
+        let expect = self.expect.as_deref().map(|word| expectation(self.stream(), word)).transpose()?;
         let item = Criterion { types: self.unless_type.clone(), tags: self.unless_tag.clone() };
         let condition = self.marker.map(|marker| Condition {
             criteria: Criteria(if item.is_any() { Vec::new() } else { vec![item] }),
@@ -161,22 +161,23 @@ impl Args {
             ..Event::default()
         })
     }
+}
 
-    fn expectation(&self, word: &str) -> Result<Expect, ApiError> {
-        let Some(stream) = self.stream().cloned() else {
-            return Err(ApiError::new(&codes::USAGE, "--expect needs a stream, and none is given"));
-        };
-        let at = match (word, word.parse()) {
-            ("none", _) => Expected::NoStream,
-            ("any", _) => Expected::Any,
-            (_, Ok(revision)) => Expected::At(Revision(revision)),
-            _ => {
-                let message = format!("--expect is '{word}': it must be a revision, `none` or `any`");
-                return Err(ApiError::new(&codes::USAGE, message));
-            }
-        };
-        Ok(Expect { stream, at })
-    }
+/// Returns the expectation that `--expect` gives for a stream.
+pub(super) fn expectation(stream: Option<&String>, word: &str) -> Result<Expect, ApiError> {
+    let Some(stream) = stream.cloned() else {
+        return Err(ApiError::new(&codes::USAGE, "--expect needs a stream, and none is given"));
+    };
+    let at = match (word, word.parse()) {
+        ("none", _) => Expected::NoStream,
+        ("any", _) => Expected::Any,
+        (_, Ok(revision)) => Expected::At(Revision(revision)),
+        _ => {
+            let message = format!("--expect is '{word}': it must be a revision, `none` or `any`");
+            return Err(ApiError::new(&codes::USAGE, message));
+        }
+    };
+    Ok(Expect { stream, at })
 }
 
 /// Returns the data that is given on the command line, or that a file holds.

@@ -133,6 +133,8 @@ pub(super) struct ChangeArgs {
     pub operation: Option<Uuid>,
     #[arg(skip)]
     pub reset: ResetOptions,
+    #[arg(skip)]
+    pub new_deadline: Option<std::time::Duration>,
     #[command(flatten)]
     pub server: Server,
 }
@@ -152,7 +154,7 @@ impl ChangeArgs {
     ) -> Result<(), ApiError> {
         let operation = self.operation.unwrap_or_else(Uuid::new_v4);
         let change = Change { operation, principal: None, reason: self.reason, dry_run: self.dry_run, what };
-        let change = MakeChange { change, reset: self.reset };
+        let change = MakeChange { change, reset: self.reset, deadline: self.new_deadline };
         let operation =
             self.server.get(action, change).map_err(|error| with_repeat_hint(error, "--operation", &operation))?;
         let format = self.server.format();
@@ -216,7 +218,7 @@ impl DestructiveArgs {
             return Ok(());
         }
         let trial = Change { dry_run: true, ..Change::new(what.clone()) };
-        let trial = server.get(action, MakeChange { change: trial, reset: self.changing.reset })?;
+        let trial = server.get(action, MakeChange { change: trial, reset: self.changing.reset, deadline: None })?;
         if trial.changed == Some(0) {
             return Ok(());
         }

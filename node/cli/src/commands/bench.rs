@@ -2,6 +2,7 @@
 
 mod capacity;
 mod log;
+mod timers;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -45,8 +46,17 @@ pub(super) enum Command {
     Scale(capacity::ScaleArgs),
     /// Benchmark the CPU time, log entries and latency of each event at a steady, low rate
     Steady(capacity::SteadyArgs),
+    /// Benchmark many contexts, processors, tails and clients, each against a control
+    Shapes(capacity::ShapesArgs),
+    /// Benchmark commands, which load a stream of 20 events and append to it with a condition, against loads alone
+    Commands(capacity::CommandsArgs),
+    /// Benchmark what pending timers cost and how punctually they fire, against the same cluster without them
+    Timers(timers::Args),
     /// Benchmark appends, queries, memory and startup time as a node's log grows
-    Growth(log::Args),
+    ///
+    /// OVERHEAD is the disk space for each event beyond its content; it includes a preallocated chunk, so it needs
+    /// millions of events. CPU S/M is the CPU time in seconds for a million events.
+    Growth(log::GrowthArgs),
     /// Benchmark appends with conditions, and the latency of concurrent appends
     ///
     /// 16 writers append without conditions (none), with one on events since their last append (recent), with one that
@@ -225,7 +235,10 @@ impl Command {
             Self::Segments(args) => args.run(),
             Self::Scale(args) => args.run(),
             Self::Steady(args) => args.run(),
-            Self::Growth(args) => args.growth(),
+            Self::Shapes(args) => args.run(),
+            Self::Commands(args) => args.run(),
+            Self::Timers(args) => args.run(),
+            Self::Growth(args) => args.run(),
             Self::Condition(args) => args.condition(),
             Self::Read(args) => args.read(),
             Self::Join(args) => args.run(),
@@ -458,8 +471,8 @@ mod tests {
     #[test]
     fn an_append_over_the_limit_is_rejected_before_the_run() {
         assert!(check_append_size(100, 200).is_ok() && check_append_size(1, 999_850).is_ok());
-        let refused = check_append_size(1_000, 3_000).unwrap_err();
-        assert!(refused.message.starts_with("1,000 events of 3,000 bytes") && refused.hint.contains("--batch 1"));
+        let refused = check_append_size(1_000, 6_000).unwrap_err();
+        assert!(refused.message.starts_with("1,000 events of 6,000 bytes") && refused.hint.contains("--batch 1"));
         assert!(bounded::<9>("9").is_ok());
         for wrong in ["0", "10", "x", ""] {
             assert_eq!(bounded::<9>(wrong).unwrap_err(), "it must be an integer from 1 to 9");

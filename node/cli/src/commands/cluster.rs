@@ -261,8 +261,20 @@ fn text(report: &ClusterReport) -> String {
         text += &format!("\nzones: {}\n", zones.join(", "));
     }
     if !report.workers.is_empty() {
-        let rows = report.workers.iter().cloned().map(|it| [it.name, it.processor, it.node, count(it.segments)]);
-        text += &format!("\n{}", table(["worker", "processor", "node", "segments"], rows));
+        let mut workers = std::collections::BTreeMap::<_, Vec<_>>::new();
+        report.workers.iter().for_each(|it| workers.entry((&it.processor, &it.name)).or_default().push(it));
+        let rows = workers.into_iter().map(|((processor, name), all)| {
+            let nodes: Vec<_> = all.iter().map(|it| it.node.as_str()).collect();
+            let state = if all.iter().any(|it| it.hung) { "hung" } else { "ok" };
+            [
+                name.clone(),
+                processor.clone(),
+                nodes.join(", "),
+                count(all.iter().map(|it| it.segments).sum::<u64>()),
+                state.into(),
+            ]
+        });
+        text += &format!("\n{}", table(["worker", "processor", "nodes", "segments", "state"], rows));
     }
     if !report.bridges.is_empty() {
         text += &format!("\n{}", super::bridge::text(&report.bridges));

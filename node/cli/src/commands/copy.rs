@@ -13,7 +13,7 @@ use std::{
 use super::{
     args::{ReadArgs, credentials, duration},
     block_on,
-    left_out::{note_left_out, note_only_default},
+    left_out::{note_not_copied, note_only_default},
     output::{count, some},
 };
 use evener::{
@@ -78,6 +78,9 @@ pub(super) struct Args {
     /// Read an axon:// source as a DCB context, with its tags
     #[arg(long)]
     dcb: bool,
+    /// Leave out the snapshots of an axon:// source, which take a call for each aggregate
+    #[arg(long)]
+    no_snapshots: bool,
     /// Trust the CA in this PEM file for the source
     #[arg(long, value_name = "FILE")]
     source_ca: Option<PathBuf>,
@@ -107,8 +110,12 @@ impl Args {
         match feature_for(&self.source) {
             #[cfg(feature = "axon")]
             Some("axon") => return block_on(axon::copy(&self)),
-            feature if self.dcb && feature != Some("axon") => {
-                return Err(ApiError::new(&codes::USAGE, "--dcb needs a source that begins with axon:// or axons://"));
+            feature if (self.dcb || self.no_snapshots) && feature != Some("axon") => {
+                let flag = if self.dcb { "--dcb" } else { "--no-snapshots" };
+                return Err(ApiError::new(
+                    &codes::USAGE,
+                    format!("{flag} needs a source that begins with axon:// or axons://"),
+                ));
             }
             _ => {}
         }
@@ -199,7 +206,7 @@ impl Args {
         let others = self.others.iter().map(|(name, url)| (url, self.credentials_of(name)));
         for (url, credentials) in others.chain([(&self.source, self.source_credentials())]) {
             match feature_for(url).is_none().then(|| Client::connect_with(url, credentials)) {
-                Some(Ok(cluster)) => note_left_out(&cluster, &self.read_args).await,
+                Some(Ok(cluster)) => note_not_copied(&cluster, &self.read_args).await,
                 // A database has no list of contexts.
                 _ if self.read_args.context.is_none() => note_only_default(),
                 _ => {}

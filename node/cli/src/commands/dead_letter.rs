@@ -223,8 +223,8 @@ fn outcome_line(verb: &str, name: &str, operation: &Operation) -> String {
 /// Returns the note on how to restart a changed program before a retry.
 fn take_up(name: &str) -> String {
     format!(
-        "if you have changed its handler, start the new one before a retry: restart a Rust program; an `--exec` \
-         command restarts after `evener processor pause {name}` and `resume`"
+        "if you have changed its handler, start the new one before a retry: restart the program or the workers; \
+         an `--exec` command restarts after `evener processor pause {name}` and `resume`"
     )
 }
 
@@ -269,7 +269,7 @@ fn text(name: &str, letters: &[DeadLetter]) -> String {
             maybe(first.map(|letter| letter.position)),
             maybe(first.map(|letter| letter.attempts)),
             maybe(aside.retry_at.as_deref().map(due)),
-            aside.cause.clone(),
+            aside.cause.lines().next().unwrap_or_default().to_owned(),
         ]
     });
     let mut text = table(["sequence", "state", "events", "position", "attempts", "retry", "cause"], rows);

@@ -106,7 +106,7 @@ pub(super) fn erase(mut request: Erase, wait: bool, args: DestructiveArgs) -> Re
         if wait { completed(&client, &request, server.timeout).await } else { Ok(erasure) }
     })?;
     if erasure.events + erasure.spared == 0 && (request.stream.is_some() || request.tag.is_some()) {
-        eprintln!("warning: no event matches; check the name and --context");
+        eprintln!("warning: no event matches; check the name and --context. Timers that match are erased too");
     }
     server.format().show_done(&erasure, || outcome(&erasure))?;
     if erasure.context_kept {

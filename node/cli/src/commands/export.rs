@@ -11,7 +11,7 @@ use super::{
     Server,
     args::ReadArgs,
     block_on,
-    left_out::note_left_out,
+    left_out::note_not_copied,
     output::{count, say_json},
     read::{StubArgs, TimeArgs},
 };
@@ -59,7 +59,7 @@ impl Args {
                     None => say_json(&json)?,
                 }
             }
-            note_left_out(&client, &self.read_args).await;
+            note_not_copied(&client, &self.read_args).await;
             Ok::<u64, ApiError>(events)
         })?;
         if let (Some(file), Some(path)) = (out, &self.file) {

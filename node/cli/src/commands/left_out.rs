@@ -1,4 +1,4 @@
-//! The note about the contexts that a command does not cover.
+//! The note about the contexts and timers that a command does not cover.
 
 use std::time::Duration;
 
@@ -7,13 +7,25 @@ use evener_core::{context, id::ContextId};
 use super::{args::ReadArgs, output::some};
 use evener::{
     client::Client,
-    engine::{Context, ask},
+    engine::{Context, ListTimers, ask},
 };
 
 /// The longest time by which the note delays a command.
 const NOTE_WAIT: Duration = Duration::from_secs(2);
 
-/// Prints on stderr which other contexts have events, unless the user has chosen a context.
+/// Prints on stderr what a copy lacks: pending timers, and other contexts.
+pub(super) async fn note_not_copied(client: &Client, read_args: &ReadArgs) {
+    let mut timers = ListTimers::default();
+    (timers.context, timers.limit) = (read_args.context.clone(), Some(0));
+    if let Ok(page) = client.clone().within(NOTE_WAIT).get(timers).await
+        && page.pending > 0
+    {
+        eprintln!("left out: {}; only a backup has timers", some(page.pending, "pending timer"));
+    }
+    note_left_out(client, read_args).await;
+}
+
+/// Prints on stderr which other contexts have events, unless the user has chosen one.
 pub(super) async fn note_left_out(client: &Client, read_args: &ReadArgs) {
     if read_args.context.is_some() {
         return;

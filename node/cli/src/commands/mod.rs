@@ -20,9 +20,11 @@ mod export;
 mod fold;
 mod import;
 mod left_out;
+mod listing;
 mod read;
 mod tail;
 mod telemetry;
+mod timer;
 mod token;
 mod token_recover;
 mod tracking;
@@ -98,7 +100,13 @@ enum Command {
     Append(append::Args),
     Read(read::Args),
     Tail(tail::Args),
+    /// List the streams of a context, with their revisions
+    Streams(listing::Args),
+    /// List the event types of a context, with their counts
+    Types(listing::Args),
     Snapshot(snapshot::Args),
+    #[command(subcommand)]
+    Timer(timer::Command),
     Tracking(tracking::Args),
     Erase(erase::Args),
     /// List erasures with their progress, and retention periods
@@ -178,7 +186,10 @@ impl Command {
             Self::Append(args) => args.run(),
             Self::Read(args) => args.run(),
             Self::Tail(args) => args.run(),
+            Self::Streams(args) => args.streams(),
+            Self::Types(args) => args.types(),
             Self::Snapshot(args) => args.run(),
+            Self::Timer(command) => command.run(),
             Self::Token(command) => command.run(),
             Self::Tracking(args) => args.run(),
             Self::Erase(args) => args.run(),

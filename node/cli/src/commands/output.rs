@@ -249,6 +249,11 @@ pub(super) fn span(seconds: u64) -> String {
     }
 }
 
+/// Returns the hint on how to get the page after a name, safe to paste into a shell.
+pub(super) fn after_hint(name: &str) -> String {
+    format!("--after '{}' continues\n", name.replace('\'', r"'\''"))
+}
+
 /// Formats an optional value; none is `-`.
 pub(super) fn maybe<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())

@@ -47,8 +47,8 @@ pub(super) struct Args {
     /// Restore what was recorded up to this time, such as 2026-01-31T08:00:00Z
     #[arg(long, value_name = "TIME")]
     to_time: Option<String>,
-    /// Pause all processors and hold retention, to inspect the backup; `evener processor resume` and
-    /// `evener context confirm-expiry` end that
+    /// Pause all processors and timers and hold retention, to inspect the backup; `evener processor resume`,
+    /// `evener timer resume` and `evener context confirm-expiry` end that
     #[arg(long)]
     paused: bool,
     #[command(flatten)]
@@ -144,6 +144,7 @@ fn words(done: &RestoreOutcome, archive: Option<&str>) -> String {
         "{directory}: cluster {cluster}, restored from {backup_of} as of {}\n  {} up to entry {} of the log\n\
          {progress}\nStart its first node:\n\n  evener serve --data {directory} --name NAME{archive}\n\n\
          Retention periods start anew for the restored events; with --paused, nothing expires until you confirm it.\n\
+         Pending timers fire again; with --paused, only after `evener timer resume`.\n\
          If the old cluster was secure, add --secure or your --tls flags. Its tokens and its CA are not restored.\n",
         cut.recorded,
         stored_events(&cut.heads),

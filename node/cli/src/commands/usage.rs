@@ -221,9 +221,9 @@ mod tests {
     #[test]
     fn a_command_is_suggested_by_its_full_path_at_any_level() {
         for (line, suggested) in [
-            ("evener pause p", "there is 'evener processor pause'\n"),
-            ("evener pause p --reason x", "there is 'evener processor pause'\n"),
-            ("evener pasue p", "there is 'evener processor pause'\n"),
+            ("evener pause p", "there is 'evener timer pause' or 'evener processor pause'\n"),
+            ("evener pause p --reason x", "there is 'evener timer pause' or 'evener processor pause'\n"),
+            ("evener pasue p", "there is 'evener timer pause' or 'evener processor pause'\n"),
             ("evener retry p --all", "there is 'evener bridge retry' or 'evener dead-letter retry'\n"),
             ("evener leave n1", "there is 'evener cluster leave'\n"),
             ("evener balanced", "there is 'evener wait balanced'\n"),

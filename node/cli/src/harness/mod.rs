@@ -1,5 +1,6 @@
 //! The harness of `demo` and `bench`: nodes as child processes, signals that end a run, and the load of the machine.
 
+mod distance;
 mod interrupt;
 mod keyboard;
 mod machine;

@@ -13,11 +13,13 @@ use rustix::process::Signal;
 use tempfile::NamedTempFile;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
+    net::TcpListener,
     process::{Child, ChildStdin, Command},
+    task::{JoinHandle, JoinSet},
     time::timeout,
 };
 
-use super::{parent_watch, port::ReservedPort};
+use super::{distance, parent_watch, port::ReservedPort};
 
 /// How long a node may take to be ready: a new one copies the log first.
 const READY_MAX: Duration = Duration::from_secs(120);
@@ -36,13 +38,18 @@ pub(crate) struct Nodes {
     nodes: Vec<Node>,
     is_secure: bool,
     _ports: Vec<ReservedPort>,
+    relays: JoinSet<()>,
 }
 
 struct Node {
     name: String,
     http: String,
     peer: String,
+    /// The address at which the others reach it, if that is not `peer`.
+    relay: Option<String>,
     child: Option<Child>,
+    /// Ends once its killed process has released its ports and its directory.
+    exiting: Option<JoinHandle<()>>,
     /// Held open while the child may run: see [`parent_watch`].
     stdin: Option<ChildStdin>,
 }
@@ -74,7 +81,9 @@ impl Nodes {
             name: format!("n{}", nth + 1),
             http: ports[nth].address(),
             peer: ports[nth + count].address(),
+            relay: None,
             child: None,
+            exiting: None,
             stdin: None,
         });
         Ok(Self {
@@ -84,6 +93,7 @@ impl Nodes {
             nodes: nodes.collect(),
             is_secure: false,
             _ports: ports,
+            relays: JoinSet::new(),
         })
     }
 
@@ -92,12 +102,32 @@ impl Nodes {
         Self { is_secure, ..self }
     }
 
+    /// Puts this round trip time between the nodes, which have not started yet.
+    pub(crate) async fn separate(&mut self, round_trip: Duration) -> Result<(), String> {
+        for node in &mut self.nodes {
+            let no_port = |error| format!("no free port: {error}");
+            let listener = TcpListener::bind("127.0.0.1:0").await.map_err(no_port)?;
+            node.relay = Some(listener.local_addr().map_err(no_port)?.to_string());
+            self.relays.spawn(distance::relay(listener, node.peer.clone(), round_trip));
+        }
+        Ok(())
+    }
+
+    /// Returns the credentials of an administrator.
+    pub(crate) fn admin_credentials(&self) -> Credentials {
+        if !self.is_secure {
+            return Credentials::new();
+        }
+        Credentials::new().ca_file(self.folder.join(CA)).token_file(self.folder.join(ADMIN_TOKEN))
+    }
+
     /// Creates the credentials of a client that appends to and reads the default context.
-    pub(crate) async fn writer_credentials(&self) -> Result<Credentials, String> {
+    pub(crate) async fn writer_credentials(&self, name: &str) -> Result<Credentials, String> {
         if !self.is_secure {
             return Ok(Credentials::new());
         }
-        let token = self.run_as_admin("token create writer --role append --role read --context default").await?;
+        let token =
+            self.run_as_admin(&format!("token create {name} --role append --role read --context default")).await?;
         Ok(Credentials::new().ca_file(self.folder.join(CA)).token(token))
     }
 
@@ -148,7 +178,7 @@ impl Nodes {
         {
             let _ = child.start_kill();
             // Reaped in the background: the demo continues at once.
-            tokio::spawn(async move { child.wait().await });
+            node.exiting = Some(tokio::spawn(async move { drop(child.wait().await) }));
         }
     }
 
@@ -223,13 +253,16 @@ impl Nodes {
     }
 
     async fn start_node(&mut self, nth: usize) -> Result<(), String> {
+        if let Some(exiting) = self.nodes[nth].exiting.take() {
+            let _ = exiting.await;
+        }
         let (folder, node) = (&self.folder, &self.nodes[nth]);
         let log = folder.join(format!("{}.log", node.name));
         let file = File::options().create(true).append(true).open(&log);
         let file = file.map_err(|error| format!("cannot write {}: {error}", log.display()))?;
         let mut command = Command::new(&self.program);
         // They are the settings of other nodes.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("EVENER_")) {
+        for (name, _) in std::env::vars_os().filter(|(name, _)| is_withheld(&name.to_string_lossy())) {
             command.env_remove(name);
         }
         command
@@ -239,9 +272,10 @@ impl Nodes {
             .arg(folder.join(&node.name))
             .args(["--name", &node.name]);
         command.args(["--listen", &node.http, "--peer-listen", &node.peer]);
+        command.args(node.relay.iter().flat_map(|relay| ["--peer-advertise", relay]));
         match nth {
             0 => command.arg("--bootstrap"),
-            _ => command.args(["--join", &self.nodes[0].peer]),
+            _ => command.args(["--join", self.nodes[0].relay.as_ref().unwrap_or(&self.nodes[0].peer)]),
         };
         command.args(self.is_secure.then_some("--secure"));
         let invitation = if self.is_secure && nth > 0 { Some(self.invitation().await?) } else { None };
@@ -299,4 +333,22 @@ fn last_lines(path: &Path) -> String {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let lines: Vec<_> = text.lines().rev().take(12).collect();
     lines.into_iter().rev().collect::<Vec<_>>().join("\n")
+}
+
+/// Returns whether a variable is kept from the nodes. They get only the settings that a user may want to compare.
+fn is_withheld(variable: &str) -> bool {
+    let is_tuning = ["THREADS", "__CPUS", "__COMMIT_DELAY"].iter().any(|end| variable.ends_with(end));
+    variable.starts_with("EVENER_") && !is_tuning
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_inherit_only_the_settings_for_tuning() {
+        let withheld = ["EVENER_NODE__DATA", "EVENER_CLUSTER__JOIN", "EVENER_TOKEN"];
+        let passed = ["EVENER_CLUSTER__THREADS", "EVENER_NODE__CPUS", "EVENER_CLUSTER__COMMIT_DELAY", "PATH"];
+        assert!(withheld.into_iter().all(is_withheld) && !passed.into_iter().any(is_withheld));
+    }
 }

@@ -6,6 +6,7 @@ use evener_core::{
     append::{Appended, Condition, Expect, Expected, Request},
     criteria::Criteria,
     id::{ContextId, Position, Revision},
+    timer::TimerChange,
     tracking::Tracking,
 };
 use futures::future::{self, BoxFuture, FutureExt};
@@ -15,10 +16,10 @@ use uuid::Uuid;
 use super::Node;
 use crate::{
     RawEvent,
-    api::NAMED_SOURCE,
+    api::{NAMED_SOURCE, TimedAppend},
     cloudevent, codes,
     error::ApiError,
-    handler::{ContextRef, Event, encode},
+    handler::{ContextRef, Event, Timer, encode},
     trace::{self, AppendSpan},
 };
 
@@ -29,6 +30,7 @@ pub struct Append {
     node: Node,
     stream: Option<String>,
     request: Request,
+    timers: Vec<TimerChange>,
     error: Option<ApiError>,
 }
 
@@ -91,7 +93,7 @@ impl Append {
     }
 
     pub(super) fn raw(node: Node, events: Vec<RawEvent>) -> Self {
-        Self { node, stream: None, request: Request { events, ..Request::default() }, error: None }
+        Self { node, stream: None, request: Request { events, ..Request::default() }, timers: Vec::new(), error: None }
     }
 
     /// Fails with `EV0201` unless the stream is at this revision. The default is [`Any`].
@@ -127,6 +129,15 @@ impl Append {
         self
     }
 
+    /// Sets or cancels a timer of the context, if and only if the events are stored. Only a cluster has timers.
+    pub fn timer(mut self, timer: Timer) -> Self {
+        match timer.into_change() {
+            Ok(change) => self.timers.push(change),
+            Err(why) => self.error = Some(ApiError::new(&codes::INVALID_APPEND, why)),
+        }
+        self
+    }
+
     /// Adds tags to all events, `key=value` by convention; they have none by default.
     pub fn tagged<T: Into<String>>(mut self, tags: impl IntoIterator<Item = T>) -> Self {
         let tags: Vec<String> = tags.into_iter().map(Into::into).collect();
@@ -140,6 +151,9 @@ impl Append {
     /// even if several processes repeat it; their source is `/evener/client`, unless they have
     /// their own. Without a name every append is a new one.
     pub fn named(mut self, name: &str) -> Self {
+        if self.request.events.is_empty() {
+            self.request.request = cloudevent::derived_id(NAMED_SOURCE, name);
+        }
         for (number, event) in self.request.events.iter_mut().enumerate() {
             // By default it is the node, and each node would store the events once.
             if event.source == self.node.0.source {
@@ -166,9 +180,15 @@ impl Append {
     /// # Errors
     /// If an event cannot be stored.
     pub fn into_request(self) -> Result<Request, ApiError> {
-        let Self { request, error, .. } = self;
+        let Self { request, timers, error, .. } = self;
         if let Some(error) = error {
             return Err(error);
+        }
+        if !timers.is_empty() {
+            return Err(ApiError::new(
+                &codes::INVALID_APPEND,
+                "a request cannot carry timers: await the append instead",
+            ));
         }
         cloudevent::prepared(request)
     }
@@ -179,7 +199,11 @@ impl IntoFuture for Append {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { node, request, error, .. } = self;
+        let Self { node, request, timers, error, .. } = self;
+        if !timers.is_empty() {
+            let request = error.map_or_else(|| TimedAppend { append: request, timers }.prepared(), Err);
+            return Box::pin(async move { node.get(request?).await.map(Into::into) });
+        }
         Box::pin(async move {
             let mut request = error.map_or(Ok(request), Err)?;
             cloudevent::check_append(&mut request)?;

@@ -35,8 +35,8 @@ use crate::{
 #[derive(Clone)]
 #[must_use]
 pub struct ContextHandle {
-    node: Node,
-    name: String,
+    pub(super) node: Node,
+    pub(super) name: String,
 }
 
 impl ContextHandle {
@@ -101,6 +101,11 @@ impl ContextHandle {
     /// Appends events as [`Node::append_raw`] does.
     pub fn append_raw(&self, events: impl IntoIterator<Item = RawEvent>) -> Append {
         self.node.append_raw(events).context(&self.name)
+    }
+
+    /// Sets or cancels a timer as [`Node::timer`] does.
+    pub fn timer(&self, timer: crate::handler::Timer) -> Append {
+        self.node.timer(timer).context(&self.name)
     }
 
     /// Reads an aggregate as [`Node::load`] does.

@@ -13,7 +13,7 @@ use futures::future::join;
 
 use super::{Append, Node};
 use crate::{
-    aggregate::{Decision, DecisionError},
+    aggregate::{Decision, DecisionError, Timed},
     codes,
     error::ApiError,
     handler::{Event, inline},
@@ -56,12 +56,12 @@ pub(super) async fn decide_on<B: Basis, D: Decision>(
     let (mut attempts, mut turn) = (0, None);
     loop {
         basis.update(node).await?;
-        let events = decide(&basis).into_events().map_err(DecisionError::Refused)?;
-        if events.is_empty() {
+        let Timed { events, timers, .. } = decide(&basis).into_timed().map_err(DecisionError::Refused)?;
+        if events.is_empty() && timers.is_empty() {
             let marker = basis.marker();
             return Ok(Appended { first: marker, next: marker, repeated: false });
         }
-        let append = basis.append(node, events)?;
+        let append = timers.into_iter().fold(basis.append(node, events)?, Append::timer);
         let (appended, ()) = join(append.into_future(), basis.save_snapshot(node)).await;
         attempts += 1;
         match appended {

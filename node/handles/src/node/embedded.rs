@@ -2,14 +2,18 @@
 
 use std::{ops::Deref, path::Path, sync::Arc};
 
-use evener_core::append::{Appended, Request};
+use evener_core::{
+    append::{Appended, Request},
+    id::Position,
+    interest::Interest,
+};
 use evener_server::{
     backup::{self, Backup},
     engine::Applications,
     node::running_node::RunningNode,
     process::logs::Log,
 };
-use tokio::{sync::watch, time::Instant};
+use tokio::{sync::Notify, time::Instant};
 
 use super::{Inner, Node};
 use crate::{api::retry::RETRY_TIME, cloudevent::Identified, error::ApiError};
@@ -29,9 +33,15 @@ impl Deref for Embedded {
 }
 
 impl Embedded {
-    /// Returns a receiver that changes when an entry is applied.
-    pub(super) fn applied(&self) -> watch::Receiver<impl Sized + use<>> {
-        self.cluster.applied()
+    /// Notifies `waker` when a processor changes or has reached `goal`, until the result is dropped.
+    pub(super) fn watch_progress(
+        &self,
+        processor: &str,
+        goal: Position,
+        waker: Arc<Notify>,
+    ) -> Option<impl Sized + use<>> {
+        let id = self.cluster.state().id_of(processor)?;
+        Some(self.cluster.watch(Interest::in_progress(id, goal), waker))
     }
 
     /// Starts an append that does not need its request any more, if possible. A failure returns the request.

@@ -242,6 +242,9 @@ impl InlineProcessors {
                 }
                 Ok(AnyReply::AppendMany(answers))
             }
+            (AnyRequest::ChangeTimers(request), AnyReply::ChangeTimers(changed)) => {
+                self.wait(&request.append, changed.into()).await.map(|appended| AnyReply::ChangeTimers(appended.into()))
+            }
             (_, reply) => Ok(reply),
         }
     }
@@ -414,6 +417,7 @@ impl Driver {
             checkpoint: Arc::default(),
             transaction: OpenTransaction::default(),
             guard: SequenceGuard::default(),
+            timing: Default::default(),
         };
         let spans = crate::handler::Spans::begin(std::slice::from_ref(&delivery));
         let call = inline::marked(self.runner.run(delivery));

@@ -1,9 +1,12 @@
 //! Replaces `embedded.rs` in a program without the server, in which no node can run.
 
-use std::future::Ready;
+use std::{future::Ready, sync::Arc};
 
-use evener_core::append::{Appended, Request};
-use tokio::{sync::watch, time::Instant};
+use evener_core::{
+    append::{Appended, Request},
+    id::Position,
+};
+use tokio::{sync::Notify, time::Instant};
 
 use crate::error::ApiError;
 
@@ -12,7 +15,7 @@ type Started = Ready<Result<Appended, Box<(Request, ApiError)>>>;
 pub(super) enum Embedded {}
 
 impl Embedded {
-    pub(super) fn applied(&self) -> watch::Receiver<()> {
+    pub(super) fn watch_progress(&self, _: &str, _: Position, _: Arc<Notify>) -> Option<()> {
         match *self {}
     }
 

@@ -118,7 +118,13 @@ impl ProcessorHandle {
     /// If the change is refused, or the cluster does not answer.
     pub async fn reset_with(&self, mut request: ResetRequest, options: ResetOptions) -> Result<Operation, ApiError> {
         let reset = request.take_options(options);
-        self.node.get(MakeChange { change: self.manner.change(What::Reset(self.name.clone(), request)), reset }).await
+        self.node
+            .get(MakeChange {
+                change: self.manner.change(What::Reset(self.name.clone(), request)),
+                reset,
+                deadline: None,
+            })
+            .await
     }
 
     /// Returns its status by segment.

@@ -264,10 +264,12 @@ impl NodeBuilder {
             let message = format!("two processors of this program are named {:?}", twice[0]);
             return Err(ApiError::new(&codes::EXISTS, message));
         }
+        let runners: Vec<_> = embedded.iter().map(|(_, runner)| runner.clone()).collect();
         let running =
             running_node::start((settings, security, operating), standalone, environment, bucket, contexts, embedded)
                 .await?;
         let node = Node::of_running(running, log);
+        runners.iter().for_each(|runner| runner.read_from(&node.0.service));
         for (protocol, routes) in protocols {
             if let Some(listener) = node.0.running.as_ref().and_then(|running| running.listener.as_ref())
                 && let Err(error) = listener.add(protocol, |advertised| routes(&node, advertised)).await

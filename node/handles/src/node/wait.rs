@@ -1,8 +1,9 @@
 //! Waiting for a processor.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use evener_core::id::{ContextId, Position};
+use tokio::{sync::Notify, time::timeout};
 
 use super::Node;
 use crate::{
@@ -12,6 +13,8 @@ use crate::{
 
 /// The delay between requests to remote servers.
 const POLL_DELAY: Duration = Duration::from_millis(50);
+/// The delay between requests to the node in this process. Each renews the notice that a client waits for progress.
+const NOTICE_DELAY: Duration = Duration::from_millis(500);
 
 /// Waits until `processor` has passed every event before `to`, or that is acknowledged now.
 pub(super) async fn caught_up(node: &Node, processor: &str, to: Option<Position>) -> Result<(), ApiError> {
@@ -19,24 +22,15 @@ pub(super) async fn caught_up(node: &Node, processor: &str, to: Option<Position>
         Some(to) => to,
         None => head(node, node.processor(processor).status().await?.context()).await?,
     };
-    let mut applied = node.0.running.as_ref().map(|running| running.applied());
     loop {
-        // Marked before the request, so that no later change is missed.
-        if let Some(applied) = &mut applied {
-            applied.mark_unchanged();
-        }
+        // It watches before the request, so that no later change is missed.
+        let waker = Arc::new(Notify::new());
+        let watcher = node.0.running.as_ref().and_then(|it| it.watch_progress(processor, head, waker.clone()));
         let seen = node.processor(processor).status().await?;
         if seen.segments.iter().all(|segment| segment.token >= head.0) {
             return Ok(());
         }
-        // Tokens move only when entries are applied, so there is no need to poll in between.
-        let moved = match &mut applied {
-            Some(applied) => applied.changed().await.is_ok(),
-            None => false,
-        };
-        if !moved {
-            tokio::time::sleep(POLL_DELAY).await;
-        }
+        let _ = timeout(if watcher.is_some() { NOTICE_DELAY } else { POLL_DELAY }, waker.notified()).await;
     }
 }
 

@@ -1,6 +1,6 @@
 //! Running handlers without being a member of the cluster.
 
-use std::{mem, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use evener_core::{
     processor::{Definition, Handler},
@@ -11,10 +11,10 @@ use futures::future::try_join_all;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{Node, operate::Manner, stop_signal};
+use super::{Node, stop_signal};
 use crate::{
-    api::{self, What, ask},
-    client::program::{Work, batches, handle_events},
+    api::{self, Change, MakeChange, What, ask},
+    client::program::{Identity, Work, batches, handle_events},
     codes,
     error::ApiError,
     handler::{self, Processor, Ready},
@@ -34,12 +34,13 @@ impl Node {
     ///
     /// The processor is created if it does not exist. If no node can be reached, this waits for one. One address is
     /// enough, such as a load balancer's: the segments move to the nodes that have programs, and each connection gets
-    /// an equal share. If a program disconnects, its unanswered events count as failed.
+    /// an equal share. If a program disconnects, its unanswered events count as failed, and so does an event whose
+    /// [deadline](Processor::deadline) passes. The status calls the program `HOST:PID`, or what `EVENER_WORKER` says.
     ///
     /// If its token comes from a file and is revoked or expires, it waits for a new token in that file.
     ///
     /// As in a node, the [`retry`](Processor::retry) and [`on_error`](Processor::on_error) of the program that has
-    /// started last replace those of an existing processor.
+    /// started last replace those of an existing processor, and so does its deadline.
     ///
     /// What handlers write through a `Checkpoint` takes effect exactly once here, too: even if the program is killed
     /// after it has committed and before a node learns of it, or is cut off and commits later. A replay hook runs in
@@ -91,12 +92,14 @@ impl Node {
         };
         let refused = |error: String| ApiError::new(&codes::INVALID_CHANGE, error);
         let contexts: Vec<_> = processor.named_contexts().to_vec();
-        let emits = processor.emits();
+        let (emits, deadline) = (processor.emits(), processor.own_deadline());
         let (mut request, runner) = processor.into_parts().map_err(|error| refused(error.to_string()))?;
+        runner.read_from(&self.0.service);
         let name = request.definition.name.clone();
         let functions = functions(&request.definition.sequencing);
         let batches = batches(&*runner, &request.definition.sequencing);
-        let work = Work { processor: name.as_str().into(), runner, functions, batches, emits };
+        let identity = Arc::new(Identity::new(&request, deadline));
+        let work = Work { processor: name.as_str().into(), runner, functions, batches, emits, identity };
         let Some(known) = stop.run_until_cancelled(self.known_processor(&name)).await else { return Ok(()) };
         let known = known?;
         // The cluster refuses programs for other processors.
@@ -114,10 +117,11 @@ impl Node {
                 }
             }
             request.definition.handler = Handler::Remote;
-            match self.change(What::Create(Box::new(request)), &Manner::default()).await {
+            match self.get(MakeChange { deadline, ..Change::new(What::Create(Box::new(request))).into() }).await {
                 // Another program has created it meanwhile.
                 Err(error) if error.is(&codes::EXISTS) => {}
-                created => drop(created?),
+                Err(error) => return Err(error),
+                Ok(_) => crate::log::info!(processor = name, "created the processor"),
             }
         }
         let servers = client.servers();

@@ -86,6 +86,6 @@ impl Service for StoreService {
     }
 
     fn limits_in_force(&self) -> Limits {
-        Limits::DEFAULT
+        Limits::SMALL
     }
 }

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_core::{
-    command::Command,
+    command::{Command, WorkerChange},
     id::{FeatureLevel, NodeId, SessionId},
     processor::{Handler, Processor},
     state::State,
@@ -11,7 +11,7 @@ use evener_core::{
 use tokio::time::sleep;
 
 use super::NodeServices;
-use crate::runners::remote::RemotePrograms;
+use crate::runners::remote::{Placement, RemotePrograms};
 
 /// The wait before an announcement, in which a worker that knows several nodes connects to all of them.
 const SETTLE_WAIT: Duration = Duration::from_millis(50);
@@ -43,14 +43,28 @@ pub(super) async fn run(services: Arc<NodeServices>, remote: RemotePrograms) {
 /// Passes the placement of each remote processor to its workers, and returns the announcements that the log lacks.
 fn reconcile(state: &State, me: NodeId, session: Option<SessionId>, remote: &RemotePrograms) -> Vec<Command> {
     let Some(live) = state.sessions.get(&me).filter(|live| Some(live.session) == session) else { return Vec::new() };
+    remote.clear_deleted(|name| state.all_versions(name).any(|it| it.definition.name == name));
     let announcement = |processor: &Processor| {
         let owned = processor.segments.iter().filter(|(_, share)| share.claim.owner == Some(me));
         let takes_over =
             |node| state.can_run(node, processor) && owned.clone().all(|(_, it)| !it.claim.bars(node, state.recorded));
         let is_served_elsewhere = !state.capable(live, processor) && state.sessions.keys().copied().any(takes_over);
-        let workers = remote.place(&processor.definition.name, owned.map(|(id, _)| *id).collect(), is_served_elsewhere);
-        let is_news = state.level >= FeatureLevel::WORKERS && live.workers(processor.id) != u32::from(workers);
-        is_news.then_some(Command::Announce(me, live.session, processor.id, workers))
+        let owned = owned.map(|(id, _)| *id).collect();
+        let mut placement = Placement { owned, is_served_elsewhere, ..Placement::default() };
+        for other in state.sessions.values().filter(|other| other.node != me) {
+            let announced = other.announced(processor.id);
+            // Below that level, the log does not say which workers are hung.
+            let is_known = state.level >= FeatureLevel::DEADLINES;
+            placement.is_responsive_elsewhere |= is_known && announced.has_responsive() && !other.draining;
+            placement.hung_elsewhere.extend(announced.overdue);
+        }
+        let own = remote.place(&processor.definition.name, placement);
+        if state.level >= FeatureLevel::DEADLINES {
+            let is_news = live.announced(processor.id) != own;
+            return is_news.then_some(Command::Workers(WorkerChange::Announce(me, live.session, processor.id, own)));
+        }
+        let is_news = state.level >= FeatureLevel::WORKERS && live.workers(processor.id) != u32::from(own.workers);
+        is_news.then_some(Command::Announce(me, live.session, processor.id, own.workers))
     };
     state.processors.values().filter(|it| it.definition.handler == Handler::Remote).filter_map(announcement).collect()
 }

@@ -24,6 +24,7 @@ use super::{
     coordinator_message::{CoordinatorMessage, SendError, SendResult},
     database_check::DatabaseCheck,
     handling::LatestReset,
+    hook_wait::{hook_wait, pass_on_hook, replay_age},
     progress_sender::{self, PendingProgress},
     routing::{Unrouted, route},
     runners::Runners,
@@ -33,7 +34,7 @@ use super::{
     takeover::KnownOwners,
     tick::Tick,
     timer::Timer,
-    watch::watch_log,
+    watch::{Subscription, watch_log},
     worker::WorkerActor,
 };
 use crate::{
@@ -53,8 +54,6 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// How long progress is collected after a change of the processor, for each sequence that is set aside here. Every
 /// change makes all of them be read again, so that changes have to be rarer the more there are.
 const TICK_PER_SEQUENCE: Duration = Duration::from_micros(8);
-/// The longest time that a hook waits for a program on one node.
-const HOOK_WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// See the [module](self).
 pub(super) struct CoordinatorActor;
@@ -86,6 +85,9 @@ pub(super) struct State {
     seen: Option<(LogIndex, SessionId, bool, bool)>,
     owners: KnownOwners,
     definition: Option<Arc<Definition>>,
+    subscription: Subscription,
+    /// The end of the events that the processor may have, as the coordinator knows it.
+    head: Position,
     ticking: Tick,
     /// Whether the progress of the last tick was routine.
     is_routine: bool,
@@ -120,7 +122,8 @@ impl Actor for CoordinatorActor {
         let mut row = StatusRow::new(&services.board, &arguments.name, "coordinator", Some("node"), services.wall());
         row.restarted(arguments.restarts, arguments.last_error.clone());
         let mut tasks = JoinSet::new();
-        tasks.spawn(watch_log(services.clone(), me, CoordinatorMessage::Refresh));
+        let subscription = Subscription::new(services, arguments.id);
+        tasks.spawn(watch_log(services.clone(), subscription.waker.clone(), me, CoordinatorMessage::Refresh));
         Ok(State {
             machine: Coordinator::new(arguments.id, arguments.runners.settings.bounds),
             arguments,
@@ -128,6 +131,8 @@ impl Actor for CoordinatorActor {
             seen: None,
             owners: KnownOwners::default(),
             definition: None,
+            subscription,
+            head: Position(0),
             ticking: Tick::default(),
             is_routine: false,
             tick: TICK,
@@ -161,12 +166,16 @@ impl Actor for CoordinatorActor {
                     Input::Tick => (state.ticking, state.tick) = (Tick::default(), TICK),
                     Input::Unnamed { cause, .. } => state.log_unnamed(cause),
                     Input::Block { from, to, .. } if from < to => state.unnamed = None,
+                    Input::Woken => state.refresh(&me).await,
                     _ => {}
                 }
                 state.step(&me, input).await;
             }
         }
         while state.tasks.try_join_next().is_some() {}
+        if let Some(events) = state.machine.foreign_events_wanted() {
+            state.subscription.wake_after(events);
+        }
         state.publish();
         Ok(())
     }
@@ -206,6 +215,7 @@ impl State {
     async fn refresh(&mut self, me: &ActorRef<CoordinatorMessage>) {
         let services = self.arguments.services.clone();
         let (node, id) = (services.me(), self.arguments.id);
+        self.subscription.mark_seen();
         let stopping = *services.stopping.borrow();
         let session = *services.session().borrow();
         let Some(session) = session else {
@@ -243,6 +253,7 @@ impl State {
             table.paused |= stopping;
             if self.definition.as_deref() != Some(&table.definition) {
                 self.definition = Some(Arc::new(table.definition.clone()));
+                self.subscription.select(&services, id, &table.definition);
                 self.update_runner(&table.definition);
             }
             self.reset = LatestReset::from(&table);
@@ -253,6 +264,7 @@ impl State {
         for owner in lost {
             services.metrics.takeover.observe(services.missed_for(owner).as_secs_f64());
         }
+        self.head = head;
         self.step(me, Input::Head(head)).await;
     }
 
@@ -356,6 +368,10 @@ impl State {
 
     fn read(&mut self, me: ActorRef<CoordinatorMessage>, from: Position, events_max: usize, segments: SegmentSet) {
         let Some(definition) = self.definition.clone() else { return };
+        let to = self.subscription.skip(from).min(self.head);
+        if to > from {
+            return drop(me.cast(CoordinatorMessage::Input(Input::Block { from, to, works: Vec::new() })));
+        }
         let (services, runner) = (self.arguments.services.clone(), self.arguments.runner.clone());
         self.tasks.spawn(async move {
             let block = services.cluster().events().block(definition.context, from, events_max, BLOCK_BYTES_MAX);
@@ -533,53 +549,8 @@ impl State {
     }
 }
 
-/// Returns how long a replay has waited for its hook.
-fn replay_age(services: &NodeServices, processor: ProcessorId) -> Duration {
-    let replay = |state: &Replicated| match state.resets.get(&processor) {
-        Some(pending) => Some(pending.resets.last()?.recorded),
-        None => Some(state.processors.get(&processor)?.replay.as_ref()?.started),
-    };
-    services.look(|state, _| replay(state)).map_or(Duration::ZERO, |started| services.wall().since(started))
-}
-
-/// Returns how long a hook waits for a program on one node, if the replay is as old as `age`. To pass the hook on adds
-/// to the log, so it becomes rarer the longer no program is connected to any node.
-fn hook_wait(age: Duration) -> Duration {
-    (age / 2).min(HOOK_WAIT_MAX)
-}
-
-/// Hands the segment whose owner runs a hook to the next node: no program that has the hook is connected to this one.
-async fn pass_on_hook(services: &NodeServices, processor: ProcessorId, session: SessionId, hook: &Hook) {
-    let node = services.me();
-    let to = services.look(|state, _| {
-        let mut nodes = state.sessions.keys().copied();
-        nodes.clone().find(|other| *other > node).or_else(|| nodes.next()).filter(|other| *other != node)
-    });
-    if to.is_some() {
-        let (segment, epoch, next, letters) = (hook.segment, hook.epoch, Position(0), Vec::new());
-        let hand_over = HandOver { node, session, processor, segment, epoch, next, to, letters };
-        // If this is refused, the hook waits for a program here.
-        let _ = services.propose(Command::HandOver(hand_over)).await;
-    }
-}
-
 /// Returns the previous owners of the segments that this node has taken over since the last call.
 fn taken_over(owners: &mut KnownOwners, state: &Replicated, processor: &Processor, node: NodeId) -> Vec<NodeId> {
     let now = processor.segments.iter().map(|(segment, share)| (*segment, share.claim.owner)).collect();
     owners.update(node, &now, |node| state.sessions.get(&node).map(|live| live.session))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_hook_without_a_program_is_passed_on_ever_more_rarely() {
-        let (mut age, mut times) = (Duration::ZERO, 0);
-        while age < Duration::from_secs(86_400) {
-            age += crate::runners::remote::CONNECT_WAIT + hook_wait(age);
-            times += 1;
-        }
-        assert!((280..320).contains(&times), "{times} times in a day");
-    }
 }

@@ -1,17 +1,20 @@
 //! Takes the verdicts of handlers, and prepares the events that they emit for the log: their ids, and the checks of an
 //! append.
 
+mod own_streams;
 mod positional_id;
+mod timers;
 
 use std::{sync::Arc, time::Duration};
 
 use evener_core::{
     append::{self, History, Request},
-    command::Right,
+    command::{Output, Right},
     event::Event,
     id::{ContextId, FeatureLevel, Position, ProcessorId, SessionId},
     letter::SequenceKey,
     limits::Limits,
+    unstored,
     version::split,
     worker::Fault,
 };
@@ -26,7 +29,7 @@ use super::NodeServices;
 use crate::{
     cloudevent,
     event::LogEvent,
-    handler::{Emitted, Host, LetterHost, NextLetter, Runner, Verdict, fault_of},
+    handler::{Emitted, Host, LetterHost, NextLetter, OwnStreams, Runner, TimerSink, Verdict, fault_of},
     metrics::HandlerMetrics,
     text::describe,
     trace::{self, TraceContext},
@@ -51,11 +54,22 @@ pub(super) struct HandlingNode {
     pub session: Option<SessionId>,
     /// Collects the events that fail in a run, which the worker's status may quote.
     pub failed: Option<Arc<Mutex<Vec<LogEvent>>>>,
+    pub timers: TimerSink,
+    pub own_streams: Option<Arc<OwnStreams>>,
+    /// The event whose emissions the log must have before a handler is called.
+    pub awaited: Option<unstored::Cause>,
 }
 
 impl Host for HandlingNode {
     async fn lease_held(&self) {
         self.services.ensure_session(self.session).await;
+    }
+
+    async fn may_begin(&self) -> bool {
+        match &self.awaited {
+            Some(cause) => Box::pin(self.becomes_settled(cause)).await,
+            None => true,
+        }
     }
 
     fn accept(&self, event: &LogEvent, replaying: bool, verdict: Verdict, emitted: &mut Emitted) -> Option<Fault> {
@@ -86,6 +100,22 @@ impl Host for HandlingNode {
         })
     }
 
+    fn deadline(&self) -> Option<Duration> {
+        self.services.look(|state, _| state.deadline(self.processor_id))
+    }
+
+    fn renews_claims(&self) -> bool {
+        self.services.look(|state, _| state.level >= FeatureLevel::DEADLINES)
+    }
+
+    fn timers(&self) -> TimerSink {
+        self.timers.clone()
+    }
+
+    fn own_streams(&self) -> Option<Arc<OwnStreams>> {
+        self.own_streams.clone()
+    }
+
     fn random(&self) -> u16 {
         self.services.random()
     }
@@ -113,15 +143,24 @@ impl HandlingNode {
     /// would refuse are a failure of the handler.
     fn emit(&self, event: &LogEvent, replaying: bool, verdict: Verdict, emitted: &mut Emitted) -> Verdict {
         let Verdict::Emitted { events } = verdict else { return verdict };
-        if replaying && !self.runner.emits_in_replay() {
+        let mut timers = self.timers.take(event.position);
+        if replaying {
+            // They would revive timers that have fired or were cancelled since.
+            timers.clear();
+        }
+        if replaying && (events.is_empty() || !self.runner.emits_in_replay()) {
             self.metrics.dropped_emits(events.len());
             return Verdict::Handled;
         }
         let (limits, level) = self.services.look(|state, _| (state.limits, state.level));
-        if level < FeatureLevel::PROCESSING {
+        let (what, needed) = if timers.is_empty() {
+            ("emitted events", FeatureLevel::PROCESSING)
+        } else {
+            ("timers", FeatureLevel::TIMERS)
+        };
+        if level < needed {
             return Verdict::unable(format!(
-                "the cluster is at feature level {level}, and emitted events need level {}: upgrade all members first",
-                FeatureLevel::PROCESSING
+                "the cluster is at feature level {level}, and {what} need level {needed}: upgrade all members first"
             ));
         }
         let Self { processor, version, component, .. } = self;
@@ -130,9 +169,12 @@ impl HandlingNode {
             Ok(events) => events,
             Err(cause) => return Verdict::retry(cause),
         };
+        if let Err(cause) = self.prepare_timers(&mut timers, &events, &cause, &limits) {
+            return Verdict::retry(cause);
+        }
         match self.unrecognized(events, event.position, level).map(|events| within(events, &limits)) {
             Ok(Ok(events)) => {
-                emitted.push((event.position, events));
+                emitted.push((event.position, Output { events, timers }));
                 Verdict::Handled
             }
             Ok(Err(cause)) => Verdict::retry(cause),
@@ -157,7 +199,7 @@ impl HandlingNode {
             events.iter_mut().for_each(|event| PositionalId::of(event, context, cause).assign(event));
             return Ok(events);
         }
-        let history = HistorySearch::new(reader, SHORT_CHECK_PROBES_MAX);
+        let history = HistorySearch::of(context, reader, SHORT_CHECK_PROBES_MAX);
         events.retain_mut(|event| {
             let id = PositionalId::of(event, context, cause);
             id.reconcile(event, level < CAUSE_IDS, |id| history.event_id(context, id))
@@ -209,7 +251,7 @@ fn within(events: Vec<Event>, limits: &Limits) -> Result<Vec<Event>, String> {
 /// Gives an emitted event the id that follows from the handled event, so that it is recognized if it is emitted again.
 /// The source is part of the id, so the default one is the same on every node. All versions of a processor give the
 /// same id: what the previous version has emitted is not emitted again.
-fn identify(event: &mut Event, cause: &Cause<'_>, number: usize) {
+fn identify(event: &mut Event, cause: &Cause<'_>, number: impl std::fmt::Display) {
     let Cause { processor, version, component, context, event: handled } = *cause;
     let processor = split(processor).0;
     if event.source.is_empty() {

@@ -22,7 +22,7 @@ use crate::{
     event::LogEvent,
     handler::{
         Delivery, EmittedEvents, Handlers, Host, LetterHost, Letters, NextLetter, OpenTransaction, Ran, Run, Runner,
-        SegmentCheckpoint, SequenceGuard, SequenceLocks,
+        SegmentCheckpoint, SequenceGuard, SequenceLocks, Timing,
     },
 };
 
@@ -80,7 +80,8 @@ impl Handling {
             checkpoint,
             stop: Arc::default(),
             run: None,
-            row_length: Arc::default(),
+            // The stall may be that of a batch with an event that hangs or ends its handler.
+            row_length: Arc::new(usize::from(settings.stalled.is_some()).into()),
             skips: Skips::default(),
             failures: Failures::new(&settings),
         }
@@ -88,7 +89,7 @@ impl Handling {
 
     /// Takes one input, records its reports in the checkpoint and for the log, and returns all its effects.
     pub fn step(&mut self, now: Moment, input: Input<Arc<LogEvent>>) -> Vec<Effect<Arc<LogEvent>>> {
-        if let Input::Ran { fault: Some(fault), .. } | Input::Tried { fault: Some(fault), .. } = &input
+        if let Input::Ran { fault: Some(fault), .. } | Input::Tried { fault: Some(fault), .. } = input.result()
             && fault.kind == FaultKind::Skip
         {
             self.skips.set_handler_cause(&fault.cause);
@@ -127,6 +128,8 @@ impl Handling {
     ) {
         self.stop = Arc::default();
         let (segment, epoch) = self.settings.claim.unwrap_or_default();
+        let timing = Timing::new(host.deadline());
+        let deliver = self.delivery(&host, Right::Claim(segment, epoch), self.settings.mask, None, timing.clone());
         let run = Run {
             host,
             runner,
@@ -135,12 +138,13 @@ impl Handling {
             on_error: self.settings.on_error,
             row_length: self.row_length.clone(),
             stop: self.stop.clone(),
-            deliver: self.delivery(Right::Claim(segment, epoch), self.settings.mask, None),
+            deliver,
+            timing,
         };
         self.run = Some(self.handlers.spawn(self.processor.clone(), segment, |timer| async move {
             let mut emitted = Vec::new();
             let Ran { handled, fault, later } = run.handle(&timer, works, attempt, &mut emitted).await;
-            answer(Input::Ran { handled, fault, later, emitted });
+            answer(marked(Input::Ran { handled, fault, later, emitted }, &run.timing, &run.host));
         }));
     }
 
@@ -168,12 +172,13 @@ impl Handling {
         first: NextLetter,
     ) -> impl Future<Output = Input<Arc<LogEvent>>> + Send + use<H> {
         let (handlers, processor) = (self.handlers.clone(), self.processor.clone());
-        let deliver = self.delivery(right, mask, Some(checkpoint));
-        let letters = Letters { host, handlers, runner, processor, right, deliver };
+        let timing = Timing::new(host.deadline());
+        let deliver = self.delivery(&host, right, mask, Some(checkpoint), timing.clone());
+        let letters = Letters { host, handlers, runner, processor, right, timing, deliver };
         async move {
             let mut emitted = Vec::new();
             let (positions, fault) = letters.handle(&sequence, first, &mut emitted).await;
-            Input::Tried { sequence, positions, fault, emitted }
+            marked(Input::Tried { sequence, positions, fault, emitted }, &letters.timing, &letters.host)
         }
     }
 
@@ -183,17 +188,20 @@ impl Handling {
     }
 
     /// `of_letters` is the checkpoint of events that are set aside.
-    fn delivery(
+    fn delivery<H: Host>(
         &self,
+        host: &H,
         right: Right,
         mask: u32,
         of_letters: Option<Arc<SegmentCheckpoint>>,
-    ) -> impl Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery + Send + Sync + use<> {
+        timing: Timing,
+    ) -> impl Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery + Send + Sync + use<H> {
+        let (timers, own_streams) = (host.timers(), host.own_streams());
         let ((segment, epoch), processor) = (right.claim(), self.processor.clone());
         let LatestReset { generation, context } = self.reset.clone();
         let is_set_aside = of_letters.is_some();
         let checkpoint = of_letters.unwrap_or_else(|| self.checkpoint.clone());
-        move |stored, attempt, replaying, guard| Delivery {
+        move |stored: Arc<LogEvent>, attempt, replaying, guard| Delivery {
             processor: processor.clone(),
             segment,
             mask,
@@ -204,11 +212,17 @@ impl Handling {
             replaying,
             generation,
             replay_context: context.clone().filter(|_| replaying),
+            emitted: EmittedEvents::new(timers.clone(), own_streams.as_ref().map(|all| all.of(&stored))),
             stored,
-            emitted: EmittedEvents::default(),
             checkpoint: checkpoint.clone(),
             transaction: OpenTransaction::default(),
             guard,
+            timing: timing.clone(),
         }
     }
+}
+
+/// Returns the result of a run or a try, marked if one of its handlers may still run.
+fn marked<T>(result: Input<T>, timing: &Timing, host: &impl Host) -> Input<T> {
+    if timing.is_abandoned() && host.renews_claims() { Input::Abandoned(Box::new(result)) } else { result }
 }

@@ -20,6 +20,7 @@ mod database_check;
 mod emitter;
 pub mod failures;
 pub mod handling;
+mod hook_wait;
 mod limits;
 mod progress_sender;
 mod reading;

@@ -173,16 +173,22 @@ async fn emit(
     emissions: Vec<Emission>,
 ) -> SendResult {
     let (node, mut segments, mut emits) = (services.me(), Vec::new(), Vec::new());
-    for Emission { handled, events } in emissions {
+    for Emission { handled, output } in emissions {
         segments.push(handled.segment());
-        let append = Append { events, ..Append::default() };
-        emits.push(Emit { node, session, processor, handled, append });
+        let append = Append { events: output.events, ..Append::default() };
+        emits.push((Emit { node, session, processor, handled, append }, output.timers));
     }
     match services.emit(context, emits).await {
         Ok(outcomes) => emits_result(processor, &segments, &outcomes),
+        Err(Error { why: Some(why), .. }) if matches!(*why, RefusalReason::Limit(_)) => {
+            Err(SendError::Refused(describe::refusal_reason(&why)))
+        }
         Err(error)
             if error.class == Class::Invalid
-                || matches!(error.reason, Some(ErrorReason::DiskReserve | ErrorReason::Damaged)) =>
+                || matches!(
+                    error.reason,
+                    Some(ErrorReason::DiskReserve | ErrorReason::Damaged | ErrorReason::Clocks)
+                ) =>
         {
             let cause = error.refusal.as_deref().map_or(error.message, describe::refusal);
             Err(SendError::Refused(cause))

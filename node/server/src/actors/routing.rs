@@ -5,7 +5,7 @@ use std::sync::Arc;
 use evener_core::{
     criteria::Matcher, id::Position, processor::Definition, segment::SegmentSet, sequence::Sequencing, worker::Work,
 };
-use evener_store::events::{Block, EventParts};
+use evener_store::events::Block;
 
 use super::{NodeServices, services::error_chain};
 use crate::{
@@ -57,7 +57,7 @@ pub(super) async fn route(
         let position = Position(from.0 + nth as u64);
         let broken = |source| error_chain(&event.unreadable(position, source));
         let event_at = |nth| block.event(nth).map_err(|error| error_chain(&error));
-        let EventParts { kind, stream, key, .. } = event.parts().map_err(broken)?;
+        let (kind, stream, key) = event.names().map_err(broken)?;
         let tags = if has_tags { event.tags().map_err(broken)? } else { Vec::new() };
         if !criteria.matches(kind, &tags) || (position < stubs_from && event.is_erased()) {
             continue;
@@ -73,7 +73,7 @@ pub(super) async fn route(
             }
             let hash = match policy.name_by(key, stream) {
                 Some(name) => component.hash(name),
-                None => component.hash(&policy.name(&event_at(nth)?.event)),
+                None => component.hash(&policy.name_of(&event.content().map_err(broken)?)),
             };
             if segments.find(hash).is_some() {
                 works.push(Work { position, hash, replaying: false, event: event_at(nth)? });

@@ -12,6 +12,7 @@ use evener_core::{
     segment::Segment,
     state::State,
     time::{Moment, Timestamp},
+    unstored::Unstored,
 };
 use evener_store::{
     EventReader,
@@ -58,6 +59,8 @@ pub struct NodeServices {
     fetches: Semaphore,
     started: Instant,
     rng: Mutex<SmallRng>,
+    /// What process managers wait for. It outlasts a worker that is started again under the same claim.
+    pub(super) unstored: Mutex<Unstored>,
 }
 
 impl NodeServices {
@@ -83,6 +86,7 @@ impl NodeServices {
             fetches: Semaphore::new(DOWNLOADS_MAX / 4),
             started: Instant::now(),
             rng: Mutex::new(SmallRng::seed_from_u64(seed)),
+            unstored: Mutex::default(),
         }
     }
 
@@ -233,7 +237,11 @@ impl NodeServices {
     /// # Errors
     ///
     /// If they were refused or an outcome is unknown.
-    pub async fn emit(&self, context: ContextId, emits: Vec<Emit>) -> Result<Vec<Outcome>, evener_cluster::Error> {
+    pub async fn emit(
+        &self,
+        context: ContextId,
+        emits: Vec<(Emit, Vec<evener_core::timer::TimerChange>)>,
+    ) -> Result<Vec<Outcome>, evener_cluster::Error> {
         self.cluster.emit(context, emits).await
     }
 

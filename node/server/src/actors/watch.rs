@@ -3,8 +3,14 @@
 
 use std::sync::Arc;
 
+use evener_cluster::Watcher;
+use evener_core::{
+    id::{Position, ProcessorId},
+    interest::Interest,
+    processor::Definition,
+};
 use ractor::ActorRef;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::NodeServices;
 
@@ -51,22 +57,69 @@ pub(super) async fn watch_as_leader<M: ractor::Message>(
     watch(me, look, seen, moved).await;
 }
 
-/// Casts `look` whenever the log or the session changes, the node stops, or a client waits for progress.
+/// Casts `look` whenever `waker` is notified, the session changes, the node stops, or a client waits for progress.
 pub(super) async fn watch_log<M: ractor::Message>(
     services: Arc<NodeServices>,
+    waker: Arc<Notify>,
     me: ActorRef<M>,
     look: fn(OwnedSemaphorePermit) -> M,
 ) {
-    let seen = (services.applied(), services.session(), services.stopping.subscribe(), services.cluster().awaited());
-    let (mut applied, mut session, mut stopping, mut awaited) = seen.clone();
-    let seen = move || (seen.0.borrow().index, *seen.1.borrow(), *seen.2.borrow(), *seen.3.borrow());
-    let moved = async move || {
+    let (mut session, mut stopping) = (services.session(), services.stopping.subscribe());
+    let (mut awaited, credit) = (services.cluster().awaited(), Arc::new(Semaphore::new(1)));
+    while let Ok(permit) = credit.clone().acquire_owned().await
+        && me.cast(look(permit)).is_ok()
+    {
+        // The senders belong to the services.
         tokio::select! {
-            moved = applied.changed() => moved.is_ok(),
-            moved = session.changed() => moved.is_ok(),
-            moved = stopping.changed() => moved.is_ok(),
-            moved = awaited.changed() => moved.is_ok(),
+            () = waker.notified() => {}
+            _ = session.changed() => {}
+            _ = stopping.changed() => {}
+            _ = awaited.changed() => {}
         }
-    };
-    watch(me, look, seen, moved).await;
+    }
+}
+
+/// What a coordinator waits for in the log: its processor, its events, and now and then the head.
+pub(super) struct Subscription {
+    pub waker: Arc<Notify>,
+    watcher: Watcher,
+    /// The head when the coordinator last looked at the state.
+    seen: Position,
+    alarm: Option<Position>,
+}
+
+impl Subscription {
+    /// Subscribes to the changes of a processor whose events are not known yet.
+    pub(super) fn new(services: &NodeServices, processor: ProcessorId) -> Self {
+        let waker = Arc::new(Notify::new());
+        let watcher = services.cluster().watch(Interest::default().and_processor(processor), waker.clone());
+        Self { waker, watcher, seen: Position(0), alarm: None }
+    }
+
+    /// Subscribes to the events of this definition.
+    pub(super) fn select(&mut self, services: &NodeServices, processor: ProcessorId, definition: &Definition) {
+        let interest = Interest::in_events(definition.context, &definition.criteria, None).and_processor(processor);
+        (self.watcher, self.alarm) = (services.cluster().watch(interest, self.waker.clone()), None);
+        self.mark_seen();
+        // Entries since the last look at the state were looked up for the former watcher.
+        self.waker.notify_one();
+    }
+
+    /// Notes that the coordinator is about to look at the state.
+    pub(super) fn mark_seen(&mut self) {
+        self.seen = self.watcher.head();
+    }
+
+    /// Wakes the coordinator once this many events follow those that it has seen.
+    pub(super) fn wake_after(&mut self, events: u64) {
+        let head = Position(self.seen.0.saturating_add(events));
+        if self.alarm.replace(head) != Some(head) {
+            self.watcher.notify_at(head);
+        }
+    }
+
+    /// Returns the position at which to continue instead of `from`, because no event in between matches.
+    pub(super) fn skip(&self, from: Position) -> Position {
+        self.watcher.skip(from)
+    }
 }

@@ -136,7 +136,8 @@ impl Actor for WorkerActor {
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
         let now = state.arguments.services.now();
-        let failed = matches!(input, Input::Ran { fault: Some(_), .. }).then(|| take(&mut *state.failed.lock()));
+        let failed =
+            matches!(input.result(), Input::Ran { fault: Some(_), .. }).then(|| take(&mut *state.failed.lock()));
         for effect in state.handling.step(now, input) {
             state.perform(&me, effect);
         }
@@ -163,16 +164,16 @@ impl State {
         let me = me.clone();
         let answer = move |input| drop(me.cast(input));
         match effect {
-            Effect::Run { works, attempt } => {
+            Effect::Run { mut works, attempt } => {
                 let (component, _) = self.arguments.sequencing.component_of(self.arguments.settings.segment());
-                let (runner, host) = self.host(component);
+                let (runner, mut host) = self.host(component, None);
                 self.failed.lock().clear();
-                self.handling.run(
-                    (runner, HandlingNode { failed: Some(self.failed.clone()), ..host }),
-                    works,
-                    attempt,
-                    answer,
-                );
+                host.failed = Some(self.failed.clone());
+                let record = host.order_run(self.arguments.settings.claim.unwrap_or_default(), &mut works);
+                self.handling.run((runner, host), works, attempt, move |ran| {
+                    record.into_iter().for_each(|record| record(&ran));
+                    answer(ran);
+                });
             }
             Effect::StopRun => self.handling.stop_run(),
             Effect::Try { sequence, position, attempt, right, mask, replaying } => {
@@ -180,7 +181,8 @@ impl State {
                     self.lent.insert(right.claim().0);
                 }
                 let checkpoint = self.checkpoint_of_letters(&sequence, right, mask);
-                let (host, first) = (self.host(sequence.component), NextLetter { position, attempt, replaying });
+                let host = self.host(sequence.component, Some(&sequence.name));
+                let first = NextLetter { position, attempt, replaying };
                 self.tasks.spawn(self.handling.try_letters(host, right, mask, checkpoint, sequence, first).map(answer));
             }
             Effect::List { sequence, from, last } => {
@@ -238,15 +240,15 @@ impl State {
         let _ = self.arguments.coordinator.cast(CoordinatorMessage::Input(input));
     }
 
-    /// Returns what runs the handlers of a component.
-    fn host(&self, component: ComponentId) -> (Arc<dyn Runner>, HandlingNode) {
+    /// Returns what runs the handlers of a component: for its segment, or for the letters of a sequence.
+    fn host(&self, component: ComponentId, sequence: Option<&str>) -> (Arc<dyn Runner>, HandlingNode) {
         let Arguments { services, processor, version, runner, sequencing, .. } = &self.arguments;
-        let component = sequencing.component_name(component);
+        let (policy, component) = (sequencing.of_component(component), sequencing.component_name(component));
         let runner = match component {
             None => runner.clone(),
             Some(name) => runner.component(name).unwrap_or_else(|| Arc::new(MissingComponent)),
         };
-        let host = HandlingNode {
+        let mut host = HandlingNode {
             component: component.unwrap_or_default().to_owned(),
             services: services.clone(),
             processor: processor.clone(),
@@ -257,7 +259,11 @@ impl State {
             metrics: self.handler_metrics.clone(),
             session: *services.session().borrow(),
             failed: None,
+            timers: crate::handler::TimerSink::open(),
+            own_streams: None,
+            awaited: None,
         };
+        host.name_own_streams(policy, sequence);
         (host.runner.clone(), host)
     }
 

@@ -49,7 +49,7 @@ const CHECKED_BYTES_IN_BUCKET: u64 = 64 << 20;
 
 /// The bytes at the end of a backup that are compared with the cluster's log. This exceeds the longest entry, so it
 /// includes an entry's timestamp, which differs between histories.
-const COMPARED_BYTES: usize = 2 << 20;
+const COMPARED_BYTES: usize = 6 << 20;
 
 /// What a backup is written to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -39,13 +39,13 @@ impl Engine {
 
     /// Appends events that Evener itself reports, which have their ids.
     pub(super) async fn append_own(&self, request: &Request) -> Answer {
-        self.answer(Instant::now(), request, self.cluster().append(request).await)
+        self.answer_append(Instant::now(), request, self.cluster().append(request).await)
     }
 
     /// Returns whether an append needs none of the checks that [`Self::start_append`] leaves out.
     #[doc(hidden)]
     pub fn can_start_append(&self, request: &Request) -> bool {
-        request.context != ContextId::SYSTEM && !self.may_have_former_source(request) && !self.has_early_stubs(request)
+        !is_reserved(request.context) && !self.may_have_former_source(request) && !self.has_early_stubs(request)
     }
 
     /// Returns whether an append has stubs, which some members may still take for events.
@@ -75,7 +75,7 @@ impl Engine {
                         Ok(appended) => Ok(appended),
                         Err(error) => Box::pin(self.unless_other_trace(&unfinished.request, error)).await,
                     };
-                    let answer = self.answer(begun, &unfinished.request, answer);
+                    let answer = self.answer_append(begun, &unfinished.request, answer);
                     answer.map_err(|error| Box::new((unfinished.request, error)))
                 }
             }
@@ -83,10 +83,7 @@ impl Engine {
     }
 
     async fn append_identified(&self, request: &Request<impl EventContent + Clone>) -> Answer {
-        if request.context == ContextId::SYSTEM {
-            self.metrics().refused.inc();
-            return Err(ApiError::new(&codes::SYSTEM_CONTEXT, "only Evener appends to the context `system`"));
-        }
+        self.check_appendable(request.context)?;
         cloudevent::check_has_events(request)?;
         if self.has_early_stubs(request) {
             Box::pin(self.check_can_erase()).await?;
@@ -96,7 +93,7 @@ impl Engine {
             return Box::pin(async move {
                 match self.with_stored_source(request.owned()).await {
                     Ok(request) => self.append_checked(begun, &request).await,
-                    Err(error) => self.answer(begun, request, Err(error)),
+                    Err(error) => self.answer_append(begun, request, Err(error)),
                 }
             })
             .await;
@@ -104,16 +101,25 @@ impl Engine {
         self.append_checked(begun, request).await
     }
 
+    pub(super) fn check_appendable(&self, context: ContextId) -> Result<(), ApiError> {
+        if !is_reserved(context) {
+            return Ok(());
+        }
+        self.metrics().refused.inc();
+        let name = if context == ContextId::SYSTEM { "system" } else { evener_core::timer::record::CONTEXT };
+        Err(ApiError::new(&codes::SYSTEM_CONTEXT, format!("only Evener appends to the context `{name}`")))
+    }
+
     async fn append_checked(&self, begun: Instant, request: &Request<impl EventContent + Clone>) -> Answer {
         let answer = match self.cluster().append(request).await {
             Ok(appended) => Ok(appended),
             Err(error) => Box::pin(self.unless_other_trace(request, error)).await,
         };
-        self.answer(begun, request, answer)
+        self.answer_append(begun, request, answer)
     }
 
     /// Counts the answer of the cluster in the metrics, and returns it as clients get it.
-    fn answer(
+    pub(super) fn answer_append(
         &self,
         begun: Instant,
         request: &Request<impl EventContent>,
@@ -133,6 +139,10 @@ impl Engine {
         }
         appended
     }
+}
+
+const fn is_reserved(context: ContextId) -> bool {
+    matches!(context, ContextId::SYSTEM | ContextId::TIMERS)
 }
 
 /// Returns the source and id that the sender gave to each event.

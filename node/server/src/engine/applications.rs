@@ -2,6 +2,7 @@
 //! shows and changes them.
 
 mod changes;
+mod choice;
 mod findings;
 mod host;
 mod orders;

@@ -35,7 +35,7 @@ pub(crate) fn roles_of(state: &State, token: Option<&AccessToken>, names: impl I
         let is_visible = [Role::Observe, Role::Read].into_iter().any(|role| permits(state, &grant, role, scope));
         is_visible.then(|| (name.to_owned(), roles(scope)))
     };
-    let contexts = state.contexts.values().map(|context| &context.name);
+    let contexts = state.listed_contexts().map(|(_, context)| &context.name);
     let processors = state.processors.values().map(|processor| state.address(processor));
     let processors = processors.chain(names.filter(|name| context_of(state, name).is_some()));
     Literal::<CallerRoles> {

@@ -1,6 +1,7 @@
 //! Changes. Each is one command with an operation id, and is answered within two seconds with its outcome or with what
 //! it is waiting for.
 
+mod attached;
 mod change_log;
 mod dead_letters;
 mod edit;
@@ -10,7 +11,8 @@ mod members;
 mod position_at;
 mod promote;
 mod reset;
-mod stubs;
+
+use std::time::Duration;
 
 use evener_core::{
     command::{self, Command, LetterChange, Operate, Outcome, RefusalReason},
@@ -94,11 +96,11 @@ impl Done {
 }
 
 /// Converts a change to its command and performs it.
-async fn make(engine: &Engine, MakeChange { change, reset }: &MakeChange) -> Result<Done, ApiError> {
+async fn make(engine: &Engine, MakeChange { change, reset, deadline }: &MakeChange) -> Result<Done, ApiError> {
     use command::Change as To;
     let command = match change.what.clone() {
-        What::Create(request) => return create(engine, *request, change).await,
-        What::EditProcessor(name, edit) => return edit::edit_processor(engine, name, edit, change).await,
+        What::Create(request) => return create(engine, *request, *deadline, change).await,
+        What::EditProcessor(name, edit) => return edit::edit_processor(engine, name, edit, *deadline, change).await,
         What::Promote(name, promotion) => return promote::promote(engine, name, promotion, change).await,
         What::Delete(name) => To::Delete(name),
         What::Pause(name) => To::Pause(name, true),
@@ -192,9 +194,19 @@ fn scale_between(min: Option<u32>, max: Option<u32>) -> Result<Option<Scale>, Ap
 
 /// Proposes a change and waits briefly for it to take effect.
 pub(super) async fn perform(engine: &Engine, command: command::Change, change: &Change) -> Result<Done, ApiError> {
+    perform_with(engine, command, None, change).await
+}
+
+/// Does what [`perform`] does, with a command that follows in the same entry.
+async fn perform_with(
+    engine: &Engine,
+    command: command::Change,
+    attached: Option<Command>,
+    change: &Change,
+) -> Result<Done, ApiError> {
     if change.dry_run {
         command.may_be_proposed()?;
-        stubs::of_creation(engine, &command, change).await?;
+        attached::stubs(engine, &command, change).await?;
         if let Some(first) = repeated(engine, &command, change) {
             let first = first?;
             return Ok(reached(engine, change.operation).await.map_or(first, Done::waiting));
@@ -204,7 +216,7 @@ pub(super) async fn perform(engine: &Engine, command: command::Change, change: &
         let losses = if done.changed == Some(0) { Vec::new() } else { losses::of(&engine.cluster().state(), &command) };
         return Ok(Done { losses, ..done });
     }
-    let done = decide(engine, command, change).await?;
+    let done = decide_with(engine, command, attached, change).await?;
     Ok(reached(engine, change.operation).await.map_or(done, Done::waiting))
 }
 
@@ -232,11 +244,20 @@ fn trial(what: &What, touched: u64) -> String {
 
 /// Proposes a change.
 pub(super) async fn decide(engine: &Engine, command: command::Change, change: &Change) -> Result<Done, ApiError> {
-    let (said, stubs) = (said(&command), stubs::of_creation(engine, &command, change).await?);
+    decide_with(engine, command, None, change).await
+}
+
+async fn decide_with(
+    engine: &Engine,
+    command: command::Change,
+    attached: Option<Command>,
+    change: &Change,
+) -> Result<Done, ApiError> {
+    let (said, stubs) = (said(&command), attached::stubs(engine, &command, change).await?);
     let Change { operation, ref principal, ref reason, .. } = *change;
     let (principal, reason) = (principal.clone(), reason.clone());
     let operate = Operate { operation, principal, reason, change: command };
-    let commands: Vec<_> = [Command::Operate(operate.clone())].into_iter().chain(stubs).collect();
+    let commands: Vec<_> = [Command::Operate(operate.clone())].into_iter().chain(stubs).chain(attached).collect();
     let mut outcome = propose_together(engine, &commands).await?;
     // A change that lets the server choose the node may be repeated on another server, which has not applied the first
     // attempt and chooses a different node. The log rejects that; repeat the first choice.
@@ -384,7 +405,12 @@ fn may_run(engine: &Engine, processor: &str, handler: &Handler) -> Result<(), Ap
     Ok(())
 }
 
-async fn create(engine: &Engine, request: CreateRequest, change: &Change) -> Result<Done, ApiError> {
+async fn create(
+    engine: &Engine,
+    request: CreateRequest,
+    deadline: Option<Duration>,
+    change: &Change,
+) -> Result<Done, ApiError> {
     let CreateRequest { mut definition, start_time, promote, .. } = request;
     may_run(engine, &definition.name, &definition.handler)?;
     let known = engine.cluster().state().defined(&definition.name).is_some();
@@ -395,7 +421,9 @@ async fn create(engine: &Engine, request: CreateRequest, change: &Change) -> Res
         definition.start = Start::At(position_at(engine, definition.context, time).await?);
     }
     let name = definition.name.clone();
-    let done = perform(engine, command::Change::Create(definition.into()), change).await?;
+    let command = command::Change::Create(definition.into());
+    let deadline = attached::deadline(engine, &command, change, deadline).await?;
+    let done = perform_with(engine, command, deadline, change).await?;
     if promote && !change.dry_run { promote::after_creation(engine, &name, change, done).await } else { Ok(done) }
 }
 

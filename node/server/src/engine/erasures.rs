@@ -98,7 +98,8 @@ impl Engine {
         self.wait_for_level(FeatureLevel::ERASURE, "knows no erasures or stubs").await
     }
 
-    async fn wait_for_level(&self, level: FeatureLevel, older: &str) -> Result<(), ApiError> {
+    /// Waits briefly until the cluster has a feature level, without which an `older` member would go wrong.
+    pub(super) async fn wait_for_level(&self, level: FeatureLevel, older: &str) -> Result<(), ApiError> {
         // The level rises a moment after the last member is upgraded.
         let upgraded = async {
             while self.cluster().state().level < level {

@@ -66,7 +66,12 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
     // An event has not waited for this processor since before it was created or reset.
     let running = now.since(known.replay.as_ref().map_or(known.created, |replay| replay.started));
     let time_at = |front, position| monitor.standstills.time_at((known.id, known.generation, front, position));
-    let stood = |segment: &Segment| time_at(Front::Token, Position(segment.token));
+    // A segment is shown as it will be after a pending reset.
+    let stood = |segment: &Segment| {
+        let present = known.segments.get(&SegmentId(segment.id)).map(|share| time_at(Front::Token, share.token.low()));
+        time_at(Front::Token, Position(segment.token)).max(present.unwrap_or_default())
+    };
+    let is_resetting = state.resets.contains_key(&known.id);
     let full = state.full_nodes();
     let unassignable = |id| why_unassignable(state, known, known.segments.get(&SegmentId(id))?, &full);
     let wait = |segment: &Segment| {
@@ -74,6 +79,7 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
         let stall = known.segments.get(&SegmentId(segment.id)).and_then(|share| share.stalled.as_ref());
         let is_tagged = stall.is_some_and(|stall| stall.failure.cause.starts_with(BEYOND_HEAD_TAG));
         match (segment.state.as_str(), segment.waits_with) {
+            ("caught-up", _) if is_resetting && stood(segment) > monitor.settings.lag_max => Wait::Handler,
             ("caught-up", _) => Wait::Events,
             ("paused", _) => Wait::Resume,
             ("replaced", _) => Wait::Replaced,
@@ -111,6 +117,7 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
         retrying_time: retried().map(failing).max().unwrap_or_default(),
         segments: shown.segments.iter().map(segment).collect(),
         is_throttled: known.rate.is_some(),
+        has_hung_worker: state.sessions.values().any(|session| !session.announced(known.id).overdue.is_empty()),
         dead,
         ..facts
     }

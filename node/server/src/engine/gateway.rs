@@ -26,8 +26,39 @@ pub trait Gateway: Send + Sync {
     /// Has the instances of a processor carry out an instruction.
     fn instruct<'a>(&'a self, processor: &'a str, instruction: Instruction) -> BoxFuture<'a, Result<(), String>>;
 
+    /// Returns the number of connected instances.
+    fn instances(&self) -> usize {
+        0
+    }
+
+    /// Returns the calls that it has recently refused, and whose failure their applications may not show.
+    fn refused_calls(&self) -> Vec<RefusedCall> {
+        Vec::new()
+    }
+
     /// Waits, for a bounded time, until the applications no longer need this node.
     fn drain(&self) -> BoxFuture<'_, ()>;
+}
+
+/// A call of an application that was refused.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RefusedCall {
+    /// The name of the application; empty if it has given none.
+    pub application: String,
+    /// What it has called.
+    pub call: String,
+    /// Why that has failed.
+    pub why: String,
+}
+
+/// A node's claim to be the [host](evener_core::host) during a session.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Claim {
+    pub session: SessionId,
+    /// Whether it is the host, and no longer a candidate.
+    pub is_confirmed: bool,
 }
 
 /// A processor that runs in an application.
@@ -124,6 +155,9 @@ pub(crate) struct Order {
 pub(crate) struct GatewayReport {
     /// The address of its gateway, if it has one.
     pub address: Option<String>,
+    pub claim: Option<Claim>,
+    pub instances: usize,
+    pub refused_calls: Vec<RefusedCall>,
     pub processors: Vec<ReportedProcessor>,
     /// The orders that it has carried out, oldest first.
     pub operations: VecDeque<Operation>,
@@ -136,6 +170,9 @@ pub(crate) struct GatewayReport {
 pub(super) struct GatewayState {
     /// Its address and its gateway.
     pub own: OnceLock<(String, Arc<dyn Gateway>)>,
+    pub claim: Mutex<Option<Claim>>,
+    /// Another node that is the host, and its session.
+    pub host: Mutex<Option<(SessionId, super::Host)>>,
     /// The addresses that members have reported during their current sessions.
     pub addresses: Mutex<BTreeMap<SessionId, Option<String>>>,
     /// The sessions in which members have shown that they have no gateway.
@@ -153,6 +190,8 @@ impl GatewayState {
             self.own.get().map(|(address, gateway)| (Some(address.clone()), gateway.processors())).unwrap_or_default();
         let operations = self.operations.lock().clone();
         let orders = self.orders.lock().iter().filter_map(|it| it.upgrade().map(Arc::unwrap_or_clone)).collect();
-        GatewayReport { address, processors, operations, orders }
+        let (instances, refused_calls) =
+            self.own.get().map(|(_, gateway)| (gateway.instances(), gateway.refused_calls())).unwrap_or_default();
+        GatewayReport { address, claim: *self.claim.lock(), instances, refused_calls, processors, operations, orders }
     }
 }

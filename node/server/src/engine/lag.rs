@@ -103,7 +103,9 @@ pub(super) async fn processor(
         });
         let as_new = known.replay.as_ref().filter(|replay| replay.as_new);
         let as_new = as_new.map(|_| "its replay delivers the events as new".to_owned());
-        let notes = [versions::note(&state, known), rate, scale, reset_waits_for(&state, known.id), as_new];
+        let is_hung = state.sessions.values().any(|session| !session.announced(known.id).overdue.is_empty());
+        let hung = is_hung.then(|| "a worker has missed a deadline: `evener cluster status` names it".to_owned());
+        let notes = [versions::note(&state, known), hung, rate, scale, reset_waits_for(&state, known.id), as_new];
         let notes: Vec<String> = notes.into_iter().flatten().collect();
         let names = (state.address(known), (!notes.is_empty()).then(|| notes.join("; ")));
         (names, (light, aside, room), segments, state.head(known.definition.context))
@@ -160,8 +162,13 @@ fn definition_shown(engine: &Engine, definition: &Definition) -> Value {
     let fields = Fields::from(definition).masked();
     let state = engine.cluster().state();
     let context = fields.context.is_some().then(|| state.context_name(definition.context));
-    let stubs = state.defined(&definition.name).is_some_and(|known| state.storage.stub_readers.contains(&known.id));
-    serde_json::to_value(Fields { context, stubs, ..fields }).expect("a definition is plain values")
+    let id = state.defined(&definition.name).map(|known| known.id);
+    let stubs = id.is_some_and(|id| state.storage.stub_readers.contains(&id));
+    let mut shown = serde_json::to_value(Fields { context, stubs, ..fields }).expect("a definition is plain values");
+    if let Some((name, value)) = crate::model::deadline::field(id.and_then(|id| state.deadline(id))) {
+        shown[name] = value;
+    }
+    shown
 }
 
 /// Returns the nodes whose programs request another number of segments than a processor has, by name.
@@ -249,12 +256,13 @@ fn segment(
         segment.attempt = Some(stall.failure.attempt);
         segment.retry_at = (!stall.failure.last).then(|| now.due_text(stall.recorded.after(stall.failure.wait())));
         segment.waits_with = Some(stall.position.0);
-        let (position, cause, name) = (stall.position, &stall.failure.cause, state.address(processor));
+        let (position, name, id) = (stall.position, state.address(processor), share.segment.id);
+        let cause = stall.failure.cause.lines().next().unwrap_or_default();
         segment.reason = Some(match processor.definition.on_error {
             OnError::Stop => format!(
                 "the event at position {position} blocks it until that is handled: {cause}; fix the cause, make the \
                  handler return `skip` or `set-aside` for such events, or skip this one: `evener processor skip-event \
-                 {name} --segment N`"
+                 {name} --segment {id}`"
             ),
             OnError::SetAside | OnError::Skip => {
                 format!("it is waiting at the event at position {position} until its handler can be called: {cause}")
@@ -325,7 +333,8 @@ fn show_set_aside(
         more => format!(" (and {more} more in this segment)"),
     };
     let limit = near_limit(state, processor).map(|near| format!("; {near}")).unwrap_or_default();
-    segment.reason = Some(format!("the sequence {name} is set aside{more}: {}{limit}", aside.cause));
+    let cause = aside.cause.lines().next().unwrap_or_default();
+    segment.reason = Some(format!("the sequence {name} is set aside{more}: {cause}{limit}"));
 }
 
 /// Returns what a processor has set aside of what it may.

@@ -234,7 +234,7 @@ impl Engine {
     }
 
     /// Converts an error of the cluster to one for clients, with the leader's HTTP address.
-    pub(super) fn api_error(&self, error: evener_cluster::Error) -> ApiError {
+    pub(crate) fn api_error(&self, error: evener_cluster::Error) -> ApiError {
         let leader =
             error.leader.and_then(|leader| self.cluster().state().members.get(&leader).map(|m| m.http.clone()));
         ApiError::from(error).leader(leader)

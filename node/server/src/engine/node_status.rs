@@ -228,7 +228,7 @@ pub(super) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId, Arc<Report
 
 /// Lists the contexts by name.
 pub(super) fn contexts(state: &State) -> Vec<Context> {
-    let mut contexts: Vec<_> = state.contexts.iter().collect();
+    let mut contexts: Vec<_> = state.listed_contexts().collect();
     contexts.sort_unstable_by_key(|(_, context)| &context.name);
     let contexts = contexts.into_iter().map(|(id, context)| {
         let processors = state.processors.values().filter(|processor| processor.definition.context == *id);

@@ -93,12 +93,15 @@ async fn overview(engine: &Engine) -> Overview {
     }
     let up = members.iter().filter(|member| member.votes && member.is_up()).count() as u64;
     let ((retaining, held), unswept) = (retaining(engine).await, unswept(engine, &members));
+    let timers = engine.timer_summary();
     let facts = Facts {
         storage: engine.storage_facts(&nodes),
         trouble: status.trouble,
         unswept,
         retaining,
         held,
+        overdue: engine.overdue_timers(),
+        has_paused_timers: timers.paused,
         log_ahead: engine.cluster().log_time_ahead(),
         members,
         processors: processors.iter().map(|it| facts::of_processor(engine, it, &owners)).collect(),
@@ -108,7 +111,8 @@ async fn overview(engine: &Engine) -> Overview {
     };
     let mut assessment = health::assess(&facts, &monitor.thresholds());
     if facts.trouble.is_none() {
-        applications::add_findings(&mut assessment, &of_applications, &monitor.thresholds());
+        let calls = reports.values().filter_map(|it| it.gateway()).flat_map(|it| &it.refused_calls).collect();
+        applications::add_findings(&mut assessment, &of_applications, &calls, &monitor.thresholds());
     }
     processors.extend(of_applications.into_iter().map(|(_, shown)| shown));
     Literal::<Overview> {
@@ -124,6 +128,7 @@ async fn overview(engine: &Engine) -> Overview {
         nodes,
         workers,
         bridges,
+        timers,
         samples: monitor.samples(),
     }
     .build()

@@ -3,14 +3,15 @@
 mod first_at;
 pub(super) mod snapshot;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use evener_cluster::SearchPhase;
+use evener_cluster::{Error, SearchPhase, Watcher};
 use evener_core::{
     command::RefusalReason,
     criteria::Criteria,
     erasure::retention::TimeResets,
     id::{ContextId, FeatureLevel, Position},
+    interest::Interest,
     limits::Measured,
     reason::NotFound,
     time::Timestamp,
@@ -19,7 +20,7 @@ use evener_store::{
     EventReader,
     events::{self, PackedEvents, Query, ReadError},
 };
-use tokio::time::timeout;
+use tokio::{sync::Notify, time::timeout};
 
 pub(super) use self::first_at::first_at;
 use super::{leader, local::Engine};
@@ -68,7 +69,7 @@ async fn within_times(engine: &Engine, read: &Read) -> Result<Read, ApiError> {
 /// Returns up to which position of a source appends were made, as everything acknowledged before has it.
 pub(super) async fn tracked(engine: &Engine, context: ContextId, source: String) -> Result<Tracked, ApiError> {
     fresh(engine).await?;
-    match engine.cluster().state().contexts.get(&context) {
+    match engine.cluster().state().listed_context(context) {
         Some(context) => Ok(Tracked { position: context.tracked.position(&source), source }),
         None => Err(RefusalReason::NotFound(NotFound::Context(context)).into()),
     }
@@ -87,12 +88,14 @@ pub(super) async fn fresh(engine: &Engine) -> Result<(), ApiError> {
 }
 
 /// Returns a page of events as soon as there are any, or an empty one after [`TAIL_WAIT`], which tells how far the read
-/// has come. Other events wake the reader, but nothing is sent for them.
+/// has come. Other events do not wake the reader.
 pub(super) async fn tail(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<PackedEvents>, ApiError> {
-    let (mut applied, mut read) = (engine.cluster().applied(), read.clone());
+    let (waker, mut watcher, mut read) = (Arc::new(Notify::new()), None, read.clone());
+    let skip = |read: &mut Read, watcher: &Watcher| {
+        read.from = watcher.skip(read.from).min(read.to.unwrap_or(Position(u64::MAX))).max(read.from);
+    };
     let waiting = async {
         loop {
-            applied.borrow_and_update();
             check_same_context(engine, &read)?;
             let page = page(engine, &read, size).await?;
             if !page.events.is_empty() || reached(&read, &page) {
@@ -102,14 +105,26 @@ pub(super) async fn tail(engine: &Engine, read: &Read, size: PageSize) -> Result
             if !page.end {
                 continue;
             }
-            if applied.changed().await.is_err() {
-                return Err(ApiError::new(&codes::STOPPING, "this node has stopped"));
+            let watcher = watcher.get_or_insert_with(|| {
+                let interest = Interest::in_events(read.context, &read.criteria, read.stream.as_deref());
+                let watcher = engine.cluster().watch(interest, waker.clone());
+                read.to.inspect(|to| watcher.notify_at(*to));
+                watcher
+            });
+            // Backwards, `from` does not move.
+            if read.backwards || !watcher.may_match(read.from) {
+                waker.notified().await;
             }
+            skip(&mut read, watcher);
         }
     };
     match timeout(TAIL_WAIT, waiting).await {
         Ok(page) => page,
-        Err(_) => page(engine, &read, size).await,
+        Err(_) => {
+            watcher.inspect(|watcher| skip(&mut read, watcher));
+            check_same_context(engine, &read)?;
+            page(engine, &read, size).await
+        }
     }
     .map(|page| Page { end: reached(&read, &page), ..page })
 }
@@ -143,14 +158,13 @@ fn reached(read: &Read, page: &Page<PackedEvents>) -> bool {
 }
 
 /// Reads a page of existing events. A few of the latest ones are read immediately; any other read may take long and
-/// runs as a search.
+/// runs as a search, first as a short one if that may suffice.
 async fn page(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<PackedEvents>, ApiError> {
-    let limits = {
+    let (limits, is_indexed) = {
         let state = engine.cluster().state();
-        if !state.contexts.contains_key(&read.context) {
-            return Err(RefusalReason::NotFound(NotFound::Context(read.context)).into());
-        }
-        state.limits
+        let context =
+            state.listed_context(read.context).ok_or(RefusalReason::NotFound(NotFound::Context(read.context)))?;
+        (state.limits, context.merges.is_empty())
     };
     super::snapshot_rules::check_read(read)?;
     read.criteria.items_within(&limits)?;
@@ -159,28 +173,41 @@ async fn page(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<Packe
     let head = events.head(read.context);
     let near = read.snapshot.is_none() && read.from.0.saturating_add(NEAR_EVENTS) >= head.0;
     let quick = (near && read.to.is_none_or(|to| to >= head)).then(|| look(events, &TimeResets::default(), read, size));
-    let page = if let Some(Ok(page)) = quick {
-        Ok(page)
-    } else {
-        let turn = if read.continues { SearchPhase::Continue } else { SearchPhase::Start };
-        let (read, resets) = (read.clone(), engine.cluster().time_resets());
-        engine
-            .cluster()
-            .search(turn, move |events| look(events, &resets, &read, size))
-            .await
-            .map_err(|error| engine.api_error(error))?
+    let page = match quick {
+        Some(Ok(page)) => Ok(page),
+        _ => {
+            // The index finds these without a search, and the first page of others is often the only one.
+            let is_direct = read.criteria.is_any() && (read.stream.is_some() || read.limit.is_some_and(|it| it <= 1));
+            let is_narrow = read.to.unwrap_or(head).min(head).0.saturating_sub(read.from.0) <= size.events;
+            let may_be_short = is_narrow || (is_indexed && (is_direct || !read.continues));
+            search(engine, read, size, may_be_short).await.map_err(|error| engine.api_error(error))?
+        }
     };
     let (snapshot, page) = page.map_err(unread)?;
     let to: Position = read.to.unwrap_or(page.head).min(page.head);
     Ok(Page { snapshot, events: page.events, next: page.next, marker: page.marker, to, end: !page.more })
 }
 
-fn look(
-    events: &EventReader,
-    resets: &TimeResets,
-    read: &Read,
-    size: PageSize,
-) -> Result<(Option<Snapshot>, events::Page<PackedEvents>), ReadError> {
+/// A page, and the snapshot that precedes it.
+type Found = Result<(Option<Snapshot>, events::Page<PackedEvents>), ReadError>;
+
+/// Reads a page on another thread.
+async fn search(engine: &Engine, read: &Read, size: PageSize, may_be_short: bool) -> Result<Found, Error> {
+    let (cluster, turn) = (engine.cluster(), if read.continues { SearchPhase::Continue } else { SearchPhase::Start });
+    let search = || {
+        let (read, resets) = (read.clone(), cluster.time_resets());
+        move |events: &EventReader| look(events, &resets, &read, size)
+    };
+    if may_be_short {
+        let found = cluster.short_search(turn, search()).await?;
+        if !found.as_ref().is_ok_and(|(_, page)| page.more && page.events.is_empty() && read.limit != Some(0)) {
+            return Ok(found);
+        }
+    }
+    cluster.search(turn, search()).await
+}
+
+fn look(events: &EventReader, resets: &TimeResets, read: &Read, size: PageSize) -> Found {
     let name = read.snapshot.as_deref().filter(|_| !read.continues);
     let snapshot = name.and_then(|name| snapshot::best(events, resets, read, name));
     let after = snapshot.as_ref().map_or(read.from, |snapshot| snapshot.position.next());
@@ -194,7 +221,12 @@ fn look(
         stream: read.stream.as_deref(),
         backwards: read.backwards,
     };
-    Ok((snapshot, events.read_or_dropped(&query, size.bytes)?))
+    let page = events.read_or_dropped(&query, size.bytes)?;
+    let Some(snapshot) = snapshot else { return Ok((None, page)) };
+    // Clients limit the size of a message, so large events follow in the next page.
+    let is_long = snapshot.data.len() + page.events.clone().into_bytes().len() > 2 * events::LARGE_EVENT_BYTES;
+    let page = if is_long { events.read_or_dropped(&Query { limit: 0, ..query }, size.bytes)? } else { page };
+    Ok((Some(snapshot), page))
 }
 
 /// Converts the error of events that cannot be read from disk, with all its causes.

@@ -27,7 +27,7 @@ pub(crate) async fn take_samples(engine: Engine) {
 
 /// Returns the contexts that applications append to.
 pub(super) fn own_contexts(state: &State) -> impl Iterator<Item = ContextId> {
-    state.contexts.iter().filter(|(id, it)| **id != ContextId::SYSTEM && it.merges.is_empty()).map(|(id, _)| *id)
+    state.listed_contexts().filter(|(id, it)| **id != ContextId::SYSTEM && it.merges.is_empty()).map(|(id, _)| *id)
 }
 
 fn events(state: &State) -> u64 {

@@ -48,7 +48,7 @@ async fn previous(engine: &Engine, request: &SaveSnapshot) -> Result<(Option<Eve
 /// Returns the event at the position of a snapshot.
 async fn last_included(engine: &Engine, request: &SaveSnapshot) -> Result<Option<Stored>, ApiError> {
     let (context, position) = (request.context, request.position);
-    if !engine.cluster().state().contexts.contains_key(&context) {
+    if engine.cluster().state().listed_context(context).is_none() {
         return Err(RefusalReason::NotFound(NotFound::Context(context)).into());
     }
     let found = engine.cluster().search(SearchPhase::Start, move |events| events.get(context, position));

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
     id::{Generation, Position, ProcessorId},
+    processor::Processor,
     state::State,
 };
 use parking_lot::Mutex;
@@ -28,10 +29,12 @@ type Place = (ProcessorId, Generation, Front, Position);
 impl Standstills {
     pub(super) fn measure(&self, now: Instant, state: &State) {
         let places = state.processors.iter().flat_map(|(id, processor)| {
-            let token = processor.low().filter(|low| *low < state.readable_until(processor));
+            let unread = |it: &Processor| it.low().filter(|low| *low < state.readable_until(processor));
+            // While a reset is pending, events wait at the present token and at the one that it will set.
+            let (token, reset) = (unread(processor), state.after_resets(*id).and_then(|it| unread(&it)));
             let retried = processor.set_aside.values().filter(|aside| aside.due().is_some());
             let letter = retried.map(|aside| aside.first().position).min();
-            let fronts = [(Front::Token, token), (Front::Letter, letter)].into_iter();
+            let fronts = [(Front::Token, token), (Front::Token, reset), (Front::Letter, letter)].into_iter();
             fronts.filter_map(|(front, at)| Some((*id, processor.generation, front, at?)))
         });
         let mut all = self.0.lock();

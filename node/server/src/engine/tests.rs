@@ -1,6 +1,7 @@
 //! Tests of the engine with a real node: a single one, with an in-memory disk.
 
 mod operations;
+mod reads;
 mod verdict;
 
 use std::sync::Arc;

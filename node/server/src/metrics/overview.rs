@@ -26,6 +26,8 @@ pub struct OverviewMetrics {
     bridge_running: ByBridge,
     bridge_lag_messages: ByBridge,
     bridge_lag: ByBridge,
+    timers: Gauge,
+    timers_overdue: FloatGauge,
     days_left: FloatGauge,
     fsync: FloatGauge,
     last_backup: Gauge,
@@ -54,6 +56,9 @@ impl OverviewMetrics {
         all.register("bridge_lag_messages", messages, self.bridge_lag_messages.clone());
         let lag = "time for which the oldest message has waited for an inbound bridge";
         all.register_with_unit("bridge_lag", lag, Unit::Seconds, self.bridge_lag.clone());
+        all.register("timers_pending", "timers that have not fired", self.timers.clone());
+        let overdue = "time for which the first pending timer has been due";
+        all.register_with_unit("timers_overdue", overdue, Unit::Seconds, self.timers_overdue.clone());
         let days = "days until this node's disk is full at the recent rate; infinite if unknown";
         all.register("disk_days_left", days, self.days_left.clone());
         let fsync = "median time of this node's recent writes to the log; 0 if there were none";
@@ -100,14 +105,11 @@ impl OverviewMetrics {
             set(&self.voter, "member", &node.name, (node.role != "learner").into());
         }
         for name in overview.processors.iter().map(|processor| &processor.name) {
-            set(
-                &self.workers,
-                "processor",
-                name,
-                overview.workers.iter().filter(|it| it.processor == *name).count() as i64,
-            );
+            set(&self.workers, "processor", name, crate::api::Worker::count(&overview.workers, name) as i64);
         }
         self.measure_bridges(&overview.bridges);
+        self.timers.set(overview.timers.pending as i64);
+        self.timers_overdue.set(overview.timers.overdue_seconds);
         self.tolerated.set(overview.may_lose as i64);
         self.last_backup.set(overview.last_backup.unwrap_or(0) as i64 / 1_000);
         for own in overview.nodes.iter().filter(|node| node.name == overview.node).flat_map(|node| &node.vitals) {

@@ -13,7 +13,7 @@ use crate::{
     engine::EngineCell,
     error::ApiError,
     metrics::Metrics,
-    process::{health::Health, threads::Threads},
+    process::{health::Health, open_files::connections_max, threads::Threads},
     runners::remote::RemotePrograms,
     server::{
         self, Gate, Hosts, Http2, Tls,
@@ -21,6 +21,9 @@ use crate::{
     },
     settings::{Address, SecuritySettings, Settings},
 };
+
+/// Maximum number of connections on the port of another protocol.
+const PROTOCOL_CONNECTIONS_MAX: usize = 1_024;
 
 /// How long open requests may take when the node stops. Then they are aborted, since those that follow events never
 /// end.
@@ -60,7 +63,7 @@ impl ClientListener {
         }
         let tls = tls.map(|config| Tls::new(Arc::unwrap_or_clone(config), security));
         let gate = Arc::new(gate);
-        let (stop, router, max) = (gate.stop.clone(), server::router(gate.clone()), server::connections_max());
+        let (stop, router, max) = (gate.stop.clone(), server::router(gate.clone()), connections_max());
         let serving =
             threads.spawn(server::serve(listener, tls.clone(), router, max, Http2::DEFAULT, metrics, stop.clone()));
         Ok(Self { url, serving: Mutex::new(vec![serving]), protocols: Mutex::default(), gate, tls, runtime, stop })
@@ -77,7 +80,7 @@ impl ClientListener {
         let (http2, tls, stop) = (protocol.http2(), self.tls.clone(), self.stop.clone());
         let router = protocol::router(self.gate.clone(), protocol, routes(advertised));
         // The gauge of connections describes the client port, which may already use half of the open files.
-        let (max, metrics) = (server::connections_max() / 2, Metrics::default());
+        let (max, metrics) = (PROTOCOL_CONNECTIONS_MAX.min(connections_max() / 2), Metrics::default());
         self.serving.lock().push(tokio::spawn(server::serve(listener, tls, router, max, http2, metrics, stop)));
         Ok(())
     }

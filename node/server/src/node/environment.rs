@@ -17,6 +17,7 @@ use evener_core::{
 use evener_store::{Disk, archive::Bucket, disk::FileDisk, error::OpenError};
 use uuid::Uuid;
 
+use super::layout::Layout;
 use crate::{
     actors,
     backup::is_unused,
@@ -95,6 +96,7 @@ pub(super) fn config(
     config.capabilities = own.chain(others).chain(segments).collect::<BTreeMap<_, _>>();
     config.capabilities.extend(operating.zone.iter().map(|zone| (format!("{IN_ZONE}{zone}"), Vec::new())));
     config.replace_voter_after = operating.replace_voter_after;
+    config.proposer.spacing = operating.commit_delay;
     config.weight = settings.weight.get();
     config.seed = seed;
     config.random_id = Uuid::from_u64_pair(seed, seed.rotate_left(32) ^ INCARNATION_SALT);
@@ -107,6 +109,8 @@ pub(super) fn config(
     config.disk_reserve = settings.disk_reserve.map(|size| size.0);
     config.scrub_bytes_per_second = settings.scrub_rate.0;
     config.copy_bytes_per_second = settings.copy_rate.0;
+    config.searches.running_max = Layout::of(settings, operating).searches;
+    config.checkpoint.index_filter_bytes = operating.filter_bytes.0;
     config.storage.grace = operating.archive_grace;
     config.storage.local_bytes = operating.archive_local_bytes.0;
     config.storage.cache_bytes = operating.archive_cache_bytes.0.try_into().unwrap_or(usize::MAX);

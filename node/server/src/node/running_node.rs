@@ -11,6 +11,7 @@ use super::{
     client_listener::ClientListener,
     definitions::Definitions,
     environment::{self, Environment, config, not_opened, set_storage},
+    layout::Layout,
 };
 use crate::{
     actors::{Actors, NodeServices},
@@ -34,12 +35,6 @@ use crate::{
     text::describe::time_text,
 };
 
-/// Threads for Raft, links and sessions: one can respond while another computes. With one or two processors there is
-/// only one, as threads that wake each other take up to a tenth of the processor time.
-const CLUSTER_THREADS: usize = 2;
-/// Threads for requests and actors. They also read events from the disk, which may be slow. With one or two processors,
-/// requests have a single thread of their own, for the same reason as Raft.
-const NODE_THREADS: usize = 2;
 /// How long a starting node waits for its promotion to a voter, if one is due.
 const PROMOTION_WAIT: Duration = Duration::from_secs(30);
 /// How long a node that starts with TLS for the first time waits until its key and an admin token are in the log.
@@ -88,7 +83,7 @@ async fn assemble(
     if owns_threads && let Some(few) = open_files::raise() {
         crate::log::warn!(node = settings.name, "{few}");
     }
-    let (threads, handlers) = threads(&settings, owns_threads)
+    let (threads, handlers) = threads(Layout::of(&settings, &operating), owns_threads)
         .map_err(|error| ApiError::new(&codes::START, format!("failed to start the node's threads: {error}")))?;
     let [cluster_threads, node_threads, request_threads] = &threads;
     let (cell, metrics, remote) = (EngineCell::default(), Metrics::default(), RemotePrograms::default());
@@ -110,6 +105,7 @@ async fn assemble(
     let http = listener.as_ref().map(|listener| listener.url().to_owned()).unwrap_or_default();
     let (version, data, peer) = (crate::VERSION, settings.data.display(), &settings.peer_listen);
     crate::log::info!(version, node = settings.name, %data, http, %peer, secure = setup.is_some(), "starting");
+    owns_threads.then(|| Layout::of(&settings, &operating).log());
     let programs = embedded.iter().map(|(CreateRequest { definition, .. }, _)| {
         let Definition { name, criteria, .. } = definition;
         (name.clone(), criteria.program())
@@ -238,16 +234,14 @@ fn chunk_size_notice(asked: Size, chunk_bytes: u64) -> Option<String> {
     })
 }
 
-fn threads(settings: &Settings, owns_threads: bool) -> std::io::Result<([Threads; 3], Handlers)> {
+fn threads(layout: Layout, owns_threads: bool) -> std::io::Result<([Threads; 3], Handlers)> {
     if !owns_threads {
         return Ok(([Threads::current(), Threads::current(), Threads::current()], Handlers::current()));
     }
-    let has_few_processors = std::thread::available_parallelism().is_ok_and(|processors| processors.get() <= 2);
-    let cluster_threads = if has_few_processors { 1 } else { CLUSTER_THREADS };
-    let node_threads = Threads::new("node", NODE_THREADS)?;
-    let request_threads = if has_few_processors { Threads::new("requests", 1)? } else { node_threads.clone() };
-    let threads = [Threads::new("cluster", cluster_threads)?, node_threads, request_threads];
-    Ok((threads, Handlers::new(settings.handler_threads())?))
+    let Layout { cluster, actors, requests, handlers, .. } = layout;
+    let threads =
+        [Threads::new("cluster", cluster)?, Threads::new("node", actors)?, Threads::new("requests", requests)?];
+    Ok((threads, Handlers::new(handlers)?))
 }
 
 impl RunningNode {

@@ -4,6 +4,16 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// A node may run out of files below this: 512 connections of peers, 128 files of the log, and clients.
 const OPEN_FILES_LOW: u64 = 4_096;
+/// Maximum number of open connections: twice that of tails, so that one token's streams cannot take them all.
+pub(crate) const CONNECTIONS_MAX: usize = 8_192;
+
+/// Returns [`CONNECTIONS_MAX`], or half of the files that this process may open if that is less: the log needs the
+/// others.
+#[must_use]
+pub(crate) fn connections_max() -> usize {
+    let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
+    files.map_or(CONNECTIONS_MAX, |files| CONNECTIONS_MAX.min(files / 2))
+}
 
 /// Raises the soft limit to the hard limit, since the default of a shell is often 1,024. Returns a warning if the
 /// result is still low.

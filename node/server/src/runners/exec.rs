@@ -11,6 +11,9 @@
 //! < {"delivery":3,"ok":true,"emit":[{"type":"mail.sent","subject":"mail-7","data":{"to":"ann"}}]}
 //! ```
 //!
+//! A delivery has the time for its answer in `deadline_ms`. The line `{"delivery":3,"extend_ms":60000}` moves that
+//! deadline. A program that misses it is killed, so its attempt never overlaps with the next one.
+//!
 //! Events in `emit` are CloudEvents without an id. They are appended exactly once for each event, see
 //! [`Emit`](crate::handler::Emit).
 //!
@@ -25,7 +28,7 @@
 //! program alone.
 //!
 //! With `concurrency`, a program gets up to that many events of different sequences at once, and answers them in any
-//! order, each within `answer_wait`. If it breaks the contract, the attempt has failed at each event that it had read
+//! order, each within its deadline. If it breaks the contract, the attempt has failed at each event that it had read
 //! and not answered.
 //!
 //! If a program does so without having read the event, the event is not the cause. If the program has answered before,
@@ -69,7 +72,7 @@ use retry_programs::RetryPrograms;
 pub struct Settings {
     /// Whether this node runs handler programs.
     pub allowed: bool,
-    /// Timeout of the answer to one delivery; then the program is killed, and the attempt has failed.
+    /// The deadline of one delivery, unless its processor has its own.
     pub answer_wait: Duration,
     /// Timeout of its exit after its stdin was closed; then it gets SIGTERM.
     pub end_wait: Duration,

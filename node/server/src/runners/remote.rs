@@ -3,7 +3,9 @@
 //!
 //! A program has at most as many unanswered events as its credits, and one of each segment unless it offers to handle
 //! several at the same time, or to keep them in order. If it is disconnected, its unanswered events have failed, since
-//! one of them may be the cause. Segments go to the nodes that have programs: see `placement`.
+//! one of them may be the cause; and so has an event whose deadline passes. Its handler may still run in both cases, so
+//! the attempt is abandoned, and the next one has a higher epoch. Segments go to the nodes that have programs: see
+//! `placement`.
 //!
 //! A program may write the progress to its own database, in the transactions of its handlers. Then this node decides
 //! what is written, as for its own handlers, and the program only does it: see `checkpoint`.
@@ -14,46 +16,47 @@ mod checkpoint;
 mod hook;
 mod names;
 mod placement;
+mod program;
 mod task;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
+    collections::{BTreeMap, btree_map::Entry},
     fmt,
     pin::pin,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::Arc,
     time::Duration,
 };
 
-use evener_core::{id::SegmentId, processor::CONCURRENCY_MAX, replay::ReplayPhase};
+use evener_core::{id::SegmentId, processor::CONCURRENCY_MAX, replay::ReplayPhase, responsiveness::Standing};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
-    time::{Instant, timeout},
+    sync::{OwnedSemaphorePermit, watch},
+    time::sleep,
 };
 
-pub(crate) use self::task::{Abilities, CheckpointTables, Reply, Task};
 use self::{
-    answers::{Answers, Place},
+    answers::Late,
+    placement::Pool,
+    program::{Program, Waiting},
+    task::Needed,
+};
+pub(crate) use self::{
     placement::Placement,
-    task::{Needed, TABLE_ROWS_MAX},
+    program::Connection,
+    task::{Abilities, CheckpointTables, Reply, Task, worker_name},
 };
 use crate::{
     event::LogEvent,
     handler::{
-        CREDITS_MAX, Delivery, Reset, Result as Handled, Row, Runner, SequenceGuard, SequenceLocks, SequenceNames,
-        Tables, Verdict,
+        CREDITS_MAX, Delivery, Reset, Result as Handled, Row, Runner, SequenceGuard, SequenceNames, Tables, Timing,
+        Verdict, missed,
     },
 };
 
 /// The permits for the events of a segment. An event takes an equal part of them: all, if its program handles one at a
 /// time. So programs that differ in that number can replace each other.
 const SEGMENT_PERMITS: u32 = CONCURRENCY_MAX;
-/// Maximum number of unanswered events of a segment if its program handles one after the other.
-const ROW_MAX: u32 = 64;
 /// Programs of one processor that may be connected to one node.
 pub(crate) const PROGRAMS_MAX: usize = 256;
 /// How long a segment waits for a program to connect, such as one that restarts, before it moves.
@@ -63,8 +66,7 @@ pub const CONNECT_WAIT: Duration = Duration::from_secs(5);
 #[derive(Clone, Default)]
 pub struct RemotePrograms {
     pools: Arc<Mutex<BTreeMap<String, Arc<Pool>>>>,
-    /// The number of connections so far. Its receivers also learn when one ends.
-    connections: watch::Sender<u64>,
+    changes: watch::Sender<()>,
 }
 
 impl fmt::Debug for RemotePrograms {
@@ -73,66 +75,8 @@ impl fmt::Debug for RemotePrograms {
     }
 }
 
-/// The programs of one processor.
-struct Pool {
-    /// In the order in which they connected.
-    programs: watch::Sender<Vec<Arc<Program>>>,
-    /// Each has [`SEGMENT_PERMITS`].
-    segments: Mutex<BTreeMap<SegmentId, Arc<Semaphore>>>,
-    /// The sequences of unanswered events.
-    sequences: SequenceLocks,
-    /// Has one permit, for a hook of a replay.
-    hook: Arc<Semaphore>,
-    placement: watch::Sender<Placement>,
-}
-
-impl Pool {
-    fn permits_of(&self, segment: SegmentId) -> Arc<Semaphore> {
-        let all = || Arc::new(Semaphore::new(SEGMENT_PERMITS as usize));
-        self.segments.lock().entry(segment).or_insert_with(all).clone()
-    }
-}
-
-impl Default for Pool {
-    fn default() -> Self {
-        let (programs, segments, sequences, placement) = Default::default();
-        Self { programs, segments, sequences, hook: Arc::new(Semaphore::new(1)), placement }
-    }
-}
-
-/// A connected program.
-struct Program {
-    number: u64,
-    abilities: Abilities,
-    tasks: mpsc::UnboundedSender<Numbered>,
-    /// The maximum number of unanswered events.
-    credits_max: u32,
-    /// One for each event that it may have unanswered, which bounds `tasks`, too: for each event, there is at most one
-    /// task of another kind.
-    credits: Arc<Semaphore>,
-    unanswered: Mutex<BTreeMap<u64, Unanswered>>,
-    last_number: AtomicU64,
-    /// When it answered last, or connected.
-    answered: Mutex<Instant>,
-}
-
-/// Tasks that are given together, each with its number.
-type Numbered = VecDeque<(u64, Task)>;
-
-/// Tasks that could not be given, with their guards.
-type Returned = (Vec<Task>, Vec<Option<Guard>>);
-
-/// A task without an answer.
-struct Unanswered {
-    place: Place,
-    _credit: Option<OwnedSemaphorePermit>,
-    guard: Option<Guard>,
-    /// The parts of the answer that have arrived.
-    tables: CheckpointTables,
-}
-
-/// Held while an event of a segment is unanswered, or a hook, even after its delivery was cancelled. There is none if
-/// the sequence is set aside: its events are tried independently of their segment.
+/// Held while an event of a segment is unanswered, or a hook, even after its delivery was cancelled, until its
+/// deadline. There is none if the sequence is set aside: its events are tried independently of their segment.
 struct Guard {
     permits: OwnedSemaphorePermit,
     _sequence: SequenceGuard,
@@ -144,176 +88,34 @@ struct Guard {
 enum NoAnswer {
     /// None could be asked.
     Unable(String),
-    /// It was disconnected, or is too slow.
+    /// It was disconnected.
     Lost(String),
+    /// It has missed the deadline.
+    Late(String),
 }
 
-/// The connection of a program, until it is dropped: its events, and its verdicts.
-pub(crate) struct Connection {
-    connections: watch::Sender<u64>,
-    pool: Arc<Pool>,
-    program: Arc<Program>,
-    tasks: mpsc::UnboundedReceiver<Numbered>,
-    /// Those of `tasks` that come next.
-    next: Numbered,
+impl NoAnswer {
+    fn into_cause(self) -> String {
+        let (Self::Unable(cause) | Self::Lost(cause) | Self::Late(cause)) = self;
+        cause
+    }
 }
 
 impl RemotePrograms {
     fn pool(&self, processor: &str) -> Arc<Pool> {
-        self.pools.lock().entry(processor.to_owned()).or_default().clone()
+        let new = || Arc::new(Pool::new(processor, self.changes.clone()));
+        self.pools.lock().entry(processor.to_owned()).or_insert_with(new).clone()
     }
 
     /// Connects a program for this processor; none if too many are connected.
     pub(crate) fn connect(&self, processor: &str, credits: u32, abilities: Abilities) -> Option<Connection> {
-        let (pool, credits) = (self.pool(processor), credits.clamp(1, CREDITS_MAX));
-        let (sender, tasks) = mpsc::unbounded_channel();
-        let (connections, mut number) = (self.connections.clone(), 0);
-        connections.send_modify(|count| (*count, number) = (*count + 1, *count + 1));
-        let program = Arc::new(Program {
-            number,
-            abilities,
-            tasks: sender,
-            credits_max: credits,
-            credits: Arc::new(Semaphore::new(credits as usize)),
-            unanswered: Mutex::default(),
-            last_number: AtomicU64::new(0),
-            answered: Mutex::new(Instant::now()),
-        });
-        let added = pool.programs.send_if_modified(|programs| {
-            let has_room = programs.len() < PROGRAMS_MAX;
-            programs.extend(has_room.then(|| program.clone()));
-            has_room
-        });
-        connections.send_modify(|_| ());
-        added.then_some(Connection { connections, pool, program, tasks, next: Numbered::new() })
+        self.pool(processor).add(credits.clamp(1, CREDITS_MAX), abilities)
     }
 
     /// Returns the runner of a processor.
     pub(crate) fn runner(&self, processor: &str, node: &str, answer_wait: Duration) -> RemoteRunner {
         let (pool, processor, node) = (self.pool(processor), processor.to_owned(), node.to_owned());
         RemoteRunner { remote: Arc::new(Remote { pool, processor, node, answer_wait }), component: "".into() }
-    }
-}
-
-impl Program {
-    /// Returns how many events of a segment it handles at the same time. A `Checkpoint` records them in order.
-    fn concurrency(&self) -> u32 {
-        if self.abilities.checkpoint { 1 } else { self.abilities.concurrency.clamp(1, SEGMENT_PERMITS) }
-    }
-
-    /// Returns how many events of a segment it may have in a row.
-    fn row_max(&self) -> u32 {
-        let Abilities { checkpoint, in_order, .. } = self.abilities;
-        if in_order && !checkpoint { ROW_MAX.min(self.credits_max) } else { 1 }
-    }
-
-    /// Returns how many of these events it may have in a row, at least one.
-    fn takes(&self, row: &[Task]) -> usize {
-        let mut sequences = BTreeSet::new();
-        let mut fits = |task: &&Task| {
-            let sequence = task.delivery().map(|delivery| delivery.guard.sequence());
-            self.abilities.checks_after || sequences.insert(sequence)
-        };
-        row.iter().take(self.row_max() as usize).take_while(|task| fits(task)).count().max(1)
-    }
-
-    /// Returns the part of the permits of a segment that one event takes.
-    fn permits(&self) -> u32 {
-        SEGMENT_PERMITS / self.concurrency().max(self.row_max())
-    }
-
-    /// Gives the program tasks. If it was disconnected meanwhile, they are returned.
-    fn give(
-        &self,
-        tasks: Vec<Task>,
-        mut credits: Option<OwnedSemaphorePermit>,
-        guards: Vec<Option<Guard>>,
-    ) -> Result<Arc<Answers>, Returned> {
-        let (answers, places) = Answers::new(tasks.len());
-        let first = self.last_number.fetch_add(tasks.len() as u64, Relaxed) + 1;
-        let mut numbered: Numbered = (first..).zip(tasks).collect();
-        if numbered.len() > 1 {
-            link(&mut numbered);
-        }
-        let unanswered = places.zip(guards).map(|(place, guard)| {
-            let _credit = credits.as_mut().and_then(|credits| credits.split(1));
-            Unanswered { place, _credit, guard, tables: CheckpointTables::default() }
-        });
-        self.unanswered.lock().extend((first..).zip(unanswered));
-        self.tasks.send(numbered).map(|()| answers).map_err(|mpsc::error::SendError(numbered)| {
-            let mut unanswered = self.unanswered.lock();
-            let mut guard = |number| unanswered.remove(&number).and_then(|unanswered| unanswered.guard);
-            numbered.into_iter().map(|(number, task)| (task, guard(number))).unzip()
-        })
-    }
-}
-
-/// Names in each event the one before it in its sequence.
-fn link(row: &mut Numbered) {
-    let mut last = BTreeMap::new();
-    for (number, task) in row {
-        if let Task::Handle(delivery, .., after) = task {
-            *after = last.insert(delivery.guard.sequence(), *number).unwrap_or(0);
-        }
-    }
-}
-
-impl Connection {
-    /// Returns the next task for the program, with its number.
-    pub(crate) async fn next(&mut self) -> Option<(u64, Task)> {
-        if self.next.is_empty() {
-            self.next = self.tasks.recv().await?;
-        }
-        self.next.pop_front()
-    }
-
-    /// Returns the maximum number of unanswered events.
-    pub(crate) fn credits(&self) -> u32 {
-        self.program.credits_max
-    }
-
-    /// Returns what the program does beside handling events.
-    pub(crate) fn abilities(&self) -> &Abilities {
-        &self.program.abilities
-    }
-
-    /// Passes the answer to the task of this number on. Returns whether the task was unanswered.
-    pub(crate) fn answer(&self, number: u64, reply: Reply) -> bool {
-        *self.program.answered.lock() = Instant::now();
-        let unanswered = self.program.unanswered.lock().remove(&number);
-        // Nobody waits for it if the delivery was cancelled meanwhile.
-        unanswered.map(|unanswered| unanswered.place.answer(reply.after(unanswered.tables))).is_some()
-    }
-
-    /// Keeps a part of the answer to the task of this number. Returns whether the task is unanswered.
-    pub(crate) fn add_part(&self, number: u64, part: CheckpointTables) -> bool {
-        let mut unanswered = self.program.unanswered.lock();
-        let kept: usize = unanswered.values().map(|unanswered| unanswered.tables.len()).sum();
-        let is_too_long = kept + part.len() > TABLE_ROWS_MAX;
-        let part = if is_too_long { CheckpointTables { is_too_long, ..CheckpointTables::default() } } else { part };
-        unanswered.get_mut(&number).map(|unanswered| unanswered.tables.extend(part)).is_some()
-    }
-
-    /// Gives the program no more events.
-    pub(crate) fn stop(&self) {
-        self.pool.programs.send_modify(|programs| programs.retain(|known| !Arc::ptr_eq(known, &self.program)));
-        self.connections.send_modify(|_| ());
-        // Waiting deliveries use another program.
-        self.program.credits.close();
-    }
-
-    /// Returns whether the program has answered all its events.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.program.unanswered.lock().is_empty()
-    }
-}
-
-impl Drop for Connection {
-    /// Its unanswered events have failed.
-    fn drop(&mut self) {
-        self.stop();
-        self.tasks.close();
-        self.program.unanswered.lock().clear();
     }
 }
 
@@ -334,98 +136,84 @@ struct Remote {
 
 impl Remote {
     async fn run(&self, delivery: Delivery, component: Arc<str>) -> Verdict {
-        let program = match self.connected(Needed::OfSegment(delivery.segment)).await {
+        let program = match self.connected(Needed::OfSegment(delivery.segment), &[]).await {
             Ok(program) => program,
             Err(no_answer) => return verdict(Err(no_answer)),
         };
         if program.abilities.checkpoint {
-            return match self.guards(&[&delivery], &program).await {
-                Ok(mut guards) => self.run_with_checkpoint(vec![delivery], component, guards.pop().flatten()).await,
-                Err(no_answer) => verdict(Err(no_answer)),
-            };
+            let guard = self.guards(&[&delivery], &program).await.pop().flatten();
+            return self.run_with_checkpoint(vec![delivery], component, guard).await;
         }
         verdict(self.ask(Task::Handle(delivery, component, None, 0), None).await)
     }
 
     /// Gives a program events of one segment, and returns its verdicts on the first ones.
     async fn run_row(&self, deliveries: Vec<Delivery>, component: Arc<str>) -> Row {
+        let timing = deliveries[0].timing.clone();
         let handle = |delivery| Task::Handle(delivery, component.clone(), None, 0);
-        let answers = match self.give(deliveries.into_iter().map(handle).collect(), Vec::new()).await {
-            Ok(answers) => answers,
+        let waiting = match self.give(deliveries.into_iter().map(handle).collect(), Vec::new()).await {
+            Ok(waiting) => waiting,
             Err(no_answer) => {
                 return Row { verdicts: vec![self.before_move(verdict(Err(no_answer)))], took: Duration::ZERO };
             }
         };
-        let in_time = answers.wait(self.answer_wait).await;
-        let took = answers.took();
-        let mut replies = answers.take().into_iter();
-        let mut verdicts: Vec<_> = replies.by_ref().map_while(|reply| Some(verdict(Ok(reply?)))).collect();
-        // Only the first event can be what ended the program.
-        if verdicts.is_empty() {
-            verdicts.push(verdict(Err(self.no_answer(in_time))));
+        waiting.answers.complete().await;
+        let (took, replies) = (waiting.answers.took(), waiting.answers.take());
+        let given = replies.len();
+        let mut verdicts: Vec<_> = replies.into_iter().map_while(|reply| Some(verdict(Ok(reply?)))).collect();
+        if verdicts.len() < given {
+            let no_answer = abandon(&waiting, Some(&timing));
+            // The answers to earlier events may be lost with a program, so only the first can be what ended it.
+            if verdicts.is_empty() || !matches!(no_answer, NoAnswer::Lost(_)) {
+                verdicts.push(verdict(Err(no_answer)));
+            }
         }
         Row { verdicts, took }
     }
 
     /// Waits until this program can take these events of a segment, beside those that are unanswered.
-    async fn guards(&self, deliveries: &[&Delivery], program: &Program) -> Result<Vec<Option<Guard>>, NoAnswer> {
+    async fn guards(&self, deliveries: &[&Delivery], program: &Program) -> Vec<Option<Guard>> {
         let Some(first) = deliveries.first().filter(|delivery| !delivery.is_set_aside) else {
-            return Ok(deliveries.iter().map(|_| None).collect());
+            return deliveries.iter().map(|_| None).collect();
         };
-        let segment = self.pool.permits_of(first.segment);
-        let guards = async {
-            let each = program.permits();
-            let mut permits = segment.acquire_many_owned(each * deliveries.len() as u32).await.ok();
-            let (mut sequences, mut guards) = (BTreeMap::new(), Vec::with_capacity(deliveries.len()));
-            for delivery in deliveries {
-                let sequence = match sequences.entry(delivery.guard.sequence()) {
-                    Entry::Occupied(held) => held.into_mut(),
-                    Entry::Vacant(place) => {
-                        let sequence = *place.key();
-                        place.insert(self.pool.sequences.lock(0, sequence).await)
-                    }
-                };
-                let permits = permits.as_mut().and_then(|permits| permits.split(each as usize));
-                guards.push(permits.map(|permits| Guard { permits, _sequence: sequence.clone(), _others: Vec::new() }));
-            }
-            guards
-        };
-        self.after_earlier_events(guards).await
-    }
-
-    /// Waits for guards that unanswered events hold, as long as an answer may take.
-    async fn after_earlier_events<T>(&self, guards: impl Future<Output = T>) -> Result<T, NoAnswer> {
-        let late = |_| NoAnswer::Unable("a program still handles an earlier event of this segment".to_owned());
-        timeout(self.answer_wait, guards).await.map_err(late)
+        let each = program.permits();
+        let mut permits =
+            self.pool.permits_of(first.segment).acquire_many_owned(each * deliveries.len() as u32).await.ok();
+        let (mut sequences, mut guards) = (BTreeMap::new(), Vec::with_capacity(deliveries.len()));
+        for delivery in deliveries {
+            let sequence = match sequences.entry(delivery.guard.sequence()) {
+                Entry::Occupied(held) => held.into_mut(),
+                Entry::Vacant(place) => {
+                    let sequence = *place.key();
+                    place.insert(self.pool.sequences.lock(0, sequence).await)
+                }
+            };
+            let permits = permits.as_mut().and_then(|permits| permits.split(each as usize));
+            guards.push(permits.map(|permits| Guard { permits, _sequence: sequence.clone(), _others: Vec::new() }));
+        }
+        guards
     }
 
     /// Gives a program a task, and waits for the answer.
     async fn ask(&self, task: Task, guard: Option<Guard>) -> Result<Reply, NoAnswer> {
-        let is_hook = matches!(task, Task::Hook(..));
-        let answers = self.give(vec![task], vec![guard]).await?;
-        let in_time = if is_hook {
-            // It may take as long as it needs.
-            answers.complete().await;
-            true
-        } else {
-            answers.wait(self.answer_wait).await
-        };
-        answers.take().pop().flatten().ok_or_else(|| self.no_answer(in_time))
-    }
-
-    fn no_answer(&self, in_time: bool) -> NoAnswer {
-        NoAnswer::Lost(if in_time {
-            "the program was disconnected before it answered".to_owned()
-        } else {
-            format!("the program did not answer within {:?} (answer_wait)", self.answer_wait)
-        })
+        let timing = task.delivery().map(|delivery| delivery.timing.clone());
+        let waiting = self.give(vec![task], vec![guard]).await?;
+        waiting.answers.complete().await;
+        waiting.answers.take().pop().flatten().ok_or_else(|| abandon(&waiting, timing.as_ref()))
     }
 
     /// Gives a program tasks: one, or a row of events, of which it may take only the first ones. Waits for the guards
     /// of events that have none yet.
-    async fn give(&self, mut tasks: Vec<Task>, mut guards: Vec<Option<Guard>>) -> Result<Arc<Answers>, NoAnswer> {
+    async fn give(&self, mut tasks: Vec<Task>, mut guards: Vec<Option<Guard>>) -> Result<Waiting, NoAnswer> {
+        // A hook may take as long as it needs.
+        let mut allowed = Some(self.answer_wait).filter(|_| !matches!(tasks[0], Task::Hook(..)));
+        for task in &mut tasks {
+            if let Task::Handle(delivery, ..) | Task::Batch { first: delivery, .. } = task {
+                allowed = Some(*delivery.timing.allowed.get_or_insert(self.answer_wait));
+            }
+        }
         loop {
-            let program = self.connected(tasks[0].needed()).await?;
+            let program = self.connected(tasks[0].needed(), &tasks).await?;
             program.abilities.check(&tasks[0]).map_err(|cause| NoAnswer::Unable(cause.to_owned()))?;
             let mut credits = None;
             if tasks[0].delivery().is_some() {
@@ -437,35 +225,37 @@ impl Remote {
                 if guards.len() != tasks.len() || !guards.iter().all(is_enough) {
                     guards.clear();
                     let deliveries: Vec<_> = tasks.iter().filter_map(Task::delivery).collect();
-                    guards = self.guards(&deliveries, &program).await?;
+                    guards = self.guards(&deliveries, &program).await;
                 }
                 credits = self.credits(&program, tasks.len() as u32).await?;
-                if credits.is_none() {
-                    // It was disconnected meanwhile.
+                // The guards may have been those of a task at which it is stuck now.
+                if credits.is_none() || program.is_stuck_at(&tasks) {
                     continue;
                 }
             }
             if tasks.iter().filter_map(Task::delivery).any(crate::handler::stubs::is_outdated) {
                 return Err(NoAnswer::Unable("an event was erased while it waited for a worker".into()));
             }
-            match program.give(tasks, credits, std::mem::take(&mut guards)) {
-                Ok(answers) => return Ok(answers),
+            match program.give(tasks, credits, std::mem::take(&mut guards), allowed) {
+                Ok(waiting) => return Ok(waiting),
                 Err(unused) => (tasks, guards) = unused,
             }
         }
     }
 
-    /// Waits until a program can take so many more events. Returns `None` if it was disconnected meanwhile.
-    async fn credits(&self, program: &Program, count: u32) -> Result<Option<OwnedSemaphorePermit>, NoAnswer> {
-        let mut credits = pin!(program.credits.clone().acquire_many_owned(count));
+    /// Waits until a program can take so many more events. Returns `None` if it gets no events any more.
+    async fn credits(&self, program: &Arc<Program>, count: u32) -> Result<Option<OwnedSemaphorePermit>, NoAnswer> {
+        let (mut credits, mut programs) =
+            (pin!(program.credits.clone().acquire_many_owned(count)), self.pool.programs.subscribe());
         loop {
-            match timeout(self.answer_wait, &mut credits).await {
-                Ok(credits) => return Ok(credits.ok()),
-                Err(_) if program.answered.lock().elapsed() >= self.answer_wait => {
-                    return Err(self.lacks("only a program that answers no event"));
-                }
-                // It is busy with others.
-                Err(_) => {}
+            tokio::select! {
+                biased;
+                _ = programs.wait_for(|all| !all.iter().any(|it| Arc::ptr_eq(it, program))) => return Ok(None),
+                credits = &mut credits => return Ok(credits.ok()),
+                () = sleep(self.answer_wait) => {}
+            }
+            if program.standing() != Standing::Responsive {
+                return Err(self.lacks(&format!("only a hung worker, {},", program.name)));
             }
         }
     }
@@ -475,13 +265,28 @@ impl Remote {
     }
 }
 
+/// Notes that a program has left a task unanswered, whose handler may still run, and returns why.
+fn abandon(waiting: &Waiting, timing: Option<&Timing>) -> NoAnswer {
+    timing.into_iter().for_each(Timing::abandon);
+    let worker = format!("worker {}", waiting.program.name);
+    match waiting.answers.late() {
+        Some(Late { after, is_attempt: true }) if waiting.program.abilities.hides_failures => NoAnswer::Late(format!(
+            "{worker} did not acknowledge the event within {after:?}; its log shows whether the handler fails or \
+             is slow"
+        )),
+        Some(Late { after, is_attempt: true }) => NoAnswer::Late(missed(&worker, after)),
+        Some(_) => NoAnswer::Unable(format!("{worker} is hung, and no other one answers")),
+        None => NoAnswer::Lost(format!("the program was disconnected before it answered ({worker})")),
+    }
+}
+
 /// Returns the verdict that an answer is.
 fn verdict(answer: Result<Reply, NoAnswer>) -> Verdict {
     match answer {
         Ok(Reply::Verdict(verdict)) => verdict,
         Ok(_) => Verdict::retry("the program gave no verdict on the event"),
         Err(NoAnswer::Unable(cause)) => Verdict::unable(cause),
-        Err(NoAnswer::Lost(cause)) => Verdict::retry(cause),
+        Err(NoAnswer::Lost(cause) | NoAnswer::Late(cause)) => Verdict::retry(cause),
     }
 }
 
@@ -510,6 +315,12 @@ impl Runner for RemoteRunner {
     fn row_max(&self) -> usize {
         let programs = self.remote.pool.programs.borrow();
         programs.iter().map(|program| program.row_max()).min().unwrap_or(1) as usize
+    }
+
+    /// The program that a run waits for may have a process manager.
+    fn has_own_streams(&self) -> bool {
+        let programs = self.remote.pool.programs.borrow();
+        programs.is_empty() || programs.iter().any(|program| program.abilities.has_own_streams(&self.component))
     }
 
     fn row_repeats(&self) -> bool {
@@ -549,18 +360,13 @@ impl Runner for RemoteRunner {
         !self.remote.pool.programs.borrow().is_empty()
     }
 
-    /// Waits until another program is connected.
+    /// Waits until another program is connected, or a hung one answers.
     fn available(&self) -> Option<BoxFuture<'static, ()>> {
-        let mut programs = self.remote.pool.programs.subscribe();
-        let mut connected = programs.borrow_and_update().len();
+        let mut available = self.remote.pool.available.subscribe();
         Some(Box::pin(async move {
-            while programs.changed().await.is_ok() {
-                let before = std::mem::replace(&mut connected, programs.borrow_and_update().len());
-                if connected > before {
-                    return;
-                }
+            if available.changed().await.is_err() {
+                std::future::pending::<()>().await;
             }
-            std::future::pending().await
         }))
     }
 

@@ -14,6 +14,7 @@
 //! evener-lent: false
 //! evener-attempt: 1
 //! evener-replaying: false
+//! evener-deadline-ms: 30000    the time after which the connection is closed, and the attempt has failed
 //! evener-context: {…}          that of the reset, if the event is replayed and a context was given
 //! traceparent: 00-…            with `tracestate`, if the attempt is traced
 //!
@@ -64,7 +65,7 @@ use self::{
 use crate::{
     connector::{Connector, root_cause},
     event::LogEvent,
-    handler::{Delivery, Runner, Verdict},
+    handler::{Delivery, Runner, Timing, Verdict},
     model::webhook_target::Target,
     settings::Secret,
 };
@@ -77,6 +78,8 @@ const CONNECT_WAIT: Duration = Duration::from_secs(5);
 const IDLE_WAIT: Duration = Duration::from_secs(10);
 /// Bytes of a response that are read: a verdict needs a few hundred.
 const ANSWER_BYTES_MAX: usize = 65_536;
+/// The statuses of a proxy that has stopped waiting for a receiver, which may still handle the event.
+const UNANSWERED_BEHIND_PROXY: [u16; 4] = [502, 504, 520, 524];
 /// How much earlier than asked a segment may wake: its times are whole milliseconds.
 const TIMER_SLACK: Duration = Duration::from_millis(2);
 
@@ -87,7 +90,7 @@ pub struct Settings {
     pub hosts: Vec<String>,
     /// The keys that sign requests; without any, they are not signed.
     pub secrets: Vec<Secret>,
-    /// Timeout of a response; then the attempt has failed.
+    /// The deadline of a response, unless the processor has its own.
     pub answer_wait: Duration,
 }
 
@@ -154,8 +157,8 @@ impl Shared {
             return Verdict::Unable { cause: cause.clone(), after: Some(RETRY_AFTER_MIN.max(*until - sent)) };
         }
         let (is_batch, secrets) = (self.batch.is_some(), &self.settings.secrets);
-        let answer =
-            self.post(target, request::of(self.origin, target, deliveries, is_batch, is_edited, secrets)).await;
+        let request = request::of(self.origin, target, deliveries, is_batch, is_edited, secrets);
+        let answer = self.post(target, request, &first.timing).await;
         let now = Instant::now();
         let verdict = self.detector.lock().verdict(sent, now, deliveries, answer);
         if let Verdict::Unable { cause, after: Some(after) } = &verdict {
@@ -171,21 +174,26 @@ impl Shared {
         Ok((self.original)(delivery.stored.position).await?.event != delivery.stored.event)
     }
 
-    async fn post(&self, target: &Target, mut request: Request<Full<Bytes>>) -> Answer {
-        let (connection, answer_wait) = (capture_connection(&mut request), self.settings.answer_wait);
-        let deadline = Instant::now() + answer_wait;
+    async fn post(&self, target: &Target, mut request: Request<Full<Bytes>>, timing: &Timing) -> Answer {
+        let allowed = timing.allowed.unwrap_or(self.settings.answer_wait);
+        request.headers_mut().insert("evener-deadline-ms", (allowed.as_millis() as u64).into());
+        let (connection, deadline) = (capture_connection(&mut request), Instant::now() + allowed);
         let (is_sent, why) = match timeout_at(deadline, self.client.request(request)).await {
             Ok(Ok(response)) => {
                 let (head, body) = response.into_parts();
+                if UNANSWERED_BEHIND_PROXY.contains(&head.status.as_u16()) {
+                    timing.abandon();
+                }
                 // If the body is too long for a verdict or does not arrive, the status decides.
                 let body = timeout_at(deadline, Limited::new(body, ANSWER_BYTES_MAX).collect()).await;
                 let body = body.ok().and_then(Result::ok).unwrap_or_default().to_bytes();
                 return answer::read(target, head.status, &head.headers, &body);
             }
             Ok(Err(error)) => (!error.is_connect(), format!(": {}", root_cause(&error))),
-            Err(_) => (connection.connection_metadata().is_some(), format!(" within {answer_wait:?} (answer_wait)")),
+            Err(_) => (connection.connection_metadata().is_some(), format!(" within {allowed:?}, its deadline")),
         };
         if is_sent {
+            timing.abandon();
             Answer::Failed { failure: Failure::Other, cause: format!("{target} did not answer{why}"), after: None }
         } else {
             Answer::Unavailable { cause: format!("{target} cannot be reached{why}"), after: None }

@@ -10,7 +10,8 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
-use evener_core::limits::Limits;
+use evener_cluster::tenant::{Place, Pool};
+use evener_core::{fairness::Tenant, limits::Limits};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -18,7 +19,7 @@ use tokio::{
 };
 
 use super::answer::failed;
-use crate::{api::Verb, codes, error::ApiError, wire::APPEND_BYTES_MAX};
+use crate::{api::Verb, codes, error::ApiError, process::open_files::connections_max, wire::APPEND_BYTES_MAX};
 
 /// Maximum body of a batch of appends.
 pub(super) const BATCH_BYTES_MAX: usize = 16 << 20;
@@ -33,7 +34,7 @@ pub(super) const ANSWERS_BYTES_MAX: usize = 256 << 20;
 pub(super) const ANSWER_BYTES_FREE: usize = 64 << 10;
 /// The longest time that an answer waits for space in the budget.
 pub(super) const ROOM_WAIT: Duration = Duration::from_secs(10);
-/// Maximum number of open streams (reads, tails, pages).
+/// Maximum number of open streams (reads, workers, pages).
 pub(super) const STREAMS_MAX: usize = 1_024;
 /// Maximum number of tails on the ports of other protocols, whose clients may open one for each segment.
 const PROTOCOL_TAILS_MAX: usize = 16_384;
@@ -52,9 +53,21 @@ const UNIT: usize = 1_024;
 pub(crate) struct Budget {
     bytes: Arc<Semaphore>,
     answers: Arc<Semaphore>,
-    streams: Arc<Semaphore>,
-    append_streams: Arc<Semaphore>,
-    protocol_tails: Arc<Semaphore>,
+    /// One pool for each kind of stream.
+    streams: [Pool; 4],
+    /// Maximum number of tails: half of the connections, because a client may open one for each, and at least as many
+    /// as other streams.
+    tails_max: usize,
+}
+
+/// The kinds of streams. Each has its own limit, so that none can use up the places of another.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum StreamKind {
+    Other,
+    Appends,
+    Tail,
+    /// A tail on the port of another protocol.
+    ProtocolTail,
 }
 
 /// A body and its share of the budget, which is released on drop.
@@ -69,8 +82,7 @@ impl Default for Budget {
     fn default() -> Self {
         let bytes = Arc::new(Semaphore::new(HELD_BYTES_MAX / UNIT));
         let answers = Arc::new(Semaphore::new(ANSWERS_BYTES_MAX / UNIT));
-        let [streams, append_streams] = [STREAMS_MAX, APPEND_STREAMS_MAX].map(|max| Arc::new(Semaphore::new(max)));
-        Self { bytes, answers, streams, append_streams, protocol_tails: Arc::new(Semaphore::new(PROTOCOL_TAILS_MAX)) }
+        Self { bytes, answers, streams: Default::default(), tails_max: STREAMS_MAX.max(connections_max() / 2) }
     }
 }
 
@@ -84,7 +96,7 @@ impl Budget {
         limits: impl Fn() -> Limits,
     ) -> Result<Held, ApiError> {
         let max = match verb {
-            Verb::Append | Verb::SaveSnapshot => APPEND_BYTES_MAX,
+            Verb::Append | Verb::SaveSnapshot | Verb::ChangeTimers => APPEND_BYTES_MAX,
             Verb::AppendMany => BATCH_BYTES_MAX,
             _ => OTHER_BYTES_MAX,
         };
@@ -150,22 +162,16 @@ impl Budget {
         }
     }
 
-    /// Reserves a stream of appends. Readers cannot use these up.
-    pub(super) fn append_stream(&self) -> Result<OwnedSemaphorePermit, ApiError> {
-        let place = Arc::clone(&self.append_streams).try_acquire_owned();
-        place.map_err(|_| overloaded(format!("{APPEND_STREAMS_MAX} streams of appends are already open")))
-    }
-
-    /// Reserves a tail of another protocol.
-    pub(super) fn protocol_tail(&self) -> Result<OwnedSemaphorePermit, ApiError> {
-        let place = Arc::clone(&self.protocol_tails).try_acquire_owned();
-        place.map_err(|_| overloaded(format!("{PROTOCOL_TAILS_MAX} event streams are already open")))
-    }
-
-    /// Reserves one of the streams.
-    pub(super) fn stream(&self) -> Result<OwnedSemaphorePermit, ApiError> {
-        let place = Arc::clone(&self.streams).try_acquire_owned();
-        place.map_err(|_| overloaded(format!("{STREAMS_MAX} streams are already open")))
+    /// Reserves a place for a stream of a tenant.
+    pub(super) fn stream(&self, tenant: Tenant, kind: StreamKind) -> Result<Place, ApiError> {
+        let (max, streams) = match kind {
+            StreamKind::Other => (STREAMS_MAX, "streams"),
+            StreamKind::Appends => (APPEND_STREAMS_MAX, "streams of appends"),
+            StreamKind::Tail => (self.tails_max, "tails"),
+            StreamKind::ProtocolTail => (PROTOCOL_TAILS_MAX, "event streams"),
+        };
+        let place = self.streams[kind as usize].admit(tenant, 1, max);
+        place.ok_or_else(|| overloaded(format!("{max} {streams} are already open")))
     }
 }
 

@@ -4,7 +4,7 @@
 //! An HTTP/2 connection carries many requests at a time. Its client may leave an answer unread for as long as it wants,
 //! which holds a page of it; whether the client is still there is found out by pings.
 //!
-//! Beyond [`CONNECTIONS_MAX`] a few reserved connections are served, so that health checks work with any number of
+//! Beyond their maximum, a few reserved connections are served, so that health checks work with any number of
 //! clients: they answer `/livez`, `/readyz` and `/healthz`, and refuse everything else. The newest connection is always
 //! served; if there are too many, the oldest is closed.
 
@@ -27,7 +27,6 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
 };
-use rustix::process::{Resource, getrlimit};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -43,8 +42,6 @@ use requests::Requests;
 use tls::Addresses;
 pub(crate) use tls::Tls;
 
-/// Maximum number of open connections: twice that of streams, so that streams alone cannot take them all.
-pub(crate) const CONNECTIONS_MAX: usize = 2_048;
 /// Number of reserved connections beyond that, for health checks, and to refuse other requests with a reason.
 const RESERVED_MAX: usize = 64;
 /// Time for the request and the answer of a reserved connection.
@@ -95,14 +92,8 @@ impl Http2 {
 pub(super) struct Origin {
     pub address: Option<IpAddr>,
     pub is_tls: bool,
-}
-
-/// Returns [`CONNECTIONS_MAX`], or half of the files that this process may open if that is less: the log needs the
-/// others.
-#[must_use]
-pub(crate) fn connections_max() -> usize {
-    let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
-    files.map_or(CONNECTIONS_MAX, |files| CONNECTIONS_MAX.min(files / 2))
+    /// The number of the connection in this process.
+    pub connection: u64,
 }
 
 /// Accepts and serves connections until `stop`, then completes the requests in progress.
@@ -115,6 +106,8 @@ pub(crate) async fn serve(
     metrics: Metrics,
     stop: CancellationToken,
 ) {
+    // Otherwise axum builds the layers of a handler again for each request.
+    let router = router.with_state(());
     let mut served = JoinSet::new();
     let mut reserved = Reserved::default();
     let per_address = tls.as_ref().map_or(usize::MAX, |tls| tls.connections_per_address);
@@ -187,7 +180,9 @@ async fn accept(
     http2: Http2,
     stop: CancellationToken,
 ) {
-    let origin = |is_tls| Origin { address: Some(address), is_tls };
+    static ACCEPTED: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
+    let number = ACCEPTED.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+    let origin = |is_tls| Origin { address: Some(address), is_tls, connection: number };
     let Some(tls) = tls else { return connection(stream, origin(false), router, http2, stop).await };
     match stop.run_until_cancelled(Box::pin(tls.handshake(stream))).await {
         Some(Ok(tls::Accepted::Tls(stream))) => connection(stream, origin(true), router, http2, stop).await,

@@ -4,10 +4,12 @@
 //! what is sent counts against the budget of all answers ([`Pages`](super::pages::Pages)).
 
 mod dcb;
+mod declaration;
 mod erase;
 mod events;
 mod health;
 pub(super) mod messages;
+mod oversized;
 mod reflection;
 mod work;
 
@@ -26,7 +28,7 @@ use crate::{
     codes,
     error::ApiError,
     wire::{
-        APPEND_BYTES_MAX,
+        ANSWER_BYTES_MAX, APPEND_BYTES_MAX,
         protobuf::{error, generated, is_grpc},
     },
 };
@@ -90,6 +92,7 @@ async fn checked(Extension(caller): Extension<Caller>, request: Request, next: N
     let received = Received::default();
     let (mut parts, body) = request.into_parts();
     parts.extensions.insert(received.clone());
+    let body = if parts.uri.path().ends_with("/Work") { oversized::replaced(body, ANSWER_BYTES_MAX) } else { body };
     let body = messages::checked(body, bytes_max, !streams, caller.budget().clone(), received.clone());
     let response = next.run(Request::from_parts(parts, body)).await;
     // A request with one message counts until it is answered.

@@ -46,8 +46,8 @@ use crate::{
 };
 
 #[cfg(test)]
-pub(crate) use connections::CONNECTIONS_MAX;
-pub(crate) use connections::{Http2, Tls, connections_max, serve};
+use crate::process::open_files::CONNECTIONS_MAX;
+pub(crate) use connections::{Http2, Tls, serve};
 pub(crate) use gate::Gate;
 pub(crate) use hosts::Hosts;
 

@@ -99,7 +99,7 @@ fn parameters(row: &VerbEntry, request: &Value) -> Vec<Value> {
              time_until erased"
         }
         Verb::Tail => "context from to since limit types tags stream history erased",
-        Verb::Append | Verb::AppendMany | Verb::Tracked => "context",
+        Verb::Append | Verb::AppendMany | Verb::ChangeTimers | Verb::Tracked => "context",
         Verb::DeadLetters => "sequence",
         Verb::Operations => "processor node kind before limit",
         Verb::Delete | Verb::DeleteContext => "operation reason dry_run",

@@ -21,6 +21,7 @@ use super::{
     body::no_room,
     stream::streamed,
 };
+use crate::server::body::StreamKind;
 use crate::{
     api::{HISTORY_OPERATIONS_MAX, Operation, OperationFilter, Role, ask},
     codes,
@@ -48,7 +49,8 @@ const FILES: &[(&str, &str, &str)] = embed! {
     "text/javascript; charset=utf-8":
         "actors.js" "api.js" "change.js" "chart.js" "cluster.js" "dom.js" "event.js" "events.js" "findings.js"
         "format.js" "history.js" "icons.js" "letter.js" "letters.js" "login.js" "overview.js" "page.js" "parts.js"
-        "processor.js" "route.js" "segments.js" "session.js" "sidebar.js" "table.js" "verbs.js" "erasures.js";
+        "processor.js" "route.js" "segments.js" "session.js" "sidebar.js" "table.js" "verbs.js" "erasures.js"
+        "timers.js" "names.js";
     "text/css; charset=utf-8": "page.css" "views.css";
     "image/svg+xml": "icon.svg";
 };
@@ -80,7 +82,7 @@ fn served(kind: &'static str, text: impl Into<Body>) -> Response {
 
 /// Sends a snapshot of the status every second.
 pub(super) async fn live(Extension(caller): Extension<Caller>) -> Response {
-    let place = match caller.require(Role::Observe).and_then(|()| caller.budget().stream()) {
+    let place = match caller.require(Role::Observe).and_then(|()| caller.stream(StreamKind::Other)) {
         Ok(place) => place,
         Err(error) => return failed(&error),
     };

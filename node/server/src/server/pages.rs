@@ -1,10 +1,13 @@
 //! The pages of a read or a tail, in whatever form they are sent. Each is fetched when the client has taken the one
 //! before it, and counts against a budget ([`ANSWERS_BYTES_MAX`](super::body::ANSWERS_BYTES_MAX)).
 
+use evener_cluster::tenant::Place;
 use evener_core::id::Position;
-use tokio::sync::OwnedSemaphorePermit;
 
-use super::{Caller, body::Share};
+use super::{
+    Caller,
+    body::{Share, StreamKind},
+};
 use crate::{
     api::{Consistency, Page, Read, ReadEvents, Service, history::History},
     codes,
@@ -15,6 +18,9 @@ use crate::{
 /// Part of the budget that must become free before a page is fetched again.
 const ROOM_BYTES: usize = 2 << 20;
 
+/// A page with this many events is written on another thread, because short requests would wait for it.
+const LONG_PAGE_EVENTS: usize = 128;
+
 /// The remaining pages of a read or a tail.
 pub(super) struct Pages {
     caller: Caller,
@@ -24,7 +30,9 @@ pub(super) struct Pages {
     marker: Option<Position>,
     /// Whether this node is known to continue the client's history. It cannot change while the node runs.
     is_checked: bool,
-    _place: OwnedSemaphorePermit,
+    /// Whether the events are sent as they are stored, so that writing a page takes no time.
+    pub is_packed: bool,
+    _place: Place,
 }
 
 /// What to wait for if there are no events.
@@ -54,12 +62,13 @@ impl Pages {
             // It sends what this node has.
             request.read.consistency = Consistency::Local;
         }
-        Ok(Self { caller: caller.clone(), request, marker: None, is_checked: false, _place: caller.budget().stream()? })
+        let _place = caller.stream(if request.is_tail { StreamKind::Tail } else { StreamKind::Other })?;
+        Ok(Self { caller: caller.clone(), request, marker: None, is_checked: false, is_packed: false, _place })
     }
 
-    /// Gives up its place among the streams for one among the tails of other protocols.
+    /// Gives up its place among the tails for one among those of other protocols.
     pub(super) fn into_protocol_tail(self) -> Result<Self, ApiError> {
-        let place = self.caller.budget().protocol_tail()?;
+        let place = self.caller.stream(StreamKind::ProtocolTail)?;
         Ok(Self { _place: place, ..self })
     }
 
@@ -72,20 +81,25 @@ impl Pages {
 
     /// Returns the next page as `write` writes it, which also returns its number of bytes. If the budget has no room
     /// for it, it is dropped, and fetched again once there is room.
-    pub(super) async fn next<T>(
-        &mut self,
-        mut wait: Wait,
-        write: impl Fn(Page<PackedEvents>, bool, Option<History>) -> Result<(T, usize), ApiError>,
-    ) -> Result<Written<T>, ApiError> {
+    pub(super) async fn next<T: Send + 'static, W>(&mut self, mut wait: Wait, write: W) -> Result<Written<T>, ApiError>
+    where
+        W: Fn(Page<PackedEvents>, bool, Option<History>) -> Result<(T, usize), ApiError> + Clone + Send + 'static,
+    {
         loop {
             let page = self.fetch_in_history(wait).await?;
             let left = self.request.read.limit.map(|left| left.saturating_sub(page.events.len() as u64));
             let last = page.end || left == Some(0);
             let place = Page { events: PackedEvents::default(), snapshot: None, ..page };
-            let (page, bytes) = write(page, last, self.request.history)?;
+            let (history, write) = (self.request.history, write.clone());
+            let is_long = !self.is_packed && page.events.len() >= LONG_PAGE_EVENTS;
+            // The page counts against the budget while it waits for that thread.
+            let (page, bytes) = match is_long.then(|| self.caller.budget().answer_share(ROOM_BYTES)).flatten() {
+                Some(_share) => self.caller.apart(move || write(page, last, history)).await??,
+                None => write(page, last, history)?,
+            };
             let Some(share) = self.caller.budget().answer_share(bytes) else {
                 drop(page);
-                self.caller.budget().room(ROOM_BYTES).await?;
+                self.caller.budget().room(bytes.max(ROOM_BYTES)).await?;
                 wait = Wait::Not;
                 continue;
             };

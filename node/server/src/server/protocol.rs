@@ -1,6 +1,7 @@
 //! The port of another gRPC protocol, behind the same gate as the client port.
 
 mod caller;
+mod worker;
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,6 +23,7 @@ use crate::{
     wire::protobuf::{error, is_grpc},
 };
 pub use caller::{Caller, Pages, Reserved};
+pub use worker::{Task, Worker};
 
 /// The largest message that gRPC libraries accept by default.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -82,7 +84,7 @@ async fn admit(State((gate, protocol)): State<(Arc<Gate>, Arc<Protocol>)>, reque
     let secret = secret.map(|secret| SecretText(String::from_utf8_lossy(secret.as_bytes()).trim().to_owned()));
     let response = match gate.admit(origin, secret, false).await {
         Ok(caller) => {
-            parts.extensions.insert(Caller::new(caller, protocol.retry_time));
+            parts.extensions.insert(Caller::new(caller, origin.connection, protocol.retry_time));
             let body = messages::checked_in_transit(body, MESSAGE_BYTES_MAX, gate.budget.clone());
             next.run(Request::from_parts(parts, body)).await
         }

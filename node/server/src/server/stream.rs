@@ -159,8 +159,8 @@ fn step(mut pages: Pages, form: &'static Form) -> BoxFuture<'static, (Pages, Ste
 type Step = Result<(Bytes, bool), ApiError>;
 
 /// Returns the next page as it is sent. It counts until the last part of it is read.
-async fn next(pages: &mut Pages, wait: Wait, form: &Form) -> Step {
-    let write = |page, last, history| {
+async fn next(pages: &mut Pages, wait: Wait, form: &'static Form) -> Step {
+    let write = move |page, last, history| {
         let page = (form.page)(Page::unpack(page)?, last, history);
         let bytes = page.len();
         Ok((page, bytes))

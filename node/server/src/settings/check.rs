@@ -27,14 +27,33 @@ const ARCHIVE_GRACE_MIN: Duration = Duration::from_secs(5);
 /// At a lower rate, an erasure would seem never to end.
 const REWRITE_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 
+/// Every change of the cluster waits that long too.
+const COMMIT_DELAY_MAX: Duration = Duration::from_millis(100);
+
+/// More threads of one kind are a mistake, and could fail to start.
+const THREADS_MAX: u32 = 1_024;
+
 impl OperatingSettings {
     #[doc(hidden)]
     pub fn check(&self) -> Result<(), ApiError> {
         let is_bad = |zone: &String| zone.len() > ZONE_BYTES_MAX || evener_core::name::check(zone).is_err();
+        for (name, count) in [
+            ("node.cpus", self.cpus),
+            ("node.request_threads", self.request_threads),
+            ("node.actor_threads", self.actor_threads),
+            ("node.search_threads", self.search_threads),
+            ("cluster.threads", self.cluster_threads),
+        ] {
+            if let Some(count) = count.filter(|count| count.get() > THREADS_MAX) {
+                return Err(bad(format!("{name} is {count}, but must be at most {THREADS_MAX}")));
+            }
+        }
         let why = if self.zone.as_ref().is_some_and(is_bad) {
             "node.zone must be one word of at most 63 bytes, without slashes or commas"
         } else if self.axon_advertise.is_some() && self.axon_listen.is_none() {
             "--axon-advertise has no effect without --axon-listen"
+        } else if self.commit_delay > COMMIT_DELAY_MAX {
+            "cluster.commit_delay must be at most 100ms"
         } else if self.progress_wait > PROGRESS_WAIT_MAX {
             "processing.progress_wait must be at most 2s"
         } else if (1..REWRITE_BYTES_PER_SECOND_MIN).contains(&self.rewrite_bytes_per_second.0) {
@@ -122,7 +141,7 @@ impl Settings {
         Ok(())
     }
 
-    /// Returns the number of threads for handlers.
+    /// Returns the number of threads for handlers, unless `node.cpus` is set.
     #[must_use]
     pub fn handler_threads(&self) -> usize {
         let cores = || std::thread::available_parallelism().map_or(2, std::num::NonZero::get).max(2);
@@ -204,9 +223,11 @@ mod tests {
             let all = [
                 OperatingSettings { zone: Some("z".repeat(ZONE_BYTES_MAX + beyond as usize)), ..usual() },
                 OperatingSettings { progress_wait: PROGRESS_WAIT_MAX + step, ..usual() },
+                OperatingSettings { cpus: (THREADS_MAX + beyond as u32).try_into().ok(), ..usual() },
+                OperatingSettings { commit_delay: COMMIT_DELAY_MAX + step, ..usual() },
                 OperatingSettings { health_window: HEALTH_WINDOW_MIN - step, ..usual() },
             ];
-            assert_eq!(all.map(|settings| settings.check().is_err()), [beyond == 1; 3]);
+            assert_eq!(all.map(|settings| settings.check().is_err()), [beyond == 1; 5]);
         }
     }
 

@@ -56,6 +56,23 @@ impl Setting {
     }
 }
 
+/// Returns the first version that has a setting. `group` is the place of its struct in the table.
+const fn first_version(name: &str, group: usize) -> &'static str {
+    match name.as_bytes() {
+        b"cluster.commit_delay"
+        | b"cluster.threads"
+        | b"health.storage_lag_max"
+        | b"node.actor_threads"
+        | b"node.cpus"
+        | b"node.request_threads"
+        | b"node.search_threads"
+        | b"store.archive_grace"
+        | b"store.filter_bytes" => "0.3",
+        _ if group == 0 => "0.1",
+        _ => "0.2",
+    }
+}
+
 /// Describes the default of a setting for its documentation.
 macro_rules! default_text {
     ("") => {
@@ -96,7 +113,7 @@ macro_rules! settings {
             about: $about,
             default: $default,
             reason: $reason,
-            since: ["0.1", "0.2", "0.2"][$place],
+            since: first_version($name, $place),
             set: |groups, text| {
                 groups.$place.$field = Value::parse(text)?;
                 Ok(())
@@ -195,8 +212,7 @@ settings! {
          since others on this machine can read flags",
         "only the receivers can know the secret; without one, webhooks are not signed";
     "processing.answer_wait" answer_wait: Duration = "30s", "answer-wait",
-        "Time that a handler program or webhook has to answer for one event; after that the attempt fails, and a \
-         program is killed",
+        "Deadline of a handler program, webhook or worker for one event, unless its processor has its own",
         "longer than a slow service takes, short enough to notice a hang";
     "log.format" log: LogFormat = "text", "log",
         "Format of the log lines on stderr",
@@ -248,13 +264,31 @@ settings! {
         "How long a node without a leader still accepts tokens, which may have been revoked meanwhile",
         "longer than an election";
 
-    /// Settings of a node's zone, its progress reports, its archive and the health verdict. They have the same sources
-    /// as [`Settings`].
+    /// Settings of a node's zone, its threads, its progress reports, its storage and the health verdict. They have the
+    /// same sources as [`Settings`].
     #[non_exhaustive]
     OperatingSettings in 2:
     "node.zone" zone: Option<String> = "", "zone",
         "Failure domain of this node, such as an availability zone or a rack; the voters are spread over the zones",
         "all nodes count as one zone";
+    "node.cpus" cpus: Option<NonZeroU32> = "", "cpus",
+        "Number of CPUs from which the numbers of threads follow. If unset, those that this process may use",
+        "a container's quota is taken into account";
+    "node.request_threads" request_threads: Option<NonZeroU32> = "", "request-threads",
+        "Number of threads for requests. If unset, half of the CPUs",
+        "requests take most of a busy node's time";
+    "node.actor_threads" actor_threads: Option<NonZeroU32> = "", "actor-threads",
+        "Number of threads for coordinators and segment workers. If unset, a quarter of the CPUs, at least two",
+        "handlers have threads of their own";
+    "node.search_threads" search_threads: Option<NonZeroU32> = "", "search-threads",
+        "Number of long reads that run at once, and also of short ones. If unset, half of the CPUs, at least two",
+        "one can run while another waits for the disk";
+    "cluster.threads" cluster_threads: Option<NonZeroU32> = "", "cluster-threads",
+        "Number of threads for Raft and the links to the other nodes. If unset, a quarter of the CPUs, at most four",
+        "the log is applied by one task";
+    "cluster.commit_delay" commit_delay: Duration = "0s", "commit-delay",
+        "Least time between the leader's writes to the log, while waiting lets more appends share one; at most 100ms",
+        "it saves CPU and disk operations, but adds latency";
     "cluster.replace_voter_after" replace_voter_after: Duration = "60s", "replace-voter-after",
         "Give the vote of a member that has been down this long to a learner that has caught up; 0s never does",
         "longer than a restart";
@@ -262,6 +296,9 @@ settings! {
         "Shortest interval between this node's progress reports, while they cover fewer than 32 events of a processor \
          and no client waits for them; at most 2s",
         "at low rates, a report for every event would triple the writes; a crash repeats the unreported events";
+    "store.filter_bytes" filter_bytes: Size = "2GiB", "filter-bytes",
+        "Memory for the filters of the index. Beyond it, each append reads the index files of the oldest events",
+        "enough for about a billion events";
     "store.archive" archive: Option<String> = "", "archive",
         "Move old chunks of the log to this bucket, as s3://BUCKET/PREFIX; the same on all nodes",
         "every node keeps the whole log";

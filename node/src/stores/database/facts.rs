@@ -16,7 +16,7 @@ use super::events::{Events, Found, Keys, Search, Summary};
 use crate::error::ApiError;
 
 /// The database does not count the sources whose positions it records.
-pub(super) const LIMITS: Limits = Limits { tracked_sources_max: u32::MAX, ..Limits::DEFAULT };
+pub(super) const LIMITS: Limits = Limits { tracked_sources_max: u32::MAX, ..Limits::SMALL };
 
 /// The number of latest events with which conditions are compared in memory. If there are more, the database searches
 /// them.

@@ -86,7 +86,7 @@ impl DatabaseStore {
     }
 
     async fn read(&self, read: &Read) -> Result<Page, ApiError> {
-        read.criteria.items_within(&Limits::DEFAULT)?;
+        read.criteria.items_within(&Limits::SMALL)?;
         Criteria::together_within([&read.criteria], Measured::ReadCriteria)?;
         page::read(&*self.database, read).await
     }

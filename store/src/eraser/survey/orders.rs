@@ -34,21 +34,25 @@ pub struct Basis {
     next: LogIndex,
     /// The last entry that appended to the context, or that created it.
     appended: LogIndex,
-    /// Whether a context of its name was ever deleted.
-    has_predecessor: bool,
+    /// The entry that last deleted a context of its name.
+    deleted: Option<LogIndex>,
+    /// The last entry that renewed one of its timers; `None` if no context has had a timer.
+    renewed: Option<LogIndex>,
 }
 
 impl Basis {
     /// Takes it from the state after entry `last`.
     #[must_use]
     pub fn new(state: &State, last: LogIndex, context: ContextId) -> Self {
+        let renewed = state.timers.contexts.get(&context).map(|schedule| schedule.renewed);
         Self {
             context,
             cluster: state.cluster,
             restores: state.restores.clone(),
             next: last.next(),
             appended: state.contexts.get(&context).map_or(last, |known| known.appended),
-            has_predecessor: state.safeguards.orders.deletions.contains_key(&context),
+            deleted: state.safeguards.orders.deletions.get(&context).map(|(entry, _)| *entry),
+            renewed: state.contexts.contains_key(&ContextId::TIMERS).then(|| renewed.unwrap_or_default()),
         }
     }
 
@@ -86,25 +90,46 @@ impl Basis {
         };
         let selected = Selection { range: range.clone(), ..all.clone() };
         let events = if has_events { selected.count(index)? } else { 0 };
+        let later = Selection { range: range.end..head, ..all };
         let spared = match selector {
-            Selector::Stream(_) | Selector::Tag(_) | Selector::Context => {
-                Selection { range: range.end..head, ..all }.count(index)?
-            }
+            Selector::Stream(_) | Selector::Tag(_) | Selector::Context => later.count(index)?,
             // Events that were imported again have lost their times, and any later one may be among them.
             Selector::Before(_) => as_of.map_or(0, |mark| mark.events.saturating_sub(events).min(head.0 - range.end.0)),
             // This log may have only an earlier snapshot.
-            Selector::BeforeSnapshot(..) => Selection { range: range.end..head, ..all }
-                .count(index)?
-                .min(as_of.map_or(0, |mark| mark.events.saturating_sub(events))),
+            Selector::BeforeSnapshot(..) => {
+                later.count(index)?.min(as_of.map_or(0, |mark| mark.events.saturating_sub(events)))
+            }
             Selector::Position(_) | Selector::SupersededSnapshots => 0,
         };
-        let (before, ids) = selected.rule_bounds(reader, &selector)?;
+        let (mut before, ids) = selected.rule_bounds(reader, &selector)?;
+        if matches!(selector, Selector::Stream(_) | Selector::Tag(_) | Selector::Context)
+            && let Some(end) = self.timers_end(reader, as_of)?
+        {
+            before = before.max(end.min(later.first(index)?.map_or(self.next, |spared| spared.index)));
+        }
         let is_marked = |mark: Mark| spared == 0 && (events > 0 || self.existed_empty(&mark, head));
         let deletes = selector == Selector::Context && as_of.is_none_or(is_marked);
         let mark = as_of.map_or_else(|| self.mark(reader, &selected, &selector, events), Ok)?;
         // Otherwise a context could not be deleted while its clients append.
         let range = if deletes && as_of.is_none() { range.start..Position(u64::MAX) } else { range };
         Ok(Some((Order { selector, mark, prepared: self.next, range, before, ids, deletes, spared }, events)))
+    }
+
+    /// Returns the entry before which the records of the timers that existed at a mark are, if there can be any.
+    fn timers_end(&self, reader: &EventReader, as_of: Option<Mark>) -> io::Result<Option<LogIndex>> {
+        let Some(renewed) = self.renewed else { return Ok(None) };
+        let Some(mark) = as_of else { return Ok(Some(self.next)) };
+        let Some(origin) = mark.origin else { return Ok(None) };
+        let end = if origin.cluster == self.cluster {
+            origin.entry
+        } else {
+            let restore = self.restores.iter().find(|restore| restore.cluster == origin.cluster);
+            let Some(restore) = restore.or(self.restores.last()) else { return Ok(None) };
+            let records = restore.heads.get(&ContextId::TIMERS).copied().unwrap_or_default();
+            reader.index.location(ContextId::TIMERS, records)?.map_or(self.next, |first_own| first_own.index)
+        };
+        // After a renewal, the entry of a record no longer tells when its timer was set.
+        Ok((self.deleted < Some(end)).then_some(if renewed >= end { self.next } else { end.min(self.next) }))
     }
 
     fn mark(&self, reader: &EventReader, selected: &Selection, selector: &Selector, events: u64) -> io::Result<Mark> {
@@ -167,7 +192,7 @@ impl Basis {
     fn existed_empty(&self, mark: &Mark, head: Position) -> bool {
         match (mark.origin, self.restores.last()) {
             (Some(origin), _) if origin.cluster == self.cluster => self.appended < origin.entry,
-            (_, Some(restore)) => restore.heads.get(&self.context) == Some(&head) && !self.has_predecessor,
+            (_, Some(restore)) => restore.heads.get(&self.context) == Some(&head) && self.deleted.is_none(),
             (_, None) => false,
         }
     }

@@ -41,6 +41,7 @@ proptest! {
     fn a_table_equals_a_sorted_list(
         (seed, len, shifts) in (any::<u64>(), 0..4_000_u64, [0..=64_u32, 0..=64_u32, 0..=64_u32, 0..=64_u32]),
         searches in prop::collection::vec((any::<[prop::sample::Index; 2]>(), -1..=1_i64), 40),
+        stride in 1..6_usize,
     ) {
         let random = |nth: u64, column: usize| {
             let number = xxhash_rust::xxh3::xxh3_64_with_seed(&nth.to_le_bytes(), seed ^ column as u64);
@@ -48,7 +49,9 @@ proptest! {
         };
         let mut records: Vec<_> = (0..len).map(|nth| Sample(std::array::from_fn(|at| random(nth, at)))).collect();
         records.sort_by_key(|record| record.0[0]);
-        let table = written(&records);
+        let dense = written(&records);
+        let table = Table::<Sample>::with_stride(&dense.file, dense.place, stride).unwrap();
+        prop_assert_eq!(table.fences.kept.len(), dense.fences.kept.len().div_ceil(stride));
         prop_assert_eq!(table.len(), len);
         let mut all = Vec::new();
         table.records().try_for_each(|record| { all.push(record); Ok(()) }).unwrap();
@@ -75,7 +78,7 @@ proptest! {
         keys.sort_unstable();
         let fences: Vec<_> = keys.iter().map(|key| Fence { nth: 0, key: *key }).collect();
         for key in keys.iter().flat_map(|key| [*key, key.wrapping_add(1)]).chain([0, u64::MAX]) {
-            prop_assert_eq!(fences_before(&fences, key), keys.partition_point(|other| *other < key));
+            prop_assert_eq!(fences::before_key(&fences, key), keys.partition_point(|other| *other < key));
         }
     }
 
@@ -89,7 +92,7 @@ proptest! {
 #[test]
 fn a_block_that_contradicts_its_place_is_damage() {
     let table = written(&(0..1_000).map(|nth| Sample([nth, nth << 40, 7, 0])).collect::<Vec<_>>());
-    assert!(table.fences.len() > 1);
+    assert!(table.fences.kept.len() > 1);
     let place = Place { offset: table.place.offset + 1, ..table.place };
     let other = Table::<Sample>::open(&table.file, place).unwrap();
     assert!(other.list().get(0).is_err());
@@ -100,7 +103,25 @@ fn a_block_that_contradicts_its_place_is_damage() {
 #[test]
 fn a_block_of_the_same_length_from_another_place_is_damage() {
     let mut table = written(&(0..20_000).map(|nth| Sample([nth, 0, 0, 0])).collect::<Vec<_>>());
-    assert_eq!(table.fences[1].nth, table.fences[2].nth - table.fences[1].nth);
+    assert_eq!(table.fences.kept[1].nth, table.fences.kept[2].nth - table.fences.kept[1].nth);
     table.place.offset += CONTENT_BYTES as u64;
     assert!(table.list().get(0).is_err() && table.list().lower_bound(0, 20_000, 5).is_err());
+}
+
+#[test]
+fn p10_the_fences_of_a_large_file_take_a_hundredth_of_the_memory() {
+    let pages = |mib: u64| (mib << 20) / PAGE_BYTES as u64;
+    assert_eq!([512, 513].map(|mib| Fences::stride_for(pages(mib))), [1, 128]);
+    // More fences than one read has.
+    let record = |nth: u64| Sample([nth, nth.reverse_bits(), !nth.reverse_bits(), nth.reverse_bits()]);
+    let dense = written(&(0..200_000).map(record).collect::<Vec<_>>());
+    assert!(dense.fences.kept.len() > 1_024);
+    for stride in [2, 128] {
+        let table = Table::<Sample>::with_stride(&dense.file, dense.place, stride).unwrap();
+        assert_eq!(table.fences.kept.len(), dense.fences.kept.len().div_ceil(stride));
+        for nth in (0..200_000).step_by(997) {
+            assert_eq!(table.list().lower_bound(0, 200_000, nth).unwrap(), nth);
+            assert_eq!(table.list().get(nth).unwrap(), record(nth));
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use evener_core::{
     access::{AccessChange, AccessToken, Authority, Grant, Role},
+    command::{Announcement, WorkerChange},
     replay::{Span, Surveyed},
     segment::Segment,
 };
@@ -41,7 +42,44 @@ pub(super) fn of_version_4() -> Vec<Command> {
 pub(super) fn since_level_10() -> Vec<Command> {
     let of_level_15 = vec![Command::Announce(NodeId(1), SessionId(2), ProcessorId(3), 4)];
     let rotation = [AccessChange::PrepareCa([1; 32], [2; 32]), AccessChange::ActivateCa([2; 32])].map(Command::Access);
-    [with_concurrency(), of_level_13(), of_level_14(), of_level_15, of_level_16(), rotation.into()].concat()
+    [with_concurrency(), of_level_13(), of_level_14(), of_level_15, of_level_16(), rotation.into(), of_level_18()]
+        .into_iter()
+        .chain([of_level_19()])
+        .flatten()
+        .collect()
+}
+
+fn of_level_19() -> Vec<Command> {
+    use evener_core::timer::{Effect, Guard, Record, Seen};
+    let Append { checked_to, conditions, expect, .. } = full_append();
+    let records = [Some(Record::Own(1)), Some(Record::Stored(Position(2), LogIndex(3))), None];
+    let steps = records.map(|record| ("k".into(), record.map(|record| (Timestamp(4), record)))).into();
+    let change = Effect::Change { context: ContextId(5), guard: Guard { checked_to, conditions, expect }, steps };
+    let seen = Seen { key: "k".into(), record: Position(6), as_of: LogIndex(7) };
+    let effects = [change, Effect::Fire(seen.clone()), Effect::Renew(ContextId(5), seen), Effect::Pause(true)];
+    let appends = effects.map(|effect| Append { timers: Some(effect.into()), ..Append::default() });
+    let (segment, epoch, at) = (SegmentId(1), Epoch(2), Position(3));
+    let handled = Handled::InOrder { segment, epoch, position: at, after: at, next: at };
+    let (node, session, processor, append) = (NodeId(1), SessionId(2), ProcessorId(3), appends[0].clone());
+    let emit = Command::Emit(Emit { node, session, processor, handled, append });
+    appends.map(Command::Append).into_iter().chain([emit, Command::RaiseLevel(FeatureLevel::TIMERS)]).collect()
+}
+
+fn of_level_18() -> Vec<Command> {
+    let (node, session, processor) = (NodeId(1), SessionId(2), ProcessorId(3));
+    let announcement = Announcement { workers: 4, stand_ins: 1, overdue: vec![5, 600] };
+    let letters = vec![LetterMove::Renew { segment: SegmentId(6), epoch: Epoch(7) }];
+    let items = vec![Progress { processor, scanned: None, tokens: Vec::new(), letters }];
+    vec![
+        Command::RaiseLevel(FeatureLevel::DEADLINES),
+        Command::Workers(WorkerChange::Deadline {
+            operation: Uuid::from_u128(8),
+            processor: "p".into(),
+            deadline_ms: 900,
+        }),
+        Command::Workers(WorkerChange::Announce(node, session, processor, announcement)),
+        Command::Advance(Advance { node, session, as_of: LogIndex(9), items }),
+    ]
 }
 
 /// Returns the commands that have a field for the events that are handled at the same time.

@@ -91,7 +91,8 @@ fn p10_every_command_that_fits_an_entry_can_be_read_and_applied() {
         for command in commands_of(count) {
             let encoded = EncodedCommand::new(&command);
             assert_eq!(encoded.check(), encoded.decode().map(drop));
-            if encoded.bytes() + ENTRY_HEAD > ENTRY_BYTES_MAX {
+            let max = if command.append().is_some() { ENTRY_BYTES_MAX } else { crate::codec::SMALL_ENTRY_BYTES_MAX };
+            if encoded.bytes() + ENTRY_HEAD > max {
                 continue;
             }
             let mut builder = EntryBuilder::default();
@@ -132,7 +133,11 @@ fn additions_of_a_newer_build_are_reported_and_not_guessed() {
     for command in all_commands() {
         seen.insert(kind_of(EncodedCommand::new(&command).kind));
         for tag in [1_u32, 2, 3, 4, 200].into_iter().filter(|tag| *tag > 3 || !matches!(command, Command::Operate(_))) {
-            if tag == 1 && matches!(command, Command::Bootstrap(_) | Command::Append(_)) {
+            // These exist, or would be out of order.
+            if tag == 1 && command.append().is_some_and(|append| append.timers.is_some())
+                || matches!((tag, &command), (1, Command::Bootstrap(_) | Command::Append(_)))
+                || matches!((tag, &command), (2, Command::Append(_) | Command::Emit(_)))
+            {
                 continue;
             }
             let mut fields = Fields::default();
@@ -153,7 +158,7 @@ fn additions_of_a_newer_build_are_reported_and_not_guessed() {
         let read = read_entry::<Event>(&entry_of(&broken)).unwrap();
         assert_eq!(read.commands, [Command::Unreadable { kind: broken.kind, body: broken.body.to_vec() }]);
     }
-    assert_eq!(seen, (1..=19).collect(), "the golden file has every kind of command");
+    assert_eq!(seen, (1..=20).collect(), "the golden file has every kind of command");
 }
 
 #[test]

@@ -63,7 +63,7 @@ proptest! {
             true => Handled::Letter { right, sequence, position },
             false => Handled::InOrder { segment, epoch, position, after: position, next: position },
         };
-        let stated = Emission { handled: handled.clone(), events: events.clone() }.bytes();
+        let stated = Emission { handled: handled.clone(), output: events.clone().into() }.bytes();
         let (node, session, processor) = (NodeId(u64::MAX), SessionId(u64::MAX), ProcessorId(u32::MAX));
         let append = Append { checked_to: position, events, ..Append::default() };
         let emit = Command::Emit(Emit { node, session, processor, handled, append });

@@ -12,7 +12,8 @@ impl FaultInjector {
     pub(super) fn full_disk(&mut self, voters: &Voters, exclusive: OwnedMutexGuard<()>) -> Option<()> {
         let (machine, trace) = (self.rng.pick(&voters.all()), self.cluster.trace.clone());
         let duration = self.rng.time(self.cluster.config.lease, self.cluster.config.lease * 3);
-        machine.process()?;
+        let node = machine.process()?.cluster.me();
+        self.cluster.handler_context.history.lock().full_disks.push((node, trace.now()..trace.now() + duration));
         trace.record(format_args!("the disk of {} is full for {duration:?}", machine.name));
         machine.disk().set_capacity(Some(0));
         // A process cannot start without space.

@@ -21,6 +21,11 @@ impl FaultInjector {
         // If the lost entries are all in one new chunk, the files of both sides fit together.
         self.fill_chunks(&others, 1).await;
         self.pause(20, 50).await;
+        // A copy with a torn write would rightly wait for the intact node, and vote for no other.
+        let is_synced = |machine: &Arc<Machine>| {
+            machine.process().map(|it| it.cluster.status()).is_none_or(|status| status.durable == status.last)
+        };
+        until(|| others.iter().all(is_synced)).await;
         let snapshots: Vec<_> = others.iter().map(Snapshot::of).collect::<Option<_>>()?;
         for snapshot in &snapshots {
             snapshot.until_outdated_on(&intact).await;

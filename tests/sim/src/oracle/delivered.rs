@@ -1,5 +1,6 @@
 //! P5: the order of all deliveries, also of those that fail or repeat. An event is delivered only after the one before
-//! it in its sequence was handled. Under one claim, the deliveries of a sequence neither overlap nor go back.
+//! it in its sequence was handled. Under one claim, the deliveries of a sequence neither overlap nor go back,
+//! and none begins beside one that has missed its deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +28,18 @@ pub fn check(history: &History, log: &[LogEvent], processor: &str, sequencing: &
         if handling.done {
             handled_at.entry(*position).or_insert(during.end);
         }
+        if handling.is_abandoned && history.renews_from.is_some_and(|from| from <= during.start) {
+            let is_beside = |it: &&Handling| {
+                (it.epoch, &it.processor) == (*epoch, &handling.processor)
+                    && during.start < it.during.start
+                    && it.during.start < during.end
+                    && sequences[&sequence].contains(&it.position)
+            };
+            let beside = history.handlings.iter().find(is_beside);
+            found.extend(
+                beside.map(|it| format!("under epoch {epoch}, {} began beside overdue {position}", it.position)),
+            );
+        }
         // A borrower has its owner's epoch, also after it has lost the loan.
         if !handling.lent
             && !handling.is_abandoned
@@ -49,7 +62,7 @@ mod tests {
     /// The events at 0 and 2 have the same sequence.
     fn violations(handlings: &[Handling]) -> Vec<String> {
         let Sample { mut history, log } = Sample::of_two_appends();
-        history.handlings = handlings.into();
+        (history.handlings, history.renews_from) = (handlings.into(), Some(Default::default()));
         check(&history, &log, "p", &Sequencing::KeyElseStream).into_iter().map(|it| it.what).collect()
     }
 
@@ -58,6 +71,13 @@ mod tests {
         let early = Handling { done: false, epoch: Epoch(2), ..at(2, 1..3) };
         assert_eq!(violations(&[at(0, 0..1), at(1, 0..2), early.clone()]), [""; 0]);
         assert_eq!(violations(&[at(0, 0..2), early]), ["p: 2 was delivered before 0 was handled"]);
+    }
+
+    #[test]
+    fn only_another_claim_may_begin_beside_an_overdue_delivery() {
+        let (late, again) = (Handling { is_abandoned: true, ..at(0, 0..4) }, Handling { lent: true, ..at(0, 3..3) });
+        assert_eq!(violations(&[again.clone(), late.clone()]), ["p: under epoch 1, 0 began beside overdue 0"]);
+        assert_eq!(violations(&[Handling { epoch: Epoch(2), ..again }, late]), [""; 0]);
     }
 
     #[test]

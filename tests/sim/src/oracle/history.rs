@@ -26,8 +26,14 @@ pub struct History {
     pub progress: Vec<Progress>,
     /// The virtual times at which nodes were killed or frozen, or lost their sessions.
     pub interruptions: Vec<(NodeId, Duration)>,
+    /// When the disks of nodes were full. Such a node reports nothing, and keeps its session for a while.
+    pub full_disks: Vec<(NodeId, Range<Duration>)>,
     /// The calls that take seconds, with the epochs of their claims, even if they never return.
     pub long_calls: Vec<(Epoch, Range<Duration>)>,
+    /// The epochs under which a worker missed a deadline, or left with unanswered events.
+    pub abandoned_epochs: Vec<Epoch>,
+    /// When the cluster was first seen at the level from which on that renews a claim.
+    pub renews_from: Option<Duration>,
     now: LogicalTime,
 }
 

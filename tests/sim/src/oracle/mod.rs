@@ -30,6 +30,7 @@ pub mod repeats;
 pub mod replicas;
 pub mod restored;
 pub mod states;
+pub mod timed;
 
 #[cfg(test)]
 pub(crate) mod samples;
@@ -50,7 +51,7 @@ pub struct LogEvent {
 /// A violation of a promise.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Violation {
-    /// The promise: `P1` to `P11`, `liveness` or `verdict`.
+    /// The promise: `P1` to `P11`, `timers`, `liveness` or `verdict`.
     pub promise: &'static str,
     /// The event, call or segment, and how the promise is broken.
     pub what: String,

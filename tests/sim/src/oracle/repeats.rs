@@ -1,5 +1,6 @@
 //! P5: an event that was handled is handled again only if a node was interrupted before that was reported, and
-//! only once for each interruption. Hand-overs, splits, merges and elections repeat nothing.
+//! only once for each interruption; or if its claim ended with an abandoned attempt. Hand-overs, splits, merges and
+//! elections repeat nothing.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -21,7 +22,12 @@ pub fn check(history: &History, processor: &str, lends: bool, report_time_max: D
         let mut unused = history.interruptions.clone();
         let repeated = all.windows(2).find(|pair| {
             let (first, again) = (pair[0], pair[1]);
-            let unreported = first.during.start..=end_of_batch(history, first) + report_time_max;
+            if again.epoch > first.epoch && history.abandoned_epochs.contains(&first.epoch) {
+                return false;
+            }
+            let due = end_of_batch(history, first) + report_time_max;
+            let full = history.full_disks.iter().filter(|(node, full)| *node == first.node && full.start <= due);
+            let unreported = first.during.start..=full.fold(due, |due, (_, full)| due.max(full.end));
             let own = unused.iter().position(|(node, at)| *node == first.node && unreported.contains(at));
             // Taking a loan back from an interrupted node renews the owner's claim, which fences its progress too.
             let is_renewed = lends && again.node == first.node && again.epoch > first.epoch;
@@ -79,6 +85,17 @@ mod tests {
         assert_eq!(violations(&[1, 20], &[]), 1);
         assert_eq!(violations(&[1, 20], &[(2, 2)]), 1, "another node");
         assert_eq!(violations(&[1, 20], &[(1, 0), (1, 10)]), 1, "too early, and too late");
+    }
+
+    #[test]
+    fn a_node_reports_nothing_while_its_disk_is_full() {
+        for (node, from, to, expected) in [(1, 2, 13, 0), (2, 2, 13, 1), (1, 8, 13, 1), (1, 2, 11, 1)] {
+            let mut history = History::default();
+            history.handlings.extend([1, 20].map(|at| handling_during(0, at..at)));
+            history.interruptions.push((NodeId(1), Duration::from_secs(12)));
+            history.full_disks.push((NodeId(node), Duration::from_secs(from)..Duration::from_secs(to)));
+            assert_eq!(check(&history, "p", false, Duration::from_secs(5)).len(), expected);
+        }
     }
 
     #[test]

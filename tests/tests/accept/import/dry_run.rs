@@ -8,7 +8,7 @@ use super::{import, one_node, refused, shown};
 fn a_dry_run_checks_the_default_limits_without_a_server() {
     let tags: Vec<_> = (0..65).map(|nth| nth.to_string()).collect();
     for (field, value, limit) in [
-        ("data", "x".repeat(1_000_000), "event_bytes_max"),
+        ("data", "x".repeat(4_190_000), "event_bytes_max"),
         ("subject", "x".repeat(513), "name_bytes_max"),
         ("tags", "x".repeat(257), "tag_bytes_max"),
         ("tags", tags.join(","), "event_tags_max"),

@@ -80,6 +80,16 @@ export const sees = (text, within = page) => within.getByText(text).first().wait
 /** @param {string[]} texts */
 export const row = (...texts) => texts.reduce((rows, hasText) => rows.filter({ hasText }), page.locator('tr')).first();
 
+/** @param {number} count */
+export const hasRows = (count) =>
+  until(async () => await page.locator('tbody').last().locator('tr').count() === count);
+
+/** @param {Record<string, string>} fields */
+export async function search(fields) {
+  for (const [label, value] of Object.entries(fields)) await page.getByLabel(label, { exact: true }).fill(value);
+  await control('Search').click();
+}
+
 export const dialog = page.getByRole('dialog');
 
 /**
@@ -101,9 +111,9 @@ export async function change(verb, fields, within) {
   await confirm(fields);
 }
 
-/** Checks that the view needs no horizontal scrolling on a phone, and that no user's text became markup. */
-export async function checkLayout() {
-  await page.setViewportSize({ width: 375, height: 700 });
+/** Checks that the view needs no horizontal scrolling, by default on a phone, and that no user's text became markup. */
+export async function checkLayout(screen = { width: 375, height: 700 }) {
+  await page.setViewportSize(screen);
   const tooWide = (all) => all.filter((it) => it.scrollWidth > it.clientWidth).map((it) => it.textContent);
   assert.deepEqual(await page.locator('html, .card, .scroll').evaluateAll(tooWide), []);
   assert.equal(await page.locator('main :is(b, img)').count(), 0);

@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import {
-  card, change, checkLayout, confirm, control, create, dialog, evener, json, open, page, row, scenario, sees, until,
+  card, change, checkLayout, confirm, control, create, dialog, evener, hasRows, json, open, page, row, scenario,
+  search, sees, until,
 } from './browser.mjs';
 
 const NAME = 'mails?a#b';
@@ -12,15 +13,6 @@ const STREAM = '<img src=x> &/?#%2C+ü';
 const LONG = '12345678901234567890123';
 
 const letters = () => json(`dead-letter list ${NAME}`);
-
-/** @param {number} count */
-const hasRows = (count) => until(async () => await page.locator('tbody').last().locator('tr').count() === count);
-
-/** @param {Record<string, string>} fields */
-async function search(fields) {
-  for (const [label, value] of Object.entries(fields)) await page.getByLabel(label, { exact: true }).fill(value);
-  await control('Search').click();
-}
 
 async function browse() {
   await open('events');
@@ -32,12 +24,13 @@ async function browse() {
   await hasRows(1);
   await search({ Tags: '', Types: 'odd, later' });
   await hasRows(3);
-  await search({ Until: '2020-01-01T09:00' });
+  await search({ 'Recorded until': '2020-01-01T09:00' });
   await sees('No event matches');
   assert.match(page.url(), /until=2020-01-01T00/);
   await page.reload();
-  assert.match(await page.getByLabel('Until').inputValue(), /^2020-01-01T09:00/);
-  await search({ Until: '', Since: '2020-01-01T09:00' });
+  assert.match(await page.getByLabel('Recorded until').inputValue(), /^2020-01-01T09:00/);
+  await search({ 'Recorded until': '', 'Recorded since': '2020-01-01T09:00' });
+  await hasRows(3);
   await control('Follow').click();
   await sees('following');
   await page.getByLabel('Stream').fill('half typed');

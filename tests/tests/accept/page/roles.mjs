@@ -22,7 +22,7 @@ async function observer() {
   await sees('unknown, expired or revoked');
   await logIn(evener('token create watcher --role observe'));
   await sees('1 set aside', card('Segments'));
-  await lacks('Pause', 'Events', '1 sequence', 'Count recent events');
+  await lacks('Pause', 'Events', 'Timers', '1 sequence', 'Count recent events');
   assert.doesNotMatch(await page.innerText('body'), /canary|Dead letters/);
   assert.equal(await page.evaluate('document.cookie'), '');
   await control('Overview').click();
@@ -47,16 +47,31 @@ async function operatorOfOneContext() {
   await control('Cluster').click();
   await card('Contexts').waitFor();
   await control('Events').click();
+  await control('Streams').click();
+  await control('order-1', card('Streams')).click();
+  await row('set aside by mails').waitFor();
   await control('0').click();
   await control('order-1', row('mails', 'set aside')).click();
   await control('Retry').waitFor();
   await lacks('Edit');
+  await control('Timers').click();
+  await row('expire-shop').waitFor();
+  await lacks('Cancel');
+}
+
+async function writerOfOneContext() {
+  await logIn(evener('token create checkout --role observe,read,append --context shop'));
+  await control('Timers').click();
+  await control('Cancel', row('expire-shop')).click();
+  await control('Cancel timer').click();
+  await sees('No timer is pending');
 }
 
 await scenario(async () => {
   evener('context create shop');
   for (const context of ['shop', 'default']) {
     evener(`append order-1 --context ${context} --type t --data {"error":"canary"}`);
+    evener(`timer set expire-${context} --context ${context} --in 1h --type expired`);
   }
   create('mails', '--segments 1 --context shop');
   create('private', '--segments 1 --start head');
@@ -73,9 +88,12 @@ await scenario(async () => {
     processors: { mails: roles },
   });
   assert.equal(await page.evaluate(async () => (await fetch('/events/0/handling')).status), 403);
+  await open('types?context=default');
+  await sees('lacks the role read');
   assert.match(evener('token whoami'), /admin/);
 
   evener('token revoke night-shift');
   await sees('Log in to Evener');
   assert.doesNotMatch(await page.innerText('body'), /canary/);
+  await writerOfOneContext();
 });

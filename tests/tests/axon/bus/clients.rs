@@ -67,7 +67,7 @@ pub(crate) type Subscription = Duplex<query::SubscriptionQueryRequest, query::Su
 pub(crate) type Control = Duplex<control::PlatformInboundInstruction, control::PlatformOutboundInstruction>;
 
 impl<O: Send + 'static, I> Duplex<O, I> {
-    async fn call(
+    pub(crate) async fn call(
         start: impl AsyncFnOnce(BoxStream<'static, O>) -> Result<Response<Streaming<I>>, Status>,
     ) -> Result<Self, Status> {
         let (outbound, mut messages) = mpsc::unbounded_channel();

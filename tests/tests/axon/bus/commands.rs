@@ -113,3 +113,16 @@ async fn a_failure_says_whether_the_command_was_delivered() {
     handler.send(FromCommands::Subscribe(CommandSubscription { command: "x".repeat(1 << 20), ..Default::default() }));
     assert_has(handler.failure().await.message(), &["names_bytes_max"]);
 }
+
+#[tokio::test]
+async fn a_command_waits_for_a_handler_that_reconnects_to_an_established_host() {
+    let (_nodes, channel) = Nodes::with_channel().await;
+    let handler = Commands::open(&channel, "a", 100, 1).await.unwrap();
+    // This takes as long as a new host expects handlers.
+    assert_has(&dispatch(&channel, Command { name: "other".into(), ..command([]) }).await.unwrap(), &["AXONIQ-4000"]);
+    handler.close().await;
+    let mut answer = dispatch(&channel, command([(Timeout, NumberValue(2_000))]));
+    assert!(tokio::time::timeout(std::time::Duration::from_millis(400), &mut answer).await.is_err());
+    let _again = Commands::open(&channel, "a", 100, 1).await.unwrap();
+    assert_has(&answer.await.unwrap(), &["AXONIQ-4003", "handler a did not"]);
+}

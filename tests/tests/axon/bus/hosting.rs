@@ -20,6 +20,16 @@ async fn wait_for_host(nodes: &Nodes, asked: &[usize], host: usize) {
     }
 }
 
+/// Returns the node that follows a failed host. Either may, because both can lose their sessions during an election.
+async fn successor(nodes: &Nodes, mut others: [usize; 2]) -> usize {
+    until(async || {
+        others.reverse();
+        Commands::open(&nodes.channel(others[0]), "a", 100, 1).await.is_ok()
+    })
+    .await;
+    others[0]
+}
+
 async fn assert_sent_away(mut control: Control) {
     assert!(matches!(control.next().await.request, Some(ToClient::RequestReconnect(_))));
     control.close().await;
@@ -44,17 +54,22 @@ async fn applications_move_only_when_their_host_stops_or_fails() {
     nodes.cluster.signal("n1", "-TERM").await;
     assert_sent_away(control).await;
     assert_eq!(subscription.failure().await.code(), Unavailable);
-    wait_for_host(&nodes, &[1, 2, 3], 2).await;
+    wait_for_host(&nodes, &[1, 2, 3], 3).await;
     handler.answer(running, "finished");
     assert_eq!(sent.await.unwrap(), "finished");
     assert_eq!(nodes.cluster.wait_exit("n1").await, Some(0));
     nodes.cluster.start("n1").await;
-    wait_for_host(&nodes, &[1, 2, 3], 2).await;
-
-    nodes.cluster.kill("n2").await;
+    wait_for_host(&nodes, &[1, 2, 3], 3).await;
+    nodes.cluster.stop("n2").await;
     wait_for_host(&nodes, &[1, 3], 3).await;
-    let early = dispatch(&nodes.channel(3), command([]));
-    Commands::open(&nodes.channel(3), "a", 100, 1).await.unwrap().answer_all("moved");
+    nodes.cluster.start("n2").await;
+    wait_for_host(&nodes, &[1, 2, 3], 3).await;
+
+    nodes.cluster.kill("n3").await;
+    let successor = successor(&nodes, [1, 2]).await;
+    wait_for_host(&nodes, &[1, 2], successor).await;
+    let early = dispatch(&nodes.channel(successor), command([]));
+    Commands::open(&nodes.channel(successor), "a", 100, 1).await.unwrap().answer_all("moved");
     assert_eq!(early.await.unwrap(), "moved");
 }
 
@@ -88,13 +103,7 @@ async fn a_host_that_was_frozen_sends_its_applications_to_its_successor() {
     let mut control = Control::open(&nodes.channel(1), "a").await;
     control.sync().await;
     nodes.cluster.freeze("n1").await;
-    // The others may lose their sessions during the election, so either can succeed it.
-    let mut successor = 3;
-    until(async || {
-        successor = if successor == 2 { 3 } else { 2 };
-        Commands::open(&nodes.channel(successor), "a", 100, 1).await.is_ok()
-    })
-    .await;
+    let successor = successor(&nodes, [2, 3]).await;
     nodes.cluster.thaw("n1").await;
     // After a long pause, either side may have given up the connection.
     if let Ok(message) = soon(control.inbound.message()).await {

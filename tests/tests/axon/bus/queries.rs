@@ -119,3 +119,24 @@ async fn a_cancelled_query_does_not_end_its_repetition() {
     handler.complete(&second);
     assert_eq!(asked.await.unwrap(), ["again"]);
 }
+
+#[tokio::test]
+async fn an_error_in_a_stream_is_left_out_only_if_results_follow() {
+    let (_nodes, channel) = Nodes::with_channel().await;
+    let mut handler = Queries::open(&channel, "a").await.unwrap();
+    for (sent, received) in [("1 ! 2", "1 2"), ("! 1", "1"), ("1 !", "1 !"), ("!", "!"), ("! !", "!")] {
+        let asked = ask(&channel, query([(ClientSupportsStreaming, BooleanValue(true))]));
+        let query = loop {
+            if let Some(ToQueries::Query(query)) = handler.next().await.request {
+                break query;
+            }
+        };
+        for text in sent.split(' ') {
+            let (request_identifier, error_code) = (query.message_identifier.clone(), text.into());
+            let error = QueryResponse { request_identifier, error_code, ..Default::default() };
+            if text == "!" { handler.send(FromQueries::QueryResponse(error)) } else { handler.answer(&query, text) }
+        }
+        handler.complete(&query);
+        assert_eq!(asked.await.unwrap().join(" "), received);
+    }
+}

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use evener_tests::test_cluster::pause;
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -70,15 +70,16 @@ impl Load {
         self.sent.lock().iter().filter_map(|sent| sent.outcome.clone().err()).collect()
     }
 
-    /// Checks that each acknowledged command is stored, that none is stored twice, and that the projection agrees.
+    /// Checks that each acknowledged command is stored, that none is stored twice, and that the projections agree.
     pub(super) async fn stop_and_check(self, bank: &Bank) {
         self.stop.cancel();
         self.senders.join_all().await;
-        let (mut stored, mut rows) = (BTreeSet::new(), Vec::new());
+        let (mut stored, mut rows, mut statements) = (BTreeSet::new(), Vec::new(), Vec::new());
         for account in (0..ACCOUNTS).map(account) {
             let bookings = bank.get(&format!("accounts/{account}/bookings")).await.unwrap();
             let bookings: Vec<String> = serde_json::from_value(bookings).unwrap();
             rows.push(row(&account, bookings.len()));
+            statements.push(json!({"account": account, "events": bookings.len() + 1, "gaps": 0}));
             for booking in bookings {
                 assert_eq!(stored.replace(booking), None, "it is stored twice");
             }
@@ -88,5 +89,6 @@ impl Load {
         }
         println!("{} commands sent, {} stored", self.sent.lock().len(), stored.len());
         bank.shows("accounts?prefix=load", &rows.into()).await;
+        bank.shows("statements?prefix=load", &statements.into()).await;
     }
 }

@@ -65,8 +65,10 @@ async fn snapshots_are_ordered_by_sequence_number() {
     {
         assert_eq!(load(&client, first, last, allows).await, expected);
     }
-    assert_refused(client.store().append_snapshot(event("a", 5)).await, Code::OutOfRange, "no event 5");
-    let large = Event { payload: payload(vec![1; 1_000_001]), ..event("a", 4) };
+    let text =
+        "Invalid sequence number while storing snapshot. Highest aggregate a sequence number: 4, snapshot sequence 5.";
+    assert_refused(client.store().append_snapshot(event("a", 5)).await, Code::OutOfRange, text);
+    let large = Event { payload: payload(vec![1; 4_190_001]), ..event("a", 4) };
     assert_refused(client.store().append_snapshot(large).await, Code::InvalidArgument, "event_bytes_max");
     let read = ["read", "--context", "snapshots", "--stream", "a", "--type", "axon.snapshot.v1", "-o", "json"];
     assert_eq!(

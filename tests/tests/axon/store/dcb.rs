@@ -57,7 +57,10 @@ async fn markers_may_be_negative_or_beyond_the_head() {
     let append = |marker| client.append_tagged(tagged("", &[("course", b"1")]), Some(marker));
     assert_eq!(join_all([-1; 20].map(append)).await.into_iter().flatten().collect::<Vec<_>>(), [1]);
     for marker in [i64::MIN, -1, 0] {
-        assert_refused(append(marker).await, Code::Cancelled, "position 0");
+        let refusal = append(marker).await.unwrap_err();
+        let text =
+            "io.axoniq.axonserver.eventstore.api.ConsistencyConditionException: Consistency condition is not met.";
+        assert_eq!((refusal.code(), refusal.message()), (Code::Cancelled, text));
     }
     for (marker, next) in [(1, 2), (99, 3), (i64::MAX, 4)] {
         assert_eq!(append(marker).await.unwrap(), next);

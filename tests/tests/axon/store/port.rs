@@ -13,7 +13,7 @@ use crate::EVENER;
 async fn contexts_are_separate_and_must_exist() {
     let (nodes, default) = Nodes::one().await;
     let orders = nodes.client("n1", "orders");
-    assert_refused(orders.append([event("a", 0)]).await, Code::NotFound, r#"1302] there is no context "orders""#);
+    assert_refused(orders.append([event("a", 0)]).await, Code::NotFound, "1302] Unknown Context: orders");
     nodes.cluster.run_ok(&["context", "create", "orders"]).await;
     orders.append([event("a", 0)]).await.unwrap();
     assert_eq!((orders.all().await.len(), default.all().await.len()), (1, 0));

@@ -38,9 +38,9 @@ async fn identifiers_need_not_be_unique() {
 async fn each_refusal_names_its_limit() {
     let (nodes, client) = Nodes::one().await;
     let of_size = |bytes| Event { payload: payload(vec![1; bytes]), ..event("", 0) };
-    let aggregates: Vec<_> = (0..100).map(|n| event(&n.to_string(), 0)).collect();
+    let aggregates: Vec<_> = (0..1_025).map(|n| event(&n.to_string(), 0)).collect();
     for (events, limit) in [
-        (vec![of_size(600_000); 2], "append_bytes_max"),
+        (vec![of_size(2_600_000); 2], "append_bytes_max"),
         (vec![with_note(200_000)], "event_extensions_max"),
         (vec![event(&"a".repeat(600), 0)], "name_bytes_max"),
         (aggregates.clone(), "conditions_max"),
@@ -49,11 +49,9 @@ async fn each_refusal_names_its_limit() {
     }
     let refused = client.append([of_size(5 << 20)]).await.unwrap_err();
     assert!(refused.message().contains("at most 4194304 bytes"), "{refused}");
-    for limit in ["conditions_max", "append_events_max"] {
-        nodes.cluster.run_ok(&["cluster", "set-limit", limit, "102"]).await;
-    }
+    nodes.cluster.run_ok(&["cluster", "set-limit", "append_events_max", "102"]).await;
     assert_refused(client.append(vec![event("", 0); 103]).await, Code::InvalidArgument, "append_events_max");
-    let accepted = [aggregates, vec![with_note(170_000), of_size(700_000)]].concat();
+    let accepted = [aggregates[..100].to_vec(), vec![with_note(170_000), of_size(700_000)]].concat();
     client.append(accepted.clone()).await.unwrap();
     assert!(client.all().await == accepted);
 }
@@ -88,5 +86,32 @@ async fn an_append_whose_leader_dies_is_stored_once_and_reported_as_stored() {
         sent.sort();
         stored.sort();
         assert_eq!(stored, sent);
+    }
+}
+
+#[tokio::test]
+async fn a_new_cluster_takes_what_axon_server_takes() {
+    let (_nodes, client) = Nodes::one().await;
+    let large = Event { payload: payload(vec![1; 4_100_000]), ..event("large", 0) };
+    let transactions =
+        [vec![large.clone()], Vec::from_iter((0..5_000).map(|n| event(&(n % 1_000).to_string(), n / 1_000)))];
+    for events in transactions.clone() {
+        client.append(events).await.unwrap();
+    }
+    client.store().append_snapshot(large).await.unwrap();
+    assert!(client.all().await == transactions.concat());
+}
+
+#[tokio::test]
+async fn a_wrong_sequence_number_has_the_text_that_clients_parse() {
+    let (_nodes, client) = Nodes::one().await;
+    client.append([event("a", 0), event("a", 1)]).await.unwrap();
+    for (events, text) in [
+        (vec![event("b", 0), event("a", 1)], "1 for aggregate a, expected 2"),
+        (vec![event("b", 3)], "3 for aggregate b, expected 0"),
+        (vec![event("a", 2), event("a", 4)], "4 for aggregate a, expected 3"),
+    ] {
+        let refusal = client.append(events).await.unwrap_err();
+        assert_eq!(refusal.message(), format!("[AXONIQ-2000] Invalid sequence number {text}"));
     }
 }

@@ -39,7 +39,8 @@ impl TestCluster {
         let (as_of, progress, emissions) = self.node(id).progress.take().expect("progress was sent");
         let (node, session, processor) = (id, self.node(id).session, progress.processor);
         let checked_to = self.state.head(ContextId::SYSTEM);
-        let emit = |Emission { handled, events }| {
+        let emit = |Emission { handled, output }| {
+            let events = output.events;
             let append = Append { checked_to, events, ..Append::default() };
             Command::Emit(Emit { node, session, processor, handled, append })
         };

@@ -156,11 +156,7 @@ impl TestWorker {
 }
 
 /// Returns the events that a handler emits for an event, if any; in a replay there are none.
-fn emitted(
-    component: ComponentId,
-    position: Position,
-    replaying: bool,
-) -> Option<(Position, Vec<crate::event::Event>)> {
+fn emitted(component: ComponentId, position: Position, replaying: bool) -> Option<(Position, crate::command::Output)> {
     let events = emitted_for(component, position);
-    (!replaying && !events.is_empty()).then_some((position, events))
+    (!replaying && !events.is_empty()).then(|| (position, events.into()))
 }

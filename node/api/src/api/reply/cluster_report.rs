@@ -1,6 +1,6 @@
 //! The status of the cluster with the version, the zone and the workers of each member.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use evener_derive::HasLiteral;
 use serde::{Deserialize, Serialize};
@@ -30,16 +30,29 @@ pub struct ClusterReport {
     pub bridges: Vec<crate::api::Bridge>,
 }
 
-/// A program that is connected to a node to handle the events of a remote processor.
+/// A program that handles the events of a remote processor, once for each node that it is connected to.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
 #[non_exhaustive]
 pub struct Worker {
     /// The processor.
     pub processor: String,
-    /// The address that it connects from, and the number of the connection.
+    /// Its own name, the same on all nodes; without one, the address that it connects from and a number.
     pub name: String,
     /// The node that it is connected to.
     pub node: String,
     /// The number of segments whose events it gets.
     pub segments: u64,
+    /// Whether it has missed a deadline or heartbeats, and gets events only if no other worker answers.
+    #[serde(default)]
+    pub hung: bool,
+}
+
+impl Worker {
+    /// Returns the number of a processor's workers among these connections.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn count(all: &[Self], processor: &str) -> usize {
+        let names = all.iter().filter(|it| it.processor == processor).map(|it| &it.name);
+        names.collect::<BTreeSet<_>>().len()
+    }
 }

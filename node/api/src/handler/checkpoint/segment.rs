@@ -73,6 +73,8 @@ pub enum Failure {
     Fenced(Cause),
     /// It is not known whether the database has committed.
     Unknown(Cause),
+    /// The handler has missed its deadline, and may still commit.
+    Late(Cause),
 }
 
 impl SegmentCheckpoint {
@@ -154,6 +156,7 @@ impl SegmentCheckpoint {
             [(hash, position)] if is_letter => self.begin(&[], |checkpoint| checkpoint.save_letter(*hash, *position)),
             events => self.begin(events, |checkpoint| checkpoint.save(events)),
         };
+        let timing = deliveries[0].timing.clone();
         let result = transact(deliveries, save.clone()).await;
         self.end(&save, &result);
         match result {
@@ -163,9 +166,16 @@ impl SegmentCheckpoint {
                 Verdict::unable(describe("cannot be used", &*cause))
             }
             Err(Failure::Unknown(cause)) => {
-                self.known.lock().lost = Some(describe("did not commit", &*cause));
-                self.retain_unhandled(store, &mut events).await.err().unwrap_or(Verdict::Handled)
+                let cause = describe("did not commit", &*cause);
+                self.known.lock().lost = Some(cause.clone());
+                match self.retain_unhandled(store, &mut events).await {
+                    // The next claim does not know of this attempt, which may have ended the program.
+                    Err(_) if timing.is_abandoned() => Verdict::retry(cause),
+                    result => result.err().unwrap_or(Verdict::Handled),
+                }
             }
+            // If it commits after all, the next attempt finds that the event is handled.
+            Err(Failure::Late(cause)) => Verdict::retry(cause.to_string()),
         }
     }
 
@@ -235,7 +245,9 @@ impl SegmentCheckpoint {
         let failed = |cause: Cause| Error::retry(self.unusable(&*cause));
         result.map_err(|failure| match failure {
             Failure::Handler(error) => error,
-            Failure::Unable(cause) | Failure::Fenced(cause) | Failure::Unknown(cause) => failed(cause),
+            Failure::Unable(cause) | Failure::Fenced(cause) | Failure::Unknown(cause) | Failure::Late(cause) => {
+                failed(cause)
+            }
         })
     }
 
@@ -322,7 +334,7 @@ impl SegmentCheckpoint {
 
     fn end(&self, save: &Save, result: &Result<(), Failure>) {
         let mut known = self.known.lock();
-        known.is_committing = matches!(result, Err(Failure::Fenced(_) | Failure::Unknown(_)));
+        known.is_committing = matches!(result, Err(Failure::Fenced(_) | Failure::Unknown(_) | Failure::Late(_)));
         if result.is_ok() {
             known.checkpoint.saved(save);
         }
@@ -366,7 +378,7 @@ impl Given {
             Ok(()) => Verdict::Handled,
             Err(Failure::Handler(error)) => error.into(),
             Err(Failure::Unable(cause) | Failure::Fenced(cause)) => Verdict::unable(cause.to_string()),
-            Err(Failure::Unknown(cause)) => {
+            Err(Failure::Unknown(cause) | Failure::Late(cause)) => {
                 self.is_unknown.store(true, Relaxed);
                 Verdict::unable(cause.to_string())
             }

@@ -27,6 +27,9 @@ impl Processor {
         if self.has_components() {
             return Some("components with sequencing policies of their own");
         }
+        if self.handlers.iter().any(|handler| handler.loader.is_some()) {
+            return Some("handlers with a `Process`");
+        }
         if self.sequence.is_some() {
             return Some("a function that names the sequences of its events");
         }
@@ -37,6 +40,12 @@ impl Processor {
     #[doc(hidden)]
     pub fn emits(&self) -> bool {
         self.emits || self.components.iter().any(Self::emits)
+    }
+
+    /// Returns the time for one attempt, if it is set.
+    #[doc(hidden)]
+    pub const fn own_deadline(&self) -> Option<std::time::Duration> {
+        self.deadline
     }
 
     /// Returns whether it has components with sequencing policies of their own.
@@ -90,10 +99,10 @@ impl Processor {
         }
         let request = start.create(definition).map_err(|error| Incomplete::Start(name, error.message))?;
         let (emits_in_replay, stubs) = (self.emits_in_replay, self.stubs);
-        let (decide, concurrency) = (self.decide.clone(), self.concurrency);
+        let (decide, concurrency, deadline) = (self.decide.clone(), self.concurrency, self.deadline);
         let runner = |part: Self| {
             let runner = part.runner(store.clone(), emits_in_replay).of_program(criteria.clone());
-            runner.deciding(decide.clone()).concurrent(concurrency)
+            runner.deciding(decide.clone()).concurrent(concurrency).limited(deadline)
         };
         let runner_of = |part: Self| (part.definition.name.clone(), Arc::new(runner(part)));
         let runners = components.into_iter().map(runner_of).collect();

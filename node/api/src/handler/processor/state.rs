@@ -13,10 +13,10 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     /// Sets the state that handlers take as `State<S>`; each call receives a clone. Call it after adding the
     /// handlers, hooks and components that take the state or a `Checkpoint`: later ones do not get it.
     pub fn with_state(self, state: S) -> Processor {
-        let handlers = self.handlers.into_iter().map(|BoundHandler { names, call, no_replay }| {
+        let handlers = self.handlers.into_iter().map(|BoundHandler { names, call, loader, no_replay }| {
             let state = state.clone();
             let call: Call<()> = Arc::new(move |delivery, (), number| call(delivery, &state, number));
-            BoundHandler { names, call, no_replay }
+            BoundHandler { names, call, loader, no_replay }
         });
         let hook = |call: HookCall<S>| -> HookCall<()> {
             let state = state.clone();
@@ -55,6 +55,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             sequence: self.sequence,
             decide: self.decide,
             concurrency: self.concurrency,
+            deadline: self.deadline,
             components: self.components.into_iter().map(|component| component.with_state(state.clone())).collect(),
         }
     }

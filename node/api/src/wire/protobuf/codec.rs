@@ -16,6 +16,7 @@ use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 use super::{
     error::status,
     generated::{evener, umadb},
+    oversized,
 };
 use crate::{codes, error::ApiError};
 
@@ -106,7 +107,12 @@ impl<U: Message + Default + 'static> Decoder for Checked<U> {
             let message = format!("failed to decode the message: {}", error.message());
             status(&ApiError::new(&codes::BAD_BODY, message))
         };
-        check_fields::<U>(message.chunk()).map_err(|error| status(&error))?;
+        if let Err(error) = check_fields::<U>(message.chunk()) {
+            let is_of_worker = TypeId::of::<U>() == TypeId::of::<evener::WorkRequest>();
+            let answer = oversized::replacement(message.chunk(), &error.message).filter(|_| is_of_worker);
+            message.advance(message.remaining());
+            return answer.and_then(|answer| U::decode(&*answer.encode_to_vec()).ok()).map(Some).ok_or(status(&error));
+        }
         self.0.decode(message).map_err(wrong)
     }
 }

@@ -63,10 +63,6 @@ fn with_events<E: EventContent>(
     events: Vec<E>,
 ) -> Result<append::Request<E>, ApiError> {
     let evener::AppendRequest { events: _, conditions, expectations, context: name, tracking } = request;
-    let condition = |condition: &evener::Condition| append::Condition {
-        criteria: criteria(condition.criteria.clone()),
-        marker: Position(condition.marker),
-    };
     Ok(append::Request {
         context: context(name),
         request: cloudevent::request_id(&events),
@@ -77,7 +73,11 @@ fn with_events<E: EventContent>(
     })
 }
 
-fn expect(expectation: &evener::Expectation) -> Result<Expect, ApiError> {
+pub(super) fn condition(condition: &evener::Condition) -> append::Condition {
+    append::Condition { criteria: criteria(condition.criteria.clone()), marker: Position(condition.marker) }
+}
+
+pub(super) fn expect(expectation: &evener::Expectation) -> Result<Expect, ApiError> {
     let at = match expectation.expected {
         None => Expected::Any,
         Some(expectation::Expected::Revision(revision)) => Expected::At(Revision(revision)),
@@ -99,6 +99,12 @@ pub fn emitted(event: evener::Event) -> Result<Event, cloudevent::Error> {
     let source = Some(&event.source).filter(|source| !source.is_empty()).cloned();
     let source = given("source", source)?.unwrap_or_default();
     identified(event, String::new(), source)
+}
+
+/// Returns the event of a timer. Its id and its source may be empty.
+pub(super) fn of_timer(mut event: evener::Event) -> Result<Event, cloudevent::Error> {
+    let id = given("id", Some(mem::take(&mut event.id)).filter(|id| !id.is_empty()))?;
+    emitted(event).map(|event| Event { given_id: Some(id.unwrap_or_default()), ..event })
 }
 
 fn event(mut event: evener::Event) -> Result<Event, cloudevent::Error> {

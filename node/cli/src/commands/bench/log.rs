@@ -5,7 +5,11 @@ use std::{
     time::Duration,
 };
 
-use evener::{codes, error::ApiError};
+use evener::{
+    codes,
+    error::ApiError,
+    settings::{Size, Value},
+};
 use serde::Serialize;
 use tempfile::TempDir;
 
@@ -67,17 +71,32 @@ impl JoinArgs {
     }
 }
 
-impl Args {
-    pub(super) fn growth(self) -> Result<(), ApiError> {
-        let (program, mut is_first) = (program()?, true);
+/// The arguments of the benchmark of a growing log.
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct GrowthArgs {
+    #[command(flatten)]
+    log: Args,
+    /// Memory for the filters of the index [default: that of `store.filter_bytes`]
+    #[arg(long, value_name = "SIZE", value_parser = Size::parse)]
+    filter_bytes: Option<Size>,
+}
+
+impl GrowthArgs {
+    pub(super) fn run(self) -> Result<(), ApiError> {
+        let (Self { log, filter_bytes }, program, mut is_first) = (self, program()?, true);
         let report = |row: &GrowthRow| {
-            if matches!(self.output, None | Some(Format::Table)) {
+            if matches!(log.output, None | Some(Format::Table)) {
                 let _ = say(&growth_line(row, std::mem::take(&mut is_first)));
             }
         };
-        self.run(async |load, folder| run_growth(load, self.time, &program, folder, report).await, growth_text)
+        log.run(
+            async |load, folder| run_growth(load, filter_bytes, log.time, &program, folder, report).await,
+            growth_text,
+        )
     }
+}
 
+impl Args {
     pub(super) fn condition(self) -> Result<(), ApiError> {
         self.run(async |load, folder| run_condition(load, self.time, folder).await, condition_text)
     }

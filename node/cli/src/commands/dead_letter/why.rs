@@ -65,6 +65,7 @@ fn text(name: &str, causes: &[Cause]) -> String {
     }
     let rows = causes.iter().map(|Cause { cause, common, example, sequences, dead, events, last_failed_at }| {
         let cause = if common == cause || common.is_empty() { cause.clone() } else { format!("{common}…") };
+        let cause = cause.lines().next().unwrap_or_default().to_owned();
         [count(*sequences), count(*dead), count(*events), maybe(last_failed_at.as_deref()), example.clone(), cause]
     });
     let next = format!(

@@ -48,9 +48,10 @@ pub(in crate::commands) struct Create {
     /// and `resume`, or once the old one has been idle for 10 s.
     ///
     /// The program reads {"delivery":1,"processor":"mail","segment":3,"mask":15,"epoch":8,"lent":false,"attempt":1,
-    /// "replaying":false,"event":{…}} and answers {"delivery":1,"ok":true} or {"delivery":1,"error":"no such
-    /// address"}, optionally with "verdict": "retry", "set-aside" or "skip". With "ok", it may append events: "emit":
-    /// [{"type":"mail.sent","subject":"mail-7","data":{…}}]. They are stored exactly once for each event.
+    /// "replaying":false,"deadline_ms":30000,"event":{…}} and answers {"delivery":1,"ok":true} or
+    /// {"delivery":1,"error":"no such address"}, optionally with "verdict": "retry", "set-aside" or "skip". With "ok",
+    /// it may append events: "emit": [{"type":"mail.sent","subject":"mail-7","data":{…}}]. They are stored exactly once
+    /// for each event.
     ///
     /// To fence writes to your own database, store the epoch of each processor, segment and mask there, and in the
     /// writing transaction refuse an event if an overlapping row of the processor has a higher epoch; rows overlap if
@@ -91,8 +92,8 @@ pub(in crate::commands) struct Create {
     /// other. A webhook gets each event in a separate request, and a node has up to 1,024 requests in flight per
     /// processor.
     ///
-    /// A program receives up to this many lines before it answers, and must answer each of them within the node's
-    /// answer_wait, in any order; "delivery" says which one it answers. If it exits, the attempt fails for each event
+    /// A program receives up to this many lines before it answers, and must answer each of them within its
+    /// deadline, in any order; "delivery" says which one it answers. If it exits, the attempt fails for each event
     /// that it had read and not answered.
     ///
     /// Cannot be combined with --webhook-batch or --on-error stop.
@@ -137,6 +138,12 @@ pub(in crate::commands) struct Create {
     /// Action for an event that keeps failing: set-aside, stop or skip [default: set-aside]
     #[arg(long, value_name = "WHAT", value_parser = on_error)]
     on_error: Option<OnError>,
+    /// Time for one attempt at an event, from 100ms to 24h [default: the nodes' processing.answer_wait, 30s]
+    ///
+    /// A handler that takes longer has failed: a program is killed, a request is closed, and a worker is told to cancel
+    /// it. Programs and workers can extend the deadline of an attempt.
+    #[arg(long, value_name = "TIME")]
+    deadline: Option<String>,
     /// Delay after the first failure [default: 1s]
     #[arg(long, value_name = "TIME")]
     retry_first: Option<String>,
@@ -154,7 +161,8 @@ pub(in crate::commands) struct Create {
 }
 
 impl Create {
-    pub(super) fn run(self) -> Result<(), ApiError> {
+    pub(super) fn run(mut self) -> Result<(), ApiError> {
+        self.changing.new_deadline = self.deadline.as_deref().map(evener::deadline::parse).transpose()?;
         let retry = RetryFields { first: self.retry_first, max: self.retry_max, attempts: self.retry_attempts };
         let name = full_name(&self.name, self.version.unwrap_or(1));
         let fields = Fields {

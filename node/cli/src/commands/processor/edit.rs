@@ -40,6 +40,9 @@ pub(in crate::commands) struct Edit {
     /// Action for an event that keeps failing: set-aside, stop or skip
     #[arg(long, value_name = "WHAT", value_parser = on_error)]
     on_error: Option<OnError>,
+    /// Time for one attempt at an event, from 100ms to 24h
+    #[arg(long, value_name = "TIME")]
+    deadline: Option<String>,
     /// Delay after the first failure
     #[arg(long, value_name = "TIME")]
     retry_first: Option<String>,
@@ -63,7 +66,8 @@ pub(in crate::commands) struct Edit {
 }
 
 impl Edit {
-    pub(super) fn run(self) -> Result<(), ApiError> {
+    pub(super) fn run(mut self) -> Result<(), ApiError> {
+        self.changing.new_deadline = self.deadline.as_deref().map(evener::deadline::parse).transpose()?;
         let retry = RetryFields { first: self.retry_first, max: self.retry_max, attempts: self.retry_attempts };
         let fields = EditFields {
             exec: self.exec,

@@ -120,7 +120,7 @@ pub(super) fn node_row(node: &NodeSummary) -> [String; 8] {
 
 pub(super) fn processor_rows(overview: &Overview) -> impl Iterator<Item = [String; 8]> {
     overview.processors.iter().map(|processor| {
-        let workers = overview.workers.iter().filter(|worker| worker.processor == processor.name).count();
+        let workers = evener::engine::Worker::count(&overview.workers, &processor.name);
         [
             processor.name.clone(),
             processor.verdict.clone(),

@@ -24,6 +24,15 @@ impl Engine {
         request: &Request<impl EventContent + Clone>,
         error: Error,
     ) -> Result<Appended, Error> {
+        self.cluster().append(&self.in_stored_trace(request, error).await?).await
+    }
+
+    /// Returns an append with the trace context of its stored events, or else its error.
+    pub(in crate::engine) async fn in_stored_trace(
+        &self,
+        request: &Request<impl EventContent + Clone>,
+        error: Error,
+    ) -> Result<Request, Error> {
         let Some(Refusal::Duplicate { other, .. }) = error.refusal.as_deref() else { return Err(error) };
         let Some(last) = other.iter().map(|(_, position)| *position).max() else { return Err(error) };
         if self.cluster().events().head(request.context) <= last {
@@ -31,10 +40,7 @@ impl Engine {
         }
         let (request, positions) = (request.owned(), other.iter().copied().collect());
         let search = move |events: &EventReader| with_stored_context(events, request, &positions);
-        match self.cluster().search(SearchPhase::Start, search).await?? {
-            Some(request) => self.cluster().append(&request).await,
-            None => Err(error),
-        }
+        self.cluster().search(SearchPhase::Start, search).await??.ok_or(error)
     }
 }
 

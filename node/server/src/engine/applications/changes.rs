@@ -54,13 +54,12 @@ async fn make(engine: &Engine, change: Change) -> Result<Operation, ApiError> {
     }
     let (host, processor) = status::find(engine, note.subject.processor.as_deref().unwrap_or_default()).await?;
     let instruction = instruction(&processor, &what)?;
-    let (state, why, changed) = match instruction.map(describe) {
-        None => (OperationState::Done, "no change: already in this state".to_owned(), Some(0)),
-        Some(words) if dry_run => (OperationState::Done, format!("it would {words}; nothing was changed"), Some(1)),
-        Some(words) => (OperationState::Waiting, format!("the application was asked to {words}"), None),
+    let (state, why, changed) = match describe(instruction) {
+        words if dry_run => (OperationState::Done, format!("it would {words}; nothing was changed"), Some(1)),
+        words => (OperationState::Waiting, format!("the application was asked to {words}"), None),
     };
     let operation = Operation { operation, state, why: Some(why), changed, events: None, dry_run, note: Some(note) };
-    match instruction.filter(|_| !dry_run) {
+    match (!dry_run).then_some(instruction) {
         Some(Instruction::Forget) if processor.is_absent => {
             forget(engine, processor.id).await?;
             Ok(Operation { state: OperationState::Done, why: None, changed: Some(1), ..operation })
@@ -86,8 +85,8 @@ fn subject(what: &What) -> Subject {
     }
 }
 
-/// Returns the instruction for a change; `None` if it would change nothing.
-fn instruction(of: &ReportedProcessor, what: &What) -> Result<Option<Instruction>, ApiError> {
+/// Returns the instruction for a change.
+fn instruction(of: &ReportedProcessor, what: &What) -> Result<Instruction, ApiError> {
     let name = &of.name;
     let refuse = |why: &str| invalid(why, &format!("see `evener processor show {name}`"));
     let claimed = |only: Option<SegmentId>| {
@@ -100,22 +99,24 @@ fn instruction(of: &ReportedProcessor, what: &What) -> Result<Option<Instruction
     };
     let sibling = |half: &ReportedSegment| of.segments.iter().find(|it| half.segment().sibling() == Some(it.segment()));
     Ok(match what {
-        What::Delete(_) if of.instances.is_empty() || of.beyond_head.is_some() => Some(Instruction::Forget),
+        What::Delete(_) if of.instances.is_empty() || of.beyond_head.is_some() => Instruction::Forget,
         What::Delete(_) => return Err(refuse("its application is connected: remove the processor there first")),
         What::Pause(_) | What::Resume(_) if of.instances.is_empty() => {
             return Err(refuse("no instance of its application is connected"));
         }
-        What::Pause(_) => (of.running > 0).then_some(Instruction::Pause),
-        What::Resume(_) => (of.running < of.instances.len()).then_some(Instruction::Resume),
-        What::Release(_, id) => claimed(Some(*id))?.first().map(|it| Instruction::Release(it.id)),
+        // The last report may be stale: the application can stop and start the processor itself.
+        What::Pause(_) => Instruction::Pause,
+        What::Resume(_) => Instruction::Resume,
+        What::Release(_, id) => Instruction::Release(claimed(Some(*id))?[0].id),
         What::Split(_, id) => {
-            claimed(*id)?.iter().min_by_key(|it| (it.mask, it.token)).map(|it| Instruction::Split(it.id))
+            let largest = claimed(*id)?.into_iter().min_by_key(|it| (it.mask, it.token));
+            Instruction::Split(largest.expect("at least one is claimed").id)
         }
         What::Merge(_, id) => {
             let pairs = claimed(*id)?.into_iter().filter_map(|it| Some((it, sibling(it)?)));
             let pair = pairs.min_by_key(|(half, other)| (Reverse(half.mask), half.owner != other.owner));
             let (half, other) = pair.ok_or_else(|| refuse("the segment has no sibling of the same size"))?;
-            Some(Instruction::Merge(half.id, other.id))
+            Instruction::Merge(half.id, other.id)
         }
         _ => {
             let why = format!("`{}` does not apply to {name}, which runs in an application", what.verb().entry().words);

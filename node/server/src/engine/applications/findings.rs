@@ -1,13 +1,16 @@
 //! Findings about applications' processors. They have the usual codes, but other remedies: the cluster cannot change a
 //! token in an application's database.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use evener_core::health::{Assessment, Code, Explained, Finding, Severity, Thresholds};
 
 use crate::{
     api::{Processor, Segment},
-    engine::gateway::ReportedProcessor,
+    engine::gateway::{RefusedCall, ReportedProcessor},
 };
 
 /// Returns what a segment waits for, and the finding that this is regardless of its lag.
@@ -53,13 +56,15 @@ pub(in crate::engine) fn explain(of: &ReportedProcessor, segment: &Segment) -> (
     (Explained { waits_for: text.into(), remedy, last_resort }, code)
 }
 
-/// Adds the findings about these processors to a verdict.
+/// Adds the findings about these processors and calls to a verdict.
 pub(in crate::engine) fn add_findings(
     Assessment { verdict, summary, findings }: &mut Assessment,
     processors: &[(ReportedProcessor, Processor)],
+    calls: &BTreeSet<&RefusedCall>,
     thresholds: &Thresholds,
 ) {
     let found = processors.iter().flat_map(|(reported, shown)| of_processor(reported, shown, thresholds));
+    let found = found.chain(calls.iter().copied().map(of_call));
     let found: Vec<_> = found.filter(|it| !thresholds.ignored.contains(&it.code)).collect();
     if found.is_empty() {
         return;
@@ -103,6 +108,17 @@ fn of_processor(reported: &ReportedProcessor, shown: &Processor, thresholds: &Th
         }
     };
     counts.into_iter().map(finding).collect()
+}
+
+fn of_call(RefusedCall { application, call, why }: &RefusedCall) -> Finding {
+    let name = if application.is_empty() { "unnamed" } else { application };
+    let message = format!(
+        "Application {name} has called {call}: {why}. Change the application, which may report itself as healthy \
+         all the same. This finding ends ten minutes after the last such call."
+    );
+    let [subject, message] = [format!("application/{name}"), message].map(|text| text.replace(char::is_control, " "));
+    let remedy = "evener doctor".into();
+    Finding { code: Code::CallRefused, subjects: vec![subject], message, remedy, last_resort: None }
 }
 
 fn some(count: usize, noun: &str) -> String {

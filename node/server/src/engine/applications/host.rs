@@ -1,5 +1,4 @@
-//! The choice of the host: of the nodes that have a gateway and are not draining, the one with the oldest session.
-//! Sessions are in the log, so all nodes agree. Neither an election nor a node that returns moves the applications.
+//! A gateway's view of its node: which node is the host, and what the host does about leadership.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,7 +6,7 @@ use evener_core::{id::ContextId, state::Goal, voters::may_lose};
 use futures::{FutureExt, future::join_all};
 use tokio::time::timeout;
 
-use super::{orders, readers::record};
+use super::{choice::choose, orders, readers::record};
 use crate::engine::{
     gateway::Gateway,
     local::{ANSWER_WAIT, Engine, WeakEngine},
@@ -68,7 +67,7 @@ impl Applications {
         }
     }
 
-    /// Returns the host according to the applied state.
+    /// Returns the host according to the applied state. Calls must not overlap.
     pub async fn host(&self) -> Host {
         match self.0.upgrade() {
             Some(engine) => choose(&engine).boxed().await.unwrap_or(Host::Unknown),
@@ -84,9 +83,21 @@ impl Applications {
 
     /// Returns whether another member answers now.
     pub async fn answers(&self, node: &str) -> bool {
+        self.instances_of(node).await.is_some()
+    }
+
+    /// Returns how many instances are connected to another member, if it answers now.
+    pub async fn instances_of(&self, node: &str) -> Option<usize> {
+        let engine = self.0.upgrade()?;
+        let node = engine.cluster().state().member(node)?.node;
+        Some(engine.fresh_status(node).await?.gateway().map_or(0, |gateway| gateway.instances))
+    }
+
+    /// Returns whether another member has a session, and is not draining.
+    #[must_use]
+    pub fn has_active_peers(&self) -> bool {
         let Some(engine) = self.0.upgrade() else { return false };
-        let Some(node) = engine.cluster().state().member(node).map(|member| member.node) else { return false };
-        engine.fresh_status(node).await.is_some()
+        engine.cluster().state().sessions.values().any(|it| it.node != engine.cluster().me() && !it.draining)
     }
 
     /// Waits until the host may have changed. Returns `false` once the node has stopped.
@@ -125,34 +136,4 @@ impl Applications {
     pub fn head(&self, context: ContextId) -> Option<u64> {
         Some(self.0.upgrade()?.cluster().events().head(context).0)
     }
-}
-
-async fn choose(engine: &Engine) -> Option<Host> {
-    let (cluster, known) = (engine.cluster(), &engine.gateway().addresses);
-    let own = (*cluster.session().borrow())?;
-    if cluster.leadership().borrow().lasting_no_decision().is_some() {
-        return None;
-    }
-    let mut sessions: Vec<_> = cluster.with_state(|state, _| {
-        // A node that has just started may still see its previous session.
-        state.sessions.get(&cluster.me()).filter(|it| it.session == own)?;
-        Some(state.sessions.values().filter(|it| !it.draining).map(|it| (it.session, it.node)).collect())
-    })?;
-    sessions.sort_unstable();
-    known.lock().retain(|session, _| sessions.iter().any(|(current, _)| current == session));
-    for (session, node) in sessions {
-        if session == own {
-            return Some(Host::Here);
-        }
-        // A gateway opens after its node's session has begun.
-        let is_known = known.lock().get(&session).is_some_and(Option::is_some);
-        if !is_known && let Some(report) = engine.status_of(|_, member| member == node).await.remove(&node) {
-            known.lock().insert(session, report.gateway().and_then(|it| it.address.clone()));
-        }
-        let address = known.lock().get(&session)?.clone();
-        if let Some(address) = address {
-            return Some(Host::Other { node: cluster.state().name_of(node), address });
-        }
-    }
-    None
 }

@@ -27,7 +27,7 @@ const PASSED_STUBS_MAX: usize = 4_096;
 
 const NOTE: &str = "it runs in an Axon application, whose instances own the segments and store the tokens";
 
-/// Returns what this node and the members that answer report, the oldest session first.
+/// Returns what this node and the members that answer report, the host first.
 pub(super) async fn reports(engine: &Engine) -> Vec<(NodeId, GatewayReport)> {
     let mut sessions: BTreeMap<_, _> =
         engine.cluster().state().sessions.values().map(|it| (it.node, it.session)).collect();
@@ -42,7 +42,9 @@ pub(super) async fn reports(engine: &Engine) -> Vec<(NodeId, GatewayReport)> {
     }
     let others = others.iter().filter_map(|(node, report)| Some((*node, report.gateway()?.clone())));
     let mut all: Vec<_> = others.chain([(engine.cluster().me(), engine.gateway().report())]).collect();
-    all.sort_by_cached_key(|(node, _)| engine.cluster().state().sessions.get(node).map(|it| (it.draining, it.session)));
+    all.sort_by_cached_key(|(node, report)| {
+        engine.cluster().state().sessions.get(node).map(|it| (it.draining, report.claim.is_none(), it.session))
+    });
     all
 }
 

@@ -1,5 +1,7 @@
 //! Edits of processors and of letters, checked before they are proposed.
 
+use std::time::Duration;
+
 use evener_core::{
     command,
     event::{DataKind, Event},
@@ -8,13 +10,14 @@ use evener_core::{
 };
 use serde_json::value::RawValue;
 
-use super::{Done, may_run, perform};
+use super::{Done, attached, may_run, perform_with};
 use crate::{
     api::Change,
     cloudevent, codes,
     engine::local::Engine,
     error::ApiError,
     model::definition::{check_waits, differences},
+    settings::Value as _,
 };
 
 /// Edits the definition of a processor, and says what is different then.
@@ -22,6 +25,7 @@ pub(super) async fn edit_processor(
     engine: &Engine,
     name: String,
     edit: DefinitionEdit,
+    deadline: Option<Duration>,
     change: &Change,
 ) -> Result<Done, ApiError> {
     if let Some(handler) = &edit.handler {
@@ -37,8 +41,15 @@ pub(super) async fn edit_processor(
     if let Some(wanted) = wanted.as_ref().filter(|_| edit.first_ms.or(edit.max_ms).is_some()) {
         check_waits(wanted.backoff)?;
     }
-    let differences = known.zip(wanted).map(|(known, wanted)| differences(&known, &wanted)).unwrap_or_default();
-    let done = perform(engine, command::Change::Edit(name, edit), change).await?;
+    let mut differences = known.zip(wanted).map(|(known, wanted)| differences(&known, &wanted)).unwrap_or_default();
+    let command = command::Change::Edit(name, edit);
+    let attached = attached::deadline(engine, &command, change, deadline).await?;
+    let is_new = attached.is_some() && engine.cluster().state().repeated(change.operation, &command).is_none();
+    let mut done = perform_with(engine, command, attached, change).await?;
+    if let Some(deadline) = deadline.filter(|_| is_new) {
+        differences.push(format!("deadline is {}", deadline.show()));
+        done.changed = Some(1);
+    }
     if differences.is_empty() || done.changed != Some(1) {
         return Ok(done);
     }

@@ -82,6 +82,7 @@ fn of_processor(
 
 fn in_state(state: &State, context: ContextId, order: &Order, events: u64, now: Timestamp) -> Vec<String> {
     let mut losses = if order.deletes { of_context(state, context) } else { Vec::new() };
+    let timers = state.timers.contexts.get(&context).map_or(0, |schedule| schedule.count() as u64);
     match &order.selector {
         Selector::Before(time) if *time > now.max(state.recorded) => {
             losses.push("the time is in the future, so even the latest events would be erased".into());
@@ -93,6 +94,10 @@ fn in_state(state: &State, context: ContextId, order: &Order, events: u64, now: 
         }
         Selector::BeforeSnapshot(_, name) => {
             losses.push(format!("the snapshot {name} would stay, and could not be derived again"));
+        }
+        Selector::Stream(_) | Selector::Tag(_) | Selector::Context if timers > 0 => {
+            let which = if order.selector == Selector::Context { "" } else { "any match among " };
+            losses.push(format!("{which}{} would be erased, and never fire", some(timers, "pending timer")));
         }
         _ => {}
     }

@@ -1,6 +1,9 @@
 //! The verdict depends on what has happened, not on the words that describe it.
 
-use evener_core::checkpoint::ClaimError;
+use std::time::Duration;
+
+use evener_core::{checkpoint::ClaimError, replay::ResetTo};
+use tokio::time::Instant;
 
 use super::*;
 use crate::{
@@ -37,6 +40,25 @@ async fn a_cause_that_quotes_a_message_does_not_choose_the_finding() {
     assert!(!advises_a_reset(&engine).await);
     engine.board().set_blockers("p", vec![(epoch.0, Blocker::TokenBeyondHead)]);
     assert!(advises_a_reset(&engine).await);
+}
+
+#[tokio::test]
+async fn a_processor_that_stands_still_is_late_although_a_reset_is_pending() {
+    for (passed, to) in [(0, ResetTo::Head), (0, ResetTo::At(Position(1))), (3, ResetTo::Beginning)] {
+        let engine = alone().await;
+        fill(&engine, 0..3).await;
+        let definition = format!(r#"{{"name":"p","exec":"cat","segments":1,"start":{{"position":{passed}}}}}"#);
+        change(&engine, create(&definition)).await.unwrap();
+        own_all(&engine).await;
+        let change = To::Reset("p".into(), to, None);
+        let reset = Operate { operation: Uuid::from_u128(7), principal: None, reason: None, change };
+        propose(&engine, Command::Operate(reset)).await;
+        assert_eq!(engine.cluster().state().resets.len(), 1, "its owner never drains it");
+        let long_ago = Instant::now().checked_sub(engine.monitor().settings.lag_max + Duration::from_secs(1));
+        engine.monitor().standstills.measure(long_ago.unwrap(), &engine.cluster().state());
+        let findings = GetHealth::default().send(&engine).await.unwrap().findings;
+        assert!(findings.iter().any(|it| it.code == "segments-lagging"), "{to:?}: {findings:?}");
+    }
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ use tokio::{
 
 use super::{
     Settings,
-    answer::{self, shown},
+    answer::{self, Said, shown},
     lines::{Line, Stderr, line, part},
 };
 use crate::{
@@ -140,12 +140,13 @@ impl Program {
     pub(super) async fn ask(&mut self, deliveries: &[Delivery]) -> (Vec<Verdict>, Option<Fault>) {
         let (mut requests, mut begins) = (String::new(), Vec::with_capacity(deliveries.len()));
         let first = self.asked + 1;
+        let allowed = deliveries[0].timing.allowed.unwrap_or(self.settings.answer_wait);
         for (number, delivery) in (first..).zip(deliveries) {
             begins.push(requests.len());
-            requests += &request(number, delivery);
+            requests += &request(number, delivery, allowed);
             self.asked = number;
         }
-        let (at_once, answer_wait) = (self.settings.concurrency > 1, self.settings.answer_wait);
+        let at_once = self.settings.concurrency > 1;
         let mut unanswered: Vec<u64> = (first..=self.asked).collect();
         let (written, mut verdicts) = (AtomicUsize::new(0), vec![None; deliveries.len()]);
         let mut stdin = self.stdin.take();
@@ -159,17 +160,28 @@ impl Program {
                 }
                 std::future::pending::<()>().await;
             };
-            let begun = Instant::now();
+            let mut deadlines = vec![Instant::now() + allowed; deliveries.len()];
             let answering = async {
                 while !unanswered.is_empty() {
-                    let (asked, since) =
-                        if at_once { (&unanswered[..], begun) } else { (&unanswered[..1], Instant::now()) };
-                    match self.answer(asked, since + answer_wait).await {
-                        Ok((number, verdict)) => {
-                            unanswered.retain(|asked| *asked != number);
-                            verdicts[(number - first) as usize] = Some(verdict);
-                        }
+                    let asked = if at_once { &unanswered[..] } else { &unanswered[..1] };
+                    let until = asked.iter().map(|number| deadlines[(number - first) as usize]).min()?;
+                    let (number, said) = match self.answer(asked, until, allowed).await {
+                        Ok(said) => said,
                         Err(fault) => return Some(fault),
+                    };
+                    let nth = (number - first) as usize;
+                    let Delivery { emitted, stored, .. } = &deliveries[nth];
+                    verdicts[nth] = Some(match said {
+                        Said::Extend(time) => {
+                            deadlines[nth] = deadlines[nth].max(Instant::now() + time);
+                            continue;
+                        }
+                        Said::Verdict(verdict) => verdict,
+                        Said::Emitted(output) => emitted.timers.verdict(stored.position, output),
+                    });
+                    unanswered.retain(|asked| *asked != number);
+                    if let Some(next) = deadlines.get_mut(nth + 1).filter(|_| !at_once) {
+                        *next = Instant::now() + allowed;
                     }
                 }
                 None
@@ -202,7 +214,7 @@ impl Program {
     }
 
     /// Waits until this time for its answer to one of these deliveries.
-    async fn answer(&mut self, asked: &[u64], until: Instant) -> Result<(u64, Verdict), NoAnswer> {
+    async fn answer(&mut self, asked: &[u64], until: Instant, allowed: Duration) -> Result<(u64, Said), NoAnswer> {
         let (mut printed, answer_bytes_max) = (Vec::new(), self.settings.answer_bytes_max);
         let Self { stdout, child, .. } = self;
         // Its child processes may hold its pipes open after it has exited.
@@ -233,8 +245,8 @@ impl Program {
             Ok(Ok(Line::End(rest))) => return Err(NoAnswer::Ended(rest)),
             Ok(Err(error)) => format!("could not be read from: {error}"),
             Err(_) => format!(
-                "did not answer within {:?} (answer_wait): does it flush its output after each answer?",
-                self.settings.answer_wait
+                "did not answer within {allowed:?}, its deadline, and was killed: does it flush its output after each \
+                 answer?"
             ),
         }))
     }
@@ -317,14 +329,15 @@ async fn rest(stdout: &mut BufReader<ChildStdout>, mut printed: Vec<u8>, bytes_m
 }
 
 /// Returns the line that delivers an event.
-fn request(number: u64, delivery: &Delivery) -> String {
+fn request(number: u64, delivery: &Delivery, allowed: Duration) -> String {
     let Delivery { processor, segment, mask, epoch, lent, attempt, replaying, stored, replay_context, .. } = delivery;
     let context = replay_context.as_ref().map(|context| format!("\"context\":{context},")).unwrap_or_default();
     let processor = serde_json::Value::from(&**processor);
-    let event = cloudevent::stored_to_json(stored);
+    let (event, deadline_ms) = (cloudevent::stored_to_json(stored), allowed.as_millis());
     format!(
         "{{\"delivery\":{number},\"processor\":{processor},\"segment\":{segment},\"mask\":{mask},\"epoch\":{epoch},\
-         \"lent\":{lent},\"attempt\":{attempt},\"replaying\":{replaying},{context}\"event\":{event}}}\n"
+         \"lent\":{lent},\"attempt\":{attempt},\"replaying\":{replaying},{context}\"deadline_ms\":{deadline_ms},\
+         \"event\":{event}}}\n"
     )
 }
 

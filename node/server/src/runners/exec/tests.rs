@@ -34,6 +34,7 @@ fn delivery(segment: u32, data: &str) -> Delivery {
         checkpoint: Default::default(),
         transaction: Default::default(),
         guard: Default::default(),
+        timing: Default::default(),
         stored: Arc::new(LogEvent::from(Stored {
             position: Position(12),
             revision: None,
@@ -91,7 +92,7 @@ async fn each_segment_has_a_program_until_it_is_closed() {
     let asked = |number: u32, data: &str| {
         format!(
             "{{\"delivery\":{number},\"processor\":\"mail \\\"1\\\"\",\"segment\":3,\"mask\":3,\"epoch\":8,\
-             \"lent\":true,\"attempt\":2,\"replaying\":false,\
+             \"lent\":true,\"attempt\":2,\"replaying\":false,\"deadline_ms\":30000,\
              \"event\":{{\"specversion\":\"1.0\",\"id\":\"{id}\",\"source\":\"/test\",\
              \"type\":\"order.paid.v1\",\"position\":12,\"recorded\":\"1970-01-01T00:00:00.000Z\",\"data\":{data}}}}}"
         )
@@ -331,7 +332,7 @@ async fn a_program_that_never_answers_is_killed_with_all_it_started() {
     // From here on the paused clock advances whenever all tasks are idle.
     tokio::time::pause();
     let Verdict::Unable { cause, .. } = asked.await else { panic!("it never read") };
-    assert!(cause.contains("did not answer within 30s (answer_wait)"), "{cause}");
+    assert!(cause.contains("did not answer within 30s, its deadline"), "{cause}");
     assert_eq!(all_exited.join().unwrap(), 0);
 }
 

@@ -1,12 +1,9 @@
-//! The answers of a program to tasks that it was given together.
+//! The answers of a program to tasks that it was given together, and the deadline of the next one.
 
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::{
-    sync::Notify,
-    time::{Instant, timeout_at},
-};
+use tokio::{sync::Notify, time::Instant};
 
 use super::Reply;
 
@@ -15,6 +12,8 @@ const WAY_MAX: Duration = Duration::from_millis(50);
 
 /// See the [module](self).
 pub(super) struct Answers {
+    /// The time for each answer, from the previous one on; `None` if it may take any time.
+    allowed: Option<Duration>,
     state: Mutex<State>,
     /// Notified once, when no answer can follow any more.
     complete: Notify,
@@ -30,6 +29,18 @@ struct State {
     first: Option<Instant>,
     /// ... and the last one, or if there is none, the same as `given`.
     answered: Instant,
+    /// The deadline of the next answer.
+    until: Option<Instant>,
+    late: Option<Late>,
+}
+
+/// A missed deadline.
+#[derive(Clone, Copy)]
+pub(super) struct Late {
+    /// The time that the program had.
+    pub after: Duration,
+    /// Whether the event may be at fault. It is not if the program was hung before it got the event.
+    pub is_attempt: bool,
 }
 
 /// The place of one answer. If it is dropped, there will be none.
@@ -40,31 +51,29 @@ pub(super) struct Place {
 
 impl Answers {
     /// Returns what collects so many answers, and their places.
-    pub(super) fn new(count: usize) -> (Arc<Self>, impl Iterator<Item = Place>) {
+    pub(super) fn new(count: usize, allowed: Option<Duration>) -> (Arc<Self>, impl Iterator<Item = Place>) {
         let replies = std::iter::repeat_with(|| None).take(count).collect();
         let given = Instant::now();
-        let state = Mutex::new(State { replies, places: count, given, first: None, answered: given });
-        let answers = Arc::new(Self { state, complete: Notify::new() });
+        let until = allowed.map(|allowed| given + allowed);
+        let state = State { replies, places: count, given, first: None, answered: given, until, late: None };
+        let answers = Arc::new(Self { allowed, state: Mutex::new(state), complete: Notify::new() });
         let places = answers.clone();
         (answers, (0..count).map(move |nth| Place { answers: places.clone(), nth }))
     }
 
-    /// Waits until no answer can follow any more. Returns false if there was none for this long.
-    pub(super) async fn wait(&self, answer_wait: Duration) -> bool {
-        loop {
-            let until = self.state.lock().answered + answer_wait;
-            if timeout_at(until, self.complete.notified()).await.is_ok() {
-                return true;
-            }
-            if self.state.lock().answered + answer_wait <= until {
-                return false;
-            }
-        }
-    }
-
-    /// Waits until no answer can follow any more, however long that takes.
+    /// Waits until no answer can follow any more.
     pub(super) async fn complete(&self) {
         self.complete.notified().await;
+    }
+
+    /// Returns the deadline of the next answer.
+    pub(super) fn until(&self) -> Option<Instant> {
+        self.state.lock().until
+    }
+
+    /// Returns the deadline that was missed, if one was.
+    pub(super) fn late(&self) -> Option<Late> {
+        self.state.lock().late
     }
 
     /// Returns how long the program took for the tasks that it did one after the other. The times between its answers
@@ -84,15 +93,34 @@ impl Answers {
 }
 
 impl Place {
-    /// Records the answer. It is ignored if the caller has stopped waiting.
-    pub(super) fn answer(self, reply: Reply) {
-        let mut state = self.answers.state.lock();
-        state.answered = Instant::now();
-        let answered = state.answered;
-        state.first.get_or_insert(answered);
+    /// Records the answer, and returns the deadline of the next one.
+    pub(super) fn answer(self, reply: Reply) -> Option<Instant> {
+        let (mut state, now) = (self.answers.state.lock(), Instant::now());
+        (state.answered, state.until) = (now, self.answers.allowed.map(|allowed| now + allowed));
+        state.first.get_or_insert(now);
         if let Some(place) = state.replies.get_mut(self.nth) {
             *place = Some(reply);
         }
+        state.until.filter(|_| state.places > 1)
+    }
+
+    /// Returns the deadline of this answer.
+    pub(super) fn until(&self) -> Option<Instant> {
+        self.answers.until()
+    }
+
+    /// Moves the deadline to this time, unless it is later.
+    pub(super) fn extend(&self, to: Instant) {
+        let mut state = self.answers.state.lock();
+        state.until = state.until.map(|until| until.max(to));
+    }
+
+    /// Records that the deadline has passed without the answer, and returns the time that a task may take.
+    pub(super) fn miss(self, is_attempt: bool) -> Duration {
+        let mut state = self.answers.state.lock();
+        let after = state.until.map_or(Duration::ZERO, |until| until.duration_since(state.answered));
+        state.late.get_or_insert(Late { after: Duration::from_millis(after.as_millis() as u64), is_attempt });
+        self.answers.allowed.unwrap_or_default()
     }
 }
 

@@ -43,7 +43,9 @@ impl Remote {
             Ok(Reply::Verdict(verdict)) => failure_of(verdict).map_or(Ok(()), Err),
             Ok(Reply::Unknown(cause)) | Err(NoAnswer::Lost(cause)) => Err(Failure::Unknown(cause.into())),
             Ok(_) => Err(Failure::Unknown("the program gave no verdict".into())),
-            Err(NoAnswer::Unable(cause)) => Err(Failure::Unable(cause.into())),
+            Err(NoAnswer::Late(cause)) => Err(Failure::Late(cause.into())),
+            // A hung program may have the task, so the tables are read again.
+            Err(NoAnswer::Unable(cause)) => Err(Failure::Fenced(cause.into())),
         }
     }
 
@@ -56,8 +58,8 @@ impl Remote {
 
     /// Waits briefly until any program is connected, and returns its tables if it has a database.
     pub(super) async fn present_tables(self: Arc<Self>) -> Result<Option<Arc<dyn Tables>>, Error> {
-        let failed = |(NoAnswer::Unable(cause) | NoAnswer::Lost(cause))| Error::retry(cause);
-        let program = self.connected(Needed::WithHooks(Segment::ROOT.name())).await.map_err(failed)?;
+        let program = self.connected(Needed::WithHooks(Segment::ROOT.name()), &[]).await;
+        let program = program.map_err(|no_answer| Error::retry(no_answer.into_cause()))?;
         Ok(program.abilities.checkpoint.then_some(self as Arc<dyn Tables>))
     }
 
@@ -67,10 +69,9 @@ impl Remote {
             let tables = match self.ask(Task::Claim(segment, changes.take()), None).await {
                 Ok(Reply::Tables(tables)) => tables,
                 Ok(Reply::Changed) => return Ok(()),
-                Ok(Reply::Unusable(cause)) | Err(NoAnswer::Unable(cause) | NoAnswer::Lost(cause)) => {
-                    return Err(cause.into());
-                }
-                Ok(Reply::Verdict(_) | Reply::Unknown(_) | Reply::Names(_)) => {
+                Ok(Reply::Unusable(cause)) => return Err(cause.into()),
+                Err(no_answer) => return Err(no_answer.into_cause().into()),
+                Ok(Reply::Verdict(_) | Reply::Emitted(_) | Reply::Unknown(_) | Reply::Names(_)) => {
                     return Err("the program sent no tables".into());
                 }
             };
@@ -94,7 +95,8 @@ impl Tables for Remote {
 fn failure_of(verdict: Verdict) -> Option<Failure> {
     let error = match verdict {
         Verdict::Handled => return None,
-        Verdict::Unable { cause, .. } => return Some(Failure::Fenced(cause.into())),
+        Verdict::Unable { cause, after: Some(after) } => Error::unavailable(after, cause),
+        Verdict::Unable { cause, after: None } => return Some(Failure::Fenced(cause.into())),
         Verdict::Emitted { .. } => {
             Error::set_aside("a program that writes to a database by a checkpoint cannot emit events")
         }

@@ -3,15 +3,15 @@
 use evener_core::{checkpoint::Save, replay::ReplayPhase};
 use futures::future::BoxFuture;
 
-use super::{Guard, Needed, NoAnswer, Remote, Task};
+use super::{Guard, Needed, Remote, Task};
 use crate::handler::{Error, Failure, Reset, Result as Handled, SequenceGuard};
 
 impl Remote {
     /// Runs a hook in a program that has hooks, unless none is connected that has.
     pub(super) async fn run_hook(&self, phase: ReplayPhase, reset: Reset) -> Handled {
         let hook = reset.hook(phase);
-        let failed = |(NoAnswer::Unable(cause) | NoAnswer::Lost(cause))| Error::retry(cause);
-        let program = self.connected(Needed::WithHooks(hook.segment)).await.map_err(failed)?;
+        let program = self.connected(Needed::WithHooks(hook.segment), &[]).await;
+        let program = program.map_err(|no_answer| Error::retry(no_answer.into_cause()))?;
         if !program.abilities.hooks {
             return Ok(());
         }
@@ -27,7 +27,9 @@ impl Remote {
         }
         transact(None).await.map_err(|failure| match failure {
             Failure::Handler(error) => error,
-            Failure::Unable(cause) | Failure::Fenced(cause) | Failure::Unknown(cause) => Error::retry(cause),
+            Failure::Unable(cause) | Failure::Fenced(cause) | Failure::Unknown(cause) | Failure::Late(cause) => {
+                Error::retry(cause)
+            }
         })
     }
 }

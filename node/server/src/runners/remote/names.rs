@@ -30,7 +30,8 @@ impl Remote {
                 }
                 // Another program may answer, or this one once it is connected again.
                 Err(NoAnswer::Lost(_)) if begun.elapsed() < self.answer_wait => {}
-                Err(NoAnswer::Unable(why) | NoAnswer::Lost(why)) | Ok(Reply::Unusable(why)) => return Err(why),
+                Err(no_answer) => return Err(no_answer.into_cause()),
+                Ok(Reply::Unusable(why)) => return Err(why),
                 Ok(_) => return Err("a program did not name the sequence of each event".to_owned()),
             }
         }

@@ -1,57 +1,117 @@
-//! Which program gets a segment. A node announces how many programs it has, the balancer gives it segments in
+//! Which program gets a segment. A node announces how many programs it can use, the balancer gives it segments in
 //! proportion, and the node deals them out to its programs in turn.
+//!
+//! A node also announces its [hung](evener_core::responsiveness) workers, so that no other node has to wait for them.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
-use evener_core::id::SegmentId;
-use tokio::{sync::watch, time::sleep};
+use evener_core::{command::Announcement, id::SegmentId, responsiveness::Standing};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Semaphore, watch},
+    time::sleep,
+};
 
-use super::{CONNECT_WAIT, Needed, NoAnswer, Pool, Program, Remote, RemotePrograms};
-use crate::{api::Worker, handler::Verdict, literal::Literal};
+use super::{
+    Abilities, CONNECT_WAIT, Connection, Needed, NoAnswer, PROGRAMS_MAX, Program, Remote, RemotePrograms,
+    SEGMENT_PERMITS, Task,
+};
+use crate::{
+    api::Worker,
+    handler::{SequenceLocks, Verdict},
+    literal::Literal,
+};
 
 /// The back-off of a segment that is about to move to a node with a program.
 const MOVE_WAIT: Duration = Duration::from_millis(100);
 
 /// What the log says about a processor on this node.
 #[derive(Default, PartialEq)]
-pub(super) struct Placement {
+pub(crate) struct Placement {
     /// The segments that this node owns, in order.
-    owned: Vec<SegmentId>,
-    /// Whether only other nodes have programs.
-    is_served_elsewhere: bool,
+    pub owned: Vec<SegmentId>,
+    /// Whether other nodes have programs and take these segments.
+    pub is_served_elsewhere: bool,
+    /// Whether another node has a responsive worker.
+    pub is_responsive_elsewhere: bool,
+    /// The instances that are hung on other nodes.
+    pub hung_elsewhere: BTreeSet<u32>,
+}
+
+/// The programs of one processor.
+pub(super) struct Pool {
+    processor: String,
+    /// All programs in the order in which they connected, each with the standing that it had at the last update.
+    connected: Mutex<Vec<(Arc<Program>, Standing)>>,
+    /// Those that get tasks.
+    pub programs: watch::Sender<Vec<Arc<Program>>>,
+    /// Signalled when a task that no program could take may find one.
+    pub available: watch::Sender<()>,
+    /// Signalled at each update.
+    pub dealt: watch::Sender<()>,
+    /// Signalled at each update of any pool of this node.
+    changes: watch::Sender<()>,
+    /// Each has [`SEGMENT_PERMITS`].
+    pub segments: Mutex<BTreeMap<SegmentId, Arc<Semaphore>>>,
+    /// The sequences of unanswered events.
+    pub sequences: SequenceLocks,
+    /// Has one permit, for a hook of a replay.
+    pub hook: Arc<Semaphore>,
+    placement: Mutex<Placement>,
 }
 
 impl RemotePrograms {
-    /// Watches programs connect and disconnect.
-    pub(crate) fn changes(&self) -> watch::Receiver<u64> {
-        self.connections.subscribe()
+    /// Watches programs connect, disconnect, hang and recover.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
     }
 
-    /// Takes the placement of a processor, and returns the number of its programs.
-    pub(crate) fn place(&self, processor: &str, owned: Vec<SegmentId>, is_served_elsewhere: bool) -> u16 {
+    /// Takes the placement of a processor, and returns what to announce of its programs.
+    pub(crate) fn place(&self, processor: &str, placement: Placement) -> Announcement {
         let pool = self.pool(processor);
-        let programs = pool.programs.borrow().len();
-        let placement = Placement { owned, is_served_elsewhere: is_served_elsewhere && programs == 0 };
-        pool.placement.send_if_modified(|known| std::mem::replace(known, placement) != *known);
-        u16::try_from(programs).expect("there are at most PROGRAMS_MAX")
+        let is_new = {
+            let mut known = pool.placement.lock();
+            std::mem::replace(&mut *known, placement) != *known
+        };
+        if is_new {
+            pool.update();
+        }
+        let connected = pool.connected.lock();
+        let workers = u16::try_from(pool.programs.borrow().len()).expect("there are at most PROGRAMS_MAX");
+        let has_responsive = connected.iter().any(|(_, standing)| *standing == Standing::Responsive);
+        let overdue = connected.iter().filter(|(it, _)| it.is_overdue()).map(|(it, _)| it.abilities.instance);
+        let overdue = overdue.collect::<BTreeSet<_>>().into_iter().collect();
+        Announcement { workers, stand_ins: if has_responsive { 0 } else { workers }, overdue }
+    }
+
+    /// Takes the segments from the programs of processors that no longer exist.
+    pub(crate) fn clear_deleted(&self, exists: impl Fn(&str) -> bool) {
+        for pool in self.pools.lock().values() {
+            if !pool.placement.lock().owned.is_empty() && !exists(&pool.processor) {
+                *pool.placement.lock() = Placement::default();
+                pool.update();
+            }
+        }
     }
 
     /// Lists the programs of this node.
     pub(crate) fn list(&self, node: &str) -> Vec<Worker> {
         let mut workers = Vec::new();
         for (processor, pool) in &*self.pools.lock() {
-            let owned = pool.placement.borrow().owned.len();
-            let programs = pool.programs.borrow();
-            workers.extend(programs.iter().enumerate().map(|(nth, program)| {
+            let owned = pool.placement.lock().owned.len();
+            let (connected, usable) = (pool.connected.lock(), pool.programs.borrow());
+            workers.extend(connected.iter().map(|(program, standing)| {
+                let turn = usable.iter().position(|it| Arc::ptr_eq(it, program));
                 Literal::<Worker> {
                     processor: processor.clone(),
-                    name: format!(
-                        "{}#{}",
-                        program.abilities.address.map(|it| it.to_string()).unwrap_or_default(),
-                        program.number
-                    ),
+                    name: program.name.clone(),
                     node: node.into(),
-                    segments: owned.saturating_sub(nth).div_ceil(programs.len()) as u64,
+                    segments: turn.map_or(0, |nth| owned.saturating_sub(nth).div_ceil(usable.len())) as u64,
+                    hung: *standing != Standing::Responsive,
                 }
                 .build()
             }));
@@ -74,7 +134,7 @@ impl RemotePrograms {
     #[doc(hidden)]
     pub async fn work_async<F: Future>(&self, processor: &str, mut handle: impl FnMut(crate::handler::Delivery) -> F) {
         use futures::{FutureExt, StreamExt, future::OptionFuture, stream::FuturesUnordered};
-        let Some(mut connection) = self.connect(processor, 16, super::Abilities::default()) else { return };
+        let Some(mut connection) = self.connect(processor, 16, Abilities::default()) else { return };
         let mut running = FuturesUnordered::new();
         loop {
             tokio::select! {
@@ -92,47 +152,133 @@ impl RemotePrograms {
 }
 
 impl Pool {
-    /// Returns the program that is needed. A segment keeps its program while this node keeps its programs and segments.
-    fn find(&self, needed: Needed<'_>) -> Option<Arc<Program>> {
-        let programs = self.programs.borrow();
-        let of_segment = |segment: SegmentId| {
-            let turn = self.placement.borrow().owned.binary_search(&segment).unwrap_or(segment.0 as usize);
-            programs.get(turn % programs.len().max(1))
+    pub(super) fn new(processor: &str, changes: watch::Sender<()>) -> Self {
+        let (connected, programs, available, dealt, segments, sequences, placement) = Default::default();
+        let (processor, hook) = (processor.to_owned(), Arc::new(Semaphore::new(1)));
+        Self { processor, connected, programs, available, dealt, changes, segments, sequences, hook, placement }
+    }
+
+    pub(super) fn permits_of(&self, segment: SegmentId) -> Arc<Semaphore> {
+        let all = || Arc::new(Semaphore::new(SEGMENT_PERMITS as usize));
+        self.segments.lock().entry(segment).or_insert_with(all).clone()
+    }
+
+    /// Connects a program; none if too many are connected.
+    pub(super) fn add(self: &Arc<Self>, credits: u32, abilities: Abilities) -> Option<Connection> {
+        let mut connected = self.connected.lock();
+        if connected.len() >= PROGRAMS_MAX {
+            return None;
+        }
+        // Programs without names are numbered for each address, so that one of them has the same name on every node.
+        let address = abilities.address.map(|address| address.to_string()).unwrap_or_default();
+        let mut numbered = (1..).map(|number| format!("{address}#{number}"));
+        let name = Some(abilities.name.clone()).filter(|name| !name.is_empty());
+        let name = name.or_else(|| numbered.find(|name| connected.iter().all(|(it, _)| it.name != *name)))?;
+        let (connection, program) = Connection::open(self.clone(), name, credits, abilities);
+        connected.push((program, Standing::Responsive));
+        drop(connected);
+        self.update();
+        Some(connection)
+    }
+
+    pub(super) fn remove(&self, program: &Arc<Program>) {
+        self.connected.lock().retain(|(known, _)| !Arc::ptr_eq(known, program));
+        self.update();
+    }
+
+    /// Decides again which programs get tasks.
+    pub(super) fn update(&self) {
+        let (placement, mut connected) = (self.placement.lock(), self.connected.lock());
+        for (program, known) in &mut *connected {
+            let instance = program.abilities.instance;
+            let standing = match program.standing() {
+                Standing::Responsive if instance != 0 && placement.hung_elsewhere.contains(&instance) => Standing::Hung,
+                standing => standing,
+            };
+            let (processor, worker) = (&self.processor, &program.name);
+            match (std::mem::replace(known, standing) == Standing::Responsive, standing == Standing::Responsive) {
+                (true, false) => crate::log::warn!(processor, worker, "a worker does not answer in time; using others"),
+                (false, true) => crate::log::info!(processor, worker, "a worker gets events again"),
+                _ => {}
+            }
+        }
+        let of = |wanted| connected.iter().filter(move |(_, standing)| *standing == wanted).map(|(it, _)| it.clone());
+        let mut usable: Vec<_> = of(Standing::Responsive).collect();
+        if usable.is_empty() && !placement.is_responsive_elsewhere {
+            usable.extend(of(Standing::Hung));
+        }
+        let count = usable.len();
+        if self.programs.send_replace(usable).len() < count {
+            self.available.send_replace(());
+        }
+        self.dealt.send_replace(());
+        self.changes.send_replace(());
+    }
+
+    /// Returns the segments that are dealt to a program.
+    pub(super) fn segments_of(&self, program: &Arc<Program>) -> Vec<SegmentId> {
+        let (placement, usable) = (self.placement.lock(), self.programs.borrow());
+        let Some(turn) = usable.iter().position(|it| Arc::ptr_eq(it, program)) else { return Vec::new() };
+        placement.owned.iter().skip(turn).step_by(usable.len()).copied().collect()
+    }
+
+    /// Returns the program that is needed, unless it is stuck at one of these tasks. A segment keeps its program while
+    /// this node keeps its programs and segments.
+    fn find(&self, needed: Needed<'_>, tasks: &[Task]) -> Option<Arc<Program>> {
+        let turn = match needed {
+            Needed::OfSegment(segment) | Needed::WithHooks(segment) => {
+                self.placement.lock().owned.binary_search(&segment).unwrap_or(segment.0 as usize)
+            }
+            Needed::WithFunction(..) => 0,
         };
+        let programs = self.programs.borrow();
+        let (before, from) = programs.split_at(turn % programs.len().max(1));
+        let mut in_turn = from.iter().chain(before);
         let found = match needed {
-            Needed::OfSegment(segment) => of_segment(segment),
-            Needed::WithHooks(segment) => programs.iter().find(|it| it.abilities.hooks).or_else(|| of_segment(segment)),
+            Needed::OfSegment(_) => in_turn.find(|it| !it.is_stuck_at(tasks)),
+            Needed::WithHooks(_) => programs.iter().find(|it| it.abilities.hooks).or_else(|| in_turn.next()),
             Needed::WithFunction(component, function) => {
-                programs.iter().find(|it| it.abilities.functions.get(component).is_some_and(|known| known == function))
+                in_turn.find(|it| it.abilities.functions.get(component).is_some_and(|known| known == function))
             }
         };
         found.cloned()
     }
+
+    fn is_served_elsewhere(&self) -> bool {
+        let is_served = self.placement.lock().is_served_elsewhere;
+        is_served && self.programs.borrow().is_empty()
+    }
 }
 
 impl Remote {
-    /// Waits until the program that is needed is connected, unless the segments are moving to other nodes.
-    pub(super) async fn connected(&self, needed: Needed<'_>) -> Result<Arc<Program>, NoAnswer> {
-        if let Some(program) = self.pool.find(needed) {
+    /// Waits until a program can take these tasks, unless the segments are moving to other nodes.
+    pub(super) async fn connected(&self, needed: Needed<'_>, tasks: &[Task]) -> Result<Arc<Program>, NoAnswer> {
+        if let Some(program) = self.pool.find(needed, tasks) {
             return Ok(program);
         }
-        let (mut programs, mut placement) = (self.pool.programs.subscribe(), self.pool.placement.subscribe());
+        let mut programs = self.pool.programs.subscribe();
+        let waits = || self.pool.find(needed, tasks).is_none() && !self.pool.is_served_elsewhere();
         tokio::select! {
             biased;
-            () = async { while self.pool.find(needed).is_none() && programs.changed().await.is_ok() {} } => {}
-            _ = placement.wait_for(|placement| placement.is_served_elsewhere) => {}
+            () = async { while waits() && programs.changed().await.is_ok() {} } => {}
             () = sleep(CONNECT_WAIT) => {}
         }
-        self.pool.find(needed).ok_or_else(|| match needed {
-            Needed::WithFunction(_, function) => self.lacks(&format!("no program that has the function {function}")),
-            Needed::OfSegment(_) | Needed::WithHooks(_) => self.lacks("no program"),
+        self.pool.find(needed, tasks).ok_or_else(|| {
+            let hung = self.pool.connected.lock().iter().find(|it| it.1 != Standing::Responsive).map(|it| it.0.clone());
+            match (needed, hung) {
+                (_, Some(hung)) => self.lacks(&format!("only a hung worker, {},", hung.name)),
+                (Needed::WithFunction(_, function), _) => {
+                    self.lacks(&format!("no program that has the function {function}"))
+                }
+                _ => self.lacks("no program"),
+            }
         })
     }
 
     /// Shortens the back-off of a segment that lacks a program only on this node.
     pub(super) fn before_move(&self, verdict: Verdict) -> Verdict {
         match verdict {
-            Verdict::Unable { cause, after: None } if self.pool.placement.borrow().is_served_elsewhere => {
+            Verdict::Unable { cause, after: None } if self.pool.is_served_elsewhere() => {
                 Verdict::Unable { cause, after: Some(MOVE_WAIT) }
             }
             verdict => verdict,

@@ -18,6 +18,14 @@ use crate::{
 /// set aside of a processor by default.
 pub(super) const TABLE_ROWS_MAX: usize = 4 << 20;
 
+/// The bytes of a worker's name that are kept.
+const NAME_BYTES_MAX: u32 = 128;
+
+/// Returns the name that the status shows for a program.
+pub(crate) fn worker_name(given: &str) -> String {
+    evener_core::letter::truncate(&given.replace(char::is_control, " "), NAME_BYTES_MAX)
+}
+
 /// What a program does beside handling events.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Abilities {
@@ -35,6 +43,16 @@ pub(crate) struct Abilities {
     pub functions: BTreeMap<String, String>,
     /// The most events of a batch, for each component that takes batches.
     pub batches: BTreeMap<String, u32>,
+    /// It can be told that a task is cancelled.
+    pub cancels: bool,
+    /// It has a process manager.
+    pub own_streams: bool,
+    /// It repeats a failing event itself, and reports only successes.
+    pub hides_failures: bool,
+    /// Its own name, if it has one.
+    pub name: String,
+    /// The number by which all nodes know it; 0 if it has none.
+    pub instance: u32,
     /// The address that it connects from.
     pub address: Option<std::net::IpAddr>,
 }
@@ -45,11 +63,21 @@ impl Abilities {
         self.batches.get(component).map_or(1, |events| (*events as usize).clamp(1, BATCH_EVENTS_MAX))
     }
 
+    /// Returns whether a component of the program may have a process manager.
+    pub(super) fn has_own_streams(&self, component: &str) -> bool {
+        self.own_streams && !self.batches.contains_key(component)
+    }
+
     /// Checks that the program can do a task, which may have been made for one that was connected before.
     pub(super) fn check(&self, task: &Task) -> Result<(), &'static str> {
         match task {
             _ if task.checkpoint().is_some_and(|needed| needed != self.checkpoint) => {
                 Err("connected programs differ in whether their handlers take a `Checkpoint`")
+            }
+            Task::Handle(delivery, component, ..)
+                if self.has_own_streams(component) && delivery.emitted.own_stream.is_none() =>
+            {
+                Err("connected programs differ in whether they have a process manager")
             }
             Task::Batch { following, component, .. } if following.len() >= self.batch_events_max(component) => {
                 Err("connected programs differ in the size of their batches")
@@ -76,13 +104,15 @@ pub(crate) enum Task {
     /// Handle an event in the component of this name, if the processor has components. The number is that of the event
     /// before it in its sequence, if they are in the same row, and else 0.
     Handle(Delivery, Arc<str>, Option<Save>, u64),
-    /// Handle consecutive events of a segment together: all or none.
-    Batch { first: Delivery, following: Vec<Arc<LogEvent>>, component: Arc<str>, save: Option<Save> },
+    /// Handle consecutive events of a segment together: all or none. Each that follows has the hash of its sequence.
+    Batch { first: Delivery, following: Vec<(u64, Arc<LogEvent>)>, component: Arc<str>, save: Option<Save> },
     /// Run a hook of a replay.
     Hook(Hook, Option<Save>),
     /// Return the tables of checkpoints, as far as they concern a segment, or
     /// change them if they still have this digest.
     Claim(Segment, Option<(Changes, u64)>),
+    /// End the task of the same number, for this reason. This has no answer of its own.
+    Cancel(&'static str),
     /// Name the sequences of these events, by the function of this component.
     Name {
         /// Empty if the processor has no components.
@@ -99,6 +129,8 @@ pub(crate) enum Task {
 pub(crate) enum Reply {
     /// The verdict on an event or a hook.
     Verdict(Verdict),
+    /// It has handled the event and emitted this. The connection turns it into a verdict.
+    Emitted(evener_core::command::Output),
     /// It is not known whether the transaction was committed.
     Unknown(String),
     /// What a claim has read.
@@ -124,7 +156,7 @@ pub(crate) struct CheckpointTables {
 impl Task {
     /// Returns the task to handle these events together. There is at least one.
     pub(super) fn handle(mut deliveries: Vec<Delivery>, component: Arc<str>, save: Option<Save>) -> Self {
-        let following: Vec<_> = deliveries.drain(1..).map(|delivery| delivery.stored).collect();
+        let following: Vec<_> = deliveries.drain(1..).map(|it| (it.guard.sequence(), it.stored)).collect();
         let first = deliveries.swap_remove(0);
         if following.is_empty() {
             return Self::Handle(first, component, save, 0);
@@ -139,7 +171,19 @@ impl Task {
             Self::Hook(hook, _) => Needed::WithHooks(hook.segment),
             Self::Claim(segment, _) => Needed::OfSegment(segment.name()),
             Self::Name { component, function, .. } => Needed::WithFunction(component, function),
+            Self::Cancel(_) => unreachable!("it goes to the program that has its task"),
         }
+    }
+
+    /// Returns the hashes of the sequences of its events.
+    pub(crate) fn sequences(&self) -> impl Iterator<Item = u64> {
+        let following = if let Self::Batch { following, .. } = self { &following[..] } else { &[] };
+        self.delivery().map(|first| first.guard.sequence()).into_iter().chain(following.iter().map(|(hash, _)| *hash))
+    }
+
+    /// Returns the segment that waits for it. None waits for an event that is set aside.
+    pub(super) fn waiting_segment(&self) -> Option<SegmentId> {
+        self.delivery().filter(|delivery| !delivery.is_set_aside).map(|delivery| delivery.segment)
     }
 
     /// Returns the event to handle, or the first one of a batch.
@@ -152,7 +196,7 @@ impl Task {
         match self {
             Self::Handle(_, _, save, _) | Self::Batch { save, .. } => Some(save.is_some()),
             Self::Claim(..) => Some(true),
-            Self::Hook(..) | Self::Name { .. } => None,
+            Self::Hook(..) | Self::Name { .. } | Self::Cancel(_) => None,
         }
     }
 }

@@ -1,10 +1,15 @@
 //! Tests of programs that are connected, as the stream uses them.
 
 use evener_core::id::Position;
-use tokio::{task::JoinHandle, time::Instant};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, timeout},
+};
 
-use super::*;
-use crate::handler::sample::delivery;
+use super::{task::TABLE_ROWS_MAX, *};
+use crate::handler::{SequenceLocks, sample::delivery};
+
+mod deadlines;
 
 const ANSWER_WAIT: Duration = Duration::from_secs(30);
 
@@ -186,7 +191,7 @@ async fn the_rows_that_a_program_sends_are_limited() {
     let record = evener_core::checkpoint::Record { position: Position(1), hash: 2, handled: false };
     let part = |rows| CheckpointTables { records: vec![record; rows], ..CheckpointTables::default() };
     assert!(connection.add_part(number, part(TABLE_ROWS_MAX)) && connection.add_part(number, part(1)));
-    assert_eq!(connection.program.unanswered.lock()[&number].tables.len(), TABLE_ROWS_MAX);
+    assert_eq!(connection.rows_kept(number), TABLE_ROWS_MAX);
     assert!(connection.answer(number, Reply::Tables(part(1))));
     let Some(Reply::Unusable(why)) = asking.await.unwrap() else { panic!("the rows are not complete") };
     assert!(why.contains("more than 4194304 rows"), "{why}");

@@ -88,6 +88,7 @@ fn delivery() -> Delivery {
         checkpoint: Default::default(),
         transaction: Default::default(),
         guard: Default::default(),
+        timing: Default::default(),
         stored: Arc::new(LogEvent::from(Stored {
             position: Position(12),
             revision: None,
@@ -190,7 +191,7 @@ async fn a_response_is_read_within_bounds_and_not_followed() {
     assert_eq!(verdict(&format!("http://{address}/broken")).await, Verdict::Handled);
     assert_eq!(verdict(&format!("http://{address}/skip")).await, Verdict::Skip { cause: "no".into() });
     let hangs = runner(&format!("http://{address}/hangs"), Duration::from_millis(50)).run(delivery()).await;
-    assert!(matches!(&hangs, Verdict::Retry { cause, .. } if cause.contains("within 50ms (answer_wait)")), "{hangs:?}");
+    assert!(matches!(&hangs, Verdict::Retry { cause, .. } if cause.contains("within 50ms, its deadline")), "{hangs:?}");
 }
 
 #[tokio::test]

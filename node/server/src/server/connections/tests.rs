@@ -8,6 +8,7 @@ use tokio::{
 };
 
 use super::*;
+use crate::process::open_files::{CONNECTIONS_MAX, connections_max};
 use crate::server::{
     body::{BODY_BYTES_PER_SECOND_MIN, BODY_PAUSE_MAX},
     tests::{Small, router},

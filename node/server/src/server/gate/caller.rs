@@ -9,12 +9,18 @@ use std::{
     time::Duration,
 };
 
+use evener_cluster::{
+    resends,
+    tenant::{Place, work_for},
+};
 use evener_core::{
     append::{self, Appended},
+    fairness::Tenant,
     id::{ContextId, Position},
     limits::Limits,
     principal::Principal,
     state::Scope,
+    version::{full_name, split},
 };
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -22,8 +28,8 @@ use tokio_util::sync::CancellationToken;
 use super::{Gate, audit, guard::Pass, needs::Rights, visible};
 use crate::{
     api::{
-        AnyReply, AnyRequest, Ask, BorrowedEvent, Consistency, MakeChange, Pending, Read, Role, Service, Verb, ask,
-        mismatch,
+        AnyReply, AnyRequest, Ask, BorrowedEvent, Consistency, MakeChange, Pending, Processor, Read, Role, Service,
+        Verb, ask, mismatch,
     },
     codes,
     engine::Engine,
@@ -31,7 +37,7 @@ use crate::{
     metrics::Metrics,
     process::health::Check,
     runners::remote::{Abilities, Connection, PROGRAMS_MAX},
-    server::body::Budget,
+    server::body::{Budget, StreamKind},
     wire,
 };
 
@@ -81,7 +87,8 @@ impl Caller {
             }
         }
         let invalid: Vec<_> = parsed.iter().map(|append| append.as_ref().err().cloned()).collect();
-        let mut answers = ask::AppendMany(parsed.into_iter().flatten().collect()).send(self.node()).await?.into_iter();
+        let answers = ask::AppendMany(parsed.into_iter().flatten().collect()).send(self.node());
+        let mut answers = work_for(self.tenant(), answers).await?.into_iter();
         invalid.into_iter().map(|error| error.map(Err).or_else(|| answers.next()).ok_or_else(mismatch)).collect()
     }
 
@@ -96,14 +103,14 @@ impl Caller {
             return Box::pin(self.append_each(requests.iter().map(|request| Ok(request.owned())).collect())).await;
         };
         self.charge(requests.len())?;
-        Ok(Box::pin(engine.append_all(requests)).await)
+        Ok(work_for(self.tenant(), Box::pin(engine.append_all(requests))).await)
     }
 
     /// Records the position of a source under conditions, without events.
     pub(crate) async fn track(&self, request: &append::Request) -> Answer<Appended> {
         let Some(engine) = self.engine() else { return self.append(request).await };
         self.permit(Role::Append, |rights| rights.append(request)).await?;
-        Box::pin(engine.track(request)).await
+        work_for(self.tenant(), Box::pin(engine.track(request))).await
     }
 
     /// Returns the head of a context as far as this node has applied the log, if it may append there.
@@ -111,29 +118,67 @@ impl Caller {
         self.head(context).filter(|_| self.has(Role::Append, Scope::Context(context)))
     }
 
+    /// Appends events. If they may have been sent twice, or may yet be stored, it also returns the earliest position
+    /// that this call can have given them. The head alone does not tell, because this node may be behind.
+    pub(crate) async fn append_traceably(&self, request: &append::Request) -> (Answer<Appended>, Option<Position>) {
+        let head = self.head(request.context);
+        let (answer, is_unsure) = resends::noting(self.append(request)).await;
+        (answer, head.filter(|_| is_unsure))
+    }
+
+    /// Does work for a long read among the searches, and not on a thread that serves requests.
+    pub(crate) async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Answer<T> {
+        let Some(engine) = self.engine() else { return Ok(work()) };
+        let done = engine.cluster().short_search(evener_cluster::SearchPhase::Continue, |_| work());
+        work_for(self.tenant(), done).await.map_err(|error| engine.api_error(error))
+    }
+
     /// Returns whether readers are given a history.
     pub(crate) fn has_histories(&self) -> bool {
         self.engine().is_some_and(Engine::has_histories)
     }
 
-    /// Connects a program to the processor that it offers to handle.
-    pub(crate) async fn work(&self, processor: &str, credits: u32, abilities: Abilities) -> Answer<Connection> {
+    /// Returns the processor that a program offers itself for, with the name that it was created with. A plain name
+    /// is that of version 1 here, whichever version is in place: a program has the handlers of one version.
+    pub(crate) async fn offered(&self, processor: &str) -> Answer<(String, Box<Processor>)> {
         self.permit(Role::Process, |rights| rights.processor(&[Role::Process], processor)).await?;
-        let find = || ask::Processor(processor.to_owned()).send(self.node());
-        let found = match find().await {
-            // A node that is behind does not know the latest processors. It can tell once a leader has confirmed its
-            // state, and until then the program tries again.
-            Err(error) if error.is(&codes::UNKNOWN_PROCESSOR) => {
-                ask::Read(Read { limit: Some(0), ..Read::default() }).send(self.node()).await?;
-                find().await?
-            }
-            found => found?,
+        let found = self.confirmed(|| ask::Processor(processor.to_owned()).send(self.node())).await?;
+        let (base, version) = split(processor);
+        let found = match found {
+            found if found.version == version => found,
+            present => ask::Processor(format!("{base}@{version}")).send(self.node()).await.map_err(|_| {
+                let message = format!("processor {base} has no version {version}, but version {}", present.version);
+                ApiError::new(&codes::INVALID_CHANGE, message).hint("declare the worker's version")
+            })?,
         };
         if found.definition["remote"] != true {
             let message = format!("the events of processor {processor} are not handled by programs that connect");
             return Err(ApiError::new(&codes::INVALID_CHANGE, message)
                 .hint("create one with `evener processor create NAME --remote`"));
         }
+        Ok((full_name(base, version), found))
+    }
+
+    /// Returns a processor that it may see.
+    pub(crate) async fn find_processor(&self, name: &str) -> Answer<Box<Processor>> {
+        self.confirmed(|| self.get(ask::Processor(name.to_owned()))).await
+    }
+
+    /// Finds a processor. A node that is behind does not know the latest ones. It can tell once a leader has confirmed
+    /// its state, and until then the program tries again.
+    async fn confirmed<F: Future<Output = Answer<Box<Processor>>>>(&self, find: impl Fn() -> F) -> F::Output {
+        match find().await {
+            Err(error) if error.is(&codes::UNKNOWN_PROCESSOR) => {
+                ask::Read(Read { limit: Some(0), ..Read::default() }).send(self.node()).await?;
+                find().await
+            }
+            found => found,
+        }
+    }
+
+    /// Connects a program to a processor that it has [offered](Self::offered) itself for.
+    pub(crate) fn work(&self, processor: &str, credits: u32, abilities: Abilities) -> Answer<Connection> {
+        self.may_work(processor)?;
         let abilities = Abilities { address: self.0.address, ..abilities };
         self.0.gate.remote.connect(processor, credits, abilities).ok_or_else(|| {
             let message = format!("{PROGRAMS_MAX} programs of processor {processor} are already connected");
@@ -219,9 +264,18 @@ impl Caller {
         &self.0.gate.budget
     }
 
+    /// Reserves a place for a stream.
+    pub(in crate::server) fn stream(&self, kind: StreamKind) -> Answer<Place> {
+        self.budget().stream(self.tenant(), kind)
+    }
+
     /// Returns the token that is cancelled when the node stops serving clients.
     pub(crate) fn stop(&self) -> &CancellationToken {
         &self.0.gate.stop
+    }
+
+    fn tenant(&self) -> Tenant {
+        Tenant::of_client(self.principal())
     }
 
     fn node(&self) -> &dyn Service {
@@ -319,7 +373,7 @@ impl Caller {
         }
         let mut reply = tokio::select! {
             biased;
-            reply = self.node().serve(request) => reply?,
+            reply = work_for(self.tenant(), self.node().serve(request)) => reply?,
             error = self.ended(), if matches!(request, AnyRequest::Read(_)) => return Err(error),
         };
         // A read is checked again, since its context or processor may have changed meanwhile.
@@ -406,7 +460,7 @@ impl Service for Caller {
     fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended> {
         Box::pin(async move {
             self.permit(Role::Append, |rights| rights.append(request)).await?;
-            self.node().append(request).await
+            work_for(self.tenant(), self.node().append(request)).await
         })
     }
 

@@ -5,10 +5,11 @@ use evener_core::{
     append::{self, Expected},
     processor::{DefinitionEdit, Handler},
     state::{Scope, State},
+    timer::NewTimer,
 };
 
 use crate::{
-    api::{AnyRequest, What, ask},
+    api::{AnyRequest, ListStreams, ListTimers, ListTypes, What, ask, timers},
     codes,
     engine::gateway::{context_of, permits},
     error::ApiError,
@@ -47,6 +48,25 @@ impl Rights<'_> {
         match request {
             AnyRequest::Append(append) => self.append(&append.0),
             AnyRequest::AppendMany(appends) => appends.0.iter().try_for_each(|append| self.append(append)),
+            AnyRequest::ChangeTimers(it) => {
+                self.append(&it.append)?;
+                let mut timers = it.timers.iter().flat_map(|change| &change.set);
+                timers.try_for_each(|NewTimer { conditions, expect, .. }| {
+                    let (conditions, expect) = (conditions.clone(), expect.clone());
+                    self.append(&append::Request {
+                        context: it.append.context,
+                        conditions,
+                        expect,
+                        ..Default::default()
+                    })
+                })
+            }
+            AnyRequest::CancelTimer(it) => self.need(&[role], Scope::Context(timers::context_of(it.context.as_ref()))),
+            AnyRequest::Timers(ListTimers { context, .. })
+            | AnyRequest::Streams(ListStreams { context, .. })
+            | AnyRequest::Types(ListTypes { context, .. }) => {
+                self.need(&[role], Scope::Context(timers::context_of(context.as_ref())))
+            }
             AnyRequest::Read(it) => self.need(&[role], Scope::Context(it.read.context)),
             AnyRequest::Tracked(ask::Tracked(context, _)) => self.need(&[role], Scope::Context(*context)),
             // Its answer tells which events the stream has.

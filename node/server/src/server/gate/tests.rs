@@ -29,7 +29,7 @@ struct Secure {
 /// Returns a request with a token, which in these tests is its own name.
 fn request(token: &str, route: &str, body: impl Into<Body>) -> Request {
     let (method, path) = route.split_once(' ').unwrap();
-    let origin = Origin { address: Some([127, 0, 0, 9].into()), is_tls: true };
+    let origin = Origin { address: Some([127, 0, 0, 9].into()), is_tls: true, connection: 0 };
     let request = Request::builder().method(method).uri(path).header("host", "localhost").extension(origin);
     let request = if token.is_empty() { request } else { request.header("authorization", format!("Bearer {token}")) };
     request.body(body.into()).unwrap()

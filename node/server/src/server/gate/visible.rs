@@ -89,6 +89,13 @@ pub(super) fn filter(
         | AnyReply::Bridges(_)
         | AnyReply::ReportBridge(_)
         | AnyReply::ForgetBridge(_)
+        | AnyReply::ChangeTimers(_)
+        | AnyReply::CancelTimer(_)
+        | AnyReply::Timers(_)
+        | AnyReply::Streams(_)
+        | AnyReply::Types(_)
+        | AnyReply::PauseTimers(_)
+        | AnyReply::ResumeTimers(_)
         | AnyReply::Invite(_) => {}
     }
     Ok(())

@@ -159,12 +159,12 @@ impl Session {
     /// Stores events if their condition and tracking allow it, even if their ids exist.
     async fn store(&self, request: &AppendRequest) -> Result<Appended, ApiError> {
         let is_guarded = request.condition.is_some() || request.tracking_info.is_some();
-        let before = self.0.applied_head(ContextId::DEFAULT);
-        match self.0.append(&converted(request, false)?).await {
+        let (answer, own_from) = self.0.append_traceably(&converted(request, false)?).await;
+        match answer {
             Ok(appended) if !appended.repeated || !is_guarded => return Ok(appended),
             // After a change of leader, the cluster resends the append and may find its own first attempt. Events that
             // arrived during this call, while the condition held, must be neither refused nor stored again.
-            Ok(appended) if before.is_some_and(|head| head <= appended.first) => {
+            Ok(appended) if own_from.is_some_and(|from| from <= appended.first) => {
                 let conflicts = self.conflicts(request, 1).await;
                 let conflicts = conflicts.map_err(|error| ApiError::new(&codes::OUTCOME_UNKNOWN, error.message))?;
                 if conflicts.iter().all(|(position, _)| *position > appended.first.0) {

@@ -9,11 +9,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{caller, messages::Received};
+use crate::server::body::StreamKind;
 use crate::{
     api::{Page, Read, ReadEvents, Role, ask, history::History, mismatch},
     codes,
     error::ApiError,
     event::PackedEvents,
+    literal::Literal,
     server::{
         Caller,
         pages::{Pages, Wait, Written},
@@ -23,9 +25,10 @@ use crate::{
     wire::protobuf::{
         error::status,
         generated::evener::{
-            AppendRequest, AppendResponse, AppendStreamResponse, EraseRequest, EraseResponse, HeadRequest,
-            HeadResponse, ReadRequest, ReadResponse, SaveSnapshotRequest, SaveSnapshotResponse, TailRequest,
-            TailResponse, TrackedRequest, TrackedResponse, append_stream_response::Answer, events_server::Events,
+            AppendRequest, AppendResponse, AppendStreamResponse, AppendWithTimersRequest, EraseRequest, EraseResponse,
+            HeadRequest, HeadResponse, ListRequest, ListStreamsResponse, ListTypesResponse, ListedStream, ListedType,
+            ReadRequest, ReadResponse, SaveSnapshotRequest, SaveSnapshotResponse, TailRequest, TailResponse,
+            TrackedRequest, TrackedResponse, append_stream_response::Answer, events_server::Events,
         },
         values,
     },
@@ -62,6 +65,15 @@ impl Events for Service {
         answer.map(|appended| Response::new(appended.into())).map_err(|error| status(&error))
     }
 
+    async fn append_with_timers(
+        &self,
+        request: Request<AppendWithTimersRequest>,
+    ) -> Result<Response<AppendResponse>, Status> {
+        let caller = caller(&request);
+        let changed = async { caller.get(crate::wire::protobuf::timers::timed_append(request.into_inner())?).await };
+        changed.await.map(|it| Response::new(Appended::from(it).into())).map_err(|error| status(&error))
+    }
+
     async fn append_stream(
         &self,
         request: Request<Streaming<AppendRequest>>,
@@ -69,7 +81,7 @@ impl Events for Service {
         let caller = caller(&request);
         let place = caller
             .require(Role::Append)
-            .and_then(|()| caller.budget().append_stream())
+            .and_then(|()| caller.stream(StreamKind::Appends))
             .map_err(|error| status(&error))?;
         let received = request.extensions().get::<Received>().cloned().unwrap_or_default();
         let (caller, room) = (caller.clone(), Arc::new(Semaphore::new(IN_PROGRESS_KIB_MAX)));
@@ -99,7 +111,8 @@ impl Events for Service {
         let ReadRequest { packed, ref history, ref time_since, ref time_until, ref erased, .. } = *request.get_ref();
         let times = [time_since.as_deref(), time_until.as_deref()];
         let options = ReadEvents::read(Read::default()).with_texts(history.as_deref(), times, erased.as_deref());
-        let pages = pages(&caller, options, values::read(request.into_inner())).map_err(|error| status(&error))?;
+        let mut pages = pages(&caller, options, values::read(request.into_inner())).map_err(|error| status(&error))?;
+        pages.is_packed = packed;
         let by_time = pages.request.times.is_bounded();
         Ok(Response::new(messages_with_history(pages, Wait::Not, move |page, last, history| {
             Ok(ReadResponse { history, by_time, ..values::read_response(page, last, packed)? })
@@ -110,7 +123,8 @@ impl Events for Service {
         let caller = caller(&request);
         let TailRequest { packed, ref history, ref erased, .. } = *request.get_ref();
         let options = ReadEvents::tail(Read::default()).with_texts(history.as_deref(), [None; 2], erased.as_deref());
-        let pages = pages(&caller, options, values::tail(request.into_inner())).map_err(|error| status(&error))?;
+        let mut pages = pages(&caller, options, values::tail(request.into_inner())).map_err(|error| status(&error))?;
+        pages.is_packed = packed;
         Ok(Response::new(messages_with_history(pages, Wait::ForEvents, move |page, _, history| {
             Ok(TailResponse { history, ..values::tail_response(page, packed)? })
         })))
@@ -142,6 +156,24 @@ impl Events for Service {
             })
         };
         tracked.await.map(Response::new).map_err(|error: ApiError| status(&error))
+    }
+
+    async fn list_streams(&self, request: Request<ListRequest>) -> Result<Response<ListStreamsResponse>, Status> {
+        let (caller, ListRequest { context, prefix, after, limit }) = (caller(&request), request.into_inner());
+        let context = Some(context).filter(|name| !name.is_empty());
+        let request = Literal::<crate::api::ListStreams> { context, prefix: Some(prefix), after, limit }.build();
+        let page = caller.get(request).await.map_err(|error| status(&error))?;
+        let streams = page.streams.into_iter().map(|it| ListedStream { stream: it.stream, revision: it.revision });
+        Ok(Response::new(ListStreamsResponse { streams: streams.collect(), next: page.next }))
+    }
+
+    async fn list_types(&self, request: Request<ListRequest>) -> Result<Response<ListTypesResponse>, Status> {
+        let (caller, ListRequest { context, prefix, after, limit }) = (caller(&request), request.into_inner());
+        let context = Some(context).filter(|name| !name.is_empty());
+        let request = Literal::<crate::api::ListTypes> { context, prefix: Some(prefix), after, limit }.build();
+        let page = caller.get(request).await.map_err(|error| status(&error))?;
+        let types = page.types.into_iter().map(|it| ListedType { r#type: it.kind, count: it.count });
+        Ok(Response::new(ListTypesResponse { types: types.collect(), next: page.next }))
     }
 
     async fn head(&self, request: Request<HeadRequest>) -> Result<Response<HeadResponse>, Status> {

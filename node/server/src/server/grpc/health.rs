@@ -7,6 +7,7 @@ use tokio::time::interval;
 use tonic::{Request, Response, Status};
 
 use super::caller;
+use crate::server::body::StreamKind;
 use crate::{
     server::Caller,
     wire::protobuf::{
@@ -39,7 +40,7 @@ impl Health for Service {
 
     async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let caller = caller(&request);
-        let place = caller.budget().stream().map_err(|error| status(&error))?;
+        let place = caller.stream(StreamKind::Other).map_err(|error| status(&error))?;
         let (caller, service) = (caller.clone(), request.into_inner().service);
         let begin = (interval(WATCH_INTERVAL), None, place);
         let changes = stream::unfold(begin, move |(mut ticks, last, place)| {

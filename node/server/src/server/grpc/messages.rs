@@ -120,8 +120,9 @@ impl Message {
 
     /// Follows the message through the next part of the body; maybe to its end, and through the messages after it.
     fn pass(&mut self, mut part: &[u8]) -> Result<(), ApiError> {
+        let now = Instant::now();
         while !part.is_empty() {
-            self.begun.get_or_insert_with(Instant::now);
+            self.begun.get_or_insert(now);
             let wanted = if self.left > 0 { self.left } else { Self::HEAD_BYTES - self.head.len() };
             let (taken, rest) = part.split_at(wanted.min(part.len()));
             part = rest;

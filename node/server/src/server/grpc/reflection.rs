@@ -12,6 +12,7 @@ use tonic_reflection::server::Builder;
 
 use super::{failed, messages::Received};
 use crate::server::Caller;
+use crate::server::body::StreamKind;
 
 /// The interface, which is generated from `node/proto`.
 const DESCRIPTORS: &[u8] = include_bytes!("descriptors.bin");
@@ -38,7 +39,7 @@ async fn as_stream(
     request: Request,
     next: Next,
 ) -> Response {
-    let place = match caller.budget().stream() {
+    let place = match caller.stream(StreamKind::Other) {
         Ok(place) => place,
         Err(error) => return failed(&error),
     };

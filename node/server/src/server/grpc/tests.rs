@@ -379,6 +379,17 @@ async fn a_program_that_works_gets_events_and_gives_verdicts() {
     say(Asked::Answer(evener::Answer { delivery, verdict, emit, ..evener::Answer::default() })).await;
     let Verdict::Emitted { events } = handled.await.unwrap() else { panic!("it emits an event") };
     assert_eq!((events.len(), events[0].kind.as_str(), events[0].source.as_str()), (1, "billed", ""));
+
+    // Too many bytes, or too many events, fail only their own event.
+    let large =
+        evener::Event { data: Some(evener::event::Data::Binary(vec![0; 5_000_000])), ..evener::Event::default() };
+    for (emit, size) in [(vec![large], "has 5000019 bytes"), (vec![evener::Event::default(); 200_000], "has 200003")] {
+        let handled = tokio::spawn(runner.run(self::delivery(3, 9)));
+        let Given::Delivery(got) = next().await.unwrap().unwrap() else { panic!("it is an event") };
+        say(Asked::Answer(evener::Answer { delivery: got.delivery, verdict, emit, ..evener::Answer::default() })).await;
+        let failed = handled.await.unwrap();
+        assert!(matches!(&failed, Verdict::Retry { cause, .. } if cause.contains(size)), "{failed:?}");
+    }
     say(Asked::Stop(evener::Stop {})).await;
     assert!(next().await.is_none(), "it has answered everything");
 }

@@ -2,21 +2,19 @@
 
 use std::time::Duration;
 
+use evener_cluster::tenant::Place;
 use evener_core::{checkpoint::Save, replay::ReplayPhase};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream, stream::BoxStream};
-use tokio::{
-    sync::OwnedSemaphorePermit,
-    time::{Instant, Interval, MissedTickBehavior, interval_at},
-};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{caller, messages::Received};
+use super::{caller, declaration, messages::Received};
+use crate::server::body::StreamKind;
 use crate::{
     api::Role,
     cloudevent::Error,
     codes,
     error::ApiError,
-    event::Stored,
     handler::{Delivery, Verdict, cause},
     runners::remote::{self, Abilities, Reply, Task},
     server::Caller,
@@ -35,6 +33,8 @@ use crate::{
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// The heartbeats that a program may leave unanswered: for as long as it may leave pings unanswered.
 const UNANSWERED_HEARTBEATS_MAX: u32 = 8;
+/// The unanswered heartbeats from which on a program gets no events.
+const SILENT_HEARTBEATS: u32 = 2;
 
 /// The service.
 pub(super) struct Service;
@@ -45,15 +45,19 @@ impl Processing for Service {
 
     async fn work(&self, request: Request<Streaming<WorkRequest>>) -> Result<Response<Self::WorkStream>, Status> {
         let caller = caller(&request);
-        let place =
-            caller.require(Role::Process).and_then(|()| caller.budget().stream()).map_err(|error| status(&error))?;
+        let place = caller
+            .require(Role::Process)
+            .and_then(|()| caller.stream(StreamKind::Other))
+            .map_err(|error| status(&error))?;
         let received = request.extensions().get::<Received>().cloned().unwrap_or_default();
         let mut requests = request.into_inner();
         let offer = requests.message().await?.and_then(|first| first.request);
         let has_heartbeats = matches!(&offer, Some(work_request::Request::Offer(offer)) if offer.heartbeats);
-        let (processor, connection) = connect(&caller, offer).await.map_err(|error| status(&error))?;
+        let (processor, notes, connection) = connect(&caller, offer).await.map_err(|error| status(&error))?;
         let &Abilities { checkpoint, hooks, .. } = connection.abilities();
-        let accepted = Accepted { credits: connection.credits(), checkpoint, hooks };
+        let credits = connection.credits();
+        let accepted =
+            Accepted { credits, checkpoint, hooks, deadlines: true, processor: processor.clone(), notes, timers: true };
         let begin = WorkResponse { response: Some(work_response::Response::Accepted(accepted)) };
         let watched = caller.clone();
         let ended = async move { watched.ended().await }.boxed();
@@ -83,21 +87,36 @@ impl Processing for Service {
     }
 }
 
-/// Connects a program to the processor that it offers itself for.
+/// Connects a program to the processor that it offers itself for. Returns its exact name, and notes for the program.
 async fn connect(
     caller: &Caller,
     first: Option<work_request::Request>,
-) -> Result<(String, remote::Connection), ApiError> {
+) -> Result<(String, Vec<String>, remote::Connection), ApiError> {
     let Some(work_request::Request::Offer(offer)) = first else {
         return Err(ApiError::new(&codes::BAD_BODY, "the first message of `Work` must be an offer"));
     };
-    let Offer {
-        processor, credits, checkpoint, hooks, concurrency, functions, in_order, checks_after, batches, ..
-    } = offer;
-    let abilities =
-        Abilities { checkpoint, hooks, concurrency, functions, in_order, checks_after, batches, address: None };
-    let connection = caller.work(&processor, credits, abilities).await?;
-    Ok((processor, connection))
+    let Offer { checkpoint, hooks, concurrency, functions, in_order, checks_after, batches, instance, cancels, .. } =
+        offer;
+    let name = remote::worker_name(&offer.worker);
+    let abilities = Abilities {
+        checkpoint,
+        hooks,
+        concurrency,
+        functions,
+        in_order,
+        checks_after,
+        batches,
+        cancels,
+        own_streams: offer.own_streams,
+        hides_failures: false,
+        name,
+        instance,
+        address: None,
+    };
+    let (processor, known) = caller.offered(&offer.processor).await?;
+    let notes = declaration::apply(caller, &known, &offer.declaration).await?;
+    let connection = caller.work(&processor, offer.credits, abilities)?;
+    Ok((processor, notes, connection))
 }
 
 /// A program at work.
@@ -116,7 +135,7 @@ struct Working {
     unanswered_heartbeats: Option<u32>,
     /// Whether the program wants no more events.
     is_stopping: bool,
-    _place: OwnedSemaphorePermit,
+    _place: Place,
 }
 
 impl Working {
@@ -145,6 +164,7 @@ impl Working {
 
     /// Returns the next heartbeat, unless the program has stopped answering them.
     fn heartbeat(&mut self) -> Result<WorkResponse, Status> {
+        self.connection.set_silent(self.unanswered_heartbeats >= Some(SILENT_HEARTBEATS));
         self.unanswered_heartbeats = self.unanswered_heartbeats.map(|count| count + 1);
         if self.unanswered_heartbeats > Some(UNANSWERED_HEARTBEATS_MAX) {
             return Err(Status::unavailable("the program has stopped answering heartbeats"));
@@ -155,7 +175,7 @@ impl Working {
     fn take(&mut self, request: WorkRequest) -> Result<(), ApiError> {
         let (number, is_unanswered) = match request.request {
             Some(work_request::Request::Answer(answer)) => {
-                if !answer.emit.is_empty() {
+                if !answer.emit.is_empty() || !answer.timers.is_empty() {
                     self.caller.may_emit(&self.processor)?;
                 }
                 let number = answer.delivery;
@@ -179,6 +199,11 @@ impl Working {
             }
             None => {
                 self.unanswered_heartbeats = Some(0);
+                self.connection.set_silent(false);
+                return Ok(());
+            }
+            Some(work_request::Request::Extend(evener::Extend { delivery, deadline_ms })) => {
+                self.connection.extend(delivery, Duration::from_millis(deadline_ms.into()));
                 return Ok(());
             }
             Some(work_request::Request::Offer(_)) => {
@@ -196,30 +221,42 @@ impl Working {
 fn reply(answer: evener::Answer) -> Result<remote::Reply, ApiError> {
     match answer.verdict() {
         TheirVerdict::Unknown => Ok(remote::Reply::Unknown(cause(answer.cause))),
-        _ => verdict(answer).map(remote::Reply::Verdict),
+        TheirVerdict::Handled if answer.emit.is_empty() && answer.timers.is_empty() => {
+            Ok(remote::Reply::Verdict(Verdict::Handled))
+        }
+        TheirVerdict::Handled if answer.timers.is_empty() => Ok(output(answer)),
+        TheirVerdict::HandledWithTimers => Ok(output(answer)),
+        _ => failure(answer).map(remote::Reply::Verdict),
     }
 }
 
-fn verdict(answer: evener::Answer) -> Result<Verdict, ApiError> {
+/// Returns what a program has emitted. If that is invalid, the event has failed, not the program.
+fn output(answer: evener::Answer) -> remote::Reply {
+    let invalid = |error: Error| format!("an emitted event is invalid: {error}");
+    let events = answer.emit.into_iter().map(emitted).collect::<Result<_, _>>().map_err(invalid);
+    let timers = answer.timers.into_iter().map(crate::wire::protobuf::timers::change).collect::<Result<_, _>>();
+    let output = events.and_then(|events| Ok(evener_core::command::Output { events, timers: timers? }));
+    output.map_or_else(|why| remote::Reply::Verdict(Verdict::retry(why)), remote::Reply::Emitted)
+}
+
+fn failure(answer: evener::Answer) -> Result<Verdict, ApiError> {
     let after = answer.retry_after_ms.map(|ms| Duration::from_millis(u64::from(ms)));
     match answer.verdict() {
-        _ if !answer.emit.is_empty() && answer.verdict() != TheirVerdict::Handled => {
-            let message = format!("the answer to delivery {} emits events without `VERDICT_HANDLED`", answer.delivery);
+        _ if !answer.timers.is_empty() => {
+            let message =
+                format!("the answer to delivery {} has timers without `VERDICT_HANDLED_WITH_TIMERS`", answer.delivery);
             Err(ApiError::new(&codes::BAD_BODY, message))
         }
-        TheirVerdict::Handled if answer.emit.is_empty() => Ok(Verdict::Handled),
-        TheirVerdict::Handled => {
-            // It is the event that has failed, not the program.
-            let events = answer.emit.into_iter().map(emitted).collect::<Result<_, _>>();
-            let refused = |error: Error| Verdict::retry(format!("an emitted event is invalid: {error}"));
-            Ok(events.map_or_else(refused, |events| Verdict::Emitted { events }))
+        _ if !answer.emit.is_empty() => {
+            let message = format!("the answer to delivery {} emits events without `VERDICT_HANDLED`", answer.delivery);
+            Err(ApiError::new(&codes::BAD_BODY, message))
         }
         TheirVerdict::Retry => Ok(Verdict::Retry { cause: cause(answer.cause), after }),
         TheirVerdict::SetAside => Ok(Verdict::SetAside { cause: cause(answer.cause) }),
         TheirVerdict::Skip => Ok(Verdict::Skip { cause: cause(answer.cause) }),
         TheirVerdict::Left => Ok(Verdict::Left { cause: "an earlier event of its sequence was not handled".into() }),
         TheirVerdict::Unable => Ok(Verdict::Unable { cause: cause(answer.cause), after }),
-        TheirVerdict::Unspecified | TheirVerdict::Unknown => {
+        TheirVerdict::Unspecified | TheirVerdict::Unknown | TheirVerdict::Handled | TheirVerdict::HandledWithTimers => {
             let message = format!("the answer to delivery {} has no verdict that is known", answer.delivery);
             Err(ApiError::new(&codes::BAD_BODY, message))
         }
@@ -227,14 +264,21 @@ fn verdict(answer: evener::Answer) -> Result<Verdict, ApiError> {
 }
 
 fn response((number, task): (u64, Task)) -> WorkResponse {
+    let sequence = task.sequences().collect();
     let response = match task {
         Task::Handle(delivery, component, save, after) => {
             let delivery = self::delivery(number, delivery, save);
-            work_response::Response::Delivery(evener::Delivery { component: component.to_string(), after, ..delivery })
+            work_response::Response::Delivery(evener::Delivery {
+                component: component.to_string(),
+                after,
+                sequence,
+                ..delivery
+            })
         }
         Task::Batch { first, following, component, save } => work_response::Response::Delivery(evener::Delivery {
             component: component.to_string(),
-            following: following.iter().map(|event| Stored::clone(event).into()).collect(),
+            following: following.iter().map(|(_, event)| event.to_stored().into()).collect(),
+            sequence,
             ..delivery(number, first, save)
         }),
         Task::Hook(hook, save) => work_response::Response::Hook(evener::Hook {
@@ -248,12 +292,15 @@ fn response((number, task): (u64, Task)) -> WorkResponse {
             context: hook.context,
             save: save.as_ref().map(Into::into),
         }),
+        Task::Cancel(reason) => {
+            work_response::Response::Cancel(evener::Cancel { delivery: number, reason: reason.into() })
+        }
         Task::Claim(segment, changes) => work_response::Response::Claim(checkpoint::claim(number, segment, changes)),
         Task::Name { component, function, events } => work_response::Response::Name(evener::NameSequences {
             number,
             component: component.to_string(),
             function: function.to_string(),
-            events: events.iter().map(|event| Stored::clone(event).into()).collect(),
+            events: events.iter().map(|event| event.to_stored().into()).collect(),
         }),
     };
     WorkResponse { response: Some(response) }
@@ -261,6 +308,8 @@ fn response((number, task): (u64, Task)) -> WorkResponse {
 
 fn delivery(number: u64, delivery: Delivery, save: Option<Save>) -> evener::Delivery {
     let Delivery { segment, mask, epoch, lent, attempt, replaying, replay_context, stored, .. } = delivery;
+    let own = delivery.emitted.own_stream.map(|it| (it.context.clone(), it.name.clone()));
+    let (own_context, own_stream) = own.unwrap_or_default();
     evener::Delivery {
         delivery: number,
         segment: segment.0,
@@ -270,13 +319,20 @@ fn delivery(number: u64, delivery: Delivery, save: Option<Save>) -> evener::Deli
         attempt,
         replaying,
         context: replay_context.map(|context| context.to_string()),
-        event: Some(Stored::clone(&stored).into()),
+        event: Some(stored.to_stored().into()),
         generation: delivery.generation.0,
         set_aside: delivery.is_set_aside,
         save: save.as_ref().map(Into::into),
         component: String::new(),
         after: 0,
         following: Vec::new(),
+        deadline_ms: delivery
+            .timing
+            .allowed
+            .map_or(0, |allowed| u32::try_from(allowed.as_millis()).unwrap_or(u32::MAX)),
+        sequence: Vec::new(),
+        own_stream,
+        own_context,
     }
 }
 

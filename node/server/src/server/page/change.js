@@ -17,6 +17,7 @@ import { query } from './route.js';
  * @property {string | ((values: Values) => string)} path
  * @property {'DELETE'} [method]
  * @property {boolean} [destroys]
+ * @property {boolean} [onlyConfirms] Whether its verb takes neither a dry run nor a reason.
  * @property {(values: Values) => Content} [fields]
  * @property {(values: Values) => object[]} [bodies] One for each request. It throws if the values are invalid.
  * @property {(answer: unknown) => string} [outcome] Describes the answer of a verb that returns no operation.
@@ -58,9 +59,10 @@ class ChangeDialog {
     this.change = change;
     this.dialog.ariaLabel = `${change.verb} ${change.subject}`;
     this.dialog.onclose = () => this.dialog.remove();
+    if (change.onlyConfirms) [this.phase, this.requests] = ['ready', change.bodies?.({}) ?? [{}]];
     this.draw();
     this.dialog.showModal();
-    this.dialog.firstChild?.dispatchEvent(new Event('input'));
+    if (!change.onlyConfirms) this.dialog.firstChild?.dispatchEvent(new Event('input'));
   }
 
   /** @type {(phase: ChangeDialog['phase'], tone: import('./types.js').Tone, title: string, text?: string) => void} */
@@ -72,7 +74,7 @@ class ChangeDialog {
   }
 
   draw() {
-    const { change: { verb, about, fields, destroys }, phase, dialog } = this;
+    const { change: { verb, about, fields, destroys, onlyConfirms }, phase, dialog } = this;
     const disabled = phase === 'sending' || phase === 'sent';
     const preview = withValues((values) => this.preview(values));
     render(dialog, [
@@ -80,8 +82,9 @@ class ChangeDialog {
         h('h2', {}, dialog.ariaLabel), h('p.muted', {}, about), h('fieldset', { disabled }, fields?.(this.values))),
       h('div', { role: 'status' }, this.status),
       h('form', { onsubmit: withValues(({ reason }) => this.apply(reason)) },
-        field('Reason', h('input', { name: 'reason', required: true, pattern: '.*\\S.*', readonly: disabled })),
-        h('div.actions', {}, button(disabled ? 'Close' : 'Cancel', () => dialog.close()),
+        !onlyConfirms
+          && field('Reason', h('input', { name: 'reason', required: true, pattern: '.*\\S.*', readonly: disabled })),
+        h('div.actions', {}, button(disabled || onlyConfirms ? 'Close' : 'Cancel', () => dialog.close()),
           phase !== 'sent' && h('button.primary', { class: destroys && 'danger', disabled: phase !== 'ready' }, verb))),
     ]);
   }

@@ -6,7 +6,7 @@ import { h } from './dom.js';
 import { byName, joined, number } from './format.js';
 import { historyCard } from './history.js';
 import { nodeBadge } from './overview.js';
-import { card, heading, link, muted, owner, processorLink } from './parts.js';
+import { badge, card, heading, link, muted, owner, processorLink } from './parts.js';
 import { href } from './route.js';
 import { readableContexts, seesCluster } from './session.js';
 import { PAGE_ROWS, paged, table } from './table.js';
@@ -46,9 +46,23 @@ export async function clusterView({ caller }) {
 
 /** @type {(overview: Overview, workers: Worker[]) => import('./dom.js').Content} */
 export const workersCard = (overview, workers) => workers.length > 0 && card('Connected workers', null,
-  paged(workers, (rows) => table(rows, (it) => it.name, [
-    ['Worker', (it) => it.name, 'name'],
-    ['Processor', (it) => processorLink(it.processor)],
-    ['Node', (it) => owner(overview, it.node)],
-    ['Segments', (it) => number(it.segments), 'number'],
+  paged(byWorker(workers), (rows) => table(rows, ([key]) => key, [
+    ['Worker', ([, all]) => [all[0]?.name, all.some((it) => it.hung) && [' ', badge('warning', 'hung')]], 'name'],
+    ['Processor', ([, all]) => processorLink(all[0]?.processor ?? '')],
+    ['Nodes', ([, all]) => h('span.inline', {}, all.map((it) => owner(overview, it.node)))],
+    ['Segments', ([, all]) => number(all.reduce((sum, it) => sum + it.segments, 0)), 'number'],
   ]), PAGE_ROWS, 'workers'));
+
+/**
+ * Groups connections by their worker.
+ * @param {Worker[]} connections
+ */
+function byWorker(connections) {
+  /** @type {Map<string, Worker[]>} */
+  const groups = new Map();
+  for (const connection of connections) {
+    const key = `${connection.processor} ${connection.name}`;
+    groups.set(key, [...groups.get(key) ?? [], connection]);
+  }
+  return [...groups];
+}

@@ -77,7 +77,7 @@ const retain = (caller) => ({
 
 /** @param {Erasure[]} rows */
 const erasureTable = (rows) => table(rows, (it) => it.operation, [
-  ['Target', (it) => `${it.target} ${it.value ?? ''}`, 'name'],
+  ['Target', (it) => `${it.target} ${it.value ?? ''}`, 'name long'],
   ['Context', (it) => it.context],
   ['Events', (it) => number(it.events), 'number'],
   ['Stage', (it) => badge(it.stage === 'complete' ? 'ok' : 'busy', it.stage)],

@@ -21,9 +21,12 @@ const STATES = {
   unknown: ['idle', 'Only the processor’s program knows its sequence'],
 };
 
-/** @type {(context: string | undefined, event: StoredEvent) => Content} */
-export const streamLink = (context, { stream }) =>
+/** @type {(context: string | undefined, stream: string | undefined) => Content} */
+export const streamLink = (context, stream) =>
   stream && link(href('events', { context, stream, order: 'oldest' }), stream);
+
+/** @type {typeof streamLink} */
+export const streamCell = (context, stream) => stream && h('div.clamp', { title: stream }, streamLink(context, stream));
 
 /** @type {(context: string | undefined, event: StoredEvent) => Content} */
 export const tagLinks = (context, event) => event.tags && h('span.tags', {},
@@ -42,7 +45,7 @@ export async function eventView({ caller, params: { context, position = '0' } })
   const handling = await get(`/events/${Number(position)}/handling`, { context });
   const event = await readEvent(context, Number(position));
   if (!event) throw new Error(`this node has no event at position ${position} yet`);
-  const links = new Map([['stream', streamLink(context, event)], ['tags', tagLinks(context, event)]]);
+  const links = new Map([['stream', streamLink(context, event.stream)], ['tags', tagLinks(context, event)]]);
   const attributes = Object.entries(event)
     .filter(([name]) => !['data', 'data_base64', 'data_erased', 'specversion'].includes(name));
   return () => [
@@ -66,6 +69,7 @@ const handlingTable = (rows) => table(rows, (it) => it.processor, [
   ['Segment', ({ processor: name, segment }) =>
     segment != null && link(href('processor', { name, segments: segment }), segment), 'number'],
   ['Sequence', ({ processor: name, state, sequence, component }) =>
-    (state === 'set-aside' ? link(href('letter', { name, sequence, component }), sequence || '(unnamed)') : sequence)],
+    (state === 'set-aside' ? link(href('letter', { name, sequence, component }), sequence || '(unnamed)') : sequence),
+  'long'],
   ['Meaning', ({ state }) => muted(STATES[state]?.[1]), 'text'],
 ]);

@@ -1,48 +1,84 @@
 // Browses and follows events. Following polls for the newest page, so its cost does not grow with the append rate.
 
 /** @import { Content } from './dom.js' */
-/** @import { StoredEvent } from './types.js' */
-import { messageOf, readEvents } from './api.js';
+/** @import { Handling, Overview, StoredEvent } from './types.js' */
+import { get, messageOf, readEvents } from './api.js';
 import { h, reload, withValues } from './dom.js';
-import { streamLink, tagLinks } from './event.js';
-import { dateTime, number, plural } from './format.js';
-import { badge, card, empty, field, heading, link, notice, select, tabs } from './parts.js';
+import { streamCell, tagLinks } from './event.js';
+import { dateTime, joined, number, plural } from './format.js';
+import { eventsHeading, splitList, suggesting, suggestionList } from './names.js';
+import { badge, card, empty, field, link, notice, select, tabs } from './parts.js';
 import { here, href } from './route.js';
 import { readableContexts } from './session.js';
 import { PAGE_ROWS, pager, table } from './table.js';
 
 const PREVIEW_CHARACTERS = 160;
+/** Longer types wrap, so that the other columns stay in view. */
+const TYPE_CHARACTERS_MAX = 24;
+/** The marks of dead letters expire, because one letter may replace another without a change in the counts. */
+const MARKS_AGE_MS_MAX = 15_000;
+
+/** The parameters of a read that are times, with their labels. */
+const TIMES = {
+  since: 'Recorded since', until: 'Recorded until', time_since: 'Produced since', time_until: 'Produced until',
+};
 
 /**
  * The latest read, which a refresh reuses. It has one event more than a page if there is another page.
  * @type {{key: string, events: StoredEvent[]} | undefined}
  */
 let cached;
-for (const type of ['hashchange', 'reload']) addEventListener(type, () => { cached = undefined; });
-
-/** Splits a list that is written like the attribute `tags`, in which `%2C` is a comma within a value. */
-const list = (text = '') => text.split(',').map((it) => it.trim()).filter(Boolean)
-  .map((it) => it.replace(/(%[\da-f]{2})+/gi, decodeURIComponent));
+/** @typedef {Map<number, Handling[]>} SetAside The processors that have set events aside, by position. */
+/** @type {{key: string, time: number, aside: SetAside} | undefined} */
+let cachedAside;
+for (const type of ['hashchange', 'reload']) addEventListener(type, () => { cached = cachedAside = undefined; });
 
 /** @type {(cluster: string, params: Record<string, string | undefined>) => Promise<StoredEvent[]>} */
 async function read(cluster, params) {
-  const { context, stream, types, tags, since, until, from, to, order, follow } = params;
+  const { context, stream, types, tags, from, to, order, follow } = params;
   const key = JSON.stringify([cluster, params]);
   const known = cached?.key === key ? cached.events : undefined;
   if (known && !follow) return known;
   const limit = PAGE_ROWS + 1;
   const range = { from: known?.[0] ? known[0].position + 1 : from, to, backwards: Boolean(follow) || !order };
-  const events = await readEvents({ context, stream, since, until, limit, ...range },
-    { types: list(types), tags: list(tags) });
+  const times = Object.fromEntries(Object.keys(TIMES).map((name) => [name, params[name]]));
+  const events = await readEvents({ context, stream, limit, ...times, ...range },
+    { types: splitList(types), tags: splitList(tags) });
   cached = { key, events: [...events, ...known ?? []].slice(0, limit) };
   return cached.events;
 }
+
+/**
+ * Asks about each event, because a processor's list of dead letters may be far longer than a page, and is truncated.
+ * @type {(overview: Overview, context: string | undefined, events: StoredEvent[]) => Promise<SetAside>}
+ */
+async function setAside({ cluster, processors }, context, events) {
+  const counts = processors.filter((it) => it.set_aside.sequences).map((it) => [it.name, it.set_aside.letters]);
+  const positions = counts.length ? events.map((it) => it.position) : [];
+  const key = JSON.stringify([cluster, context, counts, positions]);
+  if (cachedAside?.key === key && Date.now() - cachedAside.time < MARKS_AGE_MS_MAX) return cachedAside.aside;
+  const aside = new Map();
+  await Promise.all(positions.map(async (position) => {
+    /** @type {Handling[]} */
+    const all = await get(`/events/${position}/handling`, { context });
+    const found = all.filter((it) => it.state === 'set-aside');
+    if (found.length) aside.set(position, found);
+  }));
+  cachedAside = { key, time: Date.now(), aside };
+  return aside;
+}
+
+/** @param {Handling} handling */
+const letterMark = ({ processor: name, sequence, component }) => h('p', {},
+  badge('warning', 'set aside'), ' by ', link(href('letter', { name, sequence, component }), joined(name, component)));
 
 /** @type {import('./session.js').View} */
 export async function eventsView({ caller, overview, params }) {
   const contexts = readableContexts(caller);
   const { context = contexts.find((it) => it === 'default') ?? contexts[0], stream, order, follow } = params;
   const events = await read(overview.cluster, { ...params, context }).catch(messageOf);
+  const aside = stream && typeof events !== 'string'
+    ? await setAside(overview, context, events.slice(0, PAGE_ROWS)).catch(messageOf) : new Map();
   const start = { from: null, to: null, order: null, follow: null };
   const modes = tabs([
     ['Newest first', here(start), !order && !follow],
@@ -50,17 +86,17 @@ export async function eventsView({ caller, overview, params }) {
     ['Follow', here({ ...start, follow: true }), Boolean(follow)],
   ]);
   return () => [
-    heading('Events', follow && badge('busy', 'following')),
+    eventsHeading(context, follow && badge('busy', 'following')),
     filters(contexts, { ...params, context }),
     typeof events === 'string' ? notice('critical', events)
-      : card(stream ? `History of ${stream}` : 'Log', modes, results(events, { ...params, context })),
+      : card(stream ? `History of ${stream}` : 'Log', modes, results(events, aside, { ...params, context })),
   ];
 }
 
 /** @type {(contexts: string[], params: Record<string, string | undefined>) => Content} */
 function filters(contexts, params) {
-  /** @type {(name: string, placeholder: string) => import('./dom.js').Tag} */
-  const text = (name, placeholder) => h('input', { name, placeholder, value: params[name] });
+  /** @type {(name: string, placeholder: string, props?: object) => import('./dom.js').Tag} */
+  const text = (name, placeholder, props) => h('input', { name, placeholder, value: params[name], ...props });
   /** @param {string} name */
   const time = (name) => {
     const at = Date.parse(params[name] ?? '');
@@ -69,32 +105,42 @@ function filters(contexts, params) {
   // The URL has UTC, so that it means the same in every time zone.
   const utc = (local = '') => local && new Date(local).toISOString();
   const onsubmit = withValues((values) => {
-    const range = { since: utc(values.since), until: utc(values.until), from: null, to: null };
-    history.pushState(null, '', here({ ...values, ...range }));
+    const times = Object.fromEntries(Object.keys(TIMES).map((name) => [name, utc(values[name])]));
+    history.pushState(null, '', here({ ...values, ...times, from: null, to: null }));
     reload();
   });
   return h('form.card.filters', { onsubmit, role: 'search' },
     field('Context', select({ name: 'context', value: params.context }, contexts)),
-    field('Stream', text('stream', 'any')),
-    field('Types', text('types', 'any of: a, b')),
+    field('Stream', text('stream', 'any', suggesting('streams'))),
+    field('Types', text('types', 'any of: a, b', suggesting('types'))),
+    suggestionList(),
     field('Tags', text('tags', 'all of: a, b')),
-    field('Since', time('since')),
-    field('Until', time('until')),
-    h('button.primary', {}, 'Search'));
+    h('div.times', {}, Object.entries(TIMES).map(([name, label]) => field(label, time(name))),
+      h('button.primary', {}, 'Search')));
 }
 
-/** @type {(events: StoredEvent[], params: Record<string, string | undefined>) => Content} */
-function results(events, { context, stream, order, from, to }) {
+/**
+ * Returns the time by which `time_since` selects. One that `Date` cannot parse, such as a leap second, stays as it is.
+ * @param {StoredEvent} event
+ */
+const produced = ({ recorded, time = recorded }) => (Number.isNaN(Date.parse(time)) ? time : dateTime(time));
+
+/** @type {(events: StoredEvent[], aside: SetAside | string, params: Record<string, string | undefined>) => Content} */
+function results(events, aside, { context, stream, order, from, to, time_since, time_until }) {
   if (!events.length) return empty('No event matches.');
   const [rows, next] = [events.slice(0, PAGE_ROWS), events[PAGE_ROWS]];
   /** @param {StoredEvent} it */
   const preview = (it) => (it.data_base64 ? 'binary' : JSON.stringify(it.data)?.slice(0, PREVIEW_CHARACTERS));
+  const marks = typeof aside === 'string' ? new Map() : aside;
   return [
+    typeof aside === 'string' && h('div.body', {}, notice('warning', `Dead letters are not marked: ${aside}`)),
     table(rows, (it) => it.position, [
       ['Position', ({ position }) => link(href('event', { context, position }), number(position)), 'name'],
-      ['Recorded', (it) => dateTime(it.recorded)],
-      ['Type', (it) => it.type],
-      stream ? ['Revision', (it) => it.revision, 'number'] : ['Stream', (it) => streamLink(context, it)],
+      time_since || time_until ? ['Produced', produced] : ['Recorded', (it) => dateTime(it.recorded)],
+      rows.some((it) => it.type.length > TYPE_CHARACTERS_MAX)
+        ? ['Type', ({ type }) => h('div.clamp', { title: type }, type), 'long'] : ['Type', (it) => it.type],
+      stream ? ['Revision', (it) => it.revision, 'number'] : ['Stream', (it) => streamCell(context, it.stream), 'long'],
+      marks.size > 0 && ['Dead letter', (it) => marks.get(it.position)?.map(letterMark), 'long'],
       rows.some((it) => it.tags) && ['Tags', (it) => tagLinks(context, it)],
       ['Data', (it) => (it.data_erased ? badge('idle', 'erased') : h('code.clamp', {}, preview(it))), 'text'],
     ]),

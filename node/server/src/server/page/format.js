@@ -12,6 +12,12 @@ export const compact = COMPACT.format;
 /** @type {(count: number, noun: string) => string} */
 export const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? '' : 's'}`;
 
+/**
+ * Returns the message of a cause, without the stack trace that may follow it.
+ * @param {string} cause
+ */
+export const firstLine = (cause) => cause.trim().split(/\r?\n/, 1)[0] ?? '';
+
 /** @param {string | number} time */
 export const dateTime = (time) => DATE_TIME.format(new Date(time));
 

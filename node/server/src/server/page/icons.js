@@ -14,6 +14,7 @@ const PATHS = {
   processors: 'M2 2h4.5v4.5H2zM9.5 2H14v4.5H9.5zM2 9.5h4.5V14H2zM9.5 9.5H14V14H9.5z',
   letters: 'M1.5 3h13v10h-13zM2 4l6 5 6-5',
   events: 'M2 3.5h.5M2 8h.5M2 12.5h.5M5.5 3.5H14M5.5 8H14M5.5 12.5H14',
+  timers: 'M2.5 9a5.5 5.5 0 1 0 11 0a5.5 5.5 0 1 0-11 0M8 6v3h2.2M6 1.2h4',
   erasures: 'M9.5 2l5 5-7 7h-3l-3-3.5zM5.5 6.5l5 4.5M7.5 14h7',
   actors: 'M6 1.5h4V5H6zM1.5 11h4v3.5h-4zM10.5 11h4v3.5h-4zM8 5v3M3.5 11V8h9v3',
   cluster: 'M2 2h12v5H2zM2 9h12v5H2zM4.5 4.5h.1M4.5 11.5h.1',

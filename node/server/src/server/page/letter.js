@@ -7,7 +7,7 @@ import { KEEPS_NUMBERS, get, messageOf, parseExact, processorPath, readEvent, re
 import { changeButton } from './change.js';
 import { h } from './dom.js';
 import { payload } from './event.js';
-import { dateTime, due, joined, number, plural } from './format.js';
+import { dateTime, due, firstLine, joined, number, plural } from './format.js';
 import { badge, card, field, heading, link, muted, notice, prose } from './parts.js';
 import { href } from './route.js';
 import { may } from './session.js';
@@ -56,9 +56,11 @@ export async function letterView({ caller, params: { name = '', sequence = '', c
   const [first] = letter.letters;
   const received = first.edited ?? await readEvent(context, first.position);
   const [mayChange, mayAppend] = ['operate', 'append'].map((role) => may(caller, role, name));
+  const trace = letter.cause.trim().slice(firstLine(letter.cause).length).replace(/^[\r\n]+/, '');
   return () => [
     heading(letterName(letter), [letterBadge(letter), back], mayChange && verbs(name, letter)),
-    notice('warning', h('p.verbatim', {}, letter.cause), muted(nextAttempt(letter))),
+    notice('warning', h('p.verbatim', {}, firstLine(letter.cause)), muted(nextAttempt(letter))),
+    trace && card('Stack trace', null, h('pre', {}, trace)),
     received && card('Payload that handlers receive',
       [first.edited && badge('idle', 'edited'), mayChange && mayAppend && edits(name, letter, received)],
       payload(received)),
@@ -66,7 +68,7 @@ export async function letterView({ caller, params: { name = '', sequence = '', c
       ['Attempt', (it) => it.number],
       ['Failed', (it) => dateTime(it.failed_at)],
       ['Node', (it) => it.node],
-      ['Cause', (it) => it.cause, 'text'],
+      ['Cause', (it) => firstLine(it.cause), 'text'],
     ])),
     card('Waiting events', muted(plural(letter.count, 'event')),
       paged(letter.letters, (rows) => table(rows, (it) => it.position, [

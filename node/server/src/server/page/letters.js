@@ -6,7 +6,7 @@
 import { get, processorPath } from './api.js';
 import { changeButton } from './change.js';
 import { h, redraw } from './dom.js';
-import { joined, matches, number, plural } from './format.js';
+import { firstLine, joined, matches, number, plural } from './format.js';
 import { letterBadge, letterChange, letterName, nextAttempt, selectorOf } from './letter.js';
 import { button, card, empty, heading, link, muted, processorLink, searchBox, tabs } from './parts.js';
 import { here, href } from './route.js';
@@ -53,7 +53,7 @@ export async function lettersView({ caller, overview, params }) {
 }
 
 /** @param {string} cause */
-const words = (cause) => cause.split(/([\w-]+)/);
+const words = (cause) => firstLine(cause).split(/([\w-]+)/);
 
 /**
  * Groups sequences whose causes differ only in words with digits, the largest group first.
@@ -116,12 +116,12 @@ function sequencesCard({ params }, name, letters, mayChange) {
   return card('Sequences', searchBox('Search sequence, cause or type'), !found.length ? none : paged(found, (rows) => [
     mayChange && toolbar(rows),
     table(rows, url, [
-      ['Sequence', (it) => h('span.inline', {}, mayChange && checkbox(it), link(url(it), letterName(it))), 'name'],
+      ['Sequence', (it) => h('span.inline', {}, mayChange && checkbox(it), link(url(it), letterName(it))), 'name long'],
       ['State', letterBadge],
       ['Failing event', ({ letters: [first] }) => joined(first.type, number(first.position), first.edited && 'edited')],
       ['Events', (it) => number(it.count), 'number'],
       ['Attempts', (it) => it.letters[0].attempts, 'number'],
-      ['Cause', (it) => [h('div.clamp', {}, it.cause), muted(nextAttempt(it))], 'text'],
+      ['Cause', (it) => [h('div.clamp', {}, firstLine(it.cause)), muted(nextAttempt(it))], 'text'],
     ]),
   ]));
 }

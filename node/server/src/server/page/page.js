@@ -12,15 +12,17 @@ import { clock, joined } from './format.js';
 import { letterView } from './letter.js';
 import { lettersView } from './letters.js';
 import { loginForm } from './login.js';
+import { namesView } from './names.js';
 import { overviewView, processorsView } from './overview.js';
 import { empty, notice, prose } from './parts.js';
 import { processorView } from './processor.js';
 import { route } from './route.js';
 import { loadSession } from './session.js';
 import { sidebar } from './sidebar.js';
+import { timersView } from './timers.js';
 
 const VIEWS = new Map(Object.entries({
-  erasures: erasuresView,
+  erasures: erasuresView, timers: timersView, streams: namesView('streams'), types: namesView('types'),
   overview: overviewView, processors: processorsView, processor: processorView, letters: lettersView,
   letter: letterView, events: eventsView, event: eventView, actors: actorsView, cluster: clusterView,
 }));

@@ -105,7 +105,7 @@ function busiestCard(name) {
     : { rows: 'More segments do not help if one sequence has most of the events.' };
   return card('Busiest sequences', [muted(time && `as of ${clock(time)}`), button('Count recent events', count)],
     typeof rows === 'string' ? empty(rows) : paged(rows, (shown) => table(shown, (it) => it.sequence, [
-      ['Sequence', (it) => joined(it.unnamed ?? it.sequence, it.component), 'name'],
+      ['Sequence', (it) => joined(it.unnamed ?? it.sequence, it.component), 'name long'],
       ['Segment', (it) => it.segment, 'number'],
       ['Events', (it) => number(it.events), 'number'],
       ['Share', (it) => `${compact(it.share * 100)} %`, 'number'],

@@ -16,6 +16,7 @@ const SECTIONS = [
   ['processors', 'Processors'],
   ['letters', 'Dead letters', true],
   ['events', 'Events', true],
+  ['timers', 'Timers', true],
   ['erasures', 'Erasures'],
   ['actors', 'Actors'],
   ['cluster', 'Cluster'],
@@ -47,6 +48,7 @@ export function sidebar(session, isStale) {
   const sections = SECTIONS.filter(([view]) => view !== 'erasures' || (caller && isAdmin(caller)));
   const aside = overview?.processors.reduce((sum, it) => sum + it.set_aside.sequences, 0) ?? 0;
   const nextTheme = THEMES[(THEMES.indexOf(dataset.theme ?? '') + 1) % THEMES.length];
+  const current = ['streams', 'types'].includes(route().view) ? 'events' : route().view;
   return h('aside', {},
     button('Skip to content', () => document.querySelector('main')?.focus(), { class: 'skip' }),
     h('a.brand', { href: href('overview') }, h('img', { src: 'page/icon.svg', alt: '' }), 'evener'),
@@ -54,7 +56,7 @@ export function sidebar(session, isStale) {
       isStale ? badge('critical', 'No current data') : verdict && badge(verdict, VERDICTS[verdict])),
     h('nav', {}, sections.filter(([, , needsRead]) => mayRead || !needsRead).map(([view, label]) =>
       // The view of one item is named like its section, in the singular.
-      h('a', { key: view, href: href(view), 'aria-current': view.startsWith(route().view) && 'page' },
+      h('a', { key: view, href: href(view), 'aria-current': view.startsWith(current) && 'page' },
         icon(view), label, view === 'letters' && aside > 0 && h('span.count', {}, compact(aside))))),
     h('div.account', {},
       muted(overview?.node && `Served by ${overview.node}`),

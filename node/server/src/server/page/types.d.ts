@@ -13,7 +13,7 @@ export interface SetAside { sequences: number; letters: number; dead: number }
 export interface Lag { lag_events: number; lag_seconds: number }
 export interface State { state: string; display_state: string; set_aside: SetAside }
 export interface Sample extends Lag { time: number; append_rate: number }
-export interface Worker { processor: string; name: string; node: string; segments: number }
+export interface Worker { processor: string; name: string; node: string; segments: number; hung?: boolean }
 
 export interface Vitals {
   version: string; uptime_s: number; days_left: number | null; fsync_ms: number | null; memory_bytes: number | null;
@@ -89,7 +89,21 @@ export interface DeadLetter extends Sequence {
 
 export interface StoredEvent extends Payload {
   id: string; source: string; type: string; position: number; recorded: string;
-  stream?: string; revision?: number; tags?: string;
+  stream?: string; revision?: number; tags?: string; time?: string;
+}
+
+/** A page of streams or of types. */
+export interface NamePage {
+  streams?: { stream: string; revision: number }[]; types?: { type: string; count: number }[]; next: string | null;
+}
+
+export interface Condition { criteria: { types?: string[]; tags?: string[] }[]; marker: number }
+export interface TimerPage { timers: Timer[]; next: string | null; pending: number; paused: boolean }
+
+/** It has no `event` if that was erased. */
+export interface Timer {
+  key: string; due: string; event: { type: string; subject?: string } | null;
+  conditions: Condition[]; expect: { stream: string; revision: number | string }[];
 }
 
 export interface Erasure {

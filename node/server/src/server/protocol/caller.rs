@@ -1,6 +1,6 @@
 //! What the routes of another protocol may ask of the node.
 
-use std::{future::ready, time::Duration};
+use std::{future::ready, sync::OnceLock, time::Duration};
 
 use evener_core::{
     append::{self, Appended},
@@ -9,8 +9,9 @@ use evener_core::{
 };
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
+use super::Worker;
 use crate::{
-    api::{Ask, Page, Read, ReadEvents, Role, Service, retry::Retry},
+    api::{Ask, Page, Processor, Read, ReadEvents, Role, Service, retry::Retry},
     codes,
     error::ApiError,
     server::{
@@ -24,6 +25,7 @@ use crate::{
 #[derive(Clone)]
 pub struct Caller {
     gated: gate::Caller,
+    connection: u64,
     retry_time: Duration,
 }
 
@@ -34,8 +36,26 @@ pub struct Reserved {
 }
 
 impl Caller {
-    pub(super) fn new(gated: gate::Caller, retry_time: Duration) -> Self {
-        Self { gated, retry_time }
+    pub(super) fn new(gated: gate::Caller, connection: u64, retry_time: Duration) -> Self {
+        Self { gated, connection, retry_time }
+    }
+
+    /// Returns a number that the requests on its connection share with no others.
+    #[must_use]
+    pub const fn connection(&self) -> u64 {
+        self.connection
+    }
+
+    /// Returns a processor, even if another node has only just created it.
+    pub async fn processor(&self, name: &str) -> Result<Processor, ApiError> {
+        self.retry().run(|| self.gated.find_processor(name)).await.map(|found| *found)
+    }
+
+    /// Connects a worker with a name to a remote processor. It has the function that names sequences, if there is one.
+    pub async fn work(&self, processor: &Processor, name: &str, function: Option<&str>) -> Result<Worker, ApiError> {
+        let exact = evener_core::version::full_name(&processor.name, processor.version);
+        let (exact, _) = self.retry().run(|| self.gated.offered(&exact)).await?;
+        Worker::connect(self.gated.clone(), exact, name, function)
     }
 
     /// Sends a request, and repeats it while the cluster is busy or has no leader.
@@ -46,6 +66,18 @@ impl Caller {
     /// Appends events, and repeats the append with the same ids while its outcome is unknown.
     pub async fn append(&self, request: &append::Request) -> Result<Appended, ApiError> {
         self.retry().run(|| self.gated.append(request)).await
+    }
+
+    /// Does what [`append`](Self::append) does. If it has sent the events more than once, it also returns the earliest
+    /// position at which a repetition may be its own first attempt. Any other repetition is of an earlier append.
+    pub async fn append_traceably(&self, request: &append::Request) -> (Result<Appended, ApiError>, Option<Position>) {
+        let earliest = OnceLock::new();
+        let attempt = || async {
+            let (answer, own_from) = self.gated.append_traceably(request).await;
+            own_from.inspect(|from| _ = earliest.set(*from));
+            answer
+        };
+        (self.retry().run(attempt).await, earliest.get().copied())
     }
 
     /// Begins a read.

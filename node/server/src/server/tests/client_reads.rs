@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use evener_core::criteria::{Criteria, Criterion};
+use evener_core::{
+    criteria::{Criteria, Criterion},
+    id::ContextId,
+};
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
@@ -32,6 +35,20 @@ async fn a_client_reads_the_same_events_as_json_has() {
         }
         assert_eq!(lines, text, "{query}");
     }
+}
+
+#[tokio::test]
+async fn a_client_uses_no_connection_of_a_runtime_that_is_not_running() {
+    let (_small, http) = Http::start().await;
+    let client = Client::connect(&http.0).unwrap();
+    let in_turn = tokio::task::spawn_blocking(move || {
+        let runtimes = [(); 2].map(|()| tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap());
+        let head = || async {
+            timeout(Duration::from_secs(10), client.head(ContextId::DEFAULT, api::Consistency::Local)).await
+        };
+        runtimes.each_ref().map(|runtime| runtime.block_on(head()).is_ok_and(|head| head.is_ok()))
+    });
+    assert_eq!(in_turn.await.unwrap(), [true; 2]);
 }
 
 /// A log whose third page and all later ones cannot be read.

@@ -205,7 +205,7 @@ async fn an_invalid_append_leaves_the_others_of_its_batch() {
     let client = Client::connect(&empty().await).unwrap();
     let mut requests = [0, 1, 2, 3, 4].map(one);
     requests[1].events[0].kind.clear();
-    requests[3].events[0].kind = "x".repeat(5 << 20);
+    requests[3].events[0].kind = "x".repeat(9 << 20);
     let answers = join_all(requests.iter().map(|request| client.append(request))).await;
     let codes: Vec<_> = answers.iter().map(|answer| answer.as_ref().err().map(|error| &*error.code)).collect();
     assert_eq!(codes, [None, Some("EV0105"), None, Some("EV0102"), None]);

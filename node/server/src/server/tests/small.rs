@@ -145,7 +145,7 @@ impl Answers for Small {
                 }
                 Asked::Processor(name) if name == "remote" => {
                     let definition = serde_json::json!({"remote": true});
-                    Ok(Reply::Processor(Processor { name, definition, ..Processor::default() }.into()))
+                    Ok(Reply::Processor(Processor { name, version: 1, definition, ..Processor::default() }.into()))
                 }
                 Asked::Processor(_)
                 | Asked::SaveSnapshot(_)

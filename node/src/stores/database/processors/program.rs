@@ -105,7 +105,7 @@ impl Program {
         let prepared = prepare_emitted(events, &cause, &LIMITS);
         match prepared.and_then(|events| events.iter().try_for_each(check_payload).map(|()| events)) {
             Ok(events) => {
-                emitted.push((event.position, events));
+                emitted.push((event.position, events.into()));
                 Verdict::Handled
             }
             Err(cause) => Verdict::retry(cause),

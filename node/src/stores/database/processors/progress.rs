@@ -176,7 +176,7 @@ impl Sender {
             return change.transaction.release().await.map(|()| Vec::new());
         };
         let mut emitted = Vec::new();
-        for Emission { handled, events } in emissions {
+        for Emission { handled, output } in emissions {
             if self.refused.contains(handled.position()) {
                 stale.extend(self.return_event(&mut change, &handled));
                 continue;
@@ -184,7 +184,7 @@ impl Sender {
             let (segment, position) = (handled.segment(), handled.position());
             let append = Append { checked_to: BEYOND, ..Append::default() };
             match change.apply(Command::Emit(Emit { node, session, processor: self.table.id, handled, append })) {
-                Outcome::Appended(Appended { repeated: false, .. }) => emitted.push((position, events)),
+                Outcome::Appended(Appended { repeated: false, .. }) => emitted.push((position, output.events)),
                 Outcome::Appended(_) => {}
                 Outcome::Refused(reason @ RefusalReason::Fenced) => {
                     stale.push(Stale { processor: self.table.id, segment, reason });

@@ -34,7 +34,7 @@ pub(super) const BEYOND: Position = Position(u64::MAX >> 1);
 
 /// The limits on what is set aside, at which segments stall. All events of a sequence are in one row, which is written
 /// with each of them.
-pub(super) const LIMITS: Limits = Limits { letters_max: 4_096, all_letters_max: 65_536, ..Limits::DEFAULT };
+pub(super) const LIMITS: Limits = Limits { letters_max: 4_096, all_letters_max: 65_536, ..Limits::SMALL };
 
 /// The state after a number of transactions.
 #[derive(Clone, Debug)]

@@ -131,6 +131,49 @@ pub struct AppendRequest {
     #[prost(message, optional, tag = "5")]
     pub tracking: ::core::option::Option<Tracking>,
 }
+/// Sets a timer, which appends an event later, exactly once; or cancels one.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TimerChange {
+    /// Identifies the timer within its context. Setting a key again replaces its timer.
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    /// The timer is cancelled, if there is one. No other field but the key is allowed then.
+    #[prost(bool, tag = "2")]
+    pub cancel: bool,
+    /// It needs neither an id nor a source.
+    #[prost(message, optional, tag = "5")]
+    pub event: ::core::option::Option<Event>,
+    /// These two are checked when the timer is due. If one fails, the timer ends without its event.
+    #[prost(message, repeated, tag = "6")]
+    pub conditions: ::prost::alloc::vec::Vec<Condition>,
+    #[prost(message, repeated, tag = "7")]
+    pub expectations: ::prost::alloc::vec::Vec<Expectation>,
+    #[prost(oneof = "timer_change::Due", tags = "3, 4")]
+    pub due: ::core::option::Option<timer_change::Due>,
+}
+/// Nested message and enum types in `TimerChange`.
+pub mod timer_change {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Due {
+        /// It is due this many milliseconds after it is set.
+        #[prost(uint64, tag = "3")]
+        InMs(u64),
+        /// It is due at this time, in milliseconds since 1970.
+        #[prost(uint64, tag = "4")]
+        AtMs(u64),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AppendWithTimersRequest {
+    /// The context, and any events and conditions.
+    #[prost(message, optional, tag = "1")]
+    pub append: ::core::option::Option<AppendRequest>,
+    #[prost(message, repeated, tag = "2")]
+    pub timers: ::prost::alloc::vec::Vec<TimerChange>,
+    /// A UUID that identifies a request without events: a repetition with the same id has no effect.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendResponse {
     /// The position of the first event.
@@ -367,6 +410,53 @@ pub struct TrackedResponse {
     #[prost(uint64, optional, tag = "1")]
     pub position: ::core::option::Option<u64>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRequest {
+    /// The context; `default` if it is empty.
+    #[prost(string, tag = "1")]
+    pub context: ::prost::alloc::string::String,
+    /// Only names that begin with this.
+    #[prost(string, tag = "2")]
+    pub prefix: ::prost::alloc::string::String,
+    /// Only names after this one: the `next` of the previous page.
+    #[prost(string, optional, tag = "3")]
+    pub after: ::core::option::Option<::prost::alloc::string::String>,
+    /// The most names to return: by default 100, and at most 1,000.
+    #[prost(uint64, optional, tag = "4")]
+    pub limit: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListStreamsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub streams: ::prost::alloc::vec::Vec<ListedStream>,
+    /// The `after` of the next page, if there is one.
+    #[prost(string, optional, tag = "2")]
+    pub next: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListedStream {
+    #[prost(string, tag = "1")]
+    pub stream: ::prost::alloc::string::String,
+    /// The revision of its last event.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTypesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub types: ::prost::alloc::vec::Vec<ListedType>,
+    /// The `after` of the next page, if there is one.
+    #[prost(string, optional, tag = "2")]
+    pub next: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListedType {
+    #[prost(string, tag = "1")]
+    pub r#type: ::prost::alloc::string::String,
+    /// The number of its events, including the stubs of erased ones.
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+}
 /// Exactly one of the first six fields and `before_snapshot` selects the events.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EraseRequest {
@@ -553,7 +643,7 @@ pub struct StoredId {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WorkRequest {
-    #[prost(oneof = "work_request::Request", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "work_request::Request", tags = "1, 2, 3, 4, 5, 6")]
     pub request: ::core::option::Option<work_request::Request>,
 }
 /// Nested message and enum types in `WorkRequest`.
@@ -573,13 +663,38 @@ pub mod work_request {
         /// Answers `NameSequences`.
         #[prost(message, tag = "5")]
         Names(super::SequenceNames),
+        /// Only if `Accepted` has `deadlines`.
+        #[prost(message, tag = "6")]
+        Extend(super::Extend),
     }
+}
+/// Moves the deadline of an unanswered delivery. It has no answer, never shortens a deadline, and is ignored once the
+/// deadline has passed.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Extend {
+    #[prost(uint64, tag = "1")]
+    pub delivery: u64,
+    /// The time from now until the new deadline; the node allows at most 24 hours.
+    #[prost(uint32, tag = "2")]
+    pub deadline_ms: u32,
+}
+/// The node no longer waits for a delivery or a hook, and ignores its verdict. The program should end the handler. It
+/// must still answer, and only when the handler has ended.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Cancel {
+    /// The number of the delivery, or of the hook. It may have been answered meanwhile.
+    #[prost(uint64, tag = "1")]
+    pub delivery: u64,
+    /// Why, for the program's log.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
 }
 /// The program wants no more events.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Stop {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Offer {
+    /// `NAME` for version 1 of a processor, and `NAME@VERSION` for another one.
     #[prost(string, tag = "1")]
     pub processor: ::prost::alloc::string::String,
     /// The maximum number of unanswered events; the node allows at most 1,024.
@@ -621,6 +736,24 @@ pub struct Offer {
     /// answers each with an empty `WorkRequest`. Nodes of earlier versions send none.
     #[prost(bool, tag = "10")]
     pub heartbeats: bool,
+    /// The name of the worker in the status, the same for all nodes; by convention `HOST:PID`. At most 128 bytes are kept.
+    #[prost(string, tag = "11")]
+    pub worker: ::prost::alloc::string::String,
+    /// A random number other than 0 that is the same for all connections of this worker, also after it connects again. If
+    /// the worker misses a deadline on one node, the others know it by this number.
+    #[prost(fixed32, tag = "12")]
+    pub instance: u32,
+    /// The program takes `Cancel`. While a cancelled handler runs, it may get other sequences of the same segment.
+    #[prost(bool, tag = "13")]
+    pub cancels: bool,
+    /// What the program expects of the processor, as a JSON object with fields of `POST /processors`. The node applies
+    /// `retry`, `on_error` and `deadline`. Any other difference refuses the offer, or is in the `notes` of `Accepted`. Send
+    /// it only until an offer was accepted, so that a program that connects again does not undo a later change.
+    #[prost(string, tag = "14")]
+    pub declaration: ::prost::alloc::string::String,
+    /// The program has a process manager, so its deliveries need an `own_stream`.
+    #[prost(bool, tag = "15")]
+    pub own_streams: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
@@ -638,6 +771,10 @@ pub struct Answer {
     /// `VERDICT_HANDLED`. Their ids are assigned, and an empty source becomes that of the processor.
     #[prost(message, repeated, tag = "5")]
     pub emit: ::prost::alloc::vec::Vec<Event>,
+    /// Timers to set and cancel in that entry. The ids of their events are assigned. Only with
+    /// `VERDICT_HANDLED_WITH_TIMERS`, which also allows `emit`.
+    #[prost(message, repeated, tag = "6")]
+    pub timers: ::prost::alloc::vec::Vec<TimerChange>,
 }
 /// Nested message and enum types in `Answer`.
 pub mod answer {
@@ -670,6 +807,8 @@ pub mod answer {
         Unknown = 6,
         /// The event was not handled, because the one that its delivery names in `after` was neither handled nor skipped.
         Left = 7,
+        /// Replaces `VERDICT_HANDLED` in an answer with `timers`, so that a node that does not know them refuses it.
+        HandledWithTimers = 8,
     }
     impl Verdict {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -686,6 +825,7 @@ pub mod answer {
                 Self::Unable => "VERDICT_UNABLE",
                 Self::Unknown => "VERDICT_UNKNOWN",
                 Self::Left => "VERDICT_LEFT",
+                Self::HandledWithTimers => "VERDICT_HANDLED_WITH_TIMERS",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -699,6 +839,7 @@ pub mod answer {
                 "VERDICT_UNABLE" => Some(Self::Unable),
                 "VERDICT_UNKNOWN" => Some(Self::Unknown),
                 "VERDICT_LEFT" => Some(Self::Left),
+                "VERDICT_HANDLED_WITH_TIMERS" => Some(Self::HandledWithTimers),
                 _ => None,
             }
         }
@@ -706,7 +847,7 @@ pub mod answer {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WorkResponse {
-    #[prost(oneof = "work_response::Response", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "work_response::Response", tags = "1, 2, 3, 4, 5, 6")]
     pub response: ::core::option::Option<work_response::Response>,
 }
 /// Nested message and enum types in `WorkResponse`.
@@ -727,9 +868,12 @@ pub mod work_response {
         /// Only if the offer has this function.
         #[prost(message, tag = "5")]
         Name(super::NameSequences),
+        /// Only if the offer has `cancels`.
+        #[prost(message, tag = "6")]
+        Cancel(super::Cancel),
     }
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Accepted {
     /// The maximum number of unanswered events.
     #[prost(uint32, tag = "1")]
@@ -739,6 +883,18 @@ pub struct Accepted {
     pub checkpoint: bool,
     #[prost(bool, tag = "3")]
     pub hooks: bool,
+    /// The node sends `deadline_ms`, `sequence` and `Cancel`, takes `Extend`, and has checked the `declaration`.
+    #[prost(bool, tag = "4")]
+    pub deadlines: bool,
+    /// The name under which the processor's rows are stored in the tables of checkpoints: `NAME` or `NAME@VERSION`.
+    #[prost(string, tag = "5")]
+    pub processor: ::prost::alloc::string::String,
+    /// What the program should log as warnings: what its declaration has changed, and how the processor differs from it.
+    #[prost(string, repeated, tag = "6")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The node takes `timers` in answers.
+    #[prost(bool, tag = "7")]
+    pub timers: bool,
 }
 /// An event to handle. `segment`, `mask` and `epoch` are the fence to pass to a database: store the epoch of each processor,
 /// segment and mask there, and refuse an event if an overlapping row has a higher one. Rows overlap if their segments
@@ -788,6 +944,18 @@ pub struct Delivery {
     /// to all events, and they take one credit. A batch that fails or emits is halved until that event is alone.
     #[prost(message, repeated, tag = "15")]
     pub following: ::prost::alloc::vec::Vec<StoredEvent>,
+    /// The time within which the node needs the answer. With `in_order`, it begins when the previous event is answered.
+    #[prost(uint32, tag = "16")]
+    pub deadline_ms: u32,
+    /// The hash of the sequence of `event`, and then of each event in `following`.
+    #[prost(fixed64, repeated, tag = "17")]
+    pub sequence: ::prost::alloc::vec::Vec<u64>,
+    /// The stream with the state of the event's sequence, and the name of that stream's context. Everything that was
+    /// emitted for earlier events of the sequence is stored. A node of an earlier version leaves both empty.
+    #[prost(string, tag = "18")]
+    pub own_stream: ::prost::alloc::string::String,
+    #[prost(string, tag = "19")]
+    pub own_context: ::prost::alloc::string::String,
 }
 /// A hook of a replay to run. It is answered like an event, with `VERDICT_HANDLED` or `VERDICT_RETRY`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1102,6 +1270,28 @@ pub mod events_client {
                 .insert(GrpcMethod::new("evener.v1.Events", "AppendStream"));
             self.inner.streaming(req, path, codec).await
         }
+        /// Sets and cancels timers, and appends events, of which there may be none: all of that, or nothing.
+        pub async fn append_with_timers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AppendWithTimersRequest>,
+        ) -> std::result::Result<tonic::Response<super::AppendResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::wire::protobuf::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/evener.v1.Events/AppendWithTimers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("evener.v1.Events", "AppendWithTimers"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Reads the events that exist when the call begins. The last message has the marker.
         pub async fn read(
             &mut self,
@@ -1212,6 +1402,56 @@ pub mod events_client {
             req.extensions_mut().insert(GrpcMethod::new("evener.v1.Events", "Tracked"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the streams of a context with their revisions, in the order of the UTF-8 bytes of their names.
+        pub async fn list_streams(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListStreamsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::wire::protobuf::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/evener.v1.Events/ListStreams",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("evener.v1.Events", "ListStreams"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the event types of a context with their counts, in the same order.
+        pub async fn list_types(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTypesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::wire::protobuf::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/evener.v1.Events/ListTypes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("evener.v1.Events", "ListTypes"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Erases the payloads and extensions of events permanently, and answers once no active node shows them. It needs the
         /// role `admin`.
         pub async fn erase(
@@ -1268,6 +1508,11 @@ pub mod events_server {
             tonic::Response<Self::AppendStreamStream>,
             tonic::Status,
         >;
+        /// Sets and cancels timers, and appends events, of which there may be none: all of that, or nothing.
+        async fn append_with_timers(
+            &self,
+            request: tonic::Request<super::AppendWithTimersRequest>,
+        ) -> std::result::Result<tonic::Response<super::AppendResponse>, tonic::Status>;
         /// Server streaming response type for the Read method.
         type ReadStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ReadResponse, tonic::Status>,
@@ -1308,6 +1553,22 @@ pub mod events_server {
             &self,
             request: tonic::Request<super::TrackedRequest>,
         ) -> std::result::Result<tonic::Response<super::TrackedResponse>, tonic::Status>;
+        /// Lists the streams of a context with their revisions, in the order of the UTF-8 bytes of their names.
+        async fn list_streams(
+            &self,
+            request: tonic::Request<super::ListRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListStreamsResponse>,
+            tonic::Status,
+        >;
+        /// Lists the event types of a context with their counts, in the same order.
+        async fn list_types(
+            &self,
+            request: tonic::Request<super::ListRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTypesResponse>,
+            tonic::Status,
+        >;
         /// Erases the payloads and extensions of events permanently, and answers once no active node shows them. It needs the
         /// role `admin`.
         async fn erase(
@@ -1477,6 +1738,51 @@ pub mod events_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/evener.v1.Events/AppendWithTimers" => {
+                    #[allow(non_camel_case_types)]
+                    struct AppendWithTimersSvc<T: Events>(pub Arc<T>);
+                    impl<
+                        T: Events,
+                    > tonic::server::UnaryService<super::AppendWithTimersRequest>
+                    for AppendWithTimersSvc<T> {
+                        type Response = super::AppendResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AppendWithTimersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Events>::append_with_timers(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AppendWithTimersSvc(inner);
+                        let codec = crate::wire::protobuf::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -1704,6 +2010,92 @@ pub mod events_server {
                     };
                     Box::pin(fut)
                 }
+                "/evener.v1.Events/ListStreams" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListStreamsSvc<T: Events>(pub Arc<T>);
+                    impl<T: Events> tonic::server::UnaryService<super::ListRequest>
+                    for ListStreamsSvc<T> {
+                        type Response = super::ListStreamsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Events>::list_streams(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListStreamsSvc(inner);
+                        let codec = crate::wire::protobuf::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/evener.v1.Events/ListTypes" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListTypesSvc<T: Events>(pub Arc<T>);
+                    impl<T: Events> tonic::server::UnaryService<super::ListRequest>
+                    for ListTypesSvc<T> {
+                        type Response = super::ListTypesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Events>::list_types(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListTypesSvc(inner);
+                        let codec = crate::wire::protobuf::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/evener.v1.Events/Erase" => {
                     #[allow(non_camel_case_types)]
                     struct EraseSvc<T: Events>(pub Arc<T>);
@@ -1875,6 +2267,7 @@ pub mod processing_client {
         ///
         /// To end, the program sends `Stop` and answers what it has: then the node ends the call. If the connection breaks,
         /// unanswered events have failed and are retried, since one of them may be the cause.
+        /// docs/reference/worker-protocol.md has all rules.
         pub async fn work(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::WorkRequest>,
@@ -1926,6 +2319,7 @@ pub mod processing_server {
         ///
         /// To end, the program sends `Stop` and answers what it has: then the node ends the call. If the connection breaks,
         /// unanswered events have failed and are retried, since one of them may be the cause.
+        /// docs/reference/worker-protocol.md has all rules.
         async fn work(
             &self,
             request: tonic::Request<tonic::Streaming<super::WorkRequest>>,

@@ -72,6 +72,13 @@ POST /cluster/rotate-ca                     |
 GET /bridges                                | observe operate
 POST /bridges/{name}/report                 | append
 DELETE /bridges/{name}                      | operate
+POST /timers                                | append          | "timers":[{"key":"k","cancel":true}]
+DELETE /timers/{key}                        | append
+GET /timers                                 | read
+POST /cluster/pause-timers                  | operate
+POST /cluster/resume-timers                 | operate
+GET /streams                                | read
+GET /types                                  | read
 GET /caller                                 | any
 GET /tokens                                 |
 POST /tokens                                |                 | "name":"t","roles":["read"]
@@ -91,6 +98,9 @@ DELETE /page/session                        | any
 GET /page/page.js                           | public
 GRPC /evener.v1.Events/Append               | append
 GRPC /evener.v1.Events/AppendStream         | append
+GRPC /evener.v1.Events/AppendWithTimers     | append
+GRPC /evener.v1.Events/ListStreams          | read
+GRPC /evener.v1.Events/ListTypes            | read
 GRPC /evener.v1.Events/Read                 | read
 GRPC /evener.v1.Events/Tail                 | read
 GRPC /evener.v1.Events/SaveSnapshot         |

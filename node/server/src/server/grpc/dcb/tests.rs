@@ -167,6 +167,7 @@ async fn p3_an_append_that_the_cluster_resends_is_stored_once() {
         fn call(&self, request: Asked) -> BoxFuture<'_, Result<Reply, ApiError>> {
             Box::pin(async move {
                 Answers::call(&self.0, request.clone()).await?;
+                evener_cluster::resends::note();
                 Answers::call(&self.0, request).await
             })
         }
@@ -177,6 +178,16 @@ async fn p3_an_append_that_the_cluster_resends_is_stored_once() {
     assert_eq!(guarded(&mut client, &[&a], Some("x"), None).await, Ok(1));
     assert_eq!(guarded(&mut client, &[&b], None, Some(1)).await, Ok(2));
     assert_eq!(guarded(&mut client, &[&c, &d], Some("c"), None).await, Ok(4));
+}
+
+#[tokio::test]
+async fn p3_a_node_that_is_behind_does_not_take_an_earlier_append_for_its_own() {
+    // The node that serves the client applies nothing.
+    let leader = crate::engine::tests::alone().await;
+    let mut client = DcbClient::new(Channel::from_shared(serve_engine(|_| leader).await).unwrap().connect_lazy());
+    let reused = event("t", &["a"], b"");
+    assert_eq!(guarded(&mut client, &[&reused], Some("x"), None).await, Ok(1));
+    assert_eq!(guarded(&mut client, &[&reused], Some("x"), None).await, Ok(2));
 }
 
 #[tokio::test]
@@ -239,8 +250,8 @@ async fn p10_invalid_events_are_refused_with_their_append() {
     for (invalid, why) in [
         (umadb::Event { uuid: "7".into(), ..valid.clone() }, "not a UUID"),
         (event("t", &[""], b"1"), "empty tag"),
-        (event("t", &[], &vec![7; 2 << 20]), "event_bytes_max"),
-        (event("t", &[], &vec![7; 5 << 20]), "EV0102"),
+        (event("t", &[], &vec![7; 5 << 20]), "event_bytes_max"),
+        (event("t", &[], &vec![7; 9 << 20]), "EV0102"),
     ] {
         let status = append(&mut client, &[valid.clone(), invalid], None).await.unwrap_err();
         assert!(status.code() == Code::InvalidArgument && status.message().contains(why), "{why}: {status}");

@@ -51,7 +51,7 @@ async fn report(sender: &mut Sender, segment: SegmentId, epoch: Epoch) -> Vec<St
     let (position, after, next) = (Position(0), Position(0), Position(1));
     let handled = Handled::InOrder { segment, epoch, position, after, next };
     let events = vec![Event { id: uuid::Uuid::new_v4(), kind: "emitted".into(), ..Event::default() }];
-    sender.try_send(LogIndex(u64::MAX), progress, vec![Emission { handled, events }]).await.unwrap()
+    sender.try_send(LogIndex(u64::MAX), progress, vec![Emission { handled, output: events.into() }]).await.unwrap()
 }
 
 async fn segments(pool: &PgPool) -> Vec<(i64, i64, i64)> {

@@ -1,5 +1,7 @@
 package example.bank;
 
+import org.axonframework.config.ConfigurerModule;
+import org.axonframework.eventhandling.PropagatingErrorHandler;
 import org.axonframework.eventsourcing.EventCountSnapshotTriggerDefinition;
 import org.axonframework.eventsourcing.SnapshotTriggerDefinition;
 import org.axonframework.eventsourcing.Snapshotter;
@@ -14,6 +16,13 @@ public class Bank {
 
     public static void main(String[] args) {
         SpringApplication.run(Bank.class, args);
+    }
+
+    /** By default, Axon logs the failure of a handler and skips its event. */
+    @Bean
+    ConfigurerModule retryStatements() {
+        return axon -> axon.eventProcessing()
+                .registerListenerInvocationErrorHandler(Statements.PROCESSOR, it -> PropagatingErrorHandler.instance());
     }
 
     @Bean

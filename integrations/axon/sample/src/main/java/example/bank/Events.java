@@ -31,6 +31,15 @@ final class Events {
         }
     }
 
+    /** The time of a reminder has come. */
+    public static final class Reminded {
+        final String text;
+
+        Reminded(String text) {
+            this.text = text;
+        }
+    }
+
     /** An amount was withdrawn for another account. */
     public static final class TransferStarted {
         final String booking;

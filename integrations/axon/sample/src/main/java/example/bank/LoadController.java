@@ -9,6 +9,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.axonframework.config.Configuration;
+import org.axonframework.eventhandling.GenericDomainEventMessage;
 import org.axonframework.eventhandling.StreamingEventProcessor;
 import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RequestMapping;
@@ -111,6 +112,17 @@ class LoadController {
         }
     }
 
+    /** Appends events of new accounts, without commands. Only the statements have a handler for them. */
+    @PostMapping("/events")
+    int events(String prefix, int accounts, int each) {
+        for (int nth = 0; nth < each; nth++) {
+            long sequenceNumber = nth;
+            axon.eventStore().publish(names(prefix, accounts).stream()
+                    .map(account -> new GenericDomainEventMessage<>("Load", account, sequenceNumber, "load")).toList());
+        }
+        return accounts * each;
+    }
+
     private List<String> openAccounts() {
         var accounts = names(UUID.randomUUID() + "-", ACCOUNTS_PER_SENDER);
         accounts.forEach(account -> axon.commandGateway().sendAndWait(new Commands.Open(account)));
@@ -132,8 +144,11 @@ class LoadController {
     private void awaitProcessors() {
         long head = axon.eventStore().createHeadToken().position().orElseThrow();
         for (var processor : axon.eventProcessingConfiguration().eventProcessors().values()) {
+            if (!(processor instanceof StreamingEventProcessor streaming)) {
+                continue;
+            }
             Flux.interval(Duration.ofMillis(20))
-                    .map(tick -> ((StreamingEventProcessor) processor).processingStatus().values().stream()
+                    .map(tick -> streaming.processingStatus().values().stream()
                             .mapToLong(segment -> segment.getCurrentPosition().orElse(-1)).min().orElse(-1))
                     .filter(position -> position >= head).blockFirst(TIMEOUT);
         }

@@ -1,0 +1,72 @@
+"""Aggregates: states that are derived from events, and on which decisions are based."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from .typed import C, Classes, Types, field_names, type_names
+
+A = TypeVar("A")
+
+#: The default number of events between snapshots: less than a page, so that the later events arrive with the snapshot.
+SNAPSHOT_EVENTS = 100
+
+
+def aggregate(
+    *, types: Types = (), snapshot: str | None = None, snapshot_every: int = SNAPSHOT_EVENTS
+) -> Callable[[C], C]:
+    """Makes a class an aggregate. It begins as `cls()`, and its method `evolve(event)` applies each event of `types`.
+
+    With `snapshot`, a name with a version such as "account.v1", the state of a stream is saved whenever
+    `snapshot_every` events were read since the last snapshot. The class must then be a data class or a Pydantic model.
+    Change the name whenever the fields or `evolve` change.
+    """
+    if snapshot_every < 1:
+        raise ValueError(f"`snapshot_every` is {snapshot_every}: it must be at least 1")
+    classes: Classes = {}
+    declared = AggregateType(type_names(types, classes), classes, snapshot, snapshot_every)
+
+    def declare(cls: C) -> C:
+        if not callable(getattr(cls, "evolve", None)):
+            raise TypeError(f"{cls.__name__} needs a method `evolve(self, event)`")
+        if snapshot is not None:
+            field_names(cls)
+        cls.__evener_aggregate__ = declared  # type: ignore[attr-defined]
+        return cls
+
+    return declare
+
+
+@dataclass(frozen=True)
+class Loaded(Generic[A]):
+    """An aggregate as of a read."""
+
+    state: A
+    #: The revision of its stream's last event, for `expect`. None if there is none, or if it was read by tags.
+    revision: int | None
+    #: The marker for `unless`.
+    marker: int
+
+
+@dataclass(frozen=True)
+class AggregateType:
+    """What `@aggregate` has declared."""
+
+    types: list[str]
+    classes: Classes
+    snapshot: str | None
+    snapshot_every: int
+
+    def takes(self, kind: str) -> bool:
+        """Returns whether `evolve` gets the events of this type."""
+        return not self.types or kind in self.types
+
+    @staticmethod
+    def of(cls: Any) -> AggregateType:
+        """Returns the declaration of a class. A subclass does not inherit it, since it must not share snapshots."""
+        found: AggregateType | None = getattr(cls, "__dict__", {}).get("__evener_aggregate__")
+        if found is None:
+            raise TypeError(f"{cls!r} is not an aggregate: pass a class that is declared with @aggregate(…)")
+        return found

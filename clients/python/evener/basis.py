@@ -1,0 +1,133 @@
+"""The basis of a decision: the events of a stream, or those that match, as far as they are read."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable
+from copy import deepcopy
+from typing import Any
+from uuid import UUID
+
+from . import calls
+from .aggregates import AggregateType, Loaded
+from .decoding import decode
+from .event import Event
+from .reading import Erased, Progress, R, Reader, Snapshot
+from .tags import TagCheck
+from .typed import Classes, Types
+from .values import text, to_json
+
+log = logging.getLogger("evener")
+
+#: How long saving a snapshot may take, in seconds. If it fails, the next read saves one.
+SNAPSHOT_TIMEOUT = 2.0
+#: The type of the stub that stands for all dropped events, whatever their types were.
+DROPPED = "evener.events-dropped.v1"
+
+
+class Basis:
+    """The list of the events, or the aggregate that is derived from them."""
+
+    def __init__(
+        self,
+        aggregate: type | None,
+        stream: str | UUID | None,
+        types: Types,
+        tags: Iterable[str],
+        criteria: calls.Criteria | None,
+        erased: Erased,
+        context: str,
+        timeout: float | None = None,
+    ):
+        self._aggregate = AggregateType([], {}, None, 1) if aggregate is None else AggregateType.of(aggregate)
+        self._classes: Classes = dict(self._aggregate.classes)
+        self.criteria = calls.items(criteria, types, tags, self._classes)
+        self.stream, self.context, self._erased, self._timeout = text(stream), context, erased, timeout
+        is_invalid = not self.criteria if stream is None else any(item["tags"] for item in self.criteria)
+        if is_invalid:
+            raise TypeError("give either `stream`, which may have `types`, or else `types`, `tags` or `criteria`")
+        self._types = set(self._aggregate.types)
+        if stream is None:
+            self.criteria = [{**item, "types": item["types"] or self._aggregate.types} for item in self.criteria]
+        elif self.criteria:
+            self._types = {name for item in self.criteria for name in item["types"]}
+        self.tags = TagCheck(self.criteria, self._classes)
+        self._is_list = aggregate is None
+        self._state: Any = [] if aggregate is None else aggregate()
+        # A snapshot has all types of its aggregate, and belongs to a stream.
+        self._snapshot = self._aggregate.snapshot if stream is not None and not self.criteria else None
+        self._wants_snapshot, self._unsaved = True, 0
+        self._last: Event | None = None
+        self._history: str | None = None
+        self.revision: int | None = None
+        self.marker = 0
+
+    def read(self, client: Reader[R]) -> R:
+        """Reads the events that are new."""
+        # The revision of a stream is that of its last event, even if that is erased or of another type.
+        is_stream = self.stream is not None
+        reading = client.read(
+            stream=self.stream,
+            criteria=None if is_stream else self.criteria,
+            snapshot=self._snapshot if self._wants_snapshot else None,
+            start=self.marker,
+            erased="stubs" if is_stream and self._erased == "skip" else self._erased,
+            history=self._history,
+            context=self.context,
+            timeout=self._timeout,
+        )
+        reading._classes = self._classes
+        return reading
+
+    def update(self, events: list[Event], reading: Progress) -> bool:
+        """Applies the new events. Returns False if they must be read again, because their snapshot is unusable."""
+        self._wants_snapshot = False
+        if reading.snapshot is not None and not self._restore(reading.snapshot):
+            return False
+        apply = self._state.append if self._is_list else self._state.evolve
+        for event in events:
+            self.tags.see(event)
+            is_wanted = not self._types or event.type in self._types or event.type == DROPPED
+            if is_wanted and not (event.erased and self._erased == "skip"):
+                apply(event)
+            if self.stream is not None and event.revision is not None:
+                self._last, self.revision = event, event.revision
+        self._unsaved += len(events)
+        self.marker, self._history = reading.marker or 0, reading.history
+        return True
+
+    def copy(self) -> Any:
+        """Returns the state for a function that decides. Its changes reach neither a later attempt nor a snapshot."""
+        return list(self._state) if self._is_list else deepcopy(self._state)
+
+    def loaded(self) -> Loaded[Any]:
+        """Returns the aggregate."""
+        return Loaded(self._state, self.revision, self.marker)
+
+    def snapshot(self) -> calls.Call[int] | None:
+        """Returns the call that saves a snapshot, if one is due. A node refuses one at an erased event."""
+        stream, last, name = self.stream, self._last, self._snapshot
+        if not stream or not name or not last or last.erased or self._unsaved < self._aggregate.snapshot_every:
+            return None
+        try:
+            if self._decoded(self._state) != self._state:
+                raise ValueError("it would be read back with other values; annotate each field with its exact type")
+        except (TypeError, ValueError) as error:
+            self.not_saved(error)
+            return None
+        return calls.save_snapshot(stream, name, self._state, last.position or 0, self.context)
+
+    def not_saved(self, error: Exception) -> None:
+        """Logs why a snapshot was not saved. The decision does not depend on it."""
+        log.warning("failed to save the snapshot %s of %s: %s", self._snapshot, self.stream, error)
+
+    def _decoded(self, data: object) -> Any:
+        return decode(type(self._state), to_json(data).encode())
+
+    def _restore(self, snapshot: Snapshot) -> bool:
+        try:
+            self._state, self.revision = self._decoded(snapshot.data), snapshot.revision
+        except (TypeError, ValueError) as error:
+            log.warning("the snapshot %s of %s does not fit; reading all events: %s", snapshot.name, self.stream, error)
+            return False
+        return True

@@ -1,0 +1,158 @@
+"""The transactions of a worker, and the verdicts that follow from their outcomes."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from ..lease import Lease
+from ..runtime import Runtime
+from ..v1 import evener_pb2 as pb
+from ..work import Cancelled, Retry, SetAside, Unavailable
+from . import tables
+from .driver import Driver
+from .transaction import Transaction
+
+log = logging.getLogger("evener")
+
+#: How long a delivery waits for the database, in seconds. Most databases restart or fail over faster.
+DATABASE_WAIT = 10.0
+#: The first and the longest pause between its attempts, in seconds.
+PAUSE_MIN, PAUSE_MAX = 0.01, 0.25
+#: How long a claim waits for a connection, in seconds. The node repeats a claim that fails.
+CLAIM_WAIT = 5.0
+#: The most records of a message, which has less than a megabyte then.
+RECORDS_MAX = 50_000
+#: The states of PostgreSQL for a missing table, and for a missing transaction or savepoint.
+NO_TABLE, NO_SAVEPOINT = "42P01", ("25P01", "3B001")
+
+
+class OutcomeUnknown(Exception):
+    """It is not known whether the database has committed."""
+
+
+class Checkpoints:
+    """The database of a worker."""
+
+    def __init__(self, driver: Driver, runtime: Runtime):
+        self._driver, self._runtime = driver, runtime
+        self._open: set[Transaction] = set()
+        self._problem = ""
+
+    async def transact(self, processor: str, save: Any, lease: Lease, call: Callable[[Any], Awaitable[None]]) -> None:
+        """Calls a handler with a connection, and commits its writes together with the progress."""
+        transaction = await self._begin_patiently(lease)
+        try:
+            # A handler that hangs must not keep its locks or its place in the pool.
+            with lease.on_cancel(lambda: transaction.abort(f"cancelled: {lease.reason}")):
+                if lease.is_cancelled():
+                    raise Unavailable(f"cancelled before the handler began: {lease.reason}", after=None)
+                await call(transaction.connection)
+                await _save(transaction, processor, save)
+            if lease.is_cancelled():
+                raise Cancelled(lease.reason)
+            try:
+                await transaction.commit()
+            except BaseException as error:
+                raise OutcomeUnknown(_describe(error)) from error
+        finally:
+            await self._end(transaction)
+
+    async def claim(self, processor: str, claim: Any) -> list[Any]:
+        """Reads or changes the tables for a node, and returns the parts of the answer."""
+        try:
+            try:
+                found = await self._claim(processor, claim, lacks_table=False)
+            except Exception as error:
+                if getattr(error, "sqlstate", None) != NO_TABLE:
+                    raise
+                found = await self._claim(processor, claim, lacks_table=True)
+        except BaseException as error:
+            return [pb.CheckpointTables(number=claim.number, error=self._report(error))]
+        self._problem, found.number = "", claim.number
+        parts = []
+        while len(found.records) > RECORDS_MAX:
+            parts.append(pb.CheckpointTables(number=claim.number, records=found.records[-RECORDS_MAX:], more=True))
+            del found.records[-RECORDS_MAX:]
+        return [*parts, found]
+
+    def check_deadlines(self) -> None:
+        """Aborts the transactions whose server does not answer."""
+        for transaction in list(self._open):
+            transaction.check_deadline()
+
+    async def close(self) -> None:
+        """Closes the connections that are not the program's."""
+        await self._driver.close()
+
+    async def _claim(self, processor: str, claim: Any, *, lacks_table: bool) -> Any:
+        transaction = await self._begin(self._driver.dialect.begin_claim, CLAIM_WAIT)
+        try:
+            found = await tables.claim(transaction, processor, claim, lacks_table=lacks_table)
+            await transaction.commit()
+            return found
+        finally:
+            await self._end(transaction)
+
+    async def _begin_patiently(self, lease: Lease) -> Transaction:
+        limit, pause = time.monotonic() + lease.patience(DATABASE_WAIT), PAUSE_MIN
+        while True:
+            try:
+                return await self._begin(self._driver.dialect.begin, max(limit - time.monotonic(), PAUSE_MIN))
+            except Exception as error:
+                if time.monotonic() + pause >= limit or lease.is_cancelled():
+                    raise Unavailable(self._report(error), after=None) from error
+            await self._runtime.sleep(pause)
+            pause = min(2 * pause, PAUSE_MAX)
+
+    async def _begin(self, statements: str, timeout: float) -> Transaction:
+        transaction = Transaction(await self._driver.acquire(timeout), self._driver.dialect, self._runtime)
+        self._open.add(transaction)
+        try:
+            await transaction.begin(statements)
+        except BaseException:
+            await self._end(transaction)
+            raise
+        return transaction
+
+    async def _end(self, transaction: Transaction) -> None:
+        try:
+            await transaction.end()
+        except Exception as error:
+            # The outcome of the transaction stands.
+            log.warning("failed to return a connection to its pool: %s", _describe(error))
+        finally:
+            self._open.remove(transaction)
+
+    def _report(self, error: BaseException) -> str:
+        """Logs why the database cannot be used, unless that is known, and returns it."""
+        problem = _describe(error)
+        if problem != self._problem:
+            log.warning("the checkpoint database cannot be used: %s", problem)
+        self._problem = problem
+        return problem
+
+
+async def _save(transaction: Transaction, processor: str, save: Any) -> None:
+    try:
+        await transaction.execute("RELEASE SAVEPOINT evener")
+        is_saved = await tables.save(transaction, processor, save)
+    except ConnectionAbortedError as error:
+        raise Unavailable(str(error), after=None) from error
+    except Exception as error:
+        if getattr(error, "sqlstate", None) in NO_SAVEPOINT or str(error).startswith("no such savepoint"):
+            # Each retry could commit the writes once more.
+            why = "the handler has ended its transaction, so its writes may be committed without the progress"
+            log.error("%s; its sequence is set aside", why)
+            raise SetAside(why) from error
+        why = f"the checkpoint database failed to save: {_describe(error)}"
+        log.error("%s", why)
+        raise Retry(why) from error
+    if not is_saved:
+        raise Unavailable("another node has claimed the segment", after=None)
+
+
+def _describe(error: BaseException) -> str:
+    return " ".join(str(error).encode("utf-8", "replace").decode().split()) or type(error).__name__

@@ -1,0 +1,38 @@
+"""The databases that `work` takes."""
+
+from __future__ import annotations
+
+from typing import Any, Protocol
+
+from ..runtime import Runtime
+from .asyncpg import AsyncpgDriver
+from .driver import Driver
+from .psycopg import PsycopgDriver
+from .sqlite import Sqlite, SqliteDriver
+
+
+class _Pool(Protocol):
+    def close(self) -> Any: ...
+
+
+#: The URL of a PostgreSQL database, a pool of psycopg_pool or asyncpg, or a SQLite file.
+Database = str | _Pool | Sqlite
+
+
+def driver_of(database: Database, runtime: Runtime) -> Driver:
+    """Returns the driver of a database. Nothing is connected yet."""
+    if isinstance(database, Sqlite):
+        return SqliteDriver(database, runtime)
+    if isinstance(database, str) and database.startswith(("postgres://", "postgresql://")):
+        return PsycopgDriver(database, runtime)
+    classes = {(cls.__module__.partition(".")[0], cls.__name__) for cls in type(database).__mro__}
+    if ("psycopg_pool", "AsyncConnectionPool" if runtime.is_async else "ConnectionPool") in classes:
+        return PsycopgDriver(database, runtime)
+    if runtime.is_async and ("asyncpg", "Pool") in classes:
+        return AsyncpgDriver(database)
+    pools = "psycopg_pool.AsyncConnectionPool, an asyncpg.Pool" if runtime.is_async else "psycopg_pool.ConnectionPool"
+    # The value is left out: it may have a password.
+    raise TypeError(
+        f"`database` must be a URL that begins with postgres://, a {pools}, or evener.Sqlite(path); "
+        f"this {type(database).__name__} is none of them"
+    )

@@ -1,0 +1,142 @@
+"""SQLite through sqlite3, or through aiosqlite with asyncio."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from ..runtime import Runtime, resolved
+from .driver import SQLITE, Driver, Session, require
+
+if TYPE_CHECKING:
+    import sqlite3
+
+#: How long a statement or a commit waits for other processes, in milliseconds.
+BUSY_TIMEOUT_MS = 5000
+ENDS_TRANSACTION = "a handler must not end its transaction, as {} does; the worker commits it. Savepoints are allowed"
+
+
+@dataclass(frozen=True)
+class Sqlite:
+    """A SQLite file, as the `database` of `work`.
+
+    `setup` is called with each new `sqlite3.Connection` outside of a transaction, for pragmas, functions and tables.
+    """
+
+    path: str | os.PathLike[str]
+    setup: Callable[[sqlite3.Connection], object] | None = None
+
+
+class SqliteDriver(Driver):
+    """One connection, which transactions use in turn: SQLite allows one writer, and polls for its own lock."""
+
+    dialect = SQLITE
+
+    def __init__(self, database: Sqlite, runtime: Runtime):
+        self._path, self._factory = os.fspath(database.path), _connection_class(database.setup)
+        self._module = require("aiosqlite") if runtime.is_async else __import__("sqlite3")
+        self.runtime, self.turn = runtime, runtime.lock()
+        self.connection: Any = None
+
+    async def acquire(self, timeout: float) -> Session:
+        limit = time.monotonic() + timeout
+        if not await self.runtime.acquire(self.turn, timeout):
+            raise TimeoutError(f"other handlers of this worker have used the database for {timeout:.1f} s")
+        try:
+            if self.connection is None:
+                options = {"factory": self._factory, "isolation_level": None, "check_same_thread": False}
+                self.connection = await resolved(self._module.connect(self._path, **options))
+        except BaseException:
+            self.turn.release()
+            raise
+        return _Session(self, limit)
+
+    async def close(self) -> None:
+        if self.connection is not None:
+            await resolved(self.connection.close())
+
+
+class _Session(Session):
+    def __init__(self, driver: SqliteDriver, limit: float):
+        self._driver, self.connection, self._limit = driver, driver.connection, limit
+
+    async def begin(self) -> None:
+        await self.execute(f"PRAGMA busy_timeout = {max(round((self._limit - time.monotonic()) * 1000), 1)}")
+        # A transaction that reads first and writes later would fail if another one writes in between.
+        await self.execute("BEGIN IMMEDIATE")
+        await self.execute(f"PRAGMA busy_timeout = {BUSY_TIMEOUT_MS}")
+
+    async def execute(self, sql: str, *parameters: object) -> int:
+        cursor = await resolved(self.connection.execute(sql, _named(parameters)))
+        count = int(cursor.rowcount)
+        # A pragma returns a row, and a statement that is not finished would prevent the commit.
+        if cursor.description is not None:
+            await resolved(cursor.close())
+        return count
+
+    async def fetch(self, sql: str, *parameters: object) -> list[Any]:
+        cursor = await resolved(self.connection.execute(sql, _named(parameters)))
+        # The program may have chosen another one.
+        cursor.row_factory = None
+        return list(await resolved(cursor.fetchall()))
+
+    async def commit(self) -> None:
+        await self.execute("COMMIT")
+
+    async def roll_back(self) -> None:
+        if self.connection.in_transaction:
+            await self.execute("ROLLBACK")
+
+    async def release(self) -> None:
+        self._driver.turn.release()
+
+    async def abort(self) -> None:
+        try:
+            # Without the pragma, each later statement of the handler would be committed by itself.
+            with suppress(Exception):
+                await self.execute("PRAGMA query_only = ON")
+                await self.roll_back()
+            # It is not safe to close a connection that another thread uses. aiosqlite has one thread for it.
+            if self._driver.runtime.is_async:
+                await self.connection.close()
+        finally:
+            self._driver.connection = None
+            await self.release()
+
+
+def _named(parameters: tuple[object, ...]) -> dict[str, object]:
+    """Returns parameters by name, since `$1` is a name to SQLite."""
+    return {str(number): value for number, value in enumerate(parameters, 1)}
+
+
+def _connection_class(setup: Callable[[sqlite3.Connection], object] | None) -> type:
+    """Returns a class of connections that refuses the methods which would end a handler's transaction."""
+    # Python can be built without it.
+    import sqlite3
+
+    def refusing(name: str, what: str) -> Callable[..., Any]:
+        def method(self: Any, *arguments: object) -> Any:
+            if self.is_set_up:
+                raise sqlite3.ProgrammingError(ENDS_TRANSACTION.format(what))
+            return getattr(sqlite3.Connection, name)(self, *arguments)
+
+        return method
+
+    class Connection(sqlite3.Connection):
+        is_set_up = False
+        commit = refusing("commit", "`commit()`")
+        rollback = refusing("rollback", "`rollback()`")
+        executescript = refusing("executescript", "`executescript()`")
+        __enter__ = refusing("__enter__", "a `with` block")
+
+        def __init__(self, *arguments: Any, **options: Any):
+            super().__init__(*arguments, **options)
+            if setup is not None:
+                setup(self)
+            self.is_set_up = True
+
+    return Connection

@@ -1,0 +1,88 @@
+"""A transaction that another thread can abort, because its handler is cancelled or its server does not answer."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+from ..runtime import Runtime
+from .driver import Dialect, Session
+
+T = TypeVar("T")
+
+
+class Transaction:
+    """A session whose own statements have a deadline. Those of handlers have none."""
+
+    def __init__(self, session: Session, dialect: Dialect, runtime: Runtime):
+        self.connection, self.dialect = session.connection, dialect
+        self._session, self._runtime = session, runtime
+        self._lock, self._is_held = threading.Lock(), True
+        self._deadline: float | None = None
+        self._is_open = False
+        self._is_reusable = False
+        #: Why it was aborted, if it was.
+        self.aborted: str | None = None
+
+    async def begin(self, statements: str) -> None:
+        await self._run(self._session.begin)
+        self._is_open = True
+        if statements:
+            await self.execute(statements)
+
+    async def execute(self, sql: str, *parameters: object) -> int:
+        return await self._run(self._session.execute, sql, *parameters)
+
+    async def fetch(self, sql: str, *parameters: object) -> list[Any]:
+        return await self._run(self._session.fetch, sql, *parameters)
+
+    async def commit(self) -> None:
+        self._is_open = False
+        await self._run(self._session.commit)
+        self._is_reusable = True
+
+    async def end(self) -> None:
+        """Rolls back unless it is committed, and gives up the connection."""
+        try:
+            if self._is_open:
+                await self._run(self._session.roll_back)
+                self._is_reusable = True
+        except Exception:
+            # Closing the connection undoes the transaction, too.
+            pass
+        finally:
+            if self._give_up():
+                await (self._session.release() if self._is_reusable else self._session.abort())
+
+    def abort(self, why: str) -> None:
+        """Undoes it and frees its locks, without waiting for its handler."""
+        if self._give_up():
+            self.aborted = why
+            self._runtime.spawn(self._session.abort)
+
+    def check_deadline(self) -> None:
+        """Aborts it if a statement is overdue. After a failover, a connection may neither answer nor close."""
+        if (deadline := self._deadline) is not None and time.monotonic() > deadline:
+            self.abort(f"no answer within {self.dialect.statement_timeout:.0f} s")
+
+    def _give_up(self) -> bool:
+        """Returns whether the caller is the one to dispose of the connection."""
+        with self._lock:
+            was_held, self._is_held = self._is_held, False
+            return was_held
+
+    async def _run(self, step: Callable[..., Awaitable[T]], *arguments: object) -> T:
+        if self.aborted is not None:
+            raise ConnectionAbortedError(self.aborted)
+        timeout = self.dialect.statement_timeout
+        self._deadline = None if timeout is None else time.monotonic() + timeout
+        try:
+            return await step(*arguments)
+        except Exception as error:
+            if self.aborted is None:
+                raise
+            raise ConnectionAbortedError(self.aborted) from error
+        finally:
+            self._deadline = None

@@ -1,0 +1,153 @@
+"""A worker's connection to one server, which is opened again until the worker stops."""
+
+from __future__ import annotations
+
+import logging
+import queue
+import threading
+from typing import Any
+
+import grpc
+
+from ..credentials import Access
+from ..error import EvenerError
+from ..servers import HANDSHAKE_CODES, UNAUTHORIZED, Server, Servers, is_misconfigured
+from ..v1 import evener_pb2 as pb
+from .declaration import Declaration
+from .handling import Handling, Stream
+
+log = logging.getLogger("evener")
+
+#: The wait before a broken connection is opened again, in seconds.
+RECONNECT_WAIT = 1.0
+#: How long a node may be silent, in seconds. It sends a heartbeat every five.
+SILENCE_MAX = 15
+#: The interval at which `Connection.check` is called, in seconds.
+CHECK_INTERVAL = 0.1
+
+
+class Connection:
+    """The calls of `Work` on one server, one after the other."""
+
+    def __init__(self, server: Server, servers: Servers, offer: Any, declaration: Declaration, handling: Handling):
+        self._server, self._servers, self._offer = server, servers, offer
+        self._declaration, self._handling = declaration, handling
+        self._call: _Call | None = None
+        # Each loss of the connection is logged once, and so are a server that never answers and a refused token.
+        self._logged: set[str] = set()
+
+    def run(self, stop: threading.Event) -> None:
+        """Serves until `stop` is set and the node has ended the call. Raises a permanent refusal."""
+        while not stop.is_set():
+            access = self._servers.access()
+            try:
+                self._serve(access)
+            except (grpc.RpcError, EvenerError) as failed:
+                error = self._server.error(failed) if isinstance(failed, grpc.RpcError) else failed
+                remaining = self._declaration.resolve(self._server, error)
+                if remaining is not None and not self._servers.has_replaced(access, remaining):
+                    self._report(remaining)
+                    stop.wait(RECONNECT_WAIT)
+
+    def check(self, *, is_stopping: bool) -> None:
+        """Ends the call: in order if it should stop, and at once if its node is silent."""
+        if (call := self._call) is None:
+            return
+        # A call with replaced credentials ends in order, so that their revocation fails no event.
+        credentials = self._servers.credentials
+        if is_stopping or (credentials is not None and credentials.current() != call.access):
+            call.stop()
+        call.check_silence()
+
+    def _report(self, error: Exception) -> None:
+        """Logs why the connection has failed, or raises the error if another attempt cannot succeed."""
+        state, credentials = "is not connected to %s, and tries again", self._servers.credentials
+        if isinstance(error, EvenerError) and not error.is_temporary:
+            has_token_file = self._server.is_tls and credentials is not None and credentials.has_token_file
+            if error.code == UNAUTHORIZED and has_token_file and self._declaration.has_existed:
+                state = "is refused by %s, and waits for a new token in its token file"
+            elif error.code not in HANDSHAKE_CODES or is_misconfigured(self._servers.all):
+                raise error from None
+        if state not in self._logged:
+            log.warning(f"%s {state}: %s", self._offer.processor, self._server.address, error)
+        self._logged.add(state)
+
+    def _serve(self, access: Access) -> None:
+        first = pb.WorkRequest(offer=self._offer)
+        first.offer.declaration = self._declaration.encoded()
+        self._call = call = _Call(self._servers.channels.method(self._server, access, "Work"), first, access)
+        stream = Stream(call.requests.put, self._offer.processor, self._server.address)
+        try:
+            for response in call.responses:
+                self._server.was_reached = self._declaration.has_existed = True
+                self._logged.clear()
+                kind = response.WhichOneof("response")
+                call.heard(is_heartbeat=kind is None)
+                if kind == "accepted":
+                    self._accept(stream, response.accepted, first.offer)
+                else:
+                    self._dispatch(stream, kind, response)
+        except grpc.RpcError as failed:
+            if call.is_silent:
+                raise self._server.unanswered(f"it was silent for {SILENCE_MAX} s", was_sent=True) from failed
+            raise
+        finally:
+            # The connection is opened again at once, however long a handler takes.
+            self._call = None
+            self._handling.cancel(stream, None, f"the connection to {self._server.address} is lost")
+            call.close()
+
+    def _accept(self, stream: Stream, accepted: Any, offer: Any) -> None:
+        for field, what in (("hooks", "run replay hooks"), ("checkpoint", "keep checkpoints in a worker's database")):
+            if getattr(offer, field) and not getattr(accepted, field):
+                raise RuntimeError(f"the node at {self._server.address} is too old to {what}; upgrade it")
+        stream.processor, stream.has_deadlines = accepted.processor or offer.processor, accepted.deadlines
+        stream.has_timers = accepted.timers
+        self._declaration.accepted(accepted, was_sent=bool(offer.declaration))
+
+    def _dispatch(self, stream: Stream, kind: str | None, response: Any) -> None:
+        match kind:
+            case "delivery":
+                self._handling.deliver(stream, response.delivery)
+            case "hook":
+                self._handling.run_hook(stream, response.hook)
+            case "claim":
+                self._handling.claim(stream, response.claim)
+            case "name":
+                self._handling.name_sequences(stream, response.name)
+            case "cancel":
+                self._handling.cancel(stream, response.cancel.delivery, response.cancel.reason)
+            case None:
+                stream.send(pb.WorkRequest())
+
+
+class _Call:
+    """One call. Its node's silence is counted in checks, not in time: a blocked process receives nothing."""
+
+    def __init__(self, method: Any, first: Any, access: Access):
+        self.requests: queue.SimpleQueue[Any] = queue.SimpleQueue()
+        self.requests.put(first)
+        self.responses, self.access = method(iter(self.requests.get, None)), access
+        self._is_stopping = self._has_heartbeats = self.is_silent = False
+        self._checks, self._expects_message = 0, True
+
+    def heard(self, *, is_heartbeat: bool) -> None:
+        # A node of an earlier version sends no heartbeats, and may be silent for any time after its first message.
+        self._has_heartbeats |= is_heartbeat
+        self._checks, self._expects_message = 0, self._has_heartbeats
+
+    def check_silence(self) -> None:
+        self._checks += 1
+        if self._expects_message and self._checks * CHECK_INTERVAL > SILENCE_MAX:
+            self.is_silent = True
+            self.responses.cancel()
+
+    def stop(self) -> None:
+        # Even a call that is still being opened is not cancelled: the node may have sent events already.
+        if not self._is_stopping:
+            self._is_stopping = True
+            self.requests.put(pb.WorkRequest(stop=pb.Stop()))
+
+    def close(self) -> None:
+        self.requests.put(None)
+        self.responses.cancel()

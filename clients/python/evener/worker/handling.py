@@ -1,0 +1,296 @@
+"""Calling the program's functions for a node, and answering it."""
+
+from __future__ import annotations
+
+import json
+import logging
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from ..calls import timer_change
+from ..checkpoint.checkpoints import Checkpoints, OutcomeUnknown
+from ..error import EvenerError, too_old
+from ..event import Event
+from ..lease import Lease
+from ..once import warn_once
+from ..runtime import Runtime
+from ..v1 import evener_pb2 as pb
+from ..work import (
+    EMITS_WITH_DATABASE,
+    Batch,
+    Cancelled,
+    Delivery,
+    Invocation,
+    Process,
+    Reset,
+    Retry,
+    SetAside,
+    Skip,
+    Unavailable,
+)
+from . import cause
+from .program import Part, Program
+from .state import Load, load_state
+
+log = logging.getLogger("evener")
+
+#: The largest answer that is sent, in bytes. A node of an earlier version would end the stream at a larger request.
+ANSWER_BYTES_MAX = (4 << 20) - 16
+#: How long a delivery waits for a cancelled handler of its sequence, in seconds.
+CANCELLED_WAIT = 1.0
+#: The interval at which it checks that, in seconds.
+POLL_INTERVAL = 0.01
+RETRY_AFTER_MS_MAX = (1 << 32) - 1
+
+
+@dataclass(eq=False)
+class Stream:
+    """One call of `Work`."""
+
+    send: Callable[[Any], None]
+    #: The name of the processor in the tables of checkpoints.
+    processor: str
+    #: The address of the node.
+    address: str
+    has_deadlines: bool = False
+    has_timers: bool = False
+
+
+@dataclass(eq=False)
+class _Task:
+    """A delivery or a hook without an answer."""
+
+    stream: Stream
+    number: int
+    #: What the log calls it.
+    name: str
+    lease: Lease
+    segment: int
+    is_hook: bool = False
+    #: The hashes of its sequences. A hook has none, and a node of an earlier version sends none.
+    sequences: frozenset[int] = frozenset()
+    component: str = ""
+    has_ended: bool = False
+
+    def follows(self, other: _Task) -> bool:
+        """Returns whether it must wait for an earlier task."""
+        if self.sequences and other.sequences:
+            return self.component == other.component and not self.sequences.isdisjoint(other.sequences)
+        return other.lease.reason is not None and (self.is_hook or self.segment == other.segment)
+
+
+class Handling:
+    """The tasks of a worker, from all its connections."""
+
+    def __init__(self, program: Program, runtime: Runtime, load: Load, checkpoints: Checkpoints | None):
+        self._program, self._runtime, self._load, self._checkpoints = program, runtime, load, checkpoints
+        self._lock = threading.Lock()
+        self._tasks: list[_Task] = []
+
+    def deliver(self, stream: Stream, delivery: Any) -> None:
+        """Starts the handler of an event or a batch."""
+        number, position = delivery.delivery, delivery.event.position
+
+        def extend(deadline_ms: int) -> None:
+            stream.send(pb.WorkRequest(extend=pb.Extend(delivery=number, deadline_ms=deadline_ms)))
+
+        name = f"the handler of the {'batch' if delivery.following else 'event'} at position {position}"
+        lease = Lease(delivery.deadline_ms, extend if stream.has_deadlines else None)
+        task = _Task(stream, number, name, lease, delivery.segment)
+        task.sequences, task.component = frozenset(delivery.sequence), delivery.component
+        self._start(task, partial(self._handle, task, delivery))
+
+    def run_hook(self, stream: Stream, hook: Any) -> None:
+        """Starts a hook of a replay."""
+        name = "the hook after_replay" if hook.after else "the hook before_replay"
+        task = _Task(stream, hook.number, name, Lease(), hook.segment, is_hook=True)
+        function = self._program.after_replay if hook.after else self._program.before_replay
+
+        async def run() -> None:
+            reset = Reset(getattr(hook, "from"), hook.generation, hook.epoch, _context(hook))
+            await self._invoke(task, function, reset, hook)
+
+        self._start(task, run)
+
+    def claim(self, stream: Stream, claim: Any) -> None:
+        """Starts to read or change the tables of checkpoints."""
+
+        async def run() -> None:
+            assert self._checkpoints is not None, "a node asks only a worker that has offered a checkpoint"
+            for tables in await self._checkpoints.claim(stream.processor, claim):
+                stream.send(pb.WorkRequest(tables=tables))
+
+        self._runtime.spawn(run)
+
+    def name_sequences(self, stream: Stream, asked: Any) -> None:
+        """Starts to name the sequences of events."""
+
+        async def run() -> None:
+            try:
+                part = self._program.part(asked.component)
+                names = pb.SequenceNames(names=[await self._sequence_of(part, stored) for stored in asked.events])
+            except BaseException as error:
+                log.exception("the function %s failed to name the sequence of an event", asked.function)
+                names = pb.SequenceNames(error=cause.with_trace(error))
+            names.number = asked.number
+            stream.send(pb.WorkRequest(names=names))
+
+        self._runtime.spawn(run)
+
+    def cancel(self, stream: Stream, number: int | None, reason: str) -> None:
+        """Cancels one task of a stream, or all."""
+        with self._lock:
+            tasks = [task for task in self._tasks if task.stream is stream and number in (None, task.number)]
+        for task in tasks:
+            task.lease.cancel(reason)
+
+    def check_deadlines(self) -> None:
+        """Cancels the tasks that are overdue, even if their node does not."""
+        with self._lock:
+            tasks = list(self._tasks)
+        for task in tasks:
+            task.lease.is_cancelled()
+
+    def _start(self, task: _Task, run: Callable[[], Awaitable[Delivery | None]]) -> None:
+        with self._lock:
+            earlier = [other for other in self._tasks if task.follows(other)]
+            self._tasks.append(task)
+        self._runtime.spawn(partial(self._answer, task, earlier, run))
+
+    async def _answer(self, task: _Task, earlier: list[_Task], run: Callable[[], Awaitable[Delivery | None]]) -> None:
+        answer = pb.Answer(verdict=pb.Answer.VERDICT_RETRY, cause="the handler failed")
+        try:
+            await self._wait_for(task, earlier)
+            answer = _handled(task.stream, await run())
+        # Even after `sys.exit` in a handler the node waits for an answer.
+        except BaseException as error:
+            answer = _failed(task, error)
+            if self._runtime.is_async and isinstance(error, (KeyboardInterrupt, SystemExit)):
+                raise
+        finally:
+            # The answer may bring the next event of the sequence at once.
+            with self._lock:
+                self._tasks.remove(task)
+            task.has_ended, answer.delivery = True, task.number
+            task.stream.send(pb.WorkRequest(answer=answer))
+
+    async def _wait_for(self, task: _Task, earlier: list[_Task]) -> None:
+        limit: float | None = None
+        while (earlier := [other for other in earlier if not other.has_ended]) and not task.lease.is_cancelled():
+            stuck = next((other for other in earlier if other.lease.is_cancelled()), None)
+            if stuck is not None and task.stream.has_deadlines:
+                limit = limit or time.monotonic() + task.lease.patience(CANCELLED_WAIT)
+                if time.monotonic() >= limit:
+                    raise Unavailable(f"{stuck.name} was cancelled, but still runs in this worker", after=None)
+            await self._runtime.sleep(POLL_INTERVAL)
+        if task.lease.is_cancelled():
+            raise Unavailable(f"cancelled before the handler began: {task.lease.reason}", after=None)
+
+    async def _handle(self, task: _Task, delivery: Any) -> Delivery | None:
+        """Calls the handler, and returns its argument if it could emit."""
+        part, stored = self._program.part(delivery.component), [delivery.event, *delivery.following]
+        # A replayed event would meet the state that followed it.
+        if part.aggregate is not None and delivery.replaying:
+            return None
+        try:
+            events = [Event._of(event, part.classes) for event in stored if part.takes(event.event.type)]
+        except EvenerError as undecodable:
+            raise SetAside(str(undecodable)) from None
+        fence = delivery.segment, delivery.mask, delivery.epoch, delivery.lent
+        rest = *fence, delivery.attempt, delivery.replaying, _context(delivery)
+        if part.batch is not None or not events:
+            await self._invoke(task, part.handler if events else None, Batch(events, *rest), delivery)
+            return None
+        if part.aggregate is None:
+            single = Delivery(events[0], *rest)
+        else:
+            state = await load_state(self._load, part.aggregate, delivery, task.lease, task.stream.address)
+            single = Process(events[0], *rest, state=state, stream=delivery.own_stream)
+        await self._invoke(task, part.handler, single, delivery)
+        return single
+
+    async def _invoke(
+        self, task: _Task, function: Callable[[Any], Any] | None, argument: Invocation, message: Any
+    ) -> None:
+        """Calls a function, in a transaction if the message has something to save."""
+        lease = task.lease
+
+        def report() -> None:
+            log.warning("%s is cancelled: %s", task.name, lease.reason)
+
+        async def call(transaction: Any) -> None:
+            vars(argument).update(_lease=lease, transaction=transaction)
+            if function is not None:
+                with lease.on_cancel(report):
+                    await self._runtime.call(function, argument)
+            # A handler that is cancelled may return without having done its work.
+            if lease.is_cancelled():
+                raise Cancelled(lease.reason)
+            if transaction is not None and isinstance(argument, Delivery) and (argument.emitted or argument.timers):
+                raise SetAside(EMITS_WITH_DATABASE)
+
+        if self._checkpoints is not None and message.HasField("save"):
+            await self._checkpoints.transact(task.stream.processor, message.save, lease, call)
+        else:
+            await call(None)
+
+    async def _sequence_of(self, part: Part, stored: Any) -> str:
+        assert part.function is not None, "a node asks only for a function that was offered"
+        if not part.takes(stored.event.type):
+            return ""
+        try:
+            event = Event._of(stored, part.classes)
+        except EvenerError:
+            # Its delivery sets it aside. An error here would stall all sequences.
+            return ""
+        name = await self._runtime.call(part.function, event)
+        return "" if name is None else cause.cut(str(name))
+
+
+def _context(message: Any) -> Any:
+    return json.loads(message.context) if message.HasField("context") else None
+
+
+def _handled(stream: Stream, delivery: Delivery | None) -> Any:
+    answer = pb.Answer(verdict=pb.Answer.VERDICT_HANDLED)
+    if delivery is None or not (delivery.emitted or delivery.timers):
+        return answer
+    answer.emit.extend(Event.of(event)._message() for event in delivery.emitted)
+    if delivery.timers:
+        if not stream.has_timers:
+            why = f"the handler sets or cancels a timer, but {too_old(stream.address, 'timers')}"
+            warn_once(("timers", stream.address), why)
+            raise Unavailable(why)
+        answer.verdict = pb.Answer.VERDICT_HANDLED_WITH_TIMERS
+        answer.timers.extend(map(timer_change, delivery.timers))
+    # The number of the delivery is still to be added.
+    if (size := answer.ByteSize() + 11) > ANSWER_BYTES_MAX:
+        why = f"the handler emitted {size} bytes of events, which is more than a node accepts"
+        log.error("%s; its event is retried", why)
+        raise Retry(why)
+    return answer
+
+
+def _failed(task: _Task, error: BaseException) -> Any:
+    verdicts = pb.Answer
+    if isinstance(error, OutcomeUnknown):
+        verdict = verdicts.VERDICT_UNKNOWN
+    elif isinstance(error, Unavailable):
+        verdict = verdicts.VERDICT_UNABLE
+    elif task.lease.reason is not None:
+        return pb.Answer(verdict=verdicts.VERDICT_RETRY, cause=cause.cut(f"cancelled: {task.lease.reason}"))
+    elif isinstance(error, Retry):
+        verdict = verdicts.VERDICT_RETRY
+    elif isinstance(error, (SetAside, Skip)) and not task.is_hook:
+        verdict = verdicts.VERDICT_SET_ASIDE if isinstance(error, SetAside) else verdicts.VERDICT_SKIP
+    else:
+        log.error("%s failed, and is retried", task.name, exc_info=error)
+        return pb.Answer(verdict=verdicts.VERDICT_RETRY, cause=cause.with_trace(error))
+    answer = pb.Answer(verdict=verdicts.VERDICT_RETRY if task.is_hook else verdict, cause=cause.cut(str(error)))
+    if isinstance(error, (Retry, Unavailable)) and error.after is not None:
+        answer.retry_after_ms = round(min(error.after * 1000, RETRY_AFTER_MS_MAX))
+    return answer

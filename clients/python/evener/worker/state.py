@@ -1,0 +1,56 @@
+"""Loading the state of a process manager.
+
+A node delivers an event only once everything is stored that was emitted for the earlier ones of its sequence. So the
+state is read for each delivery, as any aggregate, and nothing is cached.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import grpc
+
+from ..aggregates import Loaded
+from ..basis import Basis
+from ..error import EvenerError, too_old
+from ..lease import Lease
+from ..once import warn_once
+from ..runtime import resolved
+from ..work import Cancelled, Retry, Unavailable
+
+#: How long a load waits for a node, in seconds. An election is faster.
+NODE_WAIT = 10.0
+#: The codes of an undecodable or unreadable event. They concern one sequence, so its segment must not wait.
+SEQUENCE_CODES = ("EV0209", "EV0408", "EV0411")
+
+#: The method of a client that reads an aggregate.
+Load = Callable[[Basis], Loaded[Any] | Awaitable[Loaded[Any]]]
+
+
+async def load_state(load: Load, aggregate: type, delivery: Any, lease: Lease, address: str) -> Any:
+    """Returns the state of a delivery's sequence, or raises the verdict on the delivery."""
+    if not delivery.own_stream:
+        why = f"the handler has an `aggregate`, but {too_old(address, 'process managers')}"
+        warn_once(("process managers", address), why)
+        raise Unavailable(why)
+    failed = f"failed to load the state in the stream {delivery.own_stream}"
+    # If no node answers, the verdict must arrive before the deadline, or else the event would lose an attempt.
+    timeout = max(lease.patience(NODE_WAIT), 0.001)
+    try:
+        basis = Basis(aggregate, delivery.own_stream, (), (), None, "fail", delivery.own_context, timeout)
+        loaded = await resolved(load(basis))
+    except (EvenerError, grpc.RpcError) as error:
+        code = error.code if isinstance(error, EvenerError) else None
+        if code == "EV0111":
+            raise Retry(f"{failed}: it has an erased event (EV0111)") from None
+        if code in SEQUENCE_CODES:
+            raise Retry(f"{failed}: {error}") from None
+        warn_once(("state", address, code), f"{failed}: {error}")
+        raise Unavailable(f"{failed}: {error}") from None
+    except Exception as error:
+        # The aggregate's own code has failed, so the cause needs its frames.
+        raise RuntimeError(failed).with_traceback(error.__traceback__) from error
+    if lease.is_cancelled():
+        raise Cancelled(lease.reason)
+    return loaded.state

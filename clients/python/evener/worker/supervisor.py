@@ -1,0 +1,186 @@
+"""A worker as a whole: it starts its connections, watches them, and ends in order."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import secrets
+import socket
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from contextlib import suppress
+from functools import partial
+
+from ..checkpoint.checkpoints import Checkpoints
+from ..checkpoint.database import Database, driver_of
+from ..runtime import Runtime, is_in_job
+from ..servers import Servers
+from ..v1 import evener_pb2 as pb
+from . import signals
+from .connection import CHECK_INTERVAL, Connection
+from .declaration import Declaration
+from .handling import POLL_INTERVAL, Handling
+from .program import Program
+from .state import Load
+
+log = logging.getLogger("evener")
+
+#: How long a worker stops in silence, in seconds.
+STOP_LOG_AFTER = 5.0
+
+
+class Worker:
+    """Handles the events of a processor on all servers, until `stop` is set and everything is answered.
+
+    If a server refuses it permanently, for example because there is no such processor, `stop` is set, and the error is
+    raised.
+    """
+
+    def __init__(
+        self,
+        servers: Servers,
+        declaration: Declaration,
+        program: Program,
+        runtime: Runtime,
+        load: Load,
+        database: Database | None,
+        name: str | None,
+        credits: int,
+        concurrency: int,
+        stop: threading.Event | None = None,
+    ):
+        if min(credits, concurrency) < 1:
+            raise ValueError(f"`credits` is {credits} and `concurrency` is {concurrency}: both must be at least 1")
+        if program.has_managers and database is not None:
+            raise TypeError(
+                "a processor cannot have both an `aggregate` and a `database`, because the log and the database do not "
+                "commit together; use a processor for each"
+            )
+        parts = program.parts.values()
+        offer = pb.Offer(
+            processor=declaration.name,
+            credits=credits,
+            concurrency=concurrency,
+            checkpoint=database is not None,
+            hooks=program.has_hooks,
+            own_streams=program.has_managers,
+            batches={part.name: part.batch for part in parts if part.batch is not None},
+            functions={part.name: part.function_name for part in parts if part.function is not None},
+            worker=name or os.environ.get("EVENER_WORKER") or f"{socket.gethostname()}:{os.getpid()}",
+            # The module `random` may have the same seed in all workers.
+            instance=1 + secrets.randbelow((1 << 32) - 1),
+            heartbeats=True,
+            cancels=True,
+        )
+        self._runtime, self._stop = runtime, stop or threading.Event()
+        self._checkpoints = None if database is None else Checkpoints(driver_of(database, runtime), runtime)
+        self._handling = Handling(program, runtime, load, self._checkpoints)
+        self._connections = [Connection(server, servers, offer, declaration, self._handling) for server in servers.all]
+
+    def run(self, running: Running) -> None:
+        """Works, and blocks this thread meanwhile."""
+        with signals.listening() as listener:
+            ended = running.start(partial(self._supervise, listener), self._stop)
+            try:
+                # A handler of the program may raise it.
+                with suppress(KeyboardInterrupt):
+                    _wait(ended)
+            finally:
+                self._stop.set()
+                _wait(ended)
+        ended.result()
+
+    async def run_async(self, running: Running) -> None:
+        """Works until its task is cancelled, or a signal arrives."""
+        with signals.listening() as listener:
+            ended = asyncio.wrap_future(running.start(partial(self._supervise, listener), self._stop))
+            try:
+                while not ended.done():
+                    await asyncio.wait([ended], timeout=CHECK_INTERVAL)
+            finally:
+                self._stop.set()
+                await ended
+
+    def _supervise(self, listener: signals.Listener) -> None:
+        connections = [_in_thread(partial(connection.run, self._stop)) for connection in self._connections]
+        stopping_checks = 0
+        while not all(connection.done() for connection in connections):
+            # After an error the other connections end, too.
+            if listener.is_signalled or any(connection.done() for connection in connections):
+                self._stop.set()
+            is_stopping = self._stop.is_set()
+            for connection in self._connections:
+                connection.check(is_stopping=is_stopping)
+            self._check_deadlines()
+            if is_stopping:
+                stopping_checks += 1
+                if stopping_checks == int(STOP_LOG_AFTER / CHECK_INTERVAL):
+                    log.warning("the worker is stopping, and waits for its handlers; a second signal ends the process")
+                wait(connections, CHECK_INTERVAL)
+            else:
+                self._stop.wait(CHECK_INTERVAL)
+        self._stop.set()
+        self._wait_for_jobs()
+        if self._checkpoints is not None:
+            self._runtime.spawn(self._checkpoints.close)
+            self._wait_for_jobs()
+        self._runtime.close()
+        for ended in connections:
+            ended.result()
+
+    def _check_deadlines(self) -> None:
+        self._handling.check_deadlines()
+        if self._checkpoints is not None:
+            self._checkpoints.check_deadlines()
+
+    def _wait_for_jobs(self) -> None:
+        while not self._runtime.is_idle():
+            self._check_deadlines()
+            time.sleep(POLL_INTERVAL)
+
+
+class Running:
+    """The workers of a client. If its channels were closed before they end, their answers would be lost."""
+
+    def __init__(self) -> None:
+        self._stops: dict[Future[None], threading.Event] = {}
+
+    def start(self, supervise: Callable[[], None], stop: threading.Event) -> Future[None]:
+        """Starts a worker, and returns its end."""
+        ended = _in_thread(supervise)
+        self._stops[ended] = stop
+        ended.add_done_callback(self._stops.pop)
+        return ended
+
+    def stop(self) -> bool:
+        """Stops all workers. Returns whether to wait for any, which a handler cannot do."""
+        stops = list(self._stops.values())
+        for stop in stops:
+            stop.set()
+        return bool(stops) and not is_in_job.get()
+
+
+def _wait(ended: Future[None]) -> None:
+    # Python runs signal handlers in the main thread, which does not wake if another thread has received the signal.
+    while not ended.done():
+        wait([ended], CHECK_INTERVAL)
+
+
+def _in_thread(function: Callable[[], None]) -> Future[None]:
+    """Calls a function in a thread that does not keep the process alive."""
+    ended: Future[None] = Future()
+    ended.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            function()
+        except BaseException as error:
+            ended.set_exception(error)
+        else:
+            ended.set_result(None)
+
+    threading.Thread(target=run, name="evener-worker", daemon=True).start()
+    return ended

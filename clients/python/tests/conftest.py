@@ -1,0 +1,24 @@
+import os
+from collections.abc import Iterator
+from uuid import uuid4
+
+import psycopg
+import pytest
+
+pytest_plugins = ["pytester"]
+
+
+@pytest.fixture(params=["sync", "asyncio"])
+def kind(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
+@pytest.fixture
+def postgres() -> Iterator[str]:
+    """The URL of EVENER_TEST_POSTGRES, with a new schema as its search_path."""
+    url, schema = os.environ.get("EVENER_TEST_POSTGRES"), f"test_{uuid4().hex}"
+    assert url, "set EVENER_TEST_POSTGRES to the URL of a PostgreSQL database"
+    with psycopg.connect(url, autocommit=True) as connection:
+        connection.execute(f"CREATE SCHEMA {schema}")
+        yield f"{url}{'&' if '?' in url else '?'}options=-csearch_path%3D{schema}"
+        connection.execute(f"DROP SCHEMA {schema} CASCADE")

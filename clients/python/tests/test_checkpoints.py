@@ -1,0 +1,280 @@
+"""Exactly-once projections, on each driver."""
+
+import asyncio
+import sqlite3
+import threading
+from contextlib import asynccontextmanager, closing, suppress
+
+import asyncpg
+import psycopg
+import psycopg_pool
+import pytest
+from support import QUICK, Working, causes, resolved, until
+
+from evener import CHECKPOINT_TABLES, Event, Sqlite
+from evener.checkpoint import checkpoints, driver, tables
+from evener.checkpoint.search_path import first_schema
+
+#: Each pool has one connection, so that a leak or a hanging handler would stop everything.
+ONE = {"min_size": 1, "max_size": 1}
+DRIVERS = {
+    "psycopg": "sync",
+    "psycopg-pool": "sync",
+    "psycopg-async": "asyncio",
+    "psycopg-async-pool": "asyncio",
+    "asyncpg": "asyncio",
+    "sqlite3": "sync",
+    "aiosqlite": "asyncio",
+}
+
+
+def drivers(*names):
+    return pytest.mark.parametrize("database", names or DRIVERS, indirect=True)
+
+
+class Database:
+    """A database with the table `steps`."""
+
+    def __init__(self, name, address, node):
+        self.driver, self.address, self.is_sqlite, self._node = name, address, "sqlite" in name, node
+        self.query("CREATE TABLE steps (position BIGINT)")
+
+    def query(self, sql):
+        if self.is_sqlite:
+            connection = sqlite3.connect(self.address, isolation_level=None)
+        else:
+            connection = psycopg.connect(self.address, autocommit=True)
+        with closing(connection):
+            cursor = connection.execute(sql)
+            return [row[0] for row in cursor.fetchall()] if cursor.description else None
+
+    def steps(self):
+        return self.query("SELECT position FROM steps ORDER BY position")
+
+    def working(self, handler, **options):
+        return Working(DRIVERS[self.driver], self._node.url, handler, pool=self._pool(), **options)
+
+    @asynccontextmanager
+    async def _pool(self):
+        # Programs choose their own kinds of rows.
+        dicts = {"kwargs": {"row_factory": psycopg.rows.dict_row}}
+        if self.is_sqlite:
+            yield Sqlite(self.address, setup=lambda it: setattr(it, "row_factory", lambda *_: {}))
+        elif self.driver == "psycopg-pool":
+            with psycopg_pool.ConnectionPool(self.address, **ONE, **dicts) as pool:
+                yield pool
+        elif self.driver == "psycopg-async-pool":
+            async with psycopg_pool.AsyncConnectionPool(self.address, **ONE, **dicts) as pool:
+                yield pool
+        elif self.driver == "asyncpg":
+            # asyncpg does not read the `host` in the query of a URL as libpq does.
+            given = psycopg.conninfo.conninfo_to_dict(self.address)
+            address = {name: given.get(name) for name in ("host", "port", "user", "password")}
+            settings = {"database": given.get("dbname"), "server_settings": {"options": given["options"]}}
+            async with asyncpg.create_pool(**address, **settings, **ONE) as pool:
+                yield pool
+        else:
+            yield self.address
+
+
+@pytest.fixture
+def database(request, evener_node, tmp_path):
+    address = str(tmp_path / "steps.db") if "sqlite" in request.param else request.getfixturevalue("postgres")
+    return Database(request.param, address, evener_node)
+
+
+async def execute(call, sql):
+    await resolved(call.transaction.execute(sql))
+
+
+async def insert(delivery):
+    await execute(delivery, f"INSERT INTO steps VALUES ({delivery.event.position})")
+
+
+@drivers()
+def test_each_event_takes_effect_once_through_letters_a_split_and_a_replay(database, evener_client, monkeypatch):
+    # Records then take several statements and messages.
+    monkeypatch.setattr(tables, "RECORDS_MAX", 2)
+    monkeypatch.setattr(checkpoints, "RECORDS_MAX", 2)
+    is_broken, admin = True, evener_client.admin
+
+    async def handle(batch):
+        await execute(batch, "INSERT INTO steps VALUES " + ", ".join(f"({it.position})" for it in batch.events))
+        if is_broken and any(event.subject == "s1" for event in batch.events):
+            raise ValueError("broken")
+
+    async def clear(reset):
+        await execute(reset, f"DELETE FROM steps WHERE position >= {reset.start}")
+
+    evener_client.append([Event("t", subject=f"s{n % 4}") for n in range(20)])
+    with database.working(handle, batch=4, before_replay=clear, create={"segments": 1, "retry": {"attempts": 1}}):
+        evener_client.caught_up("p")
+        admin.processor_split("p", segment=0)
+        evener_client.append([Event("t", subject=f"s{n % 4}") for n in range(20, 40)])
+        evener_client.caught_up("p")
+        assert database.steps() == [n for n in range(40) if n % 4 != 1]
+        is_broken = False
+        admin.dead_letter_retry("p", sequence="s1")
+        until(lambda: not causes(evener_client))
+        assert database.steps() == list(range(40))
+        database.query("INSERT INTO steps VALUES (99)")
+        admin.processor_reset("p", to={"position": 10})
+        until(lambda: (admin.processor_show("p").get("replay") or {}).get("phase") == "ended")
+        assert database.steps() == list(range(40))
+
+
+@drivers()
+def test_a_hanging_handler_loses_its_transaction_and_blocks_no_other(database, evener_client):
+    release = threading.Event()
+
+    async def handle(delivery):
+        await insert(delivery)
+        if delivery.event.subject == "hangs" and not release.is_set():
+            while not release.is_set():
+                await asyncio.sleep(0.01)
+            with suppress(Exception):
+                await insert(delivery)
+
+    evener_client.append([Event("t", subject="hangs"), Event("t", subject="other")])
+    with database.working(handle, create={**QUICK, "deadline": "500ms"}):
+        try:
+            assert until(database.steps) == [1]
+        finally:
+            release.set()
+        until(lambda: len(database.steps()) > 1)
+    assert database.steps() == [0, 1]
+
+
+@drivers("psycopg-pool", "psycopg-async-pool", "asyncpg")
+def test_a_running_statement_is_cancelled_and_a_lost_connection_replaced(database, evener_client):
+    faults = ["SELECT pg_sleep(60)", "SELECT pg_terminate_backend(pg_backend_pid())"]
+
+    async def handle(delivery):
+        await execute(delivery, "LOCK steps")
+        await insert(delivery)
+        if faults:
+            await execute(delivery, faults.pop(0))
+
+    evener_client.append(Event("t", subject="s"))
+    with database.working(handle, create={**QUICK, "deadline": "500ms"}):
+        until(lambda: not faults and database.steps())
+    assert database.steps() == [0]
+
+
+@drivers("psycopg-pool", "psycopg-async", "asyncpg", "sqlite3", "aiosqlite")
+def test_a_handler_cannot_commit_or_emit_unnoticed(database, evener_client):
+    async def handle(delivery):
+        await insert(delivery)
+        match delivery.event.subject:
+            case "method":
+                await resolved(delivery.transaction.commit())
+            case "statement":
+                await execute(delivery, "ROLLBACK")
+                await execute(delivery, "BEGIN")
+            case "emits":
+                delivery.emit(Event("out"))
+            case "appends":
+                delivery.emitted.append(Event("out"))
+            case "nests" if hasattr(delivery.transaction, "transaction") and DRIVERS[database.driver] == "asyncio":
+                async with delivery.transaction.transaction():
+                    pass
+
+    evener_client.append([Event("t", subject=it) for it in ("nests", "method", "statement", "emits", "appends")])
+    with database.working(handle, create={"segments": 1, "retry": {"attempts": 1}}):
+        evener_client.caught_up("p")
+    found = causes(evener_client)
+    assert (database.steps(), evener_client.head(), len(found)) == ([0], 5, 4)
+    assert "has ended its transaction" in found["statement"] and "commit" in found["method"]
+    assert "cannot emit" in found["emits"] and "cannot emit" in found["appends"]
+
+
+@drivers("psycopg", "sqlite3")
+def test_a_fenced_transaction_is_undone_without_an_attempt(database, evener_client):
+    attempts = []
+
+    async def handle(delivery):
+        await insert(delivery)
+        attempts.append(delivery.attempt)
+        if len(attempts) == 1:
+            await execute(delivery, "UPDATE evener_checkpoints SET epoch = epoch + 1")
+
+    evener_client.append(Event("t", subject="s"))
+    with database.working(handle):
+        evener_client.caught_up("p")
+    assert (database.steps(), attempts) == ([0], [1, 1])
+
+
+@drivers("psycopg-pool", "asyncpg")
+def test_a_save_without_an_answer_is_given_up_without_an_attempt(database, evener_client, monkeypatch):
+    monkeypatch.setitem(vars(driver.POSTGRES), "statement_timeout", 0.5)
+    attempts = []
+
+    async def handle(delivery):
+        await insert(delivery)
+        attempts.append(delivery.attempt)
+        if len(attempts) == 1:
+            # It makes the save wait, and is undone with its transaction.
+            slow = "CREATE RULE slow AS ON UPDATE TO evener_checkpoints DO ALSO SELECT pg_sleep(60)"
+            await execute(delivery, slow)
+
+    evener_client.append(Event("t", subject="s"))
+    with database.working(handle):
+        assert until(database.steps) == [0]
+    assert attempts == [1, 1]
+
+
+@drivers("psycopg", "asyncpg")
+def test_a_commit_that_fails_is_not_taken_for_success(database, evener_client):
+    database.query("ALTER TABLE steps ADD UNIQUE (position) DEFERRABLE INITIALLY DEFERRED")
+
+    async def handle(delivery):
+        for _ in range(2 if delivery.attempt == 1 else 1):
+            await insert(delivery)
+
+    evener_client.append(Event("t", subject="s"))
+    with database.working(handle):
+        assert until(database.steps) == [0]
+
+
+@drivers("psycopg", "sqlite3")
+def test_tables_of_a_later_version_are_not_used(database, evener_client, caplog):
+    database.query(CHECKPOINT_TABLES[0])
+    database.query("INSERT INTO evener_checkpoints VALUES ('evener/version', 0, 0, 0, 2, '')")
+    evener_client.append(Event("t", subject="s"))
+    with database.working(insert):
+        until(lambda: "have version 2" in caplog.text)
+        assert database.steps() == []
+        database.query("DELETE FROM evener_checkpoints")
+        assert until(database.steps) == [0], "the missing table is created"
+
+
+@drivers("sqlite3")
+def test_a_missing_database_uses_no_attempt(database, evener_client, tmp_path, caplog):
+    attempts, database.address = [], str(tmp_path / "later" / "steps.db")
+    evener_client.append(Event("t", subject="s"))
+    with database.working(lambda delivery: attempts.append(delivery.attempt)):
+        until(lambda: "unable to open database file" in caplog.text)
+        (tmp_path / "later").mkdir()
+        assert until(lambda: attempts) == [1]
+
+
+@drivers("psycopg")
+def test_each_schema_and_each_version_has_its_own_progress(database, evener_client, caplog):
+    evener_client.append(Event("t", subject="s"))
+    with database.working(insert):
+        until(database.steps)
+    [first] = database.query("SELECT current_schema()")
+    database.query(f"CREATE SCHEMA {first}_2")
+    database.address = database.address.replace(first, f"{first}_2,{first}")
+    with database.working(insert, create={"version": 2, "segments": 1}):
+        until(lambda: database.steps() == [0, 0])
+    assert database.query(f"SELECT processor FROM {first}_2.evener_checkpoints") == ["p@2"]
+    assert "which is separate from" in caplog.text
+    database.query(f"DROP SCHEMA {first}_2 CASCADE")
+
+
+def test_a_path_is_read_as_postgres_reads_it():
+    assert first_schema('"$user", public', "shop", "public") == ("public", False)
+    assert first_schema('"$user", public', "shop", "shop") == ("shop", True)
+    assert first_schema("pg_catalog, Missing , public", "shop", "public") == ("missing", False)
+    assert first_schema('"A, ""b""", public', "shop", "public") == ('A, "b"', False)

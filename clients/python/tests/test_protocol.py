@@ -1,0 +1,194 @@
+"""The rules for orders of messages that a real node does not produce on demand."""
+
+import queue
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import pytest
+from support import TIMEOUT, Working, until
+
+from evener import Event, Timer, aggregate
+from evener.v1 import evener_pb2 as pb
+from evener.v1.evener_pb2_grpc import (
+    EventsServicer,
+    ProcessingServicer,
+    add_EventsServicer_to_server,
+    add_ProcessingServicer_to_server,
+)
+
+VERDICTS = pb.Answer
+
+
+class Scripted(ProcessingServicer, EventsServicer):
+    """A node that sends what a test gives it. `None` breaks the call."""
+
+    def __init__(self):
+        self.accepted, self.pages = pb.Accepted(deadlines=True), []
+        self.offers, self.kinds, self.answers, self.responses = [], [], queue.SimpleQueue(), queue.SimpleQueue()
+
+    def Work(self, requests, context):
+        def receive():
+            try:
+                for request in requests:
+                    self.kinds.append(request.WhichOneof("request"))
+                    if request.HasField("answer"):
+                        self.answers.put(request.answer)
+                    elif request.HasField("stop"):
+                        self.responses.put("end")
+            except grpc.RpcError:
+                pass
+
+        self.offers.append(next(requests).offer)
+        threading.Thread(target=receive, daemon=True).start()
+        yield pb.WorkResponse(accepted=self.accepted)
+        while isinstance(response := self.responses.get(), pb.WorkResponse):
+            yield response
+        if response is None:
+            context.abort(grpc.StatusCode.UNAVAILABLE, "broken")
+
+    def Read(self, request, context):
+        if not self.pages:
+            context.abort(grpc.StatusCode.UNAVAILABLE, "no leader")
+        yield from self.pages
+
+    def deliver(self, number, sequence, segment=0, **fields):
+        event = pb.StoredEvent(position=number, event=pb.Event(id="1", source="/s", type="t"))
+        timed = {"deadline_ms": 60_000, "sequence": [sequence]} if self.accepted.deadlines else {}
+        delivery = pb.Delivery(delivery=number, segment=segment, event=event, **timed | fields)
+        self.responses.put(pb.WorkResponse(delivery=delivery))
+
+    def cancel(self, number):
+        self.responses.put(pb.WorkResponse(cancel=pb.Cancel(delivery=number, reason="moved")))
+
+    def answer(self):
+        answer = self.answers.get(timeout=TIMEOUT)
+        return answer.delivery, answer.verdict
+
+
+class Unlisted(Working):
+    def listed(self):
+        return True
+
+
+@pytest.fixture
+def node():
+    scripted, server = Scripted(), grpc.server(ThreadPoolExecutor(4))
+    add_ProcessingServicer_to_server(scripted, server)
+    add_EventsServicer_to_server(scripted, server)
+    scripted.url = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+    server.start()
+    yield scripted
+    scripted.responses.put(None)
+    server.stop(0)
+
+
+class Stuck:
+    """A handler that is stuck in the event at position 1 until it is released."""
+
+    def __init__(self):
+        self.calls, self.release = [], threading.Event()
+
+    def __call__(self, delivery):
+        self.calls.append(delivery)
+        if delivery.event.position == 1:
+            self.release.wait(TIMEOUT)
+
+
+def test_a_sequence_waits_for_its_handler_from_a_lost_connection(node):
+    stuck = Stuck()
+    with Unlisted("sync", node.url, stuck):
+        node.deliver(1, sequence=7)
+        until(lambda: stuck.calls)
+        node.responses.put(None)
+        node.deliver(2, sequence=7, segment=1)
+        node.deliver(3, sequence=8)
+        assert [node.answer(), node.answer()] == [(3, VERDICTS.VERDICT_HANDLED), (2, VERDICTS.VERDICT_UNABLE)]
+        node.deliver(4, sequence=7)
+        stuck.release.set()
+        assert node.answer() == (4, VERDICTS.VERDICT_HANDLED)
+    assert [(it.event.position, it.cancelled) for it in stuck.calls] == [(1, True), (3, False), (4, False)]
+    first, second = node.offers
+    assert first.declaration and not second.declaration and first.instance == second.instance != 0
+
+
+def test_a_cancelled_delivery_is_answered_only_when_its_handler_has_ended(node):
+    stuck = Stuck()
+    with Unlisted("sync", node.url, stuck):
+        node.deliver(1, sequence=7)
+        node.deliver(2, sequence=7)
+        node.cancel(2)
+        assert node.answer() == (2, VERDICTS.VERDICT_UNABLE)
+        until(lambda: stuck.calls)
+        node.cancel(1)
+        assert stuck.calls[0].wait_cancelled(TIMEOUT) and node.answers.empty()
+        stuck.release.set()
+        assert node.answer() == (1, VERDICTS.VERDICT_RETRY)
+    assert len(stuck.calls) == 1
+
+
+def test_an_older_node_gets_no_extension_and_no_oversized_answer(node, kind, caplog):
+    def handle(delivery):
+        delivery.extend(60)
+        assert delivery.remaining is None
+        delivery.emit(Event("big", "x" * 5_000_000))
+
+    node.accepted = pb.Accepted()
+    with Unlisted(kind, node.url, handle):
+        node.deliver(1, sequence=7)
+        assert "emitted 5000" in node.answers.get(timeout=TIMEOUT).cause
+    assert node.kinds == ["answer", "stop"]
+    assert sum("too old to check" in message for message in caplog.messages) == 1
+
+
+def test_an_older_node_gets_neither_timers_nor_the_events_beside_them(node, kind):
+    with Unlisted(kind, node.url, lambda delivery: delivery.emit(Event("out"), Timer.cancel("k"))):
+        node.deliver(1, sequence=7)
+        answer = node.answers.get(timeout=TIMEOUT)
+    assert answer.verdict == VERDICTS.VERDICT_UNABLE and not answer.timers and not answer.emit
+    assert "too old to have timers" in answer.cause and "upgrade" in answer.cause
+
+
+def test_timers_count_towards_the_size_of_an_answer(node):
+    node.accepted.timers = True
+    with Unlisted("sync", node.url, lambda delivery: delivery.emit(Timer.after("k", 1, Event("big", "x" * 5_000_000)))):
+        node.deliver(1, sequence=7)
+        assert node.answer() == (1, VERDICTS.VERDICT_RETRY)
+
+
+@aggregate()
+class Stateless:
+    def evolve(self, _):
+        pass
+
+
+def test_a_manager_waits_for_the_upgrade_of_an_older_node(node, kind):
+    calls = []
+    with Unlisted(kind, node.url, calls.append, aggregate=Stateless):
+        node.deliver(1, sequence=7)
+        answer = node.answers.get(timeout=TIMEOUT)
+    assert node.offers[0].own_streams and answer.verdict == VERDICTS.VERDICT_UNABLE and not calls
+    assert "too old to have process managers" in answer.cause and "upgrade" in answer.cause
+
+
+def test_a_state_that_no_node_serves_is_reported_before_the_deadline(node, kind):
+    calls = []
+    with Unlisted(kind, node.url, calls.append, aggregate=Stateless):
+        node.deliver(1, sequence=7, own_stream="p/a", own_context="default", deadline_ms=2000)
+        answer = node.answers.get(timeout=2)
+    assert (answer.verdict, answer.retry_after_ms, calls) == (VERDICTS.VERDICT_UNABLE, 1000, [])
+    assert "failed to load the state in the stream p/a" in answer.cause
+
+
+def test_a_manager_is_not_called_if_its_load_ends_after_the_deadline(node, kind):
+    @aggregate()
+    class Slow(Stateless):
+        def __init__(self):
+            time.sleep(0.3)
+
+    calls, node.pages = [], [pb.ReadResponse(marker=0)]
+    with Unlisted(kind, node.url, calls.append, aggregate=Slow):
+        node.deliver(1, sequence=7, own_stream="p/a", own_context="default", deadline_ms=250)
+        assert node.answer()[1] != VERDICTS.VERDICT_HANDLED
+    assert not calls

@@ -1,0 +1,228 @@
+/** Aggregates: values that are derived from events, and on which decisions are based. */
+
+import { isDeepStrictEqual } from "node:util";
+
+import type { Appended, Client } from "./client.js";
+import { type Criteria, items } from "./criteria.js";
+import { type Basis, decide, type Decided } from "./decide.js";
+import type { NewEvent, StoredEvent, Untyped } from "./event.js";
+import { type Parse, parseExactly, stringify } from "./json.js";
+import { handlerOf, type Manager } from "./manager.js";
+import { refuseUnknown, warnOnce } from "./options.js";
+import type { Snapshot } from "./reading.js";
+import type { Timer } from "./timer.js";
+import type { EventHandler } from "./work.js";
+
+/** The default number of events between snapshots: less than one page of a read. */
+const SNAPSHOT_EVENTS = 100;
+/** How long a call waits for its snapshot to be saved, in milliseconds. The next call tries again. */
+const SNAPSHOT_TIMEOUT = 2000;
+const BASIS_OPTIONS = ["stream", "types", "tags", "criteria", "context", "erased"];
+
+/** How a state is derived from events. */
+export interface Aggregate<State, Stored = StoredEvent> {
+  /** Returns the state before the first event. */
+  initial: () => State;
+  /** Returns the state after an event. It may change and return the state that it gets. */
+  evolve: (state: State, event: Stored) => State;
+  /** Lets a long stream be read from its newest snapshot. Aggregates by tags have none. */
+  snapshots?: Snapshots<State>;
+}
+
+export interface Snapshots<State> {
+  /** Includes a version, such as `account.v1`. Change it when the state or `evolve` changes. */
+  name: string;
+  /** A snapshot is saved once this many events were read after the last one: by default 100. */
+  every?: number;
+  /** Convert a state that is not plain JSON, such as one with a `Set`. If `decode` throws, all events are read. */
+  encode?: (state: State) => unknown;
+  decode?: (data: Untyped) => State;
+}
+
+/** The state of an aggregate, and what an append needs to be conditional on it. */
+export interface Loaded<State> {
+  state: State;
+  /** For `expect`: the revision of the stream's last event; null if it has none, or if the basis is not a stream. */
+  revision: number | null;
+  /** For `unless`. */
+  marker: number;
+  /** How many events were read: those after the snapshot, if there is one. */
+  events: number;
+}
+
+/** The calls for an aggregate. */
+export interface Aggregates<State, New = NewEvent, On = Basis> {
+  load(basis: Omit<On, "attempts">): Promise<Loaded<State>>;
+  /** As `Client.decide`, with the state instead of the events. The function must not change the state. */
+  decide(basis: On, decision: (state: State) => Decided<New>): Promise<Appended>;
+}
+
+/** The call that makes an aggregate the state of a process manager. */
+export interface Managers<State, Recorded = NewEvent, Known = StoredEvent> {
+  /**
+   * Returns a handler that has this state for each sequence, and is not called for replayed events. Within a typed
+   * client's `work`, it has the event types of that call; elsewhere, those of the aggregate's client.
+   */
+  manager<Stored = Known, New = Recorded | Timer<Recorded>>(
+    manager: Manager<State, Recorded, Stored, New>,
+  ): EventHandler<Stored, New, never>;
+}
+
+/** A client and its settings. */
+interface Owner {
+  client: Client;
+  parse: Parse;
+  isStrict: boolean;
+}
+
+export function aggregateOn<State>(
+  owner: Owner,
+  aggregate: Aggregate<State>,
+): Aggregates<State, NewEvent | Timer> & Managers<State> {
+  const { initial, evolve, snapshots } = aggregate;
+  if (typeof initial !== "function" || typeof evolve !== "function") {
+    throw new TypeError("an aggregate needs the functions `initial` and `evolve`");
+  }
+  refuseUnknown("a field of an aggregate", aggregate, ["initial", "evolve", "snapshots"]);
+  if (snapshots && typeof snapshots.name !== "string") throw new TypeError("`snapshots` needs a `name`");
+  refuseUnknown("a field of `snapshots`", snapshots ?? {}, ["name", "every", "encode", "decode"]);
+  return {
+    async load(basis) {
+      refuseUnknown("an option of load", basis, BASIS_OPTIONS);
+      const fold = new Fold(owner, aggregate, basis);
+      const loaded = await fold.update();
+      await fold.saveSnapshot();
+      return loaded;
+    },
+    async decide(basis, decision) {
+      refuseUnknown("an option of decide", basis, [...BASIS_OPTIONS, "attempts"]);
+      return decide(new Fold(owner, aggregate, basis), decision);
+    },
+    manager(manager) {
+      const foldOf = (basis: Basis, signal: AbortSignal) => new Fold(owner, aggregate, basis, signal);
+      // The types of the events are checked at compile time only.
+      return handlerOf(manager as never, foldOf) as never;
+    },
+  };
+}
+
+/** An aggregate, as far as its events are read. */
+export class Fold<State> {
+  readonly criteria: Criteria[];
+  /** The tags of the criteria that no event has had so far. */
+  readonly unseenTags: Set<string>;
+  readonly loaded: Loaded<State>;
+  /** Whether `evolve` has failed at an event, as opposed to the read. */
+  hasEvolveFailed = false;
+  private readonly snapshots?: Snapshots<State>;
+  private history?: string;
+  /** The position of the last event, unless it is erased: a snapshot at an erased event is refused. */
+  private last?: number;
+  private unsaved = 0;
+
+  constructor(
+    readonly owner: Owner,
+    private readonly aggregate: Aggregate<State>,
+    readonly basis: Basis,
+    private readonly signal?: AbortSignal,
+  ) {
+    for (const item of basis.criteria ?? []) refuseUnknown("a field of `criteria`", item, ["types", "tags"]);
+    this.criteria = items(basis);
+    if ((basis.stream === undefined) === (this.criteria.length === 0)) {
+      throw new TypeError("a decision needs either `stream`, or `types`, `tags` or `criteria`");
+    }
+    this.unseenTags = new Set(this.criteria.flatMap(({ tags = [] }) => tags));
+    this.snapshots = basis.stream === undefined ? undefined : aggregate.snapshots;
+    this.loaded = { state: aggregate.initial(), revision: null, marker: 0, events: 0 };
+  }
+
+  /** Reads the events that were appended since the last call. */
+  async update(): Promise<Loaded<State>> {
+    if (!(await this.read(this.loaded.marker === 0 ? this.snapshots?.name : undefined))) await this.read();
+    return { ...this.loaded };
+  }
+
+  /** Applies the next event. */
+  apply(event: StoredEvent): void {
+    const { loaded, basis } = this;
+    if (basis.stream !== undefined) loaded.revision = event.revision ?? null;
+    this.last = event.erased ? undefined : event.position;
+    for (const tag of event.tags ?? []) this.unseenTags.delete(tag);
+    if (event.erased && basis.erased === "skip") return;
+    loaded.state = this.evolved(event);
+    loaded.events++;
+    this.unsaved++;
+  }
+
+  /** Saves a snapshot if one is due. It takes the state before it returns, and never fails. */
+  async saveSnapshot(): Promise<void> {
+    const { snapshots, last: position, basis, owner } = this;
+    if (!snapshots || position === undefined || this.unsaved < Math.max(snapshots.every ?? SNAPSHOT_EVENTS, 1)) return;
+    const { name, encode = (state) => state, decode = (data) => data } = snapshots;
+    this.unsaved = 0;
+    try {
+      const text = stringify(encode(this.loaded.state));
+      if (!isEqual(decode(owner.parse(text)), this.loaded.state)) {
+        const hint = "give them `encode` and `decode`";
+        return warnOnce(`the snapshots ${name} are not saved: JSON would change the state; ${hint}`);
+      }
+      const options = { position, context: basis.context, timeout: SNAPSHOT_TIMEOUT };
+      await owner.client.saveSnapshot(basis.stream!, name, parseExactly(text), options);
+    } catch (error) {
+      console.warn(`failed to save the snapshot ${name} of ${basis.stream}: ${error}`);
+    }
+  }
+
+  /** Reads from the marker on, or from the newest snapshot with this name. Returns false if that cannot be decoded. */
+  private async read(snapshot?: string): Promise<boolean> {
+    const { basis, criteria, loaded, history, signal } = this;
+    const { stream, context } = basis;
+    // The revision of a stream counts erased events, too.
+    const erased = basis.erased === "skip" ? "stubs" : basis.erased;
+    const from = loaded.marker;
+    const reading = this.owner.client.read({ stream, criteria, context, erased, snapshot, history, from, signal });
+    let isFirst = true;
+    for await (const event of reading) {
+      if (isFirst && !this.restore(reading.snapshot)) return false;
+      isFirst = false;
+      this.apply(event);
+    }
+    if (isFirst && !this.restore(reading.snapshot)) return false;
+    loaded.marker = reading.marker ?? 0;
+    this.history = reading.history;
+    return true;
+  }
+
+  private restore(snapshot?: Snapshot): boolean {
+    if (!snapshot) return true;
+    const { decode = (data) => data } = this.snapshots!;
+    try {
+      Object.assign(this.loaded, { state: decode(snapshot.data), revision: snapshot.revision });
+      return true;
+    } catch (error) {
+      const which = `the snapshot ${snapshot.name} of ${this.basis.stream}`;
+      console.warn(`${which} cannot be decoded; reading all events: ${error}`);
+      return false;
+    }
+  }
+
+  private evolved(event: StoredEvent): State {
+    const { loaded, aggregate } = this;
+    try {
+      const state = aggregate.evolve(loaded.state, event);
+      if (state !== undefined || aggregate.initial() === undefined) return state;
+      throw new TypeError(`\`evolve\` returned nothing for the event ${event.type} at position ${event.position}`);
+    } catch (error) {
+      this.hasEvolveFailed = true;
+      throw error;
+    }
+  }
+}
+
+/** Compares two states, in which a property that is undefined counts as absent. */
+function isEqual(left: Untyped, right: Untyped): boolean {
+  const isPlain = (value: unknown) => Array.isArray(value) || value?.constructor === Object;
+  if (!isPlain(left) || !isPlain(right)) return left === right || isDeepStrictEqual(left, right);
+  const keys = Object.keys({ ...left, ...right });
+  return Array.isArray(left) === Array.isArray(right) && keys.every((key) => isEqual(left[key], right[key]));
+}

@@ -1,0 +1,116 @@
+/** Exactly-once projections: the effects of a handler are committed together with the progress of its segment. */
+
+import { setTimeout as sleep } from "node:timers/promises";
+
+import type * as pb from "../messages.js";
+import { TimedOut, within } from "../waiting.js";
+import { causeOf } from "../worker/cause.js";
+import type { Task } from "../worker/task.js";
+import { SetAside, Unable, UnknownOutcome } from "../worker/verdict.js";
+import { type Database, type Driver, SAVEPOINT, type Transaction } from "./database.js";
+import { Postgres } from "./postgres.js";
+import { Sqlite } from "./sqlite.js";
+import { chunks, Tables } from "./tables.js";
+
+/** How long a delivery waits for the database, and how long between its attempts, in milliseconds. */
+const [DATABASE_WAIT, DATABASE_RETRY] = [10_000, 250];
+/** How long a claim waits for a connection, in milliseconds. The node repeats a claim that fails. */
+const CLAIM_WAIT = 2000;
+/** The most records of a message, which has less than a megabyte then. */
+const RECORDS_MAX = 50_000;
+
+export class Checkpoints {
+  private readonly driver: Driver;
+
+  constructor(database: Database) {
+    this.driver = driverOf(database);
+  }
+
+  /** Calls a handler in a transaction, and commits that with the progress. Returns only after the handler has ended. */
+  async transact<Result>(
+    task: Task,
+    processor: string,
+    save: pb.CheckpointSave,
+    handler: (transaction: unknown) => Promise<Result>,
+  ): Promise<Result> {
+    const transaction = await this.begin(task);
+    const handling = transaction.lend(handler);
+    try {
+      const result = await within(handling, Infinity, task.signal).catch(async (error) => {
+        if (task.signal.aborted) transaction.abandon(handling);
+        await handling.catch(() => {});
+        throw error;
+      });
+      await this.save(transaction, processor, save);
+      task.throwIfCancelled();
+      await transaction.commit().catch((error) => Promise.reject(new UnknownOutcome(causeOf(error))));
+      return result;
+    } finally {
+      await transaction.rollBack();
+    }
+  }
+
+  /** Returns the tables, or changes them if they still have the digest. The answer may have several parts. */
+  async claim(processor: string, claim: pb.ClaimCheckpoint): Promise<pb.CheckpointTables[]> {
+    const { number, segment = 0, mask = 0, changes } = claim;
+    const transaction = await this.driver.beginClaim(processor, CLAIM_WAIT);
+    try {
+      const tables = new Tables(this.driver, transaction, processor);
+      const { rows, records, digest } = await tables.read(segment, mask);
+      const isCurrent = changes !== undefined && (changes.digest ?? 0) === digest;
+      if (isCurrent) await tables.change(changes);
+      await transaction.commit();
+      if (isCurrent) return [{ number, changed: true }];
+      const [last, ...others] = chunks(records, RECORDS_MAX);
+      return [...others.map((records) => ({ number, records, more: true })), { number, rows, records: last, digest }];
+    } finally {
+      await transaction.rollBack();
+    }
+  }
+
+  close(): void {
+    this.driver.close();
+  }
+
+  /** Begins a transaction. Most databases restart or fail over within the time for which this tries. */
+  private async begin(task: Task): Promise<Transaction> {
+    const end = performance.now() + task.patience(DATABASE_WAIT);
+    for (;;) {
+      try {
+        return await this.driver.begin(end - performance.now(), task.signal);
+      } catch (error) {
+        if (task.signal.aborted || performance.now() + DATABASE_RETRY > end) throw new Unable(causeOf(error));
+      }
+      await sleep(DATABASE_RETRY);
+    }
+  }
+
+  private async save(transaction: Transaction, processor: string, save: pb.CheckpointSave): Promise<void> {
+    try {
+      await transaction.query(`RELEASE ${SAVEPOINT}`);
+      if (await new Tables(this.driver, transaction, processor).save(save)) return;
+    } catch (error) {
+      // Each retry would commit the handler's writes once more.
+      if (this.driver.lacksSavepoint(error)) throw new SetAside(ENDED);
+      if (error instanceof TimedOut) throw new Unable(causeOf(error));
+      throw new Error(`the checkpoint database failed to save: ${causeOf(error)}`, { cause: error });
+    }
+    throw new Unable("another node has claimed the segment");
+  }
+}
+
+const ENDED =
+  "the handler has committed or rolled back its transaction, so its writes may be stored without the progress; " +
+  "use savepoints instead";
+
+function driverOf(database: Database): Driver {
+  if (typeof database === "function") return new Sqlite(database);
+  if (typeof database === "object" && database !== null) {
+    if ("totalCount" in database && "connect" in database) return new Postgres(database);
+    if ("prepare" in database && "exec" in database) return new Sqlite(database);
+  }
+  throw new TypeError(
+    "`database` must be a Pool of pg (not a Client), a connection of better-sqlite3 or node:sqlite, " +
+      "or a function that opens such a connection",
+  );
+}

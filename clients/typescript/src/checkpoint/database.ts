@@ -1,0 +1,58 @@
+/** The databases of exactly-once projections. Their types are structural, so the package needs none of the drivers. */
+
+/** A `Pool` of the package `pg`. */
+export interface PostgresPool {
+  readonly totalCount: number;
+  connect(): Promise<unknown>;
+  query(...args: never[]): unknown;
+}
+
+/** A `Database` of the package `better-sqlite3`, or a `DatabaseSync` of `node:sqlite`. */
+export interface SqliteConnection {
+  exec(sql: string): unknown;
+  prepare(sql: string): unknown;
+  close(): unknown;
+}
+
+/** A pool, a connection, or a function that opens a connection, which the worker then owns. */
+export type Database = PostgresPool | SqliteConnection | (() => SqliteConnection);
+
+/** What a handler writes with: an object with the `query` of `pg`, or the SQLite connection. */
+export type TransactionOf<Db> = Db extends PostgresPool
+  ? Pick<Db, "query">
+  : Db extends () => infer Connection
+    ? Connection
+    : Db;
+
+/** What differs between the databases. */
+export interface Driver {
+  /** The clauses that lock rows for a claim, and against one. */
+  readonly forUpdate: string;
+  readonly forKeyShare: string;
+  /** Begins a handler's transaction, with the savepoint `SAVEPOINT`. Waits for a connection as `within` does. */
+  begin(wait: number, signal: AbortSignal): Promise<Transaction>;
+  /** Begins the transaction of a claim, in which the tables exist and no other claim of the processor runs. */
+  beginClaim(processor: string, wait: number): Promise<Transaction>;
+  /** Returns whether an error says that there is no such savepoint. */
+  lacksSavepoint(error: unknown): boolean;
+  close(): void;
+}
+
+/** An open transaction. It ends with one of its last three methods, and `rollBack` may follow any of them. */
+export interface Transaction {
+  /** Calls a handler with what it writes with. */
+  lend<Result>(handler: (transaction: unknown) => Promise<Result>): Promise<Result>;
+  /** Runs a statement with parameters such as `$1`. `count` is the number of rows that it returns or changes. */
+  query(sql: string, values?: Value[]): Promise<{ rows: Row[]; count: number }>;
+  commit(): Promise<void>;
+  /** Never fails. */
+  rollBack(): Promise<void>;
+  /** Releases the locks while the handler still runs, and makes its further writes fail. */
+  abandon(handler: Promise<unknown>): void;
+}
+
+export type Value = string | number;
+export type Row = Record<string, unknown>;
+
+/** It exists for as long as the transaction does, which shows whether a handler has ended that. */
+export const SAVEPOINT = "SAVEPOINT evener_handler";

@@ -1,0 +1,173 @@
+/** Transactions on a pool of the package `pg`. */
+
+import type { EventEmitter } from "node:events";
+
+import { Semaphore, TimedOut, within } from "../waiting.js";
+import { causeOf } from "../worker/cause.js";
+import { type Driver, type PostgresPool, type Row, SAVEPOINT, type Transaction, type Value } from "./database.js";
+import { ensureTables } from "./search-path.js";
+
+/** How long each of the client's own statements may take, in milliseconds. Those of handlers have the deadline. */
+const STATEMENT_WAIT = 30_000;
+/** Without the timeout, the locks of a frozen worker would block the others. */
+const BEGIN = `BEGIN; SELECT set_config('idle_in_transaction_session_timeout', '10s', true)
+  WHERE current_setting('idle_in_transaction_session_timeout') = '0'; ${SAVEPOINT}`;
+/** Each statement sees what was committed before it, and none queues for long behind a frozen worker. */
+const BEGIN_CLAIM = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '1s';
+  SET LOCAL idle_in_transaction_session_timeout = '5s'`;
+const LOCK_CLAIMS = "SELECT pg_advisory_xact_lock(hashtextextended('evener/' || $1, 0))";
+/** The codes of "no active transaction" and "no such savepoint". */
+const NO_SAVEPOINT = ["25P01", "3B001"];
+
+interface Pool extends EventEmitter {
+  options?: { max?: number };
+  connect(): Promise<Connection>;
+}
+
+interface Connection extends EventEmitter {
+  query(...args: unknown[]): Promise<{ rows: Row[]; rowCount: number | null }>;
+  release(destroy?: boolean): void;
+}
+
+/** The handlers of all workers of a pool leave one connection for claims, and for queries beside a transaction. */
+const permits = new WeakMap<Pool, Semaphore>();
+
+export class Postgres implements Driver {
+  readonly forUpdate = " FOR UPDATE";
+  /** It waits for claims, and not for transactions that move `next`. */
+  readonly forKeyShare = " FOR KEY SHARE";
+  private readonly pool: Pool;
+  private readonly permits: Semaphore;
+
+  constructor(pool: PostgresPool) {
+    this.pool = pool as unknown as Pool;
+    this.permits = permits.get(this.pool) ?? new Semaphore(Math.max((this.pool.options?.max ?? 10) - 1, 1));
+    permits.set(this.pool, this.permits);
+    // Without a listener, a restart of the database would end the process.
+    if (this.pool.listenerCount("error") === 0) this.pool.on("error", logIdleError);
+  }
+
+  async begin(wait: number, signal: AbortSignal): Promise<Transaction> {
+    const end = performance.now() + wait;
+    await this.permits.acquire(wait, signal).catch(noConnection);
+    const connection = await this.connect(end - performance.now(), signal).catch((error) => {
+      this.permits.release();
+      throw error;
+    });
+    const transaction = new PostgresTransaction(connection, () => this.permits.release());
+    // A connection may neither answer nor close after a failover. A healthy one needs a moment even after a long wait.
+    const left = Math.max(end - performance.now(), wait / 2);
+    return transaction.open(() => within(transaction.query(BEGIN), left, signal));
+  }
+
+  async beginClaim(processor: string, wait: number): Promise<Transaction> {
+    const transaction = new PostgresTransaction(await this.connect(wait));
+    return transaction.open(async () => {
+      await transaction.query(BEGIN_CLAIM);
+      await transaction.query(LOCK_CLAIMS, [processor]);
+      await ensureTables(transaction);
+    });
+  }
+
+  lacksSavepoint(error: unknown): boolean {
+    return NO_SAVEPOINT.includes((error as { code?: string }).code ?? "");
+  }
+
+  /** The pool belongs to the program. */
+  close(): void {}
+
+  private connect(wait: number, signal?: AbortSignal): Promise<Connection> {
+    const connecting = this.pool.connect();
+    return within(connecting, wait, signal).catch((error) => {
+      connecting.then((late) => late.release()).catch(() => {});
+      return noConnection(error);
+    });
+  }
+}
+
+class PostgresTransaction implements Transaction {
+  private isReleased = false;
+  /** Why the connection has ended. Later statements only say that it has. */
+  private failure?: Error;
+
+  constructor(
+    private readonly connection: Connection,
+    private readonly released?: () => void,
+  ) {
+    connection.on("error", this.fail);
+  }
+
+  /** Runs the first statements, and closes the connection if they fail. */
+  async open(begin: () => Promise<unknown>): Promise<this> {
+    try {
+      await begin();
+      return this;
+    } catch (error) {
+      this.abandon();
+      throw error;
+    }
+  }
+
+  /** The handler does not get the connection itself: after it has ended, that may be in another transaction. */
+  async lend<Result>(handler: (transaction: unknown) => Promise<Result>): Promise<Result> {
+    let isLent = true;
+    const query = (...args: unknown[]) => {
+      if (!isLent || this.isReleased) return Promise.reject(new Error("the transaction of this handler has ended"));
+      return this.failure ? Promise.reject(this.failure) : this.connection.query(...args);
+    };
+    try {
+      return await handler({ query });
+    } finally {
+      isLent = false;
+    }
+  }
+
+  async query(sql: string, values?: Value[]) {
+    if (this.failure) throw this.failure;
+    try {
+      const { rows, rowCount } = await within(this.connection.query(sql, values), STATEMENT_WAIT);
+      return { rows, count: rowCount ?? 0 };
+    } catch (error) {
+      if (error instanceof TimedOut) this.abandon();
+      throw error;
+    }
+  }
+
+  async commit(): Promise<void> {
+    await this.query("COMMIT");
+    this.release(false);
+  }
+
+  async rollBack(): Promise<void> {
+    if (this.isReleased) return;
+    await this.query("ROLLBACK").then(
+      () => this.release(false),
+      () => this.abandon(),
+    );
+  }
+
+  /** Closing the connection undoes the transaction. */
+  abandon(): void {
+    this.release(true);
+  }
+
+  private release(destroy: boolean): void {
+    if (this.isReleased) return;
+    this.isReleased = true;
+    this.connection.release(destroy);
+    if (!destroy) this.connection.off("error", this.fail);
+    this.released?.();
+  }
+
+  private readonly fail = (error: Error): void => {
+    this.failure ??= error;
+  };
+}
+
+function noConnection(error: unknown): never {
+  throw error instanceof TimedOut ? new Error(`the pool has no connection to give: ${error.message}`) : error;
+}
+
+function logIdleError(error: Error): void {
+  console.warn(`an idle connection to the checkpoint database was lost: ${causeOf(error)}`);
+}

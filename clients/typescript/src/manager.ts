@@ -1,0 +1,115 @@
+/**
+ * Process managers: handlers whose state is an aggregate of the events in their sequence's own stream.
+ *
+ * A node delivers an event only once everything is stored that was emitted for the earlier ones of its sequence. So
+ * each delivery loads the state as any aggregate is loaded, and nothing is cached.
+ */
+
+import type { Fold } from "./aggregate.js";
+import type { Basis } from "./decide.js";
+import { hasCode } from "./error.js";
+import { identified, message, type NewEvent, stored, type StoredEvent } from "./event.js";
+import type * as pb from "./messages.js";
+import { refuseUnknown } from "./options.js";
+import { isEvent, isTimer, type Timer } from "./timer.js";
+import { within } from "./waiting.js";
+import type { EventHandler } from "./work.js";
+import { causeOf, shown } from "./worker/cause.js";
+import { Unable, Unavailable } from "./worker/verdict.js";
+
+/** The wait before a state is read again, in milliseconds. */
+const READ_WAIT = 1000;
+
+/** The key under which the delivery of a manager has its own stream. */
+const OWN_STREAM = Symbol("own stream");
+const managers = new WeakSet<object>();
+
+/** The durable state of a sequence. What is recorded is stored together with the handler's progress, or not at all. */
+export interface Process<State, New = NewEvent> {
+  /** The aggregate of all that was recorded, including by this call. Only `record` may change it. */
+  readonly state: State;
+  /** The name of the stream, `PROCESSOR/SEQUENCE`, which also makes a unique key for a timer. */
+  readonly stream: string;
+  /** Applies events to the state, and emits them to the stream. */
+  readonly record: (...events: New[]) => void;
+}
+
+/** A handler that also receives the state of its event's sequence. */
+export type Manager<State, Recorded = NewEvent, Stored = StoredEvent, New = NewEvent | Timer> = (
+  delivery: Omit<Parameters<EventHandler<Stored, New>>[0], "transaction">,
+  process: Process<State, Recorded>,
+) => void | Promise<void>;
+
+type Handler = EventHandler<StoredEvent, NewEvent | Timer>;
+type Delivered = Parameters<Handler>[0] & { [OWN_STREAM]?: { stream?: string; context?: string } };
+
+/** Returns the handler that loads the state and calls a manager. */
+export function handlerOf<State>(
+  manager: Manager<State>,
+  foldOf: (basis: Basis, signal: AbortSignal) => Fold<State>,
+): Handler {
+  if (typeof manager !== "function") throw new TypeError(`a process manager must be a function, not ${shown(manager)}`);
+  const handler = async (delivery: Delivered) => {
+    const own = delivery[OWN_STREAM];
+    if (!own) throw new TypeError("a process manager was called by another function: pass it to `work` itself");
+    // Old events would meet the state that followed them.
+    if (delivery.replaying) return;
+    if (!own.stream) throw new Unable("the node is too old for process managers; upgrade it");
+    const fold = foldOf(own, delivery.signal);
+    await load(fold, delivery.signal);
+    delivery.emit = applying(fold, delivery);
+    await manager(delivery, processOf(fold, own.stream, delivery.emit));
+  };
+  managers.add(handler);
+  return handler;
+}
+
+export function isManager(handler: object): boolean {
+  return managers.has(handler);
+}
+
+/** Tells a manager's delivery which stream has its state. */
+export function setOwnStream(delivery: object, { ownStream: stream, ownContext: context }: pb.Delivery): void {
+  Object.defineProperty(delivery, OWN_STREAM, { value: { stream, context } });
+}
+
+async function load<State>(fold: Fold<State>, signal: AbortSignal): Promise<void> {
+  try {
+    await within(fold.update().then(() => fold.saveSnapshot()), Infinity, signal);
+  } catch (cause) {
+    signal.throwIfAborted();
+    const why = `failed to load the state in the stream ${fold.basis.stream}: ${causeOf(cause)}`;
+    // These concern only one sequence, so its segment must not wait.
+    const isOfSequence = ["EV0111", "EV0408", "EV0411"].some((code) => hasCode(cause, code));
+    if (fold.hasEvolveFailed || isOfSequence) throw new Error(why, { cause });
+    console.error(why);
+    throw new Unavailable(READ_WAIT, why);
+  }
+}
+
+/** Returns an `emit` that also applies the events of the own stream, in the form in which the next load reads them. */
+function applying<State>(fold: Fold<State>, { emit, event: { recordedMs } }: Delivered): Delivered["emit"] {
+  return (...items) => {
+    for (const own of items.filter(isEvent).filter(({ subject }) => subject === fold.basis.stream)) {
+      const event = { tags: [], ...message(identified(own), refuseUnknown) };
+      const revision = (fold.loaded.revision ?? -1) + 1;
+      fold.apply(stored({ event, revision, recordedMs } as pb.StoredEvent, fold.owner.parse));
+    }
+    emit(...items);
+  };
+}
+
+function processOf<State>(fold: Fold<State>, stream: string, emit: Delivered["emit"]): Process<State> {
+  // The node chooses the source. It is part of the id, which must be the same in every language.
+  const inStream = (event: NewEvent) => {
+    if (!isTimer(event) && (event.subject ?? stream) === stream) return { source: "", ...event, subject: stream };
+    throw new TypeError(`\`record\` takes only events of the stream ${stream}: use \`emit\` for others and timers`);
+  };
+  return {
+    get state() {
+      return fold.loaded.state;
+    },
+    stream,
+    record: (...events) => emit(...events.map(inStream)),
+  };
+}

@@ -1,0 +1,56 @@
+/** Waiting with a limit. */
+
+/** The error of a wait that has reached its limit. */
+export class TimedOut extends Error {}
+
+/** Waits for a promise for at most so many milliseconds, and until the signal is aborted. */
+export function within<Value>(promise: Promise<Value>, wait: number, signal?: AbortSignal): Promise<Value> {
+  return new Promise((resolve, reject) => {
+    const fail = (error: unknown) => {
+      clear();
+      reject(error);
+    };
+    const abort = () => fail(signal?.reason);
+    const expire = () => fail(new TimedOut(`no answer within ${Math.round(wait)} ms`));
+    const timer = wait === Infinity ? undefined : setTimeout(expire, Math.max(wait, 1));
+    const clear = () => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", abort);
+    };
+    promise.then((value) => {
+      clear();
+      resolve(value);
+    }, fail);
+    if (signal?.aborted) abort();
+    else signal?.addEventListener("abort", abort);
+  });
+}
+
+/** Lets a limited number of holders proceed at a time, in the order of their arrival. */
+export class Semaphore {
+  private readonly waiting: (() => void)[] = [];
+
+  constructor(private free: number) {}
+
+  /** Waits as `within` does. An urgent caller goes to the front of the queue. */
+  async acquire(wait: number, signal?: AbortSignal, isUrgent = false): Promise<void> {
+    if (this.free > 0) return void this.free--;
+    let grant!: () => void;
+    const granted = new Promise<void>((resolve) => (grant = resolve));
+    this.waiting.splice(isUrgent ? 0 : this.waiting.length, 0, grant);
+    try {
+      await within(granted, wait, signal);
+    } catch (error) {
+      const place = this.waiting.indexOf(grant);
+      if (place < 0) this.release();
+      else this.waiting.splice(place, 1);
+      throw error;
+    }
+  }
+
+  release(): void {
+    const grant = this.waiting.shift();
+    if (grant) grant();
+    else this.free++;
+  }
+}

@@ -1,0 +1,171 @@
+/** A worker's connection to one server. */
+
+import { setTimeout as sleep } from "node:timers/promises";
+
+import type { ServiceError } from "@grpc/grpc-js";
+
+import type { Creation } from "../creation.js";
+import { converted, EvenerError, hasCode, isMisconfigured, isRepeatable, isReplaced, unanswered } from "../error.js";
+import type * as pb from "../messages.js";
+import { reachable, received, type Server } from "../proto.js";
+import type { Servers } from "../servers.js";
+import type { Program } from "./program.js";
+import { type Send, Task } from "./task.js";
+import { Unable, verdictOf } from "./verdict.js";
+
+/** Wait before a broken connection is opened again, in milliseconds. */
+const RECONNECT_WAIT = 1000;
+/** How long a node may be silent, in seconds. It sends a heartbeat every five. */
+const SILENCE_MAX = 15;
+
+/** What the connections of a worker share. */
+export interface Worker {
+  servers: Servers;
+  creation: Creation;
+  program: Program;
+  offer: pb.Offer;
+  stop: AbortSignal;
+}
+
+/** The error if a server lacks a feature that the program needs: connecting again will not help. */
+class Unsupported extends Error {}
+
+/** Serves a server, and connects again until the worker stops. Throws if it is refused permanently. */
+export async function stayConnected(server: Server, worker: Worker): Promise<void> {
+  const { servers, creation, offer, stop } = worker;
+  // Each loss of the connection is logged once, and so are a server that does not answer from the beginning, and a
+  // refused token.
+  const logged = new Set<string>();
+  while (!stop.aborted && !servers.isClosed) {
+    const access = server.tls?.current();
+    try {
+      await reachable(server);
+      if (!stop.aborted) await new Connection(server, worker).serve(() => logged.clear());
+    } catch (failed) {
+      const error = await creation.resolve(server, converted(failed as ServiceError, server));
+      if (!error || isReplaced(server, access, error)) continue;
+      const waitsForToken = hasCode(error, "EV0700") && server.tls?.hasTokenFile && creation.hasExisted;
+      const isFinal = error instanceof EvenerError && !isRepeatable(error) && !waitsForToken;
+      if (error instanceof Unsupported || isFinal || isMisconfigured(servers.all)) throw error;
+      const state = waitsForToken
+        ? `is refused by ${server.address}, and waits for a new token in its token file`
+        : `is not connected to ${server.address}, and tries again`;
+      if (!logged.has(state)) console.warn(`${offer.processor} ${state}: ${error.message}`);
+      logged.add(state);
+      await sleep(RECONNECT_WAIT, undefined, { signal: stop }).catch(() => {});
+    }
+  }
+}
+
+/** One call of `Work`. */
+class Connection {
+  private readonly call;
+  /** The unanswered deliveries and hooks, by their numbers. */
+  private readonly tasks = new Map<number, Task>();
+  /** The key of the processor's rows in the tables of checkpoints. */
+  private processor: string;
+  private isStopping = false;
+  private takesTimers = false;
+
+  constructor(
+    private readonly server: Server,
+    private readonly worker: Worker,
+  ) {
+    this.call = server.processing.work();
+    this.processor = worker.creation.offered;
+  }
+
+  /** Returns when the node has ended the call. After `Stop` it does so once it has all answers. */
+  async serve(onAccepted: () => void): Promise<void> {
+    const [{ server, call }, { offer, creation, stop }] = [this, this.worker];
+    const access = server.tls?.current();
+    this.send({ offer: { ...offer, declaration: creation.declaration } });
+    stop.addEventListener("abort", this.stop);
+    // Silence is measured in checks instead of time: while a handler blocks the event loop, nothing is received.
+    let [checksLeft, hasHeartbeats] = [SILENCE_MAX, false];
+    const watching = setInterval(() => {
+      // A stream with replaced credentials ends in order, so that their revocation fails no event.
+      if (server.tls?.current() !== access) this.stop();
+      if (--checksLeft === 0) call.cancel();
+    }, 1000);
+    try {
+      for await (const response of received(call)) {
+        if (response.accepted) onAccepted();
+        // A node of an earlier version sends no heartbeats, and may be silent for any time after its first message.
+        hasHeartbeats ||= Object.keys(response).length === 0;
+        checksLeft = hasHeartbeats ? SILENCE_MAX : Infinity;
+        this.receive(response);
+      }
+    } catch (failed) {
+      throw checksLeft > 0 ? failed : unanswered(server, `it was silent for ${SILENCE_MAX} s`, true);
+    } finally {
+      clearInterval(watching);
+      stop.removeEventListener("abort", this.stop);
+      call.end();
+      for (const task of this.tasks.values()) {
+        task.isLost = true;
+        task.cancel(`the connection to ${server.address} was lost`);
+      }
+    }
+  }
+
+  private receive({ accepted, delivery, hook, cancel, claim, name }: pb.WorkResponse): void {
+    const { processor, worker: { program } } = this;
+    if (accepted) {
+      this.accept(accepted);
+    } else if (delivery) {
+      const task = new Task(delivery.delivery ?? 0, this.send, delivery.deadlineMs);
+      this.start(task, program.handle(task, delivery, processor));
+    } else if (hook) {
+      const task = new Task(hook.number ?? 0, this.send);
+      this.start(task, program.runHook(task, hook, processor));
+    } else if (cancel) {
+      this.tasks.get(cancel.delivery ?? 0)?.cancel(cancel.reason || "the node has cancelled the delivery");
+    } else if (claim) {
+      program.track(program.claim(claim, processor).then((parts) => parts.forEach((tables) => this.send({ tables }))));
+    } else if (name) {
+      this.send({ names: program.nameSequences(name) });
+    } else {
+      this.send({});
+    }
+  }
+
+  private accept(accepted: pb.Accepted): void {
+    const { offer, creation } = this.worker;
+    const { address } = this.server;
+    const tooOld = (what: string) => new Unsupported(`the node at ${address} is too old ${what}; upgrade it`);
+    if (offer.hooks && !accepted.hooks) throw tooOld("to run replay hooks");
+    if (offer.checkpoint && !accepted.checkpoint) throw tooOld("for the option `database`");
+    this.processor = accepted.processor || this.processor;
+    this.takesTimers = Boolean(accepted.timers);
+    creation.accept(accepted);
+  }
+
+  private start(task: Task, answering: Promise<pb.Answer>): void {
+    this.tasks.set(task.number, task);
+    const answered = answering.then((answer) => {
+      this.tasks.delete(task.number);
+      task.end();
+      this.send({ answer: { ...this.supported(answer), delivery: task.number } });
+    });
+    this.worker.program.track(answered);
+  }
+
+  /** Replaces an answer with timers if the node lacks them: it would end the call at that verdict. */
+  private supported(answer: pb.Answer): pb.Answer {
+    if (this.takesTimers || !answer.timers?.length) return answer;
+    const unable = new Unable(`the node at ${this.server.address} is too old for timers; upgrade it`);
+    return verdictOf(unable, `an event of ${this.processor} is retried`);
+  }
+
+  private readonly stop = (): void => {
+    if (!this.isStopping) this.send({ stop: {} });
+    this.isStopping = true;
+  };
+
+  /** After a lost connection nobody waits for a message. */
+  private readonly send: Send = (request, sent) => {
+    if (this.call.writableEnded) sent?.();
+    else this.call.write(request, () => sent?.());
+  };
+}

@@ -1,0 +1,225 @@
+/** The functions of a program, and how each request of a node calls them. */
+
+import { setImmediate as nextTurn } from "node:timers/promises";
+
+import { Checkpoints } from "../checkpoint/checkpoints.js";
+import type { Database } from "../checkpoint/database.js";
+import { dataOf, type NewEvent, stored, type StoredEvent } from "../event.js";
+import type { Parse } from "../json.js";
+import { isManager, setOwnStream } from "../manager.js";
+import type * as pb from "../messages.js";
+import { refuseUnknown } from "../options.js";
+import type { Timer } from "../timer.js";
+import type { BatchHandler, EventHandler, Handlers, WorkerOptions } from "../work.js";
+import { causeOf, shown, wellFormed } from "./cause.js";
+import { Emission, type Emitted } from "./emission.js";
+import { Running } from "./running.js";
+import type { Task } from "./task.js";
+import { SetAside, UnknownOutcome, verdictOf } from "./verdict.js";
+
+const BATCH_EVENTS_MAX = 256;
+
+type Handler = EventHandler<StoredEvent, NewEvent | Timer> | BatchHandler;
+type AllHandlers = Handlers<StoredEvent, NewEvent | Timer>;
+
+export class Program {
+  /** The part of the offer that follows from the functions. */
+  readonly abilities: pb.Offer;
+  /** By component. The one for "" takes the events of all components. */
+  private readonly handlers: Map<string, Handler>;
+  private readonly checkpoints?: Checkpoints;
+  private readonly running = new Running();
+  private readonly unfinished = new Set<Promise<unknown>>();
+  /** Why the latest claim has failed. The node repeats it several times a second. */
+  private claimFailure?: string;
+
+  constructor(
+    handlers: AllHandlers,
+    private readonly options: WorkerOptions<Database>,
+    private readonly parse: Parse,
+  ) {
+    this.handlers = byComponent(handlers);
+    const batches = [...this.handlers].flatMap(([component, handler]) => {
+      return typeof handler === "function" ? [] : [[component, handler.size ?? BATCH_EVENTS_MAX] as const];
+    });
+    const functions = offeredFunctions(options);
+    const ownStreams = hasManager([...this.handlers.values()], options);
+    if (options.database !== undefined) this.checkpoints = new Checkpoints(options.database);
+    const [hooks, checkpoint] = [Boolean(options.beforeReplay ?? options.afterReplay), Boolean(this.checkpoints)];
+    this.abilities = { hooks, checkpoint, functions, ownStreams, batches: Object.fromEntries(batches) };
+  }
+
+  /** Handles an event or a batch, and returns the answer. */
+  async handle(task: Task, message: pb.Delivery, processor: string): Promise<pb.Answer> {
+    const { segment = 0, component, sequence, following, event } = message;
+    const scope = { segment, component, sequences: sequence.length > 0 ? new Set(sequence) : undefined };
+    try {
+      // After a pause of this process, the delivery's `Cancel` may have arrived with it.
+      await nextTurn();
+      const call = (transaction: unknown) => this.callHandler(task, message, transaction);
+      const emitted = await this.running.run(task, scope, () => this.transact(task, processor, message.save, call));
+      return { verdict: emitted?.timers.length ? "VERDICT_HANDLED_WITH_TIMERS" : "VERDICT_HANDLED", ...emitted };
+    } catch (error) {
+      const what = `the ${following.length > 0 ? "batch" : "event"} at position ${event?.position ?? 0}`;
+      const retried = `${what} is retried`;
+      const reason = error instanceof UnknownOutcome ? error : (task.signal.reason ?? error);
+      return verdictOf(reason, `the handler failed, and ${retried}`, retried);
+    }
+  }
+
+  /** Runs a hook of a replay, and returns the answer. */
+  async runHook(task: Task, message: pb.Hook, processor: string): Promise<pb.Answer> {
+    const { after, segment = 0, from = 0, generation = 0, epoch = 0 } = message;
+    const hook = after ? "afterReplay" : "beforeReplay";
+    const call = async (transaction: unknown) => {
+      const reset = { from, generation, epoch, ...this.contextOf(message) };
+      await this.options[hook]?.(withHidden(reset, { signal: task.signal, transaction }) as never);
+    };
+    try {
+      await this.running.run(task, { segment, hook }, () => this.transact(task, processor, message.save, call));
+      return { verdict: "VERDICT_HANDLED" };
+    } catch (error) {
+      const answer = verdictOf(task.signal.reason ?? error, `the hook ${hook} failed, and is retried`);
+      return { ...answer, verdict: "VERDICT_RETRY" };
+    }
+  }
+
+  /** Reads or changes the tables of checkpoints, and returns the parts of the answer. */
+  async claim(claim: pb.ClaimCheckpoint, processor: string): Promise<pb.CheckpointTables[]> {
+    try {
+      if (!this.checkpoints) throw new Error("this worker has no `database`");
+      const parts = await this.checkpoints.claim(processor, claim);
+      this.claimFailure = undefined;
+      return parts;
+    } catch (error) {
+      const cause = causeOf(error);
+      if (cause !== this.claimFailure) console.warn(`${processor} cannot use its database, and tries again: ${cause}`);
+      this.claimFailure = cause;
+      return [{ number: claim.number, error: cause }];
+    }
+  }
+
+  nameSequences({ number, function: name = "", events }: pb.NameSequences): pb.SequenceNames {
+    try {
+      const names = events.map((event) => {
+        const named = this.options.functions![name]!(stored(event, this.parse)) ?? "";
+        if (typeof named === "string") return wellFormed(named);
+        throw new TypeError(`it must return a string, not ${shown(named)}`);
+      });
+      return { number, names };
+    } catch (error) {
+      console.error(`the function ${name} failed to name a sequence: ${shown(error)}`);
+      return { number, error: `the function ${name} failed: ${causeOf(error)}` };
+    }
+  }
+
+  /** Makes `close` wait for a request. */
+  track(request: Promise<unknown>): void {
+    this.unfinished.add(request);
+    void request.finally(() => this.unfinished.delete(request));
+  }
+
+  /** Waits for all requests, including those whose connection was lost. */
+  async close(): Promise<void> {
+    await Promise.all(this.unfinished);
+    this.checkpoints?.close();
+  }
+
+  /** Calls a function, in a transaction if there is progress to save. A cancelled function has never succeeded. */
+  private async transact<Result>(
+    task: Task,
+    processor: string,
+    save: pb.CheckpointSave | undefined,
+    call: (transaction: unknown) => Promise<Result>,
+  ): Promise<Result> {
+    const begin = async (transaction?: unknown) => {
+      await task.renew();
+      task.throwIfCancelled();
+      const result = await call(transaction);
+      task.throwIfCancelled();
+      return result;
+    };
+    return save && this.checkpoints ? this.checkpoints.transact(task, processor, save, begin) : begin();
+  }
+
+  /** Returns what the handler has emitted, if anything. */
+  private async callHandler(task: Task, message: pb.Delivery, transaction: unknown): Promise<Emitted | undefined> {
+    const { segment = 0, mask = 0, epoch = 0, attempt = 1, replaying = false, component } = message;
+    const handler = this.handlers.get(component ?? "") ?? this.handlers.get("");
+    if (!handler) throw new Error(`this worker has no handler for ${component ?? "a processor without components"}`);
+    const common = { segment, mask, epoch, attempt, replaying, ...this.contextOf(message) };
+    if (component) Object.assign(common, { component });
+    const hidden = { signal: task.signal, timeLeft: task.timeLeft, extend: task.extend, transaction };
+    const event = stored(message.event, this.parse);
+    if (typeof handler !== "function") {
+      const events: StoredEvent[] = [event, ...message.following.map((next) => stored(next, this.parse))];
+      await handler.batch(withHidden({ events, ...common }, hidden));
+      return undefined;
+    }
+    const emission = new Emission();
+    const delivery = withHidden({ event, ...common }, { ...hidden, emit: emission.emit });
+    if (isManager(handler)) setOwnStream(delivery, message);
+    await handler(delivery);
+    const emitted = emission.close();
+    if (!emitted || !this.checkpoints) return emitted;
+    throw new SetAside("a handler with a `database` cannot emit events or timers; emit them from another processor");
+  }
+
+  /** Returns an object with the context of the reset, if one was given. */
+  private contextOf({ context }: pb.Delivery | pb.Hook): { context?: unknown } {
+    return context === undefined ? {} : { context: dataOf(context, this.parse) };
+  }
+}
+
+/** Adds properties that are not enumerable: with a function, an object cannot be cloned or sent to a worker thread. */
+function withHidden<Shown extends object, Hidden extends object>(object: Shown, hidden: Hidden): Shown & Hidden {
+  for (const [name, value] of Object.entries(hidden)) {
+    Object.defineProperty(object, name, { value, writable: true, configurable: true });
+  }
+  return object as Shown & Hidden;
+}
+
+function byComponent(handlers: AllHandlers): Map<string, Handler> {
+  const hasComponents = typeof handlers === "object" && handlers !== null && "components" in handlers;
+  if (hasComponents) refuseUnknown("a field beside `components`", handlers, ["components"]);
+  const all = new Map(Object.entries(hasComponents ? handlers.components : { "": handlers }));
+  if (all.size === 0) throw new TypeError("`components` is empty: name a handler for each component");
+  for (const handler of all.values()) {
+    if (typeof handler === "function") continue;
+    if (typeof handler?.batch !== "function") {
+      throw new TypeError(`a handler must be a function or \`{ batch: function }\`, not ${shown(handler)}`);
+    }
+    refuseUnknown("a field of a batch handler", handler, ["batch", "size"]);
+    const { size = BATCH_EVENTS_MAX } = handler;
+    if (!Number.isInteger(size) || size < 1 || size > BATCH_EVENTS_MAX) {
+      throw new TypeError(`the \`size\` of a batch is ${shown(size)}: it must be from 1 to ${BATCH_EVENTS_MAX}`);
+    }
+  }
+  return all;
+}
+
+/** Returns whether a handler is a process manager. Throws if the worker has something that cannot emit events. */
+function hasManager(handlers: Handler[], { database }: WorkerOptions<Database>): boolean {
+  if (!handlers.some((handler) => isManager(typeof handler === "function" ? handler : handler.batch))) return false;
+  const refused = (what: string) => {
+    return new TypeError(`a process manager emits events, so its processor cannot have ${what}: use two processors`);
+  };
+  if (database !== undefined) throw refused("a `database`");
+  if (handlers.some((handler) => typeof handler !== "function")) throw refused("a batch handler");
+  return true;
+}
+
+/** Returns the name of the function of each component whose declared policy is `function:NAME`. */
+function offeredFunctions({ create, functions }: WorkerOptions<Database>): Record<string, string> {
+  if (!functions) return {};
+  const { sequencing, components } = typeof create === "object" ? create : {};
+  const offered = Object.entries(components ?? { "": sequencing }).flatMap(([component, policy]) => {
+    const name = /^function:(.+)/.exec(String(policy))?.[1];
+    if (name === undefined) return [];
+    if (typeof functions[name] === "function") return [[component, name] as const];
+    throw new TypeError(`\`create\` declares the policy function:${name}, but \`functions\` has no ${name}`);
+  });
+  const unused = Object.keys(functions).find((name) => !offered.some(([, used]) => used === name));
+  if (unused === undefined) return Object.fromEntries(offered);
+  throw new TypeError(`the function ${unused} is unused: declare \`sequencing: "function:${unused}"\` in \`create\``);
+}

@@ -1,0 +1,97 @@
+//! Linearizable reads. Those that arrive together share one confirmation by the quorum.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use evener_core::id::LogIndex;
+use evener_store::codec;
+use parking_lot::Mutex;
+use tokio::{
+    runtime::{self, Handle},
+    sync::{Semaphore, watch},
+    time::{Instant, sleep, timeout, timeout_at},
+};
+
+use super::{Cluster, propose::RETRY_DELAY};
+use crate::{error::Error, net::message::Kind, peers::requests::ReadAt};
+
+/// The confirmations in flight. Reads that arrive meanwhile share the next one.
+const CONFIRMATIONS_MAX: usize = 4;
+/// How long the next one waits for those, which may have gone to a leader that does not answer.
+const CONFIRMATION_WAIT: Duration = Duration::from_millis(50);
+
+/// Reports the index up to which readers have to wait, or that there was no quorum.
+type Confirmation = watch::Sender<Option<LogIndex>>;
+
+/// The confirmations of one node.
+pub(crate) struct Barriers {
+    /// The confirmation that has not begun yet, and the runtime of its task and of all its readers.
+    next: Mutex<Option<(runtime::Id, Confirmation)>>,
+    in_flight: Semaphore,
+}
+
+impl Default for Barriers {
+    fn default() -> Self {
+        Self { next: Mutex::default(), in_flight: Semaphore::new(CONFIRMATIONS_MAX) }
+    }
+}
+
+impl Cluster {
+    /// Waits until everything committed before this call is applied here: reads after it are linearizable.
+    ///
+    /// # Errors
+    ///
+    /// No leader, or no quorum.
+    pub async fn barrier(&self) -> Result<LogIndex, Error> {
+        self.check_running()?;
+        let wait = self.config.proposer.deadline;
+        let deadline = Instant::now() + wait;
+        let asked = async {
+            loop {
+                if let Some(no_decision) = self.leadership.borrow().lasting_no_decision() {
+                    return Err(Error::no_majority(no_decision));
+                }
+                let mut confirmation = self.next_confirmation();
+                let confirmed = confirmation.changed().await.ok().and_then(|()| *confirmation.borrow());
+                if let Some(index) = confirmed {
+                    self.applied_state.view.wait_applied(index).await;
+                    return Ok(index);
+                }
+                sleep(RETRY_DELAY).await;
+            }
+        };
+        timeout_at(deadline, asked).await.unwrap_or_else(|_| Err(Error::no_leader(wait)))
+    }
+
+    /// Returns a confirmation that begins after this call. An earlier one could miss an acknowledged append.
+    fn next_confirmation(&self) -> watch::Receiver<Option<LogIndex>> {
+        let (runtime, mut next) = (Handle::current().id(), self.barriers.next.lock());
+        if let Some((_, next)) = next.as_ref().filter(|(of, _)| *of == runtime) {
+            return next.subscribe();
+        }
+        let (node, (confirmation, reader)) = (self.clone(), watch::channel(None));
+        *next = Some((runtime, confirmation.clone()));
+        tokio::spawn(async move {
+            let _turn = timeout(CONFIRMATION_WAIT, node.barriers.in_flight.acquire()).await;
+            node.barriers.next.lock().take();
+            tokio::select! {
+                biased;
+                () = confirmation.closed() => {}
+                index = node.read_index() => confirmation.send_modify(|confirmed| *confirmed = index),
+            }
+        });
+        reader
+    }
+
+    async fn read_index(&self) -> Option<LogIndex> {
+        let leader = self.leadership.borrow().leader?;
+        if leader == self.me() {
+            return self.consensus.read_index().await.ok();
+        }
+        let answer = self.links.request(leader, Kind::READ_INDEX, Bytes::new(), self.config.raft.election_max);
+        match codec::decode_message(&answer.await.ok()?) {
+            Ok(ReadAt::Index(index)) => Some(index),
+            Ok(ReadAt::NotLeader) | Err(_) => None,
+        }
+    }
+}

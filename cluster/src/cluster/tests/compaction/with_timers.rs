@@ -1,0 +1,112 @@
+//! Where timers and the lists of names meet erasures and dropped stubs.
+
+use evener_core::{
+    context,
+    timer::{Due, NewTimer, TimerChange},
+};
+use evener_store::index::{Listed, Listing};
+
+use super::*;
+
+const YEAR: Duration = Duration::from_secs(365 * 86_400);
+
+/// Sets a timer whose event has its key as the stream, and that does not fire after an event with this tag.
+async fn set(node: &Cluster, context: ContextId, key: &str, unless: &str) -> bool {
+    let id = u128::from(context::of(key).0) + 1_000_000;
+    let conditions = vec![Condition { criteria: Criteria::tags([unless]), marker: node.events().head(context) }];
+    let event = in_stream(id, key).events.remove(0);
+    let timer = NewTimer { due: Due::After(YEAR), event, conditions, expect: Vec::new() };
+    let request = Request { context, request: Uuid::from_u128(id), ..Request::default() };
+    !node.append_timed(&request, &[TimerChange { key: key.into(), set: Some(timer) }]).await.unwrap().repeated
+}
+
+async fn erase(node: &Cluster, request: Erase) {
+    let id = Uuid::from_u64_pair(9, node.status().applied.0);
+    node.change_storage(StorageChange::Erase(Erase { id, ..request })).await.unwrap();
+}
+
+async fn fired(cluster: &TestCluster, keys: [&str; 2]) -> [usize; 2] {
+    let node = &cluster.nodes[&1];
+    node.advance_timers(2 * YEAR);
+    cluster.until("the timers have ended", |_| node.state().timers.count() == 0).await;
+    keys.map(|key| read(node, CLICKS, Some(key), false).iter().filter(|it| it.event.kind != DROPPED_TYPE).count())
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_conditions_of_a_timer_outlast_the_events_that_are_dropped() {
+    let cluster = TestCluster::dropping(31, 1, local).await;
+    set(&cluster.nodes[&1], CLICKS, "holds", "never").await;
+    set(&cluster.nodes[&1], CLICKS, "fails", "t=41").await;
+    cluster.cycles(4).await;
+    assert!(cluster.nodes[&1].events().first(CLICKS) > Position(100));
+    assert_eq!(fired(&cluster, ["holds", "fails"]).await, [1, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_as_of_a_mark_takes_a_timer_that_was_renewed_since() {
+    let cluster = TestCluster::configured(32, 1, local).await;
+    let (node, selector) = (&cluster.nodes[&1], Selector::Stream("erased".into()));
+    node.append(&in_stream(1, "erased")).await.unwrap();
+    set(node, CLICKS, "erased", "never").await;
+    set(node, CLICKS, "kept", "never").await;
+    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.order().unwrap().mark;
+    node.append(&in_stream(2, "other")).await.unwrap();
+    pass(Duration::from_secs(1)).await;
+    erase(node, node.prepare_erasure("default", Selector::Before(node.log_time())).await.unwrap()).await;
+    assert!(node.state().timers.contexts[&CLICKS].renewed > LogIndex(0));
+    erase(node, node.prepare_erasure_as_of("default", selector, Some(mark)).await.unwrap()).await;
+    assert_eq!(fired(&cluster, ["erased", "kept"]).await, [1, 1], "the first is the stub of the earlier event");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_context_that_is_created_again_has_no_requests_and_no_names_of_the_deleted_one() {
+    let cluster = TestCluster::configured(33, 1, local).await;
+    let (node, context) = (&cluster.nodes[&1], context::of("tenant"));
+    for (id, stream) in [(1, "first"), (2, "second")] {
+        let change = Change::CreateContext("tenant".into());
+        let create = Operate { operation: Uuid::from_u128(id), principal: None, reason: None, change };
+        node.propose(Command::Operate(create)).await.unwrap();
+        assert!(set(node, context, "key", "never").await);
+        node.append(&Request { context, ..in_stream(id, stream) }).await.unwrap();
+        let listing = Listing { context, listed: Listed::Streams, prefix: String::new(), after: None, limit: 9 };
+        assert_eq!(node.list_names(&listing).await.unwrap(), [(stream.into(), 0)]);
+        erase(node, node.prepare_erasure("tenant", Selector::Context).await.unwrap()).await;
+        pass(Duration::from_secs(45)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_lists_have_what_is_not_dropped_on_old_and_new_members() {
+    let mut cluster = TestCluster::dropping(34, 1, local).await;
+    cluster.cycles(3).await;
+    cluster.join(2).await.unwrap();
+    cluster.check_contents().await;
+    let kept = read(&cluster.nodes[&1], CLICKS, None, false).into_iter().filter(|it| it.event.kind != DROPPED_TYPE);
+    let kept: Vec<_> = kept.collect();
+    let revisions = BTreeMap::from_iter(kept.iter().filter_map(|it| Some((it.event.stream.clone()?, it.revision?.0))));
+    assert!(revisions.len() >= 10 && !revisions.contains_key("u40"));
+    for node in cluster.nodes.values() {
+        let mut all = Listing { context: CLICKS, listed: Listed::Streams, prefix: "".into(), after: None, limit: 999 };
+        assert_eq!(node.list_names(&all).await.unwrap(), Vec::from_iter(revisions.clone()));
+        all.listed = Listed::Types;
+        let counts = node.list_names(&all).await.unwrap().into_iter().map(|(_, count)| count);
+        assert_eq!(counts.sum::<u64>(), kept.len() as u64);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_as_of_a_mark_spares_a_timer_that_was_set_since() {
+    let cluster = TestCluster::configured(35, 1, local).await;
+    let (node, selector) = (&cluster.nodes[&1], Selector::Tag("t=1".into()));
+    let tagged = async |key: &str, id| {
+        let event = Event { tags: vec!["t=1".into()], ..in_stream(id, key).events.remove(0) };
+        let set = Some(NewTimer { due: Due::After(YEAR), event, conditions: Vec::new(), expect: Vec::new() });
+        let request = Request { request: Uuid::from_u128(id), ..Request::default() };
+        node.append_timed(&request, &[TimerChange { key: key.into(), set }]).await.unwrap();
+    };
+    tagged("before", 1).await;
+    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.order().unwrap().mark;
+    tagged("after", 2).await;
+    erase(node, node.prepare_erasure_as_of("default", selector, Some(mark)).await.unwrap()).await;
+    assert_eq!(fired(&cluster, ["before", "after"]).await, [0, 1]);
+}

@@ -1,0 +1,303 @@
+//! Setting and cancelling timers, in the steps that [`evener_core::timer`] describes.
+
+pub(crate) mod records;
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+use evener_core::{
+    append::{Append, Appended, Checked, Refusal, Request, Stamp},
+    clocks::{self, Bounds},
+    command::{Command, Outcome, commands_of},
+    id::{ContextId, FeatureLevel, LogIndex, Position},
+    time::Timestamp,
+    timer::{self, Due, Effect, Guard, Record, TimerChange},
+    tracking::Tracking,
+};
+use evener_store::{payload::EncodedCommand, timer::to_record};
+use futures::future::try_join_all;
+use tokio::time::{Instant, sleep, timeout_at};
+use uuid::Uuid;
+
+use super::{Cluster, append::answer_of, propose::RETRY_DELAY};
+use crate::{
+    error::{Class, Error, ErrorReason},
+    propose::proposal::Group,
+    unique_id::{IdPurpose, unique_id},
+};
+
+/// A node's own part in timers.
+#[derive(Default)]
+pub(crate) struct LocalTimers {
+    /// The number of ids that it has given to records.
+    records: AtomicU64,
+    /// The milliseconds by which a test has advanced the time of timers.
+    advanced_ms: AtomicU64,
+}
+
+/// The result of one attempt: the answer, or the entry that must be applied here before the next one.
+enum Attempt {
+    Answered(Appended),
+    Retry(LogIndex),
+}
+
+impl Cluster {
+    /// Appends events, of which there may be none, and changes timers of their context: all of that, or nothing. A
+    /// request without events is identified by its id.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Cluster::append`].
+    pub async fn append_timed(&self, request: &Request, changes: &[TimerChange]) -> Result<Appended, Error> {
+        self.check_running()?;
+        let deadline = Instant::now() + self.config.proposer.deadline;
+        let conditions = changes.iter().flat_map(|change| &change.set).flat_map(|timer| &timer.conditions);
+        let marker = conditions.clone().chain(&request.conditions).map(|condition| condition.marker).max();
+        let is_known = self.level_for(request.context)?.is_some_and(|level| level >= FeatureLevel::TIMERS);
+        if !is_known || marker.is_some_and(|marker| marker > self.events.head(request.context)) {
+            self.barrier().await?;
+        }
+        self.check_level(FeatureLevel::TIMERS)?;
+        timer::within(&self.state().limits, &request.events, changes)?;
+        let head = self.events.head(request.context);
+        if let Some((condition, it)) = (0..).zip(conditions).find(|(_, condition)| condition.marker > head) {
+            return Err(Refusal::Ahead { condition, marker: it.marker, head }.into());
+        }
+        let mut is_repeated = false;
+        loop {
+            let attempt = match request.events.is_empty() {
+                true => self.change_alone(request, changes, deadline).await,
+                false => self.change_with_events(request, changes, deadline).await,
+            };
+            let index = match attempt {
+                Ok(Attempt::Answered(appended)) => return Ok(appended),
+                Ok(Attempt::Retry(index)) => index,
+                // The earlier attempt may have been the second copy of one that is stored.
+                Err(error) if is_repeated && error.refusal.is_none() => return Err(Error::unknown(error.message)),
+                Err(error) => return Err(error),
+            };
+            is_repeated = true;
+            let applied = timeout_at(deadline, self.applied_state.view.wait_applied(index)).await;
+            if applied.is_err() || Instant::now() >= deadline {
+                return Err(Error::unknown("this node has not received the append's entry in time"));
+            }
+        }
+    }
+
+    async fn change_with_events(
+        &self,
+        request: &Request,
+        changes: &[TimerChange],
+        deadline: Instant,
+    ) -> Result<Attempt, Error> {
+        let stamp = match self.check(request, deadline).await? {
+            Checked::Answered(appended) => return Ok(Attempt::Answered(appended)),
+            Checked::Refused(refusal) => return Err(refusal.into()),
+            Checked::Passed(stamp) => stamp,
+        };
+        self.check_disk()?;
+        let timers = self.store_timers(request.context, &[changes], deadline).await?.pop().flatten();
+        self.propose_attempt(request.context, Append { timers, ..Append::new(request.clone(), stamp) }).await
+    }
+
+    async fn change_alone(&self, of: &Request, changes: &[TimerChange], deadline: Instant) -> Result<Attempt, Error> {
+        let (context, now) = (of.context, self.time_for_setting(changes, deadline).await?);
+        // A context that was created again knows no request of the deleted one.
+        let deleted = self.state().safeguards.orders.deletions.get(&context).map_or(0, |(entry, _)| entry.0);
+        let request = Uuid::from_u128(of.request.as_u128() ^ u128::from(deleted) << 64);
+        let record = |(nth, change)| {
+            let id = unique_id(request, IdPurpose::Timer, u64::from(context.0) << 32 | nth);
+            to_record(id, context, change)
+        };
+        let events = (0..).zip(changes).map(record).collect();
+        let records = Request { context: ContextId::TIMERS, request: of.request, events, ..Request::default() };
+        // Without events or the position of a source, a check would not look at the conditions. It comes first, so that
+        // a conflict that followed an earlier attempt is not reported without that attempt.
+        let guarded = self.check(&Request { tracking: Some(Tracking::default()), ..of.clone() }, deadline).await?;
+        let answer = |repeated| {
+            let head = self.events.head(context);
+            Attempt::Answered(Appended { first: head, next: head, repeated })
+        };
+        let stamp = match self.check(&records, deadline).await {
+            Ok(Checked::Passed(stamp)) => stamp,
+            Ok(Checked::Answered(_)) => return Ok(answer(true)),
+            Err(error) if error.reason == Some(ErrorReason::OnlyStubs) => return Ok(answer(true)),
+            Ok(Checked::Refused(refusal)) => return Err(refusal.into()),
+            Err(error) => return Err(error),
+        };
+        let guard = match guarded {
+            Checked::Passed(Stamp { checked_to, heads }) => {
+                let expect = of.expect.iter().cloned().zip(heads).collect();
+                Guard { checked_to, conditions: of.conditions.clone(), expect }
+            }
+            Checked::Refused(refusal) => return Err(refusal.into()),
+            Checked::Answered(_) => unreachable!("only events are repeated"),
+        };
+        self.check_disk()?;
+        let step = |(nth, change): (u32, &TimerChange)| {
+            (change.key.clone(), change.set.as_ref().map(|timer| (timer.due.at(now), Record::Own(nth))))
+        };
+        let timers = Some(Box::new(Effect::Change { context, guard, steps: (0..).zip(changes).map(step).collect() }));
+        Ok(match self.propose_attempt(ContextId::TIMERS, Append { timers, ..Append::new(records, stamp) }).await? {
+            Attempt::Answered(appended) => answer(appended.repeated),
+            retry @ Attempt::Retry(_) => retry,
+        })
+    }
+
+    async fn propose_attempt(&self, context: ContextId, append: Append) -> Result<Attempt, Error> {
+        let (index, outcomes) = self.proposer.propose(Group::new(context, &[Command::Append(append)])).await?;
+        answer_of(outcomes.into_iter().next()).map_or(Ok(Attempt::Retry(index)), |it| it.map(Attempt::Answered))
+    }
+
+    /// Stores the records for the changes of several appends, and returns the effect of each. A record has no effect
+    /// until one of these is applied.
+    pub(super) async fn store_timers(
+        &self,
+        context: ContextId,
+        all: &[&[TimerChange]],
+        deadline: Instant,
+    ) -> Result<Vec<Option<Box<Effect>>>, Error> {
+        let set = || all.iter().copied().flatten().filter(|change| change.set.is_some());
+        if let Some(Outcome::Refused(why)) = self.state().timers_refusal(context, set().map(|it| it.key.as_str())) {
+            return Err(why.into());
+        }
+        let (mut places, mut now) = (Vec::new(), Timestamp(0));
+        if set().next().is_some() {
+            self.check_disk()?;
+            now = self.time_for_setting(Vec::from_iter(set()), deadline).await?;
+        }
+        while places.len() < set().count() {
+            let checked_to = self.records_head();
+            let append = |change| {
+                let events = vec![to_record(self.new_record_id(), context, change)];
+                Append { checked_to, events, ..Append::default() }
+            };
+            let decided = self.propose_appends(ContextId::TIMERS, set().map(append).collect(), false).await?;
+            let place = |(index, outcome): &(LogIndex, Outcome)| match outcome {
+                Outcome::Appended(appended) => Some(Record::Stored(appended.first, *index)),
+                _ => None,
+            };
+            places = decided.iter().filter_map(place).collect();
+            if places.len() < decided.len() {
+                // Some were sent twice, or this node lags.
+                let last = decided.iter().map(|(index, _)| *index).max().unwrap_or_default();
+                let applied = timeout_at(deadline, self.applied_state.view.wait_applied(last)).await;
+                applied.ok().filter(|()| Instant::now() < deadline).ok_or(Refusal::Retry)?;
+            }
+        }
+        let mut places = places.into_iter();
+        let mut step = |TimerChange { key, set }: &TimerChange| {
+            (key.clone(), set.as_ref().map(|timer| (timer.due.at(now), places.next().expect("each has a record"))))
+        };
+        let effect = |changes: &&[TimerChange]| {
+            let steps = changes.iter().map(&mut step).collect();
+            (!changes.is_empty()).then(|| Box::new(Effect::Change { context, guard: Guard::default(), steps }))
+        };
+        Ok(all.iter().map(effect).collect())
+    }
+
+    /// Proposes appends in as few groups as possible, and returns the entry and the outcome of each.
+    pub(crate) async fn propose_appends(
+        &self,
+        context: ContextId,
+        appends: Vec<Append>,
+        as_leader: bool,
+    ) -> Result<Vec<(LogIndex, Outcome)>, Error> {
+        // A renewal may use the disk's reserve, because the erasure that waits for it frees space.
+        let is_renewal = |append: &Append| matches!(append.timers.as_deref(), Some(Effect::Renew(..)));
+        let events = appends.iter().map(|append| if is_renewal(append) { 0 } else { append.events.len() as u32 });
+        let events: Vec<_> = events.collect();
+        let commands: Vec<_> = appends.into_iter().map(|it| EncodedCommand::new(&Command::Append(it))).collect();
+        let (sizes, settings) = (Vec::from_iter(commands.iter().map(EncodedCommand::bytes)), &self.config.proposer);
+        let groups = commands_of(&sizes, settings.entry_bytes_max, settings.entry_commands_max).into_iter();
+        let decided = groups.map(|range| {
+            let (events, commands) = (events[range.clone()].iter().sum(), commands[range].to_vec());
+            let group = Group { context, events, repeatable: !as_leader, commands };
+            async move {
+                if as_leader {
+                    self.proposer.propose_as_leader(group).await
+                } else {
+                    self.proposer.propose(group).await
+                }
+            }
+        });
+        let decided = try_join_all(decided).await?.into_iter();
+        Ok(decided.flat_map(|(index, outcomes)| outcomes.into_iter().map(move |outcome| (index, outcome))).collect())
+    }
+
+    fn new_record_id(&self) -> Uuid {
+        unique_id(self.config.random_id, IdPurpose::Timer, self.timers.records.fetch_add(1, Relaxed))
+    }
+
+    /// Keeps all timers from firing, or lets them fire again.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Cluster::append`].
+    pub async fn pause_timers(&self, is_paused: bool) -> Result<(), Error> {
+        self.propose(Command::pause_timers(is_paused)).await?;
+        self.barrier().await.map(drop)
+    }
+
+    /// Returns what the clocks of a majority of the voters show, if they are known.
+    fn clock_bounds(&self) -> Option<Bounds> {
+        let voters: Vec<_> = self.consensus.status().voters.into_iter().collect();
+        let age_max = self.config.raft.heartbeat * super::time::OFFSET_HEARTBEATS;
+        // An answer from before this machine was suspended is older than its age shows.
+        let woke = self.suspend_detector.lock().last_resumed(Instant::now(), self.wall.boot());
+        let mut clocks = self.heartbeats.clocks(&voters, woke.map_or(age_max, |woke| woke.elapsed().min(age_max)));
+        let own = self.wall.wall();
+        clocks.extend(voters.contains(&self.me()).then_some((own, own)));
+        let (least, most) = clocks.into_iter().unzip();
+        let (least, most) = (clocks::bounds(least, voters.len())?, clocks::bounds(most, voters.len())?);
+        Some(Bounds { reached: least.reached, unpassed: most.unpassed })
+    }
+
+    /// Returns the time from which the delays of these timers are counted. One clock that is behind cannot lower it.
+    /// If one may be far ahead, this fails, because the timers would be late by as much.
+    async fn time_for_setting<'c>(
+        &self,
+        changes: impl IntoIterator<Item = &'c TimerChange>,
+        deadline: Instant,
+    ) -> Result<Timestamp, Error> {
+        if changes.into_iter().flat_map(|change| &change.set).all(|timer| matches!(timer.due, Due::At(_))) {
+            return Ok(Timestamp(0));
+        }
+        loop {
+            match self.clock_bounds() {
+                Some(bounds) if bounds.agree() => return Ok(bounds.unpassed.after(self.advanced())),
+                Some(_) => {
+                    let why = "no majority of the voters agrees on the time, so a delay cannot be counted: \
+                               synchronize their clocks";
+                    let error = Error::new(Class::Overloaded, why).retry_after(Duration::from_secs(1));
+                    return Err(Error { reason: Some(ErrorReason::Clocks), ..error });
+                }
+                None if Instant::now() + RETRY_DELAY < deadline => sleep(RETRY_DELAY).await,
+                None => return Err(Error::no_leader(self.config.proposer.deadline)),
+            }
+        }
+    }
+
+    /// Returns the time up to which timers fire. One clock that is ahead cannot raise it.
+    #[must_use]
+    pub fn time_for_firing(&self) -> Option<Timestamp> {
+        Some(self.clock_bounds()?.reached.min(self.log_time()).after(self.advanced()))
+    }
+
+    fn advanced(&self) -> Duration {
+        Duration::from_millis(self.timers.advanced_ms.load(Relaxed))
+    }
+
+    /// Advances the time of timers on this node alone, for tests with one node.
+    pub fn advance_timers(&self, by: Duration) {
+        self.timers.advanced_ms.fetch_add(Timestamp(0).after(by).0, Relaxed);
+        self.applied_state.timers_changed.notify_one();
+    }
+
+    /// Returns the position of the next record.
+    fn records_head(&self) -> Position {
+        self.events.head(ContextId::TIMERS)
+    }
+}

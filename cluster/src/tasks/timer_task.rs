@@ -1,0 +1,253 @@
+//! The leader fires the timers that are due.
+//!
+//! Two loops share them. The quick one takes each timer whose record is on this node's disk, and whose conditions are
+//! checked at once. It leaves the others to the slow one, together with any later timer that is due before them. So a
+//! bucket that is down, or a long search, delays no other timer.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use evener_core::{
+    append::{Append, Checked, Refusal, Request},
+    event::Event,
+    id::{ContextId, LogIndex},
+    time::Timestamp,
+    timer::{Effect, Place, Seen},
+};
+use evener_store::{EventReader, events::ReadError, timer::from_record};
+use futures::{StreamExt, stream};
+use parking_lot::Mutex;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
+
+use crate::{
+    cluster::{
+        Cluster,
+        timers::records::{self, BATCH_TIMERS_MAX, Keyed},
+    },
+    error::{Error, ErrorReason},
+    queues::searches::SearchPhase,
+};
+
+/// The longest wait while there are timers: the clocks or the leader may change.
+const TICK: Duration = Duration::from_millis(250);
+/// The wait after a failure.
+const RETRY_WAIT: Duration = Duration::from_millis(100);
+/// The wait before the slow loop tries the same timers again.
+const SWEEP_WAIT: Duration = Duration::from_secs(1);
+/// The contexts whose timers are fired at the same time.
+const CONTEXTS_MAX: usize = 16;
+/// The timers that the slow loop takes at a time.
+const SLOW_TIMERS_MAX: usize = 64;
+
+struct Firing {
+    node: Cluster,
+    /// For each context, the place up to which its timers belong to the slow loop.
+    left: Mutex<BTreeMap<ContextId, Place>>,
+    has_left: Notify,
+}
+
+/// Runs until the node stops.
+pub(crate) async fn run(node: Cluster) {
+    let firing = Firing { node, left: Mutex::default(), has_left: Notify::new() };
+    tokio::join!(firing.run_quick(), firing.run_slow());
+}
+
+impl Firing {
+    /// Returns the time up to which this node may fire timers.
+    fn now(&self) -> Option<Timestamp> {
+        let may_fire = self.node.leads_storage() && !self.node.state().timers.is_paused;
+        self.node.time_for_firing().filter(|_| may_fire && self.node.check_disk().is_ok())
+    }
+
+    async fn run_quick(&self) {
+        let changed = &self.node.applied_state.timers_changed;
+        loop {
+            if self.node.state().timers.count() == 0 {
+                changed.notified().await;
+                continue;
+            }
+            let Some(now) = self.now() else {
+                sleep(TICK).await;
+                continue;
+            };
+            let (next, due) = self.due_contexts(now);
+            if due.is_empty() {
+                let wait = next.map_or(TICK, |next| next.since(now).min(TICK));
+                tokio::select! {
+                    biased;
+                    () = changed.notified() => {}
+                    () = sleep(wait) => {}
+                }
+                continue;
+            }
+            let results = stream::iter(due).map(|context| self.fire_quickly(context, now));
+            let results: Vec<_> = results.buffered(CONTEXTS_MAX).collect().await;
+            if let Some(error) = results.into_iter().find_map(Result::err) {
+                tracing::debug!(%error, "failed to fire timers; trying again");
+                sleep(RETRY_WAIT).await;
+            }
+        }
+    }
+
+    /// Returns the next due time of the quick loop, and the contexts in which it has timers to fire.
+    fn due_contexts(&self, now: Timestamp) -> (Option<Timestamp>, Vec<ContextId>) {
+        let (state, left) = (self.node.state(), self.left.lock());
+        let contexts = state.timers.contexts.iter();
+        let first = contexts.filter_map(|(id, it)| Some((*id, it.by_place(left.get(id)).next()?.1.due)));
+        let first: Vec<_> = first.collect();
+        let due = first.iter().filter(|(_, due)| *due <= now).map(|(context, _)| *context);
+        (first.iter().map(|(_, due)| *due).min(), due.collect())
+    }
+
+    /// Returns up to `max` timers after a place and up to another, and the entry as of which they are pending.
+    async fn take(&self, context: ContextId, after: Option<Place>, to: Place, max: usize) -> (Vec<Keyed>, LogIndex) {
+        let (timers, as_of) = self.node.with_state(|state, last| {
+            let all = state.timers.contexts.get(&context).into_iter().flat_map(|it| it.by_place(after.as_ref()));
+            let due = all.take_while(|(_, timer)| timer.place() <= to).take(max);
+            (due.map(|(key, timer)| (key.clone(), timer)).collect(), last)
+        });
+        // The index follows the state.
+        self.node.applied_state.view.wait_applied(as_of).await;
+        (timers, as_of)
+    }
+
+    async fn fire_quickly(&self, context: ContextId, now: Timestamp) -> Result<(), Error> {
+        let after = self.left.lock().get(&context).copied();
+        let (timers, as_of) = self.take(context, after, last_place(now), BATCH_TIMERS_MAX).await;
+        let node = self.node.clone();
+        let prepare = move |events: &EventReader| {
+            let (local, mut slow): (Vec<_>, Vec<_>) =
+                timers.into_iter().partition(|(_, timer)| !node.journal.is_archived(timer.entry));
+            let (limits, mut appends) = (node.state().limits, Vec::new());
+            for (timer, request) in local.iter().zip(requests(events, context, &local)) {
+                let checked = |request: Request| firing(node.check_briefly(&request, &limits)?, request);
+                match request.ok().and_then(|request| request.map_or_else(|| Some(Append::default()), checked)) {
+                    Some(append) => appends.push((timer.clone(), append)),
+                    None => slow.push(timer.clone()),
+                }
+            }
+            (appends, slow.iter().map(|(_, timer)| timer.place()).max())
+        };
+        let (appends, slow) = self.node.short_search(SearchPhase::Continue, prepare).await?;
+        let fired = self.propose(context, appends, as_of).await;
+        if let Some(place) = slow.filter(|_| fired.is_ok()) {
+            self.left.lock().insert(context, place);
+            self.has_left.notify_one();
+        }
+        fired
+    }
+
+    async fn run_slow(&self) {
+        let mut reported = None;
+        loop {
+            if self.left.lock().is_empty() {
+                self.has_left.notified().await;
+            }
+            let (mut failure, left) = (None, self.left.lock().clone());
+            for (context, place) in left {
+                failure = self.sweep(context, place).await.or(failure);
+                let is_done = self.take(context, None, place, 1).await.0.is_empty();
+                let mut left = self.left.lock();
+                if (is_done || !self.node.leads()) && left.get(&context) == Some(&place) {
+                    left.remove(&context);
+                    // The quick loop may have passed over a timer that was set meanwhile.
+                    self.node.applied_state.timers_changed.notify_one();
+                }
+            }
+            if let Some(error) = failure.as_ref().filter(|_| reported.is_none()) {
+                tracing::warn!(%error, "a timer cannot fire; trying again");
+            }
+            reported = failure;
+            sleep(if reported.is_some() { SWEEP_WAIT } else { RETRY_WAIT }).await;
+        }
+    }
+
+    /// Tries each timer up to a place once, and returns the last failure.
+    async fn sweep(&self, context: ContextId, to: Place) -> Option<Error> {
+        let (mut after, mut failure) = (None, None);
+        loop {
+            let Some(now) = self.now() else { return failure };
+            let (timers, as_of) = self.take(context, after, to.min(last_place(now)), SLOW_TIMERS_MAX).await;
+            let wanted = timers.clone();
+            let read = self.node.search(SearchPhase::Continue, move |events| requests(events, context, &wanted));
+            let mut appends = Vec::new();
+            let read = read.await.unwrap_or_default();
+            if read.is_empty() {
+                return failure;
+            }
+            for (timer, request) in timers.into_iter().zip(read) {
+                after = Some(timer.1.place());
+                match self.check_slowly(request).await {
+                    Ok(append) => appends.push((timer, append)),
+                    Err(error) => failure = Some(Error { message: format!("timer {:?}: {error}", timer.0), ..error }),
+                }
+            }
+            failure = self.propose(context, appends, as_of).await.err().or(failure);
+        }
+    }
+
+    async fn check_slowly(&self, request: Result<Option<Request>, ReadError>) -> Result<Append, Error> {
+        let Some(request) = request? else { return Ok(Append::default()) };
+        match self.node.check(&request, Instant::now() + self.node.config.proposer.deadline).await {
+            Ok(Checked::Refused(refusal @ Refusal::Limit(_))) => Err(refusal.into()),
+            Ok(checked) => firing(checked, request).ok_or_else(|| Refusal::Retry.into()),
+            // An event with its id was stored and erased.
+            Err(error) if error.reason == Some(ErrorReason::OnlyStubs) => Ok(Append::default()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn propose(&self, context: ContextId, appends: Vec<(Keyed, Append)>, as_of: LogIndex) -> Result<(), Error> {
+        let fire = |((key, timer), append): (Keyed, Append)| {
+            let is_erased = append.events.iter().any(|event| self.node.is_erased(context, event, &timer, as_of));
+            let append = if is_erased { Append::default() } else { append };
+            let seen = Seen { key: key.to_string(), record: timer.record, as_of };
+            Append { timers: Some(Box::new(Effect::Fire(seen))), ..append }
+        };
+        self.node.propose_appends(context, appends.into_iter().map(fire).collect(), true).await.map(drop)
+    }
+}
+
+const fn last_place(time: Timestamp) -> Place {
+    (time, evener_core::id::Position(u64::MAX))
+}
+
+/// Returns the append of each timer in turn, or of as many of the first ones as fit into a page; `None` for one that
+/// is erased.
+fn requests(events: &EventReader, context: ContextId, timers: &[Keyed]) -> Vec<Result<Option<Request>, ReadError>> {
+    let request = |record: &Event| {
+        let mut timer = from_record(context, record)?;
+        timer.iter_mut().for_each(|timer| records::without_dropped(events, timer));
+        Ok(timer)
+    };
+    match records::read(events, timers) {
+        Ok(records) => records.iter().map(request).collect(),
+        Err(error) if timers.len() == 1 => vec![Err(error)],
+        Err(_) => {
+            let (first, second) = timers.split_at(timers.len() / 2);
+            let mut all = requests(events, context, first);
+            if all.len() == first.len() {
+                all.extend(requests(events, context, second));
+            }
+            all
+        }
+    }
+}
+
+/// Returns the append that ends a timer: without an event if that can never be stored, and `None` if it has to wait.
+fn firing(checked: Checked, request: Request) -> Option<Append> {
+    match checked {
+        Checked::Passed(stamp) => Some(Append::new(request, stamp)),
+        // An operator may raise the limit again.
+        Checked::Refused(Refusal::Limit(_) | Refusal::Retry) => None,
+        Checked::Refused(Refusal::Conflict { .. } | Refusal::Revision { .. }) | Checked::Answered(_) => {
+            Some(Append::default())
+        }
+        Checked::Refused(refusal) => {
+            tracing::warn!(?refusal, "the event of a timer cannot be appended; removing the timer");
+            Some(Append::default())
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! What an append does to [timers](crate::timer), as the log stores it.
+
+use alloc::{string::String, vec::Vec};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Condition, Expect};
+use crate::{
+    id::{ContextId, LogIndex, Position, Revision},
+    time::Timestamp,
+};
+
+/// What an append does to timers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Effect {
+    /// Timers of a context are set and cancelled, in this order.
+    Change {
+        /// The context.
+        context: ContextId,
+        /// What must hold there, if the append itself goes to the context of the records.
+        guard: Guard,
+        /// The key of each timer, with its due time and record unless it is cancelled.
+        steps: Vec<(String, Option<(Timestamp, Record)>)>,
+    },
+    /// A timer of the append's context ends. The append has its event, or none if the timer is only removed.
+    Fire(Seen),
+    /// The append's event replaces the record of a timer of this context, so that the old one can be erased.
+    Renew(ContextId, Seen),
+    /// Whether no timer fires from now on.
+    Pause(bool),
+}
+
+/// The conditions of a change without events, as in an [`Append`](super::Append).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Guard {
+    /// The history is checked up to this position.
+    pub checked_to: Position,
+    /// The conditions.
+    pub conditions: Vec<Condition>,
+    /// The expected revisions, each with the stream's revision as of `checked_to`.
+    pub expect: Vec<(Expect, Option<Revision>)>,
+}
+
+/// Where the record of a timer is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Record {
+    /// At this position, in this earlier entry.
+    Stored(Position, LogIndex),
+    /// It is the event with this number in the same append.
+    Own(u32),
+}
+
+/// A timer whose record a node has read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Seen {
+    /// Its key.
+    pub key: String,
+    /// The position of the record. If the timer has another one by now, it was replaced.
+    pub record: Position,
+    /// The read has applied the erasures up to this entry.
+    pub as_of: LogIndex,
+}

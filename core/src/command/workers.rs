@@ -1,0 +1,48 @@
+//! The commands about handlers outside the nodes: how long they may take, and which of them do not answer.
+
+use alloc::{string::String, vec::Vec};
+use core::{ops::RangeInclusive, time::Duration};
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::id::{NodeId, ProcessorId, SessionId};
+
+/// The deadlines that a processor can have, and by how much a handler can extend one at a time.
+pub const DEADLINES: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(86_400);
+
+/// A change that concerns the workers, programs or webhook of a processor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WorkerChange {
+    /// A processor gets a deadline. This follows the operation that creates or edits it, in the same entry, and has no
+    /// effect if that operation is refused or repeated.
+    Deadline {
+        /// The id of that operation.
+        operation: Uuid,
+        /// The processor, as operators address it.
+        processor: String,
+        /// The time for one attempt.
+        deadline_ms: u32,
+    },
+    /// A node says which workers of a processor are connected to it in its session.
+    Announce(NodeId, SessionId, ProcessorId, Announcement),
+}
+
+/// What a node knows of the workers of a processor that are connected to it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Announcement {
+    /// How many of them get events.
+    pub workers: u16,
+    /// How many of those are hung, and get events only because no node has a responsive worker.
+    pub stand_ins: u16,
+    /// The instances that have missed a deadline on this node and are hung since, in order; 0 for unknown ones.
+    pub overdue: Vec<u32>,
+}
+
+impl Announcement {
+    /// Returns whether the node has a worker that is not hung.
+    #[must_use]
+    pub const fn has_responsive(&self) -> bool {
+        self.workers > self.stand_ins
+    }
+}

@@ -1,0 +1,149 @@
+//! The races of timers that the order of the log settles.
+
+use core::ops::Bound;
+
+use super::*;
+use crate::{
+    append::{Append, Condition, Refusal},
+    command::RefusalReason,
+    erasure::{Erase, StorageChange, Target},
+    event::Event,
+    id::Position,
+    timer::{Effect, Guard, Pending, Record, Seen, record},
+};
+
+const OWN: ContextId = ContextId::DEFAULT;
+const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
+
+fn event(id: u128) -> Event {
+    Event { id: Uuid::from_u128(id), kind: "k".into(), stream: Some("s".into()), ..Event::default() }
+}
+
+fn record_of(id: u128) -> Event {
+    record::new(Uuid::from_u128(id), OWN, "key", Some((&event(1), vec![7])))
+}
+
+impl Log {
+    fn with_timer() -> Self {
+        let mut log = Self::of(1);
+        log.state.level = FeatureLevel::TIMERS;
+        assert!(matches!(log.set(100, Guard::default()), Outcome::Appended(_)));
+        log
+    }
+
+    fn timed(&mut self, context: ContextId, append: Append, effect: Effect) -> Outcome {
+        self.index += 1;
+        let commands = vec![Command::Append(Append { timers: Some(effect.into()), ..append })];
+        self.state.apply(LogIndex(self.index), &Entry { proposed: Timestamp(1), context, commands }).remove(0)
+    }
+
+    fn set(&mut self, id: u128, guard: Guard) -> Outcome {
+        let steps = vec![("key".into(), Some((Timestamp(5), Record::Own(0))))];
+        let append = Append { events: vec![record_of(id)], ..Append::default() };
+        self.timed(ContextId::TIMERS, append, Effect::Change { context: OWN, guard, steps })
+    }
+
+    fn pending(&self) -> Option<Pending> {
+        self.state.timers.get(OWN, "key")
+    }
+
+    fn seen(&self) -> Seen {
+        Seen { key: "key".into(), record: self.pending().unwrap().record, as_of: LogIndex(self.index) }
+    }
+
+    fn fire(&mut self, seen: &Seen, conditions: Vec<Condition>) -> Outcome {
+        self.timed(OWN, Append { events: vec![event(1)], conditions, ..Append::default() }, Effect::Fire(seen.clone()))
+    }
+
+    fn erase_events(&mut self, target: Target) -> Outcome {
+        let (id, context) = (Uuid::from_u128(self.index.into()), "default".into());
+        let request = Erase { id, context, target, events: 0, principal: None, reason: String::new() };
+        self.apply(Command::Storage(StorageChange::Erase(request)))
+    }
+}
+
+fn anything() -> Vec<Condition> {
+    vec![Condition { criteria: Criteria::ANY, marker: Position(0) }]
+}
+
+#[test]
+fn a_timer_fires_once_and_a_repeated_request_does_not_revive_it() {
+    let mut log = Log::with_timer();
+    let seen = log.seen();
+    assert!(matches!(log.fire(&seen, vec![]), Outcome::Appended(_)));
+    assert_eq!(log.fire(&seen, vec![]), OUTDATED);
+    assert_eq!(log.set(100, Guard::default()), Outcome::AppendRefused(Refusal::Retry));
+    assert_eq!((log.pending(), log.state.head(OWN)), (None, Position(1)));
+}
+
+#[test]
+fn a_firing_that_a_replacement_or_a_pause_overtakes_leaves_the_timer() {
+    let mut log = Log::with_timer();
+    let replaced = log.seen();
+    log.set(101, Guard::default());
+    assert_eq!(log.fire(&replaced, vec![]), OUTDATED);
+    log.apply(Command::pause_timers(true));
+    assert_eq!(log.fire(&log.seen(), vec![]), OUTDATED);
+    assert_eq!((log.state.timers.count(), log.state.head(OWN)), (1, Position(0)));
+}
+
+#[test]
+fn a_failed_condition_ends_a_timer_and_refuses_a_change() {
+    let mut log = Log::with_timer();
+    log.apply(Command::Append(Append { events: vec![event(2)], ..Append::default() }));
+    assert!(matches!(log.fire(&log.seen(), anything()), Outcome::AppendRefused(Refusal::Conflict { .. })));
+    let refused = log.set(101, Guard { conditions: anything(), ..Guard::default() });
+    assert!(matches!(refused, Outcome::AppendRefused(Refusal::Conflict { .. })));
+    assert_eq!((log.pending(), log.state.head(ContextId::TIMERS)), (None, Position(1)));
+}
+
+#[test]
+fn p11_a_firing_that_an_erasure_overtakes_stores_nothing() {
+    for (stream, head) in [("s", 0), ("other", 1)] {
+        let mut log = Log::with_timer();
+        let (seen, entry) = (log.seen(), log.pending().unwrap().entry);
+        log.erase_events(Target::Stream(stream.into()));
+        log.fire(&seen, vec![]);
+        assert_eq!((log.pending(), log.state.head(OWN)), (None, Position(head)));
+        assert_eq!(log.state.storage.rules_for_reads().erases(ContextId::TIMERS, entry, &record_of(100)), head == 0);
+    }
+}
+
+#[test]
+fn erasing_by_age_waits_until_pending_timers_are_renewed_and_refuses_their_old_records() {
+    let mut log = Log::with_timer();
+    let (old, by_age) = (log.pending().unwrap(), Target::Before(Timestamp(9), LogIndex(log.index + 1)));
+    assert_eq!(log.erase_events(by_age.clone()), OUTDATED);
+    log.timed(
+        ContextId::TIMERS,
+        Append { events: vec![record_of(101)], ..Append::default() },
+        Effect::Renew(OWN, log.seen()),
+    );
+    assert_eq!(log.erase_events(by_age), Outcome::Done);
+    let steps = vec![("late".into(), Some((old.due, Record::Stored(old.record, old.entry))))];
+    let late = Effect::Change { context: OWN, guard: Guard::default(), steps };
+    let append = Append { events: vec![event(2)], ..Append::default() };
+    assert_eq!(log.timed(OWN, append, late), Outcome::AppendRefused(Refusal::Retry));
+    assert!(matches!(log.fire(&log.seen(), vec![]), Outcome::Appended(_)));
+}
+
+#[test]
+fn p10_timers_max_refuses_new_keys_but_no_replacement() {
+    let timers = Log::with_timer().state.timers;
+    let has_room = |keys: &[&str], max| timers.has_room(OWN, keys.iter().copied(), max);
+    assert!(has_room(&["key"], 1) && has_room(&["key", "new"], 2));
+    assert!(!has_room(&["new"], 1) && !has_room(&["new", "other"], 2));
+}
+
+#[test]
+fn timers_are_listed_from_any_key_or_place() {
+    let mut schedule = crate::timer::Schedule::default();
+    let timer = |nth: u64| Pending { due: Timestamp(1_000 - nth), record: Position(nth), entry: LogIndex(1) };
+    (0..500).for_each(|nth| schedule.set(&std::format!("{:04}", 2 * nth), Some(timer(nth))));
+    for nth in 0..1_000_u64 {
+        let key = std::format!("{nth:04}").into();
+        let count = |from| schedule.by_key(from).count() as u64;
+        assert_eq!((count(Bound::Included(&key)), count(Bound::Excluded(&key))), ((1_000 - nth) / 2, (999 - nth) / 2));
+        assert_eq!(schedule.by_place(Some(&timer(nth / 2).place())).count() as u64, nth / 2);
+    }
+}

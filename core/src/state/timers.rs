@@ -1,0 +1,146 @@
+//! Applies the [effects](Effect) of appends on timers. No outcome depends on a payload, which an erasure may blank.
+
+use alloc::string::String;
+use core::ops::Bound;
+
+use super::{Context, State};
+use crate::{
+    append::{self, Append, Appended, Refusal},
+    command::{Outcome, RefusalReason},
+    context,
+    erasure::{Erase, Erasure, Target},
+    event::{Event, EventContent},
+    id::{ContextId, LogIndex, Position},
+    limits::LimitName,
+    reason::LimitReached,
+    time::Timestamp,
+    timer::{Effect, Guard, Pending, Record, Seen, TIMERS_MAX, record},
+};
+
+const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
+
+type Step = (String, Option<(Timestamp, Record)>);
+
+impl State {
+    /// Applies an append and its effect on timers: both, or neither.
+    pub(super) fn append(
+        &mut self,
+        index: LogIndex,
+        context: ContextId,
+        append: &Append<impl EventContent>,
+    ) -> Outcome {
+        if context == ContextId::TIMERS && self.level >= crate::id::FeatureLevel::TIMERS {
+            self.contexts
+                .entry(context)
+                .or_insert_with(|| Context { name: record::CONTEXT.into(), ..Context::default() });
+        }
+        match append.timers.as_deref() {
+            None => self.append_events(index, context, append),
+            Some(Effect::Change { context: own, guard, steps }) => {
+                let is_new = self.contexts.get(&context).is_none_or(|it| append::evaluate(&it.tail, append).is_ok());
+                // A repetition is not judged again: its first attempt may have broken its own conditions.
+                if is_new && let Some(refusal) = self.change_refusal(*own, guard, steps) {
+                    return refusal;
+                }
+                let outcome = self.append_events(index, context, append);
+                if let Outcome::Appended(Appended { first, repeated: false, .. }) = outcome {
+                    self.change_timers(*own, steps, (first, index));
+                }
+                outcome
+            }
+            Some(Effect::Fire(_)) if self.timers.is_paused => OUTDATED,
+            Some(Effect::Fire(seen)) => self.settle(index, (context, context), seen, append),
+            Some(Effect::Renew(own, seen)) => self.settle(index, (context, *own), seen, append),
+            Some(Effect::Pause(is_paused)) => {
+                (self.timers.is_paused, self.changed) = (*is_paused, index);
+                Outcome::Done
+            }
+        }
+    }
+
+    /// Returns why timers with these keys cannot be set in a context.
+    pub fn timers_refusal<'k>(
+        &self,
+        context: ContextId,
+        keys: impl Iterator<Item = &'k str> + Clone,
+    ) -> Option<Outcome> {
+        let full = Outcome::Refused(RefusalReason::Limit(LimitReached::new(LimitName::Timers, TIMERS_MAX)));
+        self.refusal_unless_own(context).or_else(|| (!self.timers.has_room(context, keys, TIMERS_MAX)).then_some(full))
+    }
+
+    fn change_refusal(&self, context: ContextId, guard: &Guard, steps: &[Step]) -> Option<Outcome> {
+        let set = steps.iter().filter_map(|(key, timer)| Some((key.as_str(), timer.as_ref()?.1)));
+        if let Some(refusal) = self.timers_refusal(context, set.clone().map(|(key, _)| key)) {
+            return Some(refusal);
+        }
+        let is_stale = |(_, record)| matches!(record, Record::Stored(_, entry) if self.has_expired(context, entry));
+        if set.clone().any(is_stale) {
+            return Some(Outcome::AppendRefused(Refusal::Retry));
+        }
+        let Guard { checked_to, conditions, expect } = guard.clone();
+        if conditions.is_empty() && expect.is_empty() {
+            return None;
+        }
+        let guard = Append::<Event> { checked_to, conditions, expect, ..Append::default() };
+        append::evaluate(&self.contexts[&context].tail, &guard).err().map(Outcome::AppendRefused)
+    }
+
+    /// Returns whether a record that is not in use yet was taken by an erasure that is not meant to end timers.
+    fn has_expired(&self, context: ContextId, entry: LogIndex) -> bool {
+        let takes = |Erasure { request, .. }: &Erasure| {
+            let is_taken = request.target.renewal().is_some_and(|(before, _)| entry < before);
+            context::named(&request.context) == context && (is_taken || request.target.unbounded() == Target::Context)
+        };
+        entry < self.storage.rules.all_before(context) || self.storage.since(entry).any(takes)
+    }
+
+    fn change_timers(&mut self, context: ContextId, steps: &[Step], (first, index): (Position, LogIndex)) {
+        let schedule = self.timers.contexts.entry(context).or_default();
+        for (key, timer) in steps {
+            let pending = timer.map(|(due, record)| match record {
+                Record::Stored(record, entry) => Pending { due, record, entry },
+                Record::Own(nth) => Pending { due, record: Position(first.0 + u64::from(nth)), entry: index },
+            });
+            schedule.set(key, pending);
+        }
+    }
+
+    /// Fires or renews a timer of the context `own`, with an append to `context`.
+    fn settle(
+        &mut self,
+        index: LogIndex,
+        (context, own): (ContextId, ContextId),
+        seen: &Seen,
+        append: &Append<impl EventContent>,
+    ) -> Outcome {
+        let Some(timer) = self.timers.get(own, &seen.key).filter(|timer| timer.record == seen.record) else {
+            return OUTDATED;
+        };
+        let outcome = match append.events.first() {
+            None => Outcome::Done,
+            // Otherwise the copy would bring erased data back.
+            Some(event) if self.storage.erases_since(seen.as_of, context, timer.entry, event) => OUTDATED,
+            Some(_) => self.append_events(index, context, append),
+        };
+        let schedule = self.timers.contexts.get_mut(&own).expect("it has the timer");
+        match outcome {
+            Outcome::AppendRefused(Refusal::Retry) => {}
+            Outcome::Appended(Appended { first, .. }) if context != own => {
+                schedule.set(&seen.key, Some(Pending { record: first, entry: index, ..timer }));
+                schedule.renewed = index;
+            }
+            _ => schedule.set(&seen.key, None),
+        }
+        outcome
+    }
+
+    /// Returns whether an erasure would end timers that it should spare, or miss some that were renewed meanwhile.
+    pub(super) fn conflicts_with_timers(&self, request: &Erase) -> bool {
+        let Some(schedule) = self.timers.contexts.get(&context::named(&request.context)) else { return false };
+        match request.target.renewal() {
+            Some((before, None)) => schedule.by_key(Bound::Unbounded).any(|(_, timer)| timer.entry < before),
+            Some(_) => false,
+            None => request.target.order().is_some_and(|order| order.prepared <= schedule.renewed),
+        }
+    }
+}

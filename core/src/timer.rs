@@ -1,0 +1,131 @@
+//! Timers: events that are appended later, exactly once, unless they are cancelled or their conditions fail.
+//!
+//! A timer's event and conditions are stored as a [record], which is an ordinary event of a context of its own. So it
+//! is indexed, archived, copied and erased as any other, and the [state](Timers) has only its key, its due time and the
+//! place of that record.
+//!
+//! ```text
+//!                          context of the records         context of the timer
+//!   set, without events    [records + Change]
+//!   set, with events       [records]              then    [events + Change]
+//!   fire                                                  [the timer's event + Fire]
+//!   renew                  [a copy + Renew]
+//! ```
+//!
+//! Each bracket is one append with an [`Effect`], which takes place only if the append does. A repeated request is
+//! therefore recognized by the ids of its events or records, and cannot revive a timer.
+
+pub mod record;
+mod schedule;
+
+use alloc::{string::String, vec, vec::Vec};
+use core::time::Duration;
+
+pub use self::schedule::{Pending, Place, Schedule, Timers};
+pub use crate::append::effect::{Effect, Guard, Record, Seen};
+use crate::{
+    append::{self, Condition, Expect, Refusal, Request},
+    event::Event,
+    id::ContextId,
+    limits::{LimitExceeded, LimitName, Limits, Measured},
+    time::Timestamp,
+};
+
+/// The most pending timers of a cluster. Every node has them in memory, and every checkpoint has them.
+pub const TIMERS_MAX: u32 = 2_000_000;
+
+/// The most bytes of a key. With [`TIMERS_MAX`] of them, a checkpoint stays well below its limit.
+pub const TIMER_KEY_BYTES_MAX: usize = 256;
+
+/// The latest due time: the end of the year 9998, so that RFC 3339 can express it. Later ones become this.
+pub const DUE_MAX: Timestamp = Timestamp(253_370_764_799_000);
+
+/// More than the bytes of a change in the log, beside its texts and data.
+const CHANGE_BYTES: usize = 192;
+
+/// More than the bytes of a text in a condition, beside its own.
+const TEXT_BYTES: usize = 16;
+
+/// A change of one timer, as a client or a handler requests it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TimerChange {
+    /// Identifies the timer within its context.
+    pub key: String,
+    /// What replaces any timer with that key; `None` cancels it.
+    pub set: Option<NewTimer>,
+}
+
+/// A timer to set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewTimer {
+    /// When it fires.
+    pub due: Due,
+    /// What it appends.
+    pub event: Event,
+    /// The conditions of that append.
+    pub conditions: Vec<Condition>,
+    /// The expected revisions of that append.
+    pub expect: Vec<Expect>,
+}
+
+/// When a timer fires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Due {
+    /// At this time.
+    At(Timestamp),
+    /// This long after the request to set it.
+    After(Duration),
+}
+
+impl Due {
+    /// Returns the due time of a timer that is set now.
+    #[must_use]
+    pub fn at(self, now: Timestamp) -> Timestamp {
+        let due = match self {
+            Self::At(time) => time,
+            Self::After(wait) => now.after(wait),
+        };
+        due.min(DUE_MAX)
+    }
+}
+
+impl NewTimer {
+    /// Returns the append that it makes.
+    #[must_use]
+    pub fn append(&self, context: ContextId) -> Request {
+        let (conditions, expect, events) = (self.conditions.clone(), self.expect.clone(), vec![self.event.clone()]);
+        Request { context, conditions, expect, events, ..Request::default() }
+    }
+}
+
+impl TimerChange {
+    /// Returns an upper bound of the bytes of its record and its step.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let of_timer = self.set.iter().map(|NewTimer { event, conditions, expect, .. }| {
+            let items = conditions.iter().flat_map(|condition| &condition.criteria.0);
+            let texts = items.flat_map(|item| item.types.iter().chain(&item.tags));
+            // A record repeats the stream and the tags of its event.
+            let texts = texts.chain(expect.iter().map(|it| &it.stream)).chain(&event.stream).chain(&event.tags);
+            event.size() + TEXT_BYTES * event.extensions.len() + texts.map(|it| TEXT_BYTES + it.len()).sum::<usize>()
+        });
+        CHANGE_BYTES + 2 * self.key.len() + of_timer.sum::<usize>()
+    }
+}
+
+/// Checks that changes of timers keep the limits of an append, together with its events.
+///
+/// # Errors
+///
+/// The first limit that is exceeded, or what would refuse a timer's event.
+pub fn within(limits: &Limits, events: &[Event], changes: &[TimerChange]) -> Result<(), Refusal> {
+    let count = events.len() + changes.len();
+    LimitExceeded::check(LimitName::AppendEvents, limits.append_events_max, count, || Measured::AppendEvents)?;
+    for (nth, change) in (0..).zip(changes) {
+        LimitExceeded::check(LimitName::NameBytes, limits.name_bytes_max, change.key.len(), || Measured::TimerKey)?;
+        change.set.iter().try_for_each(|timer| append::within(limits, &timer.append(ContextId::DEFAULT)))?;
+        LimitExceeded::check(LimitName::EventBytes, limits.event_bytes_max, change.bytes(), || Measured::Timer(nth))?;
+    }
+    let bytes = events.iter().map(Event::size).chain(changes.iter().map(TimerChange::bytes)).sum();
+    Ok(LimitExceeded::check(LimitName::AppendBytes, limits.append_bytes_max, bytes, || Measured::AppendBytes)?)
+}

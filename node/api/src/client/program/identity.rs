@@ -1,0 +1,80 @@
+//! What all connections of one worker share: its name, its declaration, and the sequences that it handles.
+
+use std::{collections::BTreeSet, fs, time::Duration};
+
+use parking_lot::Mutex;
+use serde_json::{Map, Value, json};
+
+use crate::{
+    handler::SequenceLocks,
+    model::{
+        deadline,
+        definition::{Fields, SEGMENTS},
+        start::{CreateRequest, Start},
+    },
+    wire::protobuf::generated::evener::Accepted,
+};
+
+/// What all connections of one worker share.
+pub struct Identity {
+    pub(super) name: String,
+    pub(super) instance: u32,
+    pub(super) locks: SequenceLocks,
+    /// Empty once a node has accepted it.
+    declaration: Mutex<String>,
+    has_deadline: bool,
+    logged: Mutex<BTreeSet<String>>,
+}
+
+impl Identity {
+    /// Returns a new worker of this processor. The order of its events and its failure policy are not declared, since
+    /// the caller compares them for nodes of every version; nor are defaults, which the program has not chosen.
+    #[must_use]
+    pub fn new(request: &CreateRequest, deadline: Option<Duration>) -> Self {
+        let Fields { context, segments, start, stubs, promote, .. } = Fields::from(request);
+        let mut declaration: Map<String, Value> = deadline::field(deadline).into_iter().collect();
+        declaration.extend([
+            ("context".into(), json!(context)),
+            ("segments".into(), json!(segments.filter(|segments| *segments != SEGMENTS))),
+            ("start".into(), json!(start.filter(|start| *start != Start::Beginning))),
+            ("stubs".into(), json!(stubs.then_some(true))),
+            ("criteria".into(), json!(request.definition.criteria)),
+            ("promote".into(), json!(promote)),
+        ]);
+        let name = std::env::var("EVENER_WORKER").ok().filter(|name| !name.is_empty());
+        Self {
+            name: name.unwrap_or_else(|| format!("{}:{}", host(), std::process::id())),
+            instance: rand::random_range(1..=u32::MAX),
+            locks: SequenceLocks::default(),
+            declaration: Mutex::new(Value::from(declaration).to_string()),
+            has_deadline: deadline.is_some(),
+            logged: Mutex::default(),
+        }
+    }
+
+    pub(super) fn declaration(&self) -> String {
+        self.declaration.lock().clone()
+    }
+
+    /// Logs what a node says about the declaration, each note once.
+    pub(super) fn accepted(&self, processor: &str, accepted: Accepted) {
+        let is_ignored = self.has_deadline && !accepted.deadlines;
+        let too_old = is_ignored.then(|| format!("a node is too old for the deadline of {processor}; upgrade it"));
+        if accepted.deadlines {
+            self.declaration.lock().clear();
+        }
+        for note in accepted.notes.into_iter().chain(too_old).filter(|note| self.logged.lock().insert(note.clone())) {
+            if tracing::dispatcher::has_been_set() {
+                crate::log::warn!(processor, "{note}");
+            } else {
+                eprintln!("{note}");
+            }
+        }
+    }
+}
+
+fn host() -> String {
+    let variable = || ["HOSTNAME", "COMPUTERNAME"].into_iter().find_map(|name| std::env::var(name).ok());
+    let host = fs::read_to_string("/proc/sys/kernel/hostname").ok().or_else(variable);
+    host.map_or_else(|| "localhost".to_owned(), |host| host.trim().to_owned())
+}

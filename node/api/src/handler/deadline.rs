@@ -1,0 +1,194 @@
+//! How long an attempt may take, and what the node remembers of one that it has stopped waiting for.
+
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{
+            AtomicBool,
+            Ordering::{Relaxed, SeqCst},
+        },
+    },
+    time::Duration,
+};
+
+use evener_core::command::DEADLINES;
+use parking_lot::Mutex;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep_until},
+};
+
+use super::{Delivery, FromDelivery, Result};
+
+/// The time that a handler has for this attempt: see [`Processor::deadline`](crate::Processor::deadline).
+///
+/// When the deadline passes, the attempt has failed and the handler is cancelled: an `async fn` is dropped at its next
+/// `.await`. A blocking handler, or a task that the handler has started, has to ask. In a worker, a handler is also
+/// cancelled if its node loses the segment or the connection.
+///
+/// ```
+/// use evener::{Deadline, prelude::*};
+///
+/// fn render(_: Raw, deadline: Deadline) -> Result {
+///     for page in 0..1_000 {
+///         if deadline.is_cancelled() {
+///             return Err(Error::retry("cancelled"));
+///         }
+///         deadline.extend(10.secs());
+///         println!("rendering page {page}");
+///     }
+///     Ok(())
+/// }
+/// ```
+#[derive(Clone, Default)]
+pub struct Deadline(Option<Arc<Timer>>);
+
+/// A worker has one for each event, so this avoids a `CancellationToken`, which locks for every clone and every poll.
+struct Timer {
+    state: Mutex<State>,
+    is_cancelled: AtomicBool,
+    cancellation: Notify,
+}
+
+struct State {
+    /// `None` if the node has not said it.
+    until: Option<Instant>,
+    /// `None` once the attempt has ended.
+    on_extend: Option<Box<dyn FnMut(Duration) + Send>>,
+}
+
+impl Deadline {
+    /// Returns the time that is left; `None` if there is no deadline.
+    #[must_use]
+    pub fn remaining(&self) -> Option<Duration> {
+        Some(self.until()?.saturating_duration_since(Instant::now()))
+    }
+
+    /// Moves the deadline to this time from now, at most 24 hours, unless it is later already or has passed.
+    pub fn extend(&self, time: Duration) {
+        let Some(timer) = self.0.as_ref().filter(|_| !self.is_cancelled()) else { return };
+        let time = time.min(*DEADLINES.end());
+        let wanted = Instant::now() + time;
+        let State { until, on_extend } = &mut *timer.state.lock();
+        if let Some(until) = until.as_mut().filter(|until| **until < wanted) {
+            *until = wanted;
+            on_extend.iter_mut().for_each(|on_extend| on_extend(time));
+        }
+    }
+
+    /// Returns whether the attempt was cancelled, so that its result is ignored.
+    #[must_use]
+    pub fn is_cancelled(&self) -> bool {
+        self.0.as_ref().is_some_and(|timer| timer.is_cancelled.load(SeqCst))
+    }
+
+    /// Waits until the attempt is cancelled.
+    pub async fn cancelled(&self) {
+        let Some(timer) = &self.0 else { return std::future::pending().await };
+        // Created before the check, so that it misses no later cancellation.
+        let cancellation = timer.cancellation.notified();
+        if !self.is_cancelled() {
+            cancellation.await;
+        }
+    }
+
+    /// Returns the deadline of an attempt that has not begun.
+    pub(crate) fn new(on_extend: impl FnMut(Duration) + Send + 'static) -> Self {
+        let state = Mutex::new(State { until: None, on_extend: Some(Box::new(on_extend)) });
+        Self(Some(Arc::new(Timer { state, is_cancelled: AtomicBool::new(false), cancellation: Notify::new() })))
+    }
+
+    /// Gives the attempt this time from now.
+    pub(crate) fn begin(&self, allowed: Duration) {
+        self.0.iter().for_each(|timer| timer.state.lock().until = Some(Instant::now() + allowed));
+    }
+
+    /// Ends the attempt, so that it is neither extended nor cancelled any more.
+    pub(crate) fn end(&self) {
+        self.0.iter().for_each(|timer| timer.state.lock().on_extend = None);
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.0.as_ref().is_none_or(|timer| timer.state.lock().on_extend.is_none())
+    }
+
+    /// Cancels the attempt, unless it has ended. Returns whether it did.
+    pub(crate) fn cancel(&self) -> bool {
+        let Some(timer) = self.0.as_ref().filter(|_| !self.has_ended()) else { return false };
+        timer.is_cancelled.store(true, SeqCst);
+        timer.cancellation.notify_waiters();
+        true
+    }
+
+    /// Runs a future until it ends or the attempt is cancelled.
+    pub(crate) async fn unless_cancelled<F: Future>(&self, future: F) -> Option<F::Output> {
+        if self.is_cancelled() {
+            return None;
+        }
+        tokio::select! {
+            biased;
+            output = future => Some(output),
+            () = self.cancelled() => None,
+        }
+    }
+
+    /// Cancels the attempt once the deadline has passed, for a handler that no node watches.
+    pub(super) async fn enforce(&self) {
+        while let Some(until) = self.until().filter(|until| Instant::now() < *until) {
+            sleep_until(until).await;
+        }
+        self.cancel();
+    }
+
+    fn until(&self) -> Option<Instant> {
+        self.0.as_ref()?.state.lock().until
+    }
+}
+
+impl<S> FromDelivery<S> for Deadline {
+    fn from_delivery(delivery: &Delivery, _: &S) -> Result<Self> {
+        Ok(delivery.timing.deadline.clone())
+    }
+}
+
+impl fmt::Debug for Deadline {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Deadline").field(&self.remaining()).finish()
+    }
+}
+
+/// The time limit of the deliveries of one run, or of one try of letters. Clones share whether one was abandoned.
+#[derive(Clone, Debug, Default)]
+#[doc(hidden)]
+pub struct Timing {
+    /// The processor's own deadline.
+    pub allowed: Option<Duration>,
+    /// What the handler gets.
+    pub deadline: Deadline,
+    abandoned: Option<Arc<AtomicBool>>,
+}
+
+impl Timing {
+    #[must_use]
+    pub fn new(allowed: Option<Duration>) -> Self {
+        Self { allowed, deadline: Deadline::default(), abandoned: Some(Arc::default()) }
+    }
+
+    /// Notes that the node no longer waits for a handler that may still run.
+    pub fn abandon(&self) {
+        self.abandoned.iter().for_each(|abandoned| abandoned.store(true, Relaxed));
+    }
+
+    #[must_use]
+    pub fn is_abandoned(&self) -> bool {
+        self.abandoned.as_ref().is_some_and(|abandoned| abandoned.load(Relaxed))
+    }
+}
+
+/// Returns the cause of an attempt that has missed its deadline.
+#[doc(hidden)]
+#[must_use]
+pub fn missed(who: &str, allowed: Duration) -> String {
+    format!("{who} did not answer within its deadline ({allowed:?}); raise the processor's deadline, or extend it")
+}

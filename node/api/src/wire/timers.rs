@@ -1,0 +1,143 @@
+//! Changes of timers in JSON.
+
+use std::time::Duration;
+
+use evener_core::{
+    append::Condition,
+    timer::{Due, NewTimer, TimerChange},
+};
+use schemars::{Schema, SchemaGenerator};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use uuid::Uuid;
+
+use super::{
+    Call,
+    append::{self, Expectation},
+    encoding::Encoding,
+    fields::wrong,
+};
+use crate::{
+    api::{TimedAppend, Verb},
+    cloudevent,
+    error::ApiError,
+    model::reset::time,
+    text::describe::time_text,
+};
+
+/// An append that also sets and cancels timers.
+#[derive(Deserialize, schemars::JsonSchema)]
+#[schemars(rename = "TimedAppend")]
+#[serde(deny_unknown_fields)]
+struct Body<'a> {
+    /// Identifies a request without events: a repetition with the same id has no effect.
+    request_id: Option<Uuid>,
+    context: Option<String>,
+    #[serde(borrow, default)]
+    #[schemars(with = "Vec<crate::model::schema::CloudEvent>")]
+    events: Vec<&'a RawValue>,
+    #[serde(default)]
+    #[schemars(with = "Vec<crate::model::schema::Condition>")]
+    conditions: Vec<Condition>,
+    #[serde(default)]
+    expect: Vec<Expectation>,
+    #[schemars(with = "Option<crate::model::schema::Tracking>")]
+    tracking: Option<evener_core::tracking::Tracking>,
+    timers: Vec<TimerBody>,
+}
+
+/// A timer to set, with `event` and either `in_ms` or `at`; or one to cancel.
+#[derive(Default, Deserialize, Serialize, schemars::JsonSchema)]
+#[schemars(rename = "TimerChange")]
+#[serde(deny_unknown_fields)]
+pub struct TimerBody {
+    /// Identifies the timer within its context.
+    key: String,
+    #[serde(default)]
+    cancel: bool,
+    /// It is due this many milliseconds after it is set.
+    in_ms: Option<u64>,
+    /// It is due at this time, in RFC 3339.
+    at: Option<String>,
+    /// A CloudEvent, which needs neither `id` nor `source`.
+    #[schemars(with = "Option<serde_json::Map<String, serde_json::Value>>")]
+    event: Option<Box<RawValue>>,
+    /// Checked when it is due.
+    #[serde(default)]
+    #[schemars(with = "Vec<crate::model::schema::Condition>")]
+    conditions: Vec<Condition>,
+    /// Checked when it is due.
+    #[serde(default)]
+    expect: Vec<Expectation>,
+}
+
+impl TimerBody {
+    /// Returns the change, or what is wrong with it.
+    pub fn into_change(self) -> Result<TimerChange, String> {
+        let Self { key, cancel, in_ms, at, event, conditions, expect } = self;
+        let wrong = |why: &dyn std::fmt::Display| format!("timer {key:?}: {why}");
+        let (due, event) = match (cancel, in_ms, at, event) {
+            (true, None, None, None) if conditions.is_empty() && expect.is_empty() => {
+                return Ok(TimerChange { key, set: None });
+            }
+            (true, ..) => return Err(wrong(&"with `cancel`, only `key` is allowed")),
+            (_, _, _, None) => return Err(wrong(&"it needs an `event`, or `\"cancel\": true`")),
+            (_, Some(ms), None, Some(event)) => (Due::After(Duration::from_millis(ms)), event),
+            (_, None, Some(at), Some(event)) => (Due::At(time(&at).map_err(|error| wrong(&error.message))?), event),
+            _ => return Err(wrong(&"it needs either `in_ms` or `at`")),
+        };
+        let event = cloudevent::emitted_from_json(event.get()).map_err(|error| wrong(&error))?;
+        let expect = expect.into_iter().map(Into::into).collect();
+        Ok(TimerChange { key, set: Some(NewTimer { due, event, conditions, expect }) })
+    }
+
+    fn of(change: &TimerChange) -> Self {
+        let key = change.key.clone();
+        let Some(NewTimer { due, event, conditions, expect }) = &change.set else {
+            return Self { key, cancel: true, ..Self::default() };
+        };
+        let (in_ms, at) = match *due {
+            Due::After(wait) => (Some(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)), None),
+            Due::At(time) => (None, Some(time_text(time))),
+        };
+        let (event, expect) = (Some(event_json(event)), expect.iter().map(Into::into).collect());
+        Self { key, cancel: false, in_ms, at, event, conditions: conditions.clone(), expect }
+    }
+}
+
+/// Returns an event as a CloudEvent.
+#[must_use]
+pub fn event_json(event: &evener_core::event::Event) -> Box<RawValue> {
+    RawValue::from_string(cloudevent::to_json(event)).expect("a checked event is written as valid JSON")
+}
+
+/// Returns an expected revision as an append has it.
+#[must_use]
+pub fn expect_json(expect: &evener_core::append::Expect) -> serde_json::Value {
+    super::fields::plain(&Expectation::from(expect))
+}
+
+impl Encoding for TimedAppend {
+    fn parse(_: Verb, call: &Call) -> Result<Self, ApiError> {
+        let Body { request_id, context, events, conditions, expect, tracking, timers } = super::json(&call.body)?;
+        // Without events, no id can be derived.
+        let request_id = request_id.or_else(|| events.is_empty().then(Uuid::nil));
+        let body = append::Body { request_id, context, events, conditions, expect, tracking };
+        let timers = timers.into_iter().map(TimerBody::into_change).collect::<Result<_, _>>();
+        Ok(Self {
+            append: body.into_request(append::context_of(&call.query)?)?,
+            timers: timers.map_err(|why| wrong(&why))?,
+        })
+    }
+
+    fn write(&self, _: Verb) -> Call {
+        let timers = serde_json::to_string(&Vec::from_iter(self.timers.iter().map(TimerBody::of)));
+        let mut body = append::write(&self.append);
+        body.insert_str(body.len() - 1, &format!(",\"timers\":{}", timers.expect("timers are plain values")));
+        Call { body: body.into_bytes(), ..Call::default() }
+    }
+
+    fn schema(all: &mut SchemaGenerator) -> Schema {
+        all.subschema_for::<Body<'_>>()
+    }
+}

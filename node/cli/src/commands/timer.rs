@@ -1,0 +1,243 @@
+//! `evener timer`
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::builder::NonEmptyStringValueParser;
+use evener::{
+    cloudevent, codes,
+    engine::{
+        CancelTimer, ListTimers, PauseTimers, PendingTimer, ResumeTimers, TIMERS_PAGE_MAX, TimedAppend, TimerPage,
+        TimerSummary, timers::context_of,
+    },
+    error::ApiError,
+};
+use evener_core::{
+    append::{Condition, Request},
+    criteria::{Criteria, Criterion},
+    event::{DataKind, Event},
+    id::Position,
+    time::Timestamp,
+    timer::{Due, NewTimer, TimerChange},
+};
+use uuid::Uuid;
+
+use super::{
+    Server,
+    append::{expectation, json_data},
+    args::{self, number, with_repeat_hint},
+    output::{after_hint, from_now, some, span, table},
+};
+
+/// Manage timers, which append an event later
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum Command {
+    /// Set a timer, and replace any with the same key
+    #[command(after_help = "Example:\nevener timer set expire-7 --in 30m --stream order-7 --type expired --data '{}'")]
+    Set(Box<SetArgs>),
+    /// List pending timers, in the order of their keys
+    List(ListArgs),
+    /// Cancel a timer
+    Cancel {
+        /// The key of the timer
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        key: String,
+        #[command(flatten)]
+        place: Place,
+    },
+    /// Keep all timers of the cluster from firing
+    Pause(SwitchArgs),
+    /// Let timers fire again, also after `evener restore --paused`
+    Resume(SwitchArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Place {
+    /// Context (a separate event store): see `evener context list` [default: default]
+    #[arg(long, value_name = "NAME")]
+    context: Option<String>,
+    #[command(flatten)]
+    server: Server,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("due").required(true))]
+pub(super) struct SetArgs {
+    /// The key, which identifies the timer within its context
+    key: String,
+    /// Fire after this time, such as 30m or 90d
+    #[arg(long = "in", value_name = "TIME", value_parser = args::duration, group = "due")]
+    after: Option<Duration>,
+    /// Fire at this time, in RFC 3339
+    #[arg(long, value_name = "TIME", value_parser = args::time, group = "due")]
+    at: Option<Timestamp>,
+    /// The stream of the event
+    #[arg(long)]
+    stream: Option<String>,
+    /// The type of the event
+    #[arg(long = "type", value_name = "TYPE", value_parser = NonEmptyStringValueParser::new())]
+    kind: String,
+    /// A label of the event, any text such as order=7 (repeatable)
+    #[arg(long = "tag", value_name = "TAG")]
+    tags: Vec<String>,
+    /// The data of the event, as JSON
+    #[arg(long, value_name = "JSON", conflicts_with = "data_file")]
+    data: Option<String>,
+    /// A file that holds the data, as JSON (- for stdin)
+    #[arg(long, value_name = "FILE")]
+    data_file: Option<PathBuf>,
+    /// Fire only if the stream is at this revision then: a number, or `none`
+    #[arg(long, value_name = "REVISION", requires = "stream")]
+    expect: Option<String>,
+    /// Do not fire if the context has an event of this type then (repeatable: any of the types)
+    #[arg(long, value_name = "TYPE")]
+    unless_type: Vec<String>,
+    /// Do not fire if the context has an event with this tag then (repeatable: all tags, and one of the types)
+    #[arg(long, value_name = "TAG")]
+    unless_tag: Vec<String>,
+    /// Consider only events from this position on for --unless-type and --unless-tag [default: 0]
+    #[arg(long, value_name = "POSITION", value_parser = number::<u64>)]
+    marker: Option<u64>,
+    /// The id of this request: a repetition with the same id has no effect [default: a new id]
+    #[arg(long, value_name = "UUID")]
+    request_id: Option<Uuid>,
+    #[command(flatten)]
+    place: Place,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct ListArgs {
+    /// List only keys that begin with this
+    #[arg(long, value_name = "TEXT")]
+    prefix: Option<String>,
+    /// Begin after this key
+    #[arg(long, value_name = "KEY")]
+    after: Option<String>,
+    /// List at most this many timers
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), default_value_t = 100)]
+    limit: u64,
+    #[command(flatten)]
+    place: Place,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct SwitchArgs {
+    /// The reason, for the audit trail
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Show the timers that this concerns, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    server: Server,
+}
+
+impl Command {
+    pub(super) fn run(self) -> Result<(), ApiError> {
+        match self {
+            Self::Set(args) => args.run(),
+            Self::List(args) => args.run(),
+            Self::Cancel { key, place: Place { context, server } } => {
+                let mut request = CancelTimer::new(key);
+                request.context = context;
+                let done = server.get("failed to cancel the timer", request)?;
+                server.format().show_done(&done, || match done.was_pending {
+                    true => format!("cancelled timer {}\n", done.key),
+                    false => format!("no change: no timer {} is pending in this context\n", done.key),
+                })
+            }
+            Self::Pause(SwitchArgs { reason, dry_run, server }) => {
+                let mut request = PauseTimers::default();
+                (request.reason, request.dry_run) = (reason, dry_run);
+                show_summary(&server, dry_run, &server.get("failed to pause the timers", request)?)
+            }
+            Self::Resume(SwitchArgs { reason, dry_run, server }) => {
+                let mut request = ResumeTimers::default();
+                (request.reason, request.dry_run) = (reason, dry_run);
+                show_summary(&server, dry_run, &server.get("failed to resume the timers", request)?)
+            }
+        }
+    }
+}
+
+fn show_summary(server: &Server, dry_run: bool, summary: &TimerSummary) -> Result<(), ApiError> {
+    server.format().show_done(summary, || {
+        let state = if summary.paused { "paused" } else { "running" };
+        let mut text = format!("timers are {state}; {} pending", summary.pending);
+        if summary.overdue_seconds >= 1.0 {
+            text += &format!(", and the first has been due for {}", span(summary.overdue_seconds as u64));
+        }
+        text + if dry_run { "; nothing was changed\n" } else { "\n" }
+    })
+}
+
+impl SetArgs {
+    fn run(self) -> Result<(), ApiError> {
+        let data = json_data(self.data.as_ref(), self.data_file.as_ref())?;
+        let expect = self.expect.as_deref().map(|word| expectation(self.stream.as_ref(), word)).transpose()?;
+        let item = Criterion { types: self.unless_type, tags: self.unless_tag };
+        if item.is_any() && self.marker.is_some() {
+            return Err(ApiError::new(&codes::USAGE, "--marker needs --unless-type or --unless-tag"));
+        }
+        let marker = Position(self.marker.unwrap_or(0));
+        let condition = (!item.is_any()).then(|| Condition { criteria: Criteria(vec![item]), marker });
+        let event = Event {
+            source: "/evener/cli".into(),
+            kind: self.kind,
+            stream: self.stream,
+            tags: self.tags,
+            data_kind: if data.is_some() { DataKind::Json } else { DataKind::None },
+            data: data.unwrap_or_default(),
+            ..Event::default()
+        };
+        let due = self.at.map_or(Due::After(self.after.unwrap_or_default()), Due::At);
+        let timer = NewTimer { due, event, conditions: Vec::from_iter(condition), expect: Vec::from_iter(expect) };
+        let (Place { context, server }, id) = (self.place, self.request_id.unwrap_or_else(Uuid::new_v4));
+        let append = Request { context: context_of(context.as_ref()), request: id, ..Request::default() };
+        let request = TimedAppend { append, timers: vec![TimerChange { key: self.key.clone(), set: Some(timer) }] };
+        let done = server.get("failed to set the timer", request.prepared()?);
+        let done = done.map_err(|error| with_repeat_hint(error, "--request-id", &id))?;
+        server.format().show_done(&done, || match done.repeated {
+            true => format!("no change: this request has set timer {} before\n", self.key),
+            false => format!("set timer {}\n", self.key),
+        })
+    }
+}
+
+impl ListArgs {
+    fn run(self) -> Result<(), ApiError> {
+        let (mut request, mut all) = (ListTimers::default(), TimerPage::default());
+        (request.context, request.prefix, all.next) = (self.place.context, self.prefix, self.after);
+        loop {
+            let left = self.limit.saturating_sub(all.timers.len() as u64);
+            (request.after, request.limit) = (all.next.take(), Some(left.min(TIMERS_PAGE_MAX)));
+            let mut page = self.place.server.get("failed to list the timers", request.clone())?;
+            all.timers.append(&mut page.timers);
+            (all.next, all.pending, all.paused) = (page.next, page.pending, page.paused);
+            if all.next.is_none() || all.timers.len() as u64 >= self.limit {
+                return self.place.server.format().show(&all, || described(&all));
+            }
+        }
+    }
+}
+
+fn described(page: &TimerPage) -> String {
+    let mut text = match page.timers.is_empty() {
+        true if page.pending > 0 => format!("none of {} matches\n", some(page.pending, "pending timer")),
+        true => "no timer is pending in this context\n".to_owned(),
+        false => table(["key", "due", "", "stream", "type", "conditions"], page.timers.iter().map(row)),
+    };
+    if let Some(next) = &page.next {
+        text += &format!("{} are pending; {}", some(page.pending, "timer"), after_hint(next));
+    }
+    if page.paused {
+        text += "timers are paused; `evener timer resume` lets them fire\n";
+    }
+    text
+}
+
+fn row(timer: &PendingTimer) -> [String; 6] {
+    let event = timer.event.as_ref().and_then(|event| cloudevent::from_json(event.get()).ok());
+    let (stream, kind) = event.map_or((None, "(erased: will not fire)".to_owned()), |it| (it.stream, it.kind));
+    let conditions = (timer.conditions.len() + timer.expect.len()).to_string();
+    [timer.key.clone(), timer.due.clone(), from_now(&timer.due), stream.unwrap_or_else(|| "-".into()), kind, conditions]
+}

@@ -1,0 +1,78 @@
+//! A node's part in process managers: it names their streams, and keeps the rule of [`unstored`].
+
+use std::{sync::Arc, time::Duration};
+
+use evener_core::{
+    id::{ContextId, Epoch, SegmentId},
+    sequence::Sequencing,
+    unstored,
+    version::split,
+    worker::{Input, Work},
+};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::HandlingNode;
+use crate::{event::LogEvent, handler::OwnStreams};
+
+/// How long a run waits before it ends empty, and is begun again. The log may refuse emissions for any time, and the
+/// worker must still be able to pause or drain.
+const RUN_WAIT_MAX: Duration = Duration::from_millis(100);
+
+impl HandlingNode {
+    /// Names the streams for the events of a policy, or for the letters of a sequence, if the runner needs them. All
+    /// versions of a processor share them, because the next one continues where the previous one has ended.
+    pub(in crate::actors) fn name_own_streams(&mut self, policy: &Sequencing, sequence: Option<&str>) {
+        if !self.runner.has_own_streams() {
+            return;
+        }
+        let context = self.services.look(|state, _| {
+            let is_merged = state.contexts.get(&self.context).is_some_and(|context| !context.merges.is_empty());
+            state.context_name(if is_merged { ContextId::DEFAULT } else { self.context })
+        });
+        let prefix = match (split(&self.processor).0, &*self.component) {
+            (processor, "") => format!("{processor}/"),
+            (processor, component) => format!("{processor}/{component}/"),
+        };
+        let (policy, sequence) = (policy.clone(), sequence.map(String::from));
+        self.own_streams = Some(Arc::new(OwnStreams { context, prefix, policy, sequence }));
+    }
+
+    /// Shortens a run so that each event finds the state of its sequence in the log. Returns the function that must get
+    /// its result before the next run begins.
+    pub(in crate::actors) fn order_run(
+        &mut self,
+        (segment, epoch): (SegmentId, Epoch),
+        works: &mut Vec<Work<Arc<LogEvent>>>,
+    ) -> Option<impl FnOnce(&Input<Arc<LogEvent>>) + Send + use<>> {
+        self.own_streams.as_ref()?;
+        let (services, processor) = (self.services.clone(), self.processor_id);
+        let (count, awaited) = services.look(|state, _| services.unstored.lock().run(state, processor, works));
+        works.truncate(count);
+        self.awaited = awaited;
+        let sequences: Vec<_> = works.iter().map(|work| (work.position, work.hash)).collect();
+        Some(move |ran: &Input<Arc<LogEvent>>| {
+            let Input::Ran { emitted, .. } = ran.result() else { return };
+            let claim = (services.me(), segment, epoch);
+            let has_emitted = |position| emitted.iter().any(|(cause, _)| *cause == position);
+            services.look(|state, _| {
+                for (position, sequence) in sequences.into_iter().filter(|(position, _)| has_emitted(*position)) {
+                    services.unstored.lock().add(state, sequence, unstored::Cause { processor, claim, position });
+                }
+            });
+        })
+    }
+
+    /// Waits a moment for the log to get what was emitted for an event, and returns whether it has.
+    pub(super) async fn becomes_settled(&self, cause: &unstored::Cause) -> bool {
+        let (mut applied, deadline) = (self.services.applied(), Instant::now() + RUN_WAIT_MAX);
+        while let Some(index) = self.services.look(|state, index| (!cause.is_settled(state)).then_some(index)) {
+            let has_advanced =
+                timeout_at(deadline, applied.wait_for(|it| it.index > index)).await.is_ok_and(|it| it.is_ok());
+            if !has_advanced {
+                sleep_until(deadline).await;
+                return false;
+            }
+        }
+        true
+    }
+}

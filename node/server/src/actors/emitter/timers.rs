@@ -1,0 +1,50 @@
+//! Prepares the timers that a handler sets and cancels for the log.
+
+use evener_core::{
+    event::Event,
+    id::ContextId,
+    limits::Limits,
+    timer::{self, TimerChange},
+};
+
+use super::{Cause, HandlingNode, identify};
+use crate::{
+    api::timers::{check_event, check_key},
+    text::describe,
+};
+
+impl HandlingNode {
+    /// Gives the events of timers their ids, or returns why the timers cannot be set together with `events`.
+    pub(super) fn prepare_timers(
+        &self,
+        timers: &mut [TimerChange],
+        events: &[Event],
+        cause: &Cause<'_>,
+        limits: &Limits,
+    ) -> Result<(), String> {
+        if timers.is_empty() {
+            return Ok(());
+        }
+        let is_merged =
+            self.services.look(|state, _| state.contexts.get(&self.context).is_some_and(|it| !it.merges.is_empty()));
+        let context = if is_merged { ContextId::DEFAULT } else { self.context };
+        if context == ContextId::SYSTEM {
+            return Err("the context `system` has no timers: handle its events through a merged context".to_owned());
+        }
+        let head = self.services.cluster().events().head(context);
+        for (nth, TimerChange { key, set }) in timers.iter_mut().enumerate() {
+            let wrong = |why: &str| format!("the timer {key:?} of the handler is invalid: {why}");
+            check_key(key).map_err(wrong)?;
+            let Some(timer) = set else { continue };
+            // The sources of a merged context may use one id for different events.
+            let position = if is_merged { format!("{}/", cause.event.position) } else { String::new() };
+            identify(&mut timer.event, cause, format_args!("{position}timer-{nth}"));
+            check_event(&mut timer.event).map_err(|why| wrong(&why))?;
+            if let Some(ahead) = timer.conditions.iter().find(|condition| condition.marker > head) {
+                return Err(wrong(&format!("its marker {} is beyond the head {head} of its context", ahead.marker)));
+            }
+        }
+        let refused = |refusal| format!("the timers of the handler cannot be set: {}", describe::refusal(&refusal));
+        timer::within(limits, events, timers).map_err(refused)
+    }
+}

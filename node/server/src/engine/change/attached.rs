@@ -1,0 +1,80 @@
+//! The settings of a processor that are not part of its definition: whether it gets stubs, and its deadline. They are
+//! recorded in the entry that creates or edits it, so that no event is handled without them.
+
+use std::time::Duration;
+
+use evener_core::{
+    command::{self, Command, Outcome, WorkerChange},
+    erasure::StorageChange,
+    id::FeatureLevel,
+    processor::Handler,
+    version::split,
+};
+
+use crate::{
+    api::{Change, What},
+    codes,
+    engine::local::Engine,
+    error::ApiError,
+};
+
+/// Returns the command that has to follow this one if it gives a processor a deadline, unless the processor has it.
+pub(super) async fn deadline(
+    engine: &Engine,
+    command: &command::Change,
+    change: &Change,
+    deadline: Option<Duration>,
+) -> Result<Option<Command>, ApiError> {
+    let Some(deadline) = deadline else { return Ok(None) };
+    engine.wait_for_level(FeatureLevel::DEADLINES, "would ignore the deadline").await?;
+    let state = engine.cluster().state();
+    let (known, processor) = match command {
+        command::Change::Create(definition) => {
+            let (base, version) = split(&definition.name);
+            (state.defined(&definition.name), format!("{base}@{version}"))
+        }
+        command::Change::Edit(name, _) => (state.processor(name), name.clone()),
+        _ => return Ok(None),
+    };
+    match known {
+        Some(known) if state.deadline(known.id) == Some(deadline) => return Ok(None),
+        Some(known) if known.definition.handler == Handler::Embedded => {
+            let message = format!("processor {processor} has its handlers in a program, which sets their deadline");
+            return Err(ApiError::new(&codes::INVALID_CHANGE, message).hint("use `Processor::deadline` there"));
+        }
+        Some(known)
+            if matches!(command, command::Change::Create(_)) && state.repeated(change.operation, command).is_none() =>
+        {
+            let name = state.address(known);
+            let error = ApiError::new(&codes::EXISTS, format!("processor {name} exists with another deadline"));
+            return Err(error.hint(format!("change it with `evener processor edit {name} --deadline`")));
+        }
+        _ => {}
+    }
+    let deadline_ms = u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX);
+    Ok(Some(Command::Workers(WorkerChange::Deadline { operation: change.operation, processor, deadline_ms })))
+}
+
+/// Returns the command that has to follow this one, if it creates a processor that gets stubs.
+pub(super) async fn stubs(
+    engine: &Engine,
+    command: &command::Change,
+    change: &Change,
+) -> Result<Option<Command>, ApiError> {
+    let (What::Create(request), command::Change::Create(_)) = (&change.what, command) else { return Ok(None) };
+    if request.stubs {
+        engine.check_can_erase().await?;
+    }
+    let (state, name) = (engine.cluster().state(), &request.definition.name);
+    let known = state.defined(name);
+    let has_stubs = known.is_some_and(|known| state.storage.stub_readers.contains(&known.id));
+    if has_stubs == request.stubs || matches!(state.try_change(command), Outcome::Refused(_)) {
+        return Ok(None);
+    }
+    // The program of a node redefines its processors at each start.
+    if known.is_some() && request.definition.handler != Handler::Embedded {
+        return Err(ApiError::new(&codes::EXISTS, format!("processor {name} exists with `stubs` set to {has_stubs}")));
+    }
+    let address = known.map_or_else(|| name.clone(), |known| state.address(known));
+    Ok(Some(Command::Storage(StorageChange::DeliverStubs(address, request.stubs))))
+}

@@ -1,0 +1,394 @@
+//! One connected program: the tasks that it has not answered, their deadlines, and its connection.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::Range,
+    sync::Arc,
+    time::Duration,
+};
+
+use evener_core::{
+    command::DEADLINES,
+    id::{Position, SegmentId},
+    responsiveness::{Given, Responsiveness, Standing},
+    time::Moment,
+};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc},
+    time::{Instant, sleep_until},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{
+    Abilities, CheckpointTables, Guard, Pool, Reply, SEGMENT_PERMITS, Task,
+    answers::{Answers, Place},
+    task::TABLE_ROWS_MAX,
+};
+use crate::handler::{TimerSink, Verdict};
+
+/// Maximum number of unanswered events of a segment if its program handles one after the other.
+const ROW_MAX: u32 = 64;
+
+/// A connected program.
+pub(super) struct Program {
+    /// What the status calls it.
+    pub name: String,
+    pub abilities: Abilities,
+    /// One for each event that it may have unanswered, which bounds `tasks`, too: for each event, there is at most one
+    /// task of another kind, and one cancellation of each.
+    pub credits: Arc<Semaphore>,
+    /// The maximum number of unanswered events.
+    credits_max: u32,
+    tasks: mpsc::UnboundedSender<Numbered>,
+    connected: Instant,
+    ledger: Mutex<Ledger>,
+    /// Notified if a deadline is before [`Ledger::wakes_at`].
+    earlier_deadline: Notify,
+}
+
+#[derive(Default)]
+struct Ledger {
+    last_number: u64,
+    unanswered: BTreeMap<u64, Unanswered>,
+    /// The tasks whose deadline has passed, each with the time that it had.
+    overdue: BTreeMap<u64, (Debt, Duration)>,
+    responsiveness: Responsiveness,
+    /// Whether it has left heartbeats unanswered.
+    is_silent: bool,
+    /// Whether it wants no more tasks.
+    is_stopped: bool,
+    /// When deadlines are checked next.
+    wakes_at: Option<Instant>,
+}
+
+/// Tasks that are given together, each with its number.
+type Numbered = VecDeque<(u64, Task)>;
+
+/// Tasks that could not be given, with their guards.
+pub(super) type Returned = (Vec<Task>, Vec<Option<Guard>>);
+
+/// A task without an answer, before its deadline.
+struct Unanswered {
+    place: Place,
+    debt: Debt,
+    _guard: Option<Guard>,
+    /// The parts of the answer that have arrived.
+    tables: CheckpointTables,
+    is_cancelled: bool,
+    /// Where the timers of its event go.
+    timers: (TimerSink, Position),
+}
+
+/// What is kept of a task until it is answered, however late.
+struct Debt {
+    _credit: Option<OwnedSemaphorePermit>,
+    given: Given,
+    /// The segment that waits for it.
+    segment: Option<SegmentId>,
+    sequences: Vec<u64>,
+}
+
+/// The wait for the answers to tasks. Dropping it cancels those that are unanswered.
+pub(super) struct Waiting {
+    pub answers: Arc<Answers>,
+    pub program: Arc<Program>,
+    numbers: Range<u64>,
+}
+
+/// The connection of a program, until it is dropped: its events, and its verdicts.
+pub(crate) struct Connection {
+    pool: Arc<Pool>,
+    program: Arc<Program>,
+    tasks: mpsc::UnboundedReceiver<Numbered>,
+    /// Those of `tasks` that come next.
+    next: Numbered,
+    _deadlines: AbortOnDropHandle<()>,
+}
+
+impl Program {
+    /// Returns how many events of a segment it handles at the same time. A `Checkpoint` records them in order.
+    pub(super) fn concurrency(&self) -> u32 {
+        if self.abilities.checkpoint { 1 } else { self.abilities.concurrency.clamp(1, SEGMENT_PERMITS) }
+    }
+
+    /// Returns how many events of a segment it may have in a row.
+    pub(super) fn row_max(&self) -> u32 {
+        let Abilities { checkpoint, in_order, .. } = self.abilities;
+        if in_order && !checkpoint { ROW_MAX.min(self.credits_max) } else { 1 }
+    }
+
+    /// Returns how many of these events it may have in a row, at least one.
+    pub(super) fn takes(&self, row: &[Task]) -> usize {
+        let mut sequences = BTreeSet::new();
+        let mut fits = |task: &&Task| {
+            let sequence = task.delivery().map(|delivery| delivery.guard.sequence());
+            self.abilities.checks_after || sequences.insert(sequence)
+        };
+        row.iter().take(self.row_max() as usize).take_while(|task| fits(task)).count().max(1)
+    }
+
+    /// Returns the part of the permits of a segment that one event takes.
+    pub(super) fn permits(&self) -> u32 {
+        SEGMENT_PERMITS / self.concurrency().max(self.row_max())
+    }
+
+    /// Returns how far it can be used, as far as this connection shows.
+    pub(super) fn standing(&self) -> Standing {
+        let ledger = self.ledger.lock();
+        if ledger.is_silent { Standing::Silent } else { ledger.responsiveness.standing(self.now()) }
+    }
+
+    /// Returns whether it has missed a deadline, and is not responsive since.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.ledger.lock().responsiveness.standing(self.now()) != Standing::Responsive
+    }
+
+    /// Returns whether a handler that has missed its deadline keeps it from handling these events.
+    pub(super) fn is_stuck_at(&self, tasks: &[Task]) -> bool {
+        // Only a program that expects it runs an event beside a cancelled one of its segment.
+        let takes_segment = self.abilities.cancels && !self.abilities.in_order;
+        let blocks = |debt: &Debt, task: &Task| {
+            (!takes_segment && debt.segment.is_some() && debt.segment == task.waiting_segment())
+                || task.sequences().any(|sequence| debt.sequences.contains(&sequence))
+        };
+        self.ledger.lock().overdue.values().any(|(debt, _)| tasks.iter().any(|task| blocks(debt, task)))
+    }
+
+    /// Gives the program tasks, and so much time for each. If it has stopped meanwhile, they are returned.
+    pub(super) fn give(
+        self: Arc<Self>,
+        tasks: Vec<Task>,
+        mut credits: Option<OwnedSemaphorePermit>,
+        guards: Vec<Option<Guard>>,
+        allowed: Option<Duration>,
+    ) -> Result<Waiting, Returned> {
+        let mut ledger = self.ledger.lock();
+        if ledger.is_stopped {
+            return Err((tasks, guards));
+        }
+        let (answers, places) = Answers::new(tasks.len(), allowed);
+        let numbers = ledger.last_number + 1..ledger.last_number + 1 + tasks.len() as u64;
+        ledger.last_number = numbers.end - 1;
+        let mut numbered: Numbered = numbers.clone().zip(tasks).collect();
+        if numbered.len() > 1 {
+            link(&mut numbered);
+        }
+        let (given, mut guards) = (ledger.responsiveness.give(), guards.into_iter());
+        for ((number, task), place) in numbered.iter().zip(places) {
+            let _credit = credits.as_mut().and_then(|credits| credits.split(1));
+            let debt = Debt { _credit, given, segment: task.waiting_segment(), sequences: task.sequences().collect() };
+            let (_guard, tables) = (guards.next().flatten(), CheckpointTables::default());
+            let timers = task.delivery().map(|it| (it.emitted.timers.clone(), it.stored.position)).unwrap_or_default();
+            ledger.unanswered.insert(*number, Unanswered { place, debt, _guard, tables, is_cancelled: false, timers });
+        }
+        self.wake_by(&mut ledger, answers.until());
+        // Its receiver is closed only once it is stopped.
+        let _ = self.tasks.send(numbered);
+        drop(ledger);
+        Ok(Waiting { answers, program: self, numbers })
+    }
+
+    fn now(&self) -> Moment {
+        Moment(0).after(self.connected.elapsed())
+    }
+
+    fn wake_by(&self, ledger: &mut Ledger, time: Option<Instant>) {
+        if time.is_some_and(|time| ledger.wakes_at.is_none_or(|wakes_at| time < wakes_at)) {
+            ledger.wakes_at = time;
+            self.earlier_deadline.notify_one();
+        }
+    }
+
+    fn cancel(&self, number: u64, task: &mut Unanswered, reason: &'static str) {
+        if !std::mem::replace(&mut task.is_cancelled, true) && self.abilities.cancels {
+            let _ = self.tasks.send([(number, Task::Cancel(reason))].into());
+        }
+    }
+
+    /// Abandons the tasks whose deadline has passed, until the connection ends. Its stream cannot do that: it is not
+    /// polled while a frozen program reads nothing.
+    async fn watch_deadlines(self: Arc<Self>, pool: Arc<Pool>) {
+        loop {
+            let Some(time) = self.ledger.lock().wakes_at else {
+                self.earlier_deadline.notified().await;
+                continue;
+            };
+            tokio::select! {
+                biased;
+                () = self.earlier_deadline.notified() => {}
+                () = sleep_until(time) => {
+                    let missed = self.take_missed();
+                    // Before the waiting deliveries continue, so that none of them chooses this program.
+                    pool.update();
+                    drop(missed);
+                }
+            }
+        }
+    }
+
+    /// Records the missed deadlines, and returns the guards of their tasks.
+    fn take_missed(&self) -> Vec<Option<Guard>> {
+        let (ledger, now) = (&mut *self.ledger.lock(), Instant::now());
+        let is_due = |_: &u64, task: &mut Unanswered| task.place.until().is_some_and(|until| until <= now);
+        let mut guards = Vec::new();
+        for (number, mut task) in ledger.unanswered.extract_if(.., is_due) {
+            self.cancel(number, &mut task, "its deadline has passed");
+            let allowed = task.place.miss(ledger.responsiveness.missed(task.debt.given));
+            ledger.overdue.insert(number, (task.debt, allowed));
+            guards.push(task._guard);
+        }
+        let deadlines = ledger.unanswered.values().filter_map(|task| task.place.until());
+        ledger.wakes_at = deadlines.chain(self.rest_end(ledger)).min();
+        guards
+    }
+
+    fn rest_end(&self, ledger: &Ledger) -> Option<Instant> {
+        Some(self.connected + ledger.responsiveness.rest_end(self.now())?.since(Moment(0)))
+    }
+}
+
+/// Names in each event the one before it in its sequence.
+fn link(row: &mut Numbered) {
+    let mut last = BTreeMap::new();
+    for (number, task) in row {
+        if let Task::Handle(delivery, .., after) = task {
+            *after = last.insert(delivery.guard.sequence(), *number).unwrap_or(0);
+        }
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        for (number, task) in self.program.ledger.lock().unanswered.range_mut(self.numbers.clone()) {
+            self.program.cancel(*number, task, "its segment has a new epoch, or its node is stopping");
+        }
+    }
+}
+
+impl Connection {
+    /// Returns the connection of a program that has just joined this pool.
+    pub(super) fn open(pool: Arc<Pool>, name: String, credits_max: u32, abilities: Abilities) -> (Self, Arc<Program>) {
+        let (sender, tasks) = mpsc::unbounded_channel();
+        let program = Arc::new(Program {
+            name,
+            abilities,
+            credits: Arc::new(Semaphore::new(credits_max as usize)),
+            credits_max,
+            tasks: sender,
+            connected: Instant::now(),
+            ledger: Mutex::default(),
+            earlier_deadline: Notify::new(),
+        });
+        let _deadlines = AbortOnDropHandle::new(tokio::spawn(program.clone().watch_deadlines(pool.clone())));
+        (Self { pool, program: program.clone(), tasks, next: Numbered::new(), _deadlines }, program)
+    }
+
+    /// Returns the next task for the program, with its number.
+    pub(crate) async fn next(&mut self) -> Option<(u64, Task)> {
+        if self.next.is_empty() {
+            self.next = self.tasks.recv().await?;
+        }
+        self.next.pop_front()
+    }
+
+    /// Returns the segments whose events the program gets.
+    pub(crate) fn segments(&self) -> Vec<SegmentId> {
+        self.pool.segments_of(&self.program)
+    }
+
+    /// Watches for possible changes of [`segments`](Self::segments).
+    pub(crate) fn reassignments(&self) -> tokio::sync::watch::Receiver<()> {
+        self.pool.dealt.subscribe()
+    }
+
+    /// Returns the maximum number of unanswered events.
+    pub(crate) fn credits(&self) -> u32 {
+        self.program.credits_max
+    }
+
+    /// Returns what the program does beside handling events.
+    pub(crate) fn abilities(&self) -> &Abilities {
+        &self.program.abilities
+    }
+
+    /// Passes the answer to the task of this number on, unless it is overdue. Returns whether the task was unanswered.
+    pub(crate) fn answer(&self, number: u64, reply: Reply) -> bool {
+        let (program, now) = (&*self.program, self.program.now());
+        let is_success = matches!(reply, Reply::Verdict(Verdict::Handled) | Reply::Emitted(_));
+        let mut ledger = program.ledger.lock();
+        let before = ledger.responsiveness.standing(now);
+        let (next, is_late) = if let Some(task) = ledger.unanswered.remove(&number) {
+            ledger.responsiveness.answered(is_success);
+            let reply = match (reply, task.timers) {
+                (Reply::Emitted(output), (timers, position)) => Reply::Verdict(timers.verdict(position, output)),
+                (reply, _) => reply.after(task.tables),
+            };
+            (task.place.answer(reply), false)
+        } else if let Some((debt, allowed)) = ledger.overdue.remove(&number) {
+            ledger.responsiveness.answered_late(now, debt.given, allowed, is_success);
+            (program.rest_end(&ledger), true)
+        } else {
+            return false;
+        };
+        program.wake_by(&mut ledger, next);
+        let has_changed = is_late || ledger.responsiveness.standing(now) != before;
+        drop(ledger);
+        if has_changed {
+            self.pool.update();
+            self.pool.available.send_replace(());
+        }
+        true
+    }
+
+    /// Keeps a part of the answer to the task of this number. Returns whether the task is unanswered.
+    pub(crate) fn add_part(&self, number: u64, part: CheckpointTables) -> bool {
+        let Ledger { unanswered, overdue, .. } = &mut *self.program.ledger.lock();
+        let kept: usize = unanswered.values().map(|unanswered| unanswered.tables.len()).sum();
+        let is_too_long = kept + part.len() > TABLE_ROWS_MAX;
+        let part = if is_too_long { CheckpointTables { is_too_long, ..CheckpointTables::default() } } else { part };
+        unanswered.get_mut(&number).map(|task| task.tables.extend(part)).is_some() || overdue.contains_key(&number)
+    }
+
+    /// Moves the deadline of a task to this time from now, unless it was cancelled.
+    pub(crate) fn extend(&self, number: u64, time: Duration) {
+        if let Some(task) = self.program.ledger.lock().unanswered.get(&number).filter(|task| !task.is_cancelled) {
+            task.place.extend(Instant::now() + time.min(*DEADLINES.end()));
+        }
+    }
+
+    /// Records whether the program leaves heartbeats unanswered. It gets nothing meanwhile.
+    pub(crate) fn set_silent(&self, is_silent: bool) {
+        if std::mem::replace(&mut self.program.ledger.lock().is_silent, is_silent) != is_silent {
+            self.pool.update();
+        }
+    }
+
+    /// Gives the program no more events.
+    pub(crate) fn stop(&self) {
+        self.pool.remove(&self.program);
+        self.program.ledger.lock().is_stopped = true;
+        // Waiting deliveries use another program.
+        self.program.credits.close();
+    }
+
+    /// Returns whether the program has answered all its events.
+    pub(crate) fn is_idle(&self) -> bool {
+        let ledger = self.program.ledger.lock();
+        ledger.unanswered.is_empty() && ledger.overdue.is_empty()
+    }
+
+    #[cfg(test)]
+    pub(super) fn rows_kept(&self, number: u64) -> usize {
+        self.program.ledger.lock().unanswered[&number].tables.len()
+    }
+}
+
+impl Drop for Connection {
+    /// Its unanswered events have failed.
+    fn drop(&mut self) {
+        self.stop();
+        self.tasks.close();
+        self.program.ledger.lock().unanswered.clear();
+    }
+}

@@ -1,0 +1,132 @@
+//! A process manager that counts the events of each sequence, and sets a timer for each.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use evener::{
+    Aggregate, Emit, Error, Event, FromDelivery, Process, Processor, RawEvent, Result, Timer,
+    actors::Embedded,
+    handler::{Delivery, Raw},
+};
+use evener_cluster::Cluster;
+use evener_core::{append::Request, command::Change, context, processor::Definition};
+use evener_store::index::{Listed, Listing};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use super::{behaviour, client::read_log, operators, sim_rng::SimRng, timers::Timers};
+
+/// The name of the processor, and of its context.
+pub(super) const NAME: &str = "counting";
+const STEP: &str = "step";
+const ECHO: &str = "echo";
+
+#[derive(Debug, PartialEq, Event, Serialize, Deserialize)]
+#[event(name = "counted")]
+struct Counted {
+    /// The position of the event that was handled.
+    cause: u64,
+    /// The count that the handler saw.
+    before: u64,
+}
+
+#[derive(Default)]
+struct Count(u64);
+
+impl Aggregate for Count {
+    type Event = Counted;
+
+    fn evolve(&mut self, _: Counted) {
+        self.0 += 1;
+    }
+}
+
+struct Call(Delivery);
+
+impl<S> FromDelivery<S> for Call {
+    fn from_delivery(delivery: &Delivery, _: &S) -> Result<Self> {
+        Ok(Self(delivery.clone()))
+    }
+}
+
+/// Records before it may fail: a failed attempt must leave nothing.
+async fn count(_: Raw, Call(delivery): Call, mut count: Process<Count>, emit: Emit) -> Result {
+    let cause = delivery.stored.position.0;
+    count.record(Counted { cause, before: count.0 })?;
+    let echo = RawEvent { kind: ECHO.into(), key: Some(cause.to_string()), ..RawEvent::default() };
+    emit.timer(Timer::raw_after(cause.to_string(), Duration::from_millis(cause % 7 * 100), echo))?;
+    let (duration, fails) = behaviour::of(&delivery, 0);
+    sleep(duration).await;
+    let fails = fails.max(u64::from(cause.is_multiple_of(23)));
+    if u64::from(delivery.attempt) <= fails { Err(Error::retry("it fails at first")) } else { Ok(()) }
+}
+
+pub(super) fn embedded() -> Embedded {
+    let processor: Processor = Processor::new(NAME).on_any(count).types([STEP]).segments(2);
+    let processor = processor.retry(Duration::from_millis(200), Duration::from_secs(1), 10);
+    let (request, runner) = processor.into_parts().expect("the processor is complete");
+    (Definition { context: context::of(NAME), ..request.definition }, runner)
+}
+
+/// Appends runs of events of one sequence until the run stops, and waits until they are handled.
+pub(super) async fn feed(app: &Timers, mut rng: SimRng) {
+    for change in [Change::CreateContext(NAME.into()), Change::Create(Box::new(embedded().0))] {
+        operators::propose(&app.run, &mut rng, change, u64::MAX).await;
+    }
+    let mut steps = 0;
+    while !app.run.stop.is_cancelled() {
+        let stream = Some(format!("walker-{}", rng.between(0, 5)));
+        let step = |_| RawEvent { id: rng.uuid(), kind: STEP.into(), stream: stream.clone(), ..RawEvent::default() };
+        let request = &Request { context: context::of(NAME), events: (0..3).map(step).collect(), ..Request::default() };
+        app.ask(&mut rng, |node| async move { node.append(request).await }).await;
+        steps += request.events.len();
+        if rng.once_in(15) {
+            let change = rng.pick(&[Change::Split(NAME.into(), None), Change::Merge(NAME.into(), None)]);
+            operators::propose(&app.run, &mut rng, change, 1).await;
+        }
+        sleep(rng.time(Duration::ZERO, Duration::from_millis(1_500))).await;
+    }
+    let counted = |node: Cluster| async move {
+        node.barrier().await?;
+        let types = node.list_names(&listing(Listed::Types)).await?;
+        Ok(types.iter().find(|(kind, _)| kind == "counted").map_or(0, |(_, count)| *count as usize))
+    };
+    while app.ask(&mut rng, counted).await < steps {
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+fn listing(listed: Listed) -> Listing {
+    Listing { context: context::of(NAME), listed, prefix: String::new(), after: None, limit: 100 }
+}
+
+/// Checks a node of a cluster that has settled: each sequence has counted each of its events once and in order, each
+/// timer has fired once or is pending, and the list of streams agrees with the log.
+pub(super) async fn check(node: &Cluster) -> std::result::Result<(), String> {
+    if node.state().processor(NAME).is_none() {
+        return Ok(());
+    }
+    let log = read_log(node, context::of(NAME))?;
+    let (mut expected, mut recorded) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<Counted>>::new());
+    for it in &log {
+        let (stream, cause) = (it.event.stream.clone().unwrap_or_default(), it.position.0);
+        if it.event.kind == STEP {
+            let counts = expected.entry(format!("{NAME}/{stream}")).or_default();
+            counts.push(Counted { cause, before: counts.len() as u64 });
+            let key = cause.to_string();
+            let fired = log.iter().filter(|it| it.event.kind == ECHO && it.event.key.as_ref() == Some(&key)).count();
+            if fired + usize::from(node.state().timers.get(context::of(NAME), &key).is_some()) != 1 {
+                return Err(format!("the timer that a handler set at {cause} has fired {fired} times"));
+            }
+        } else if it.event.kind != ECHO {
+            recorded.entry(stream).or_default().extend(serde_json::from_slice(&it.event.data).ok());
+        }
+    }
+    if let Some(stream) = expected.keys().find(|stream| recorded.get(*stream) != expected.get(*stream)) {
+        return Err(format!("{stream} has {:?} instead of {:?}", recorded.get(stream), expected[stream]));
+    }
+    let revisions = BTreeMap::from_iter(log.iter().filter_map(|it| Some((it.event.stream.clone()?, it.revision?.0))));
+    match node.list_names(&listing(Listed::Streams)).await.map_err(|error| error.message)? {
+        listed if listed.iter().cloned().eq(revisions) => Ok(()),
+        listed => Err(format!("node {} lists other streams than its log has: {listed:?}", node.me())),
+    }
+}

@@ -1,0 +1,76 @@
+"""The programs beside the nodes: workers, both bridges and scheduled backups. Each has a token with only its roles."""
+
+import os
+import re
+import signal
+import sqlite3
+import sys
+from contextlib import closing
+from pathlib import Path
+
+from cluster import Cluster
+from control import TIMEOUT, require
+from processes import Process, Processes
+from projection import TABLES
+from services import BACKUPS, QUEUE
+
+#: Only the second worker is ever killed, so that the resources of the first can be judged.
+WORKERS, BRIDGES, BACKUP = ("worker-1", "worker-2"), ("bridge-out", "bridge-in"), "backup"
+PROCESSORS = ("balances", "receipts", "deposits-out")
+PREFIX = f"s3://{BACKUPS}/soak"
+ROLES = {"worker": ["process"], "bridge-out": ["process"], "bridge-in": ["append", "read"], "backup": ["backup"]}
+
+
+class Programs:
+    def __init__(self, processes: Processes, cluster: Cluster, broker: str, backup_interval: int) -> None:
+        self._processes, self._cluster, self._broker, self._interval = processes, cluster, broker, backup_interval
+        self.database = processes.folder / "projection.db"
+        self.running: dict[str, Process] = {}
+
+    def start_all(self) -> None:
+        with closing(sqlite3.connect(self.database)) as database:
+            database.executescript(";".join(TABLES))
+        api = self._cluster.ask()
+        for name in ("balances", "receipts"):
+            api.change("/processors", name=name, remote=True, types=["deposited"], segments=6)
+        for name, roles in ROLES.items():
+            file = self._processes.folder / f"{name}.token"
+            file.touch(0o600)
+            file.write_text(api.post("/tokens", {"name": name, "roles": roles})["secret"])
+        for name in (*WORKERS, *BRIDGES, BACKUP):
+            self.start(name)
+
+    def start(self, name: str) -> None:
+        token = "worker" if name in WORKERS else name
+        variables = {"EVENER_SERVER": self._cluster.urls(), "EVENER_TOKEN_FILE": f"{token}.token"}
+        if name in WORKERS:
+            variables |= {"EVENER_WORKER": name, "PYTHONPATH": os.environ["PYTHONPATH"]}
+        self.running[name] = self._processes.start(name, *self._command(name), variables=variables)
+
+    def kill(self, name: str) -> None:
+        require(self.running[name].end(signal.SIGKILL) == -signal.SIGKILL, f"{name} had exited before its kill")
+
+    def upgrade(self) -> None:
+        for name in (*BRIDGES, BACKUP):
+            self.running[name].end(signal.SIGTERM)
+            self.start(name)
+
+    def backups(self) -> list[str]:
+        """Returns the URLs of the completed backups, the latest last."""
+        return sorted(set(re.findall(rf"{PREFIX}/\d{{4}}-[\dT.-]+Z", self.running[BACKUP].output())))
+
+    def projected(self) -> int:
+        """Returns the number of deposits in the projection."""
+        with closing(sqlite3.connect(self.database, timeout=TIMEOUT)) as database:
+            return int(database.execute("SELECT count(*) FROM deposits").fetchone()[0])
+
+    def _command(self, name: str) -> list[object]:
+        evener = self._cluster.binary
+        if name == "bridge-out":
+            route = ["--exchange", "", "--routing-key", QUEUE, "--type", "deposited", "--segments", 4]
+            return [evener, "bridge", "out", "deposits-out", self._broker, *route]
+        if name == "bridge-in":
+            return [evener, "bridge", "in", "deposits-in", self._broker, "--queue", QUEUE, "--context", "mirror"]
+        if name == BACKUP:
+            return [evener, "backup", PREFIX, "--keep", 2, "--schedule", f"{self._interval}s"]
+        return [sys.executable, "-B", Path(__file__).with_name("worker.py"), self.database]

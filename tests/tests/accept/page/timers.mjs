@@ -1,0 +1,87 @@
+// Lists and cancels timers, with keys that look like markup or parts of a URL.
+
+import assert from 'node:assert/strict';
+import {
+  SCREEN, checkLayout, control, dialog, evener, hasRows, open, page, row, scenario, search, sees,
+} from './browser.mjs';
+
+const KEY = '<img src=x> &/?#%2C+ü';
+const DUE = '--at 2100-01-01T00:00:00Z';
+
+async function browse() {
+  await hasRows(25);
+  await sees('25 of 33');
+  await row(KEY, '2100-01-01 09:00:00', '<b>order', 'expired', 'if <b>order has no events',
+    'unless there is an event of type paid or void tagged order=7 from position 1 on').waitFor();
+  await row('a-erased').getByText('erased', { exact: true }).waitFor();
+  await checkLayout();
+  await checkLayout(SCREEN);
+  await control('Next').click();
+  await hasRows(8);
+  await search({ 'Key prefix': 'cart-1' });
+  await hasRows(11);
+  await search({ 'Key prefix': 'none' });
+  await sees('No timer matches');
+  await search({ 'Key prefix': '<img src=x> &' });
+  await hasRows(1);
+}
+
+async function pause() {
+  evener('timer pause');
+  await sees('Timers are paused');
+  evener('timer resume');
+  await page.getByText('Timers are paused').waitFor({ state: 'detached' });
+}
+
+async function cancel() {
+  await control('Cancel', row(KEY)).click();
+  await control('Close', dialog).click();
+  assert(evener('timer list').includes(KEY));
+
+  // The answer is lost, and the timer is set again before the repetition.
+  await page.route('**/timers/*', (route) => route.fetch().then(() => route.abort()), { times: 1 });
+  await control('Cancel', row(KEY)).click();
+  await control('Cancel timer', dialog).click();
+  await sees('it is safe to try again', dialog);
+  assert(!evener('timer list').includes(KEY));
+  evener(`timer set ${DUE} --type again`, KEY);
+  await control('Cancel timer', dialog).click();
+  await sees(/^Done$/, dialog);
+  await control('Close', dialog).click();
+  assert(evener('timer list').includes(KEY));
+
+  await control('Cancel', row(KEY, 'again')).click();
+  await control('Cancel timer', dialog).click();
+  await sees('No timer matches');
+  await control('Close', dialog).click();
+}
+
+async function cancelTooLate() {
+  await page.getByLabel('Context').selectOption('shop');
+  await search({ 'Key prefix': '' });
+  await control('Cancel', row('in-shop')).click();
+  evener('timer cancel in-shop --context shop');
+  await control('Cancel timer', dialog).click();
+  await sees('had already fired or been cancelled', dialog);
+}
+
+await scenario(async () => {
+  await open('overview');
+  await control('Timers').click();
+  await sees('No timer is pending');
+  evener('append gone --type placed');
+  evener(`timer set ${DUE} --stream <b>order --type expired --expect none --unless-type paid --unless-type void`,
+    '--unless-tag', 'order=7', '--marker', '1', KEY);
+  evener(`timer set a-erased ${DUE} --stream gone --type expired`);
+  evener('erase --stream gone --reason test --yes');
+  evener(`timer set ${'b'.repeat(200)} ${DUE} --stream ${'s'.repeat(200)} --type expired --expect none`);
+  const timers = Array.from({ length: 30 }, (_, n) =>
+    ({ key: `cart-${n}`, in_ms: 3_600_000, event: { type: 'left' } }));
+  assert((await page.request.post(`${process.env.EVENER_SERVER}/timers`, { data: { timers } })).ok());
+  evener('context create shop');
+  evener(`timer set in-shop ${DUE} --type expired --context shop`);
+  await browse();
+  await pause();
+  await cancel();
+  await cancelTooLate();
+});

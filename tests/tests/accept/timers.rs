@@ -1,0 +1,179 @@
+//! Timers on real nodes, over the command line, HTTP and handler programs.
+
+use std::{collections::BTreeSet, fs, path::Path, time::Instant};
+
+use evener::engine::ListTimers;
+use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
+use serde_json::{Value, json};
+
+use super::{EVENER, findings};
+
+async fn one_node(args: &[&str]) -> TestCluster {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", args).await;
+    cluster
+}
+
+async fn run(cluster: &TestCluster, line: &str) -> String {
+    cluster.run_ok(&line.split(' ').collect::<Vec<_>>()).await
+}
+
+async fn events(cluster: &TestCluster, flags: &str) -> Vec<Value> {
+    let lines = run(cluster, &format!("read {flags}")).await;
+    lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+async fn until_pending(cluster: &TestCluster, count: u64) {
+    let begun = Instant::now();
+    while cluster.client().get(ListTimers::default()).await.map(|page| page.pending) != Ok(count) {
+        assert!(begun.elapsed() < TIMEOUT, "{}", run(cluster, "timer list").await);
+        pause().await;
+    }
+}
+
+async fn post(cluster: &TestCluster, path: &str, body: &Value) -> (u16, String) {
+    let request =
+        evener_tests::http::client().post(cluster.url("n1") + path).header("content-type", "application/json");
+    let answer = request.body(body.to_string()).send().await.unwrap();
+    (answer.status().as_u16(), answer.text().await.unwrap())
+}
+
+fn has_text(folder: &Path, text: &str) -> bool {
+    fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).any(|path| match path.is_dir() {
+        true => has_text(&path, text),
+        false => fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(text)),
+    })
+}
+
+#[tokio::test]
+async fn a_program_sets_timers_that_fire_once_through_kills_of_the_leader() {
+    let mut cluster = TestCluster::three_nodes(EVENER, &[]).await;
+    let answer = r#"{delivery, verdict: "handled", timers: [{key: .event.subject, in_ms: 1500,
+        event: {type: "expired", subject: .event.subject}, expect: [{stream: .event.subject, revision: 0}]}]}"#;
+    let program = format!("jq -c --unbuffered '{answer}'");
+    cluster.run_ok(&["processor", "create", "deadlines", "--type", "placed", "--exec", &program]).await;
+    for round in 0..3 {
+        let event = |nth| json!({"id": format!("{round}/{nth}"), "source": "/t", "type": "placed", "subject": format!("o-{round}-{nth}")});
+        let file = cluster.folder().join("append.json");
+        fs::write(&file, json!({"events": Vec::from_iter((0..40).map(event))}).to_string()).unwrap();
+        cluster.run_ok(&["append", "--json", file.to_str().unwrap()]).await;
+        tokio::time::sleep(std::time::Duration::from_millis(750 * round)).await;
+        let leader = cluster.leader().await;
+        cluster.kill(&leader).await;
+        cluster.start(&leader).await;
+    }
+    cluster.wait_passed("deadlines").await;
+    until_pending(&cluster, 0).await;
+    let fired = events(&cluster, "--type expired").await;
+    assert_eq!((fired.len(), BTreeSet::from_iter(fired.iter().map(|it| it["subject"].as_str())).len()), (120, 120));
+
+    run(&cluster, "timer pause").await;
+    run(&cluster, "processor reset deadlines --to beginning --yes").await;
+    cluster
+        .wait_for("deadlines", "the end of the replay", |it| it.replay.as_ref().is_some_and(|it| it.phase == "ended"))
+        .await;
+    assert!(run(&cluster, "timer list").await.starts_with("no timer is pending"), "a replay has set timers");
+}
+
+#[tokio::test]
+async fn http_sets_lists_and_cancels_timers_and_names_what_is_wrong() {
+    let cluster = one_node(&[]).await;
+    let timer = |key: &str| json!({"key": key, "in_ms": 3_600_000, "event": {"type": "t", "data": 1e40}});
+    let set = json!({"request_id": uuid::Uuid::from_u128(1), "timers": [timer("a/1"), timer("a/2 ?"), timer("b")]});
+    assert_eq!(post(&cluster, "/timers", &set).await.0, 200);
+    let page: Value = serde_json::from_str(&cluster.get("n1", "/timers?prefix=a&limit=1").await).unwrap();
+    assert_eq!(
+        (&page["timers"][0]["event"]["type"], &page["next"], &page["pending"]),
+        (&json!("t"), &json!("a/1"), &json!(3))
+    );
+    let rest = run(&cluster, "timer list --prefix a --after a/1").await;
+    assert!(rest.contains("a/2 ?") && rest.lines().count() == 2, "{rest}");
+    assert_eq!(cluster.run_ok(&["timer", "cancel", "a/2 ?"]).await, "cancelled timer a/2 ?\n");
+    assert!(post(&cluster, "/timers", &set).await.1.contains("\"repeated\":true"));
+    until_pending(&cluster, 2).await;
+    assert!(cluster.get("n1", "/timers?limit=1001").await.contains("timers_page_max"));
+    for (path, body, cause) in [
+        ("/events", json!({"events": [], "timers": [timer("c")]}), "unknown field `timers`"),
+        ("/timers", json!({"timers": [{"key": "c", "event": {"type": "t"}}]}), "either `in_ms` or `at`"),
+        ("/timers", json!({"timers": [{"key": "c", "in_ms": 1, "event": {}}]}), "`type` is missing"),
+        ("/timers", json!({"timers": [{"key": "c", "at": "noon", "event": {"type": "t"}}]}), "the time 'noon'"),
+        ("/timers", json!({"timers": []}), "changes no timer"),
+        ("/timers", json!({"context": "system", "timers": [timer("c")]}), "only Evener appends"),
+        ("/timers", json!({"context": "evener/timers", "timers": [timer("c")]}), "only Evener appends"),
+        ("/timers", json!({"context": "none", "timers": [timer("c")]}), "context"),
+    ] {
+        let (status, answer) = post(&cluster, path, &body).await;
+        assert!((400..500).contains(&status) && answer.contains(cause), "{body}: {status} {answer}");
+    }
+    assert!(!run(&cluster, "context list").await.contains("timers"));
+    assert!(String::from_utf8(cluster.run(&["export"]).await.stderr).unwrap().contains("2 pending timers"));
+}
+
+#[tokio::test]
+async fn p11_an_erasure_takes_the_timers_that_it_selects_and_erasing_by_age_takes_none() {
+    let cluster = one_node(&[]).await;
+    run(&cluster, "timer set fired --in 0s --stream f --type t --data \"secret-f\"").await;
+    until_pending(&cluster, 0).await;
+    run(&cluster, "timer pause").await;
+    for name in ["a", "b", "c", "d"] {
+        run(
+            &cluster,
+            &format!("timer set {name} --in 0s --stream {name} --tag {name} --type t --data \"secret-{name}\""),
+        )
+        .await;
+    }
+    for selector in ["--stream a", "--tag b", "--position 0"] {
+        run(&cluster, &format!("erase {selector} --reason r --yes --wait")).await;
+    }
+    let kept = || ["a", "b", "c", "d", "f"].map(|it| has_text(&cluster.folder().join("n1"), &format!("secret-{it}")));
+    assert_eq!(kept(), [false, false, true, true, false]);
+    assert_eq!(run(&cluster, "timer list").await.matches("erased").count(), 2);
+
+    run(&cluster, "timer cancel d").await;
+    run(&cluster, "append c --type t").await;
+    run(&cluster, "snapshot c --name s --position 1 --data 1").await;
+    run(&cluster, "erase --stream c --keep-snapshot s --reason r --yes --wait").await;
+    run(&cluster, "append c --type t").await;
+    run(&cluster, "erase --before 2100-01-01T00:00:00Z --reason r --yes --wait").await;
+    assert_eq!(kept(), [false, false, true, false, false]);
+    run(&cluster, "timer resume").await;
+    until_pending(&cluster, 0).await;
+    assert_eq!(Vec::from_iter(events(&cluster, "--from 3").await.iter().map(|it| &it["data"])), ["secret-c"]);
+}
+
+#[tokio::test]
+async fn a_context_with_timers_is_deleted_only_by_an_erasure() {
+    let cluster = one_node(&[]).await;
+    run(&cluster, "context create acme").await;
+    run(&cluster, "timer set k --in 1h --type t --data \"secret\" --context acme").await;
+    assert!(cluster.run_err(&["context", "delete", "acme"]).await.1.contains("--erase-events"));
+    run(&cluster, "context delete acme --erase-events --reason r --yes --wait").await;
+    run(&cluster, "context create acme").await;
+    assert!(run(&cluster, "timer list --context acme").await.starts_with("no timer is pending"));
+    assert!(!has_text(&cluster.folder().join("n1/chunks"), "secret"));
+}
+
+#[tokio::test]
+async fn a_paused_restore_holds_the_timers_of_its_backup_and_reports_them() {
+    let cluster = one_node(&[]).await;
+    run(&cluster, "timer set k --in 2s --type t --data 7").await;
+    let backup = cluster.folder().join("backup");
+    run(&cluster, "timer pause").await;
+    cluster.run_ok(&["backup", backup.to_str().unwrap()]).await;
+    let mut restored = TestCluster::new(EVENER);
+    let data = restored.folder().join("n1");
+    cluster.run_ok(&["restore", backup.to_str().unwrap(), "--data", data.to_str().unwrap(), "--paused"]).await;
+    restored.add_node_with("n1", EVENER.as_ref(), &[], &[("EVENER_HEALTH__LAG_MAX", "1s")]).await;
+    findings::appears(&restored, "timers-overdue").await;
+    assert!(restored.get("n1", "/metrics").await.contains("evener_timers_pending 1\n"));
+    findings::remedy(&restored, "timers-overdue", "").await;
+    assert_eq!(events(&restored, "--type t").await[0]["data"], 7);
+}
+
+#[tokio::test]
+async fn the_benchmark_of_timers_has_a_row_for_each_number_and_for_none() {
+    let rows = run(&TestCluster::new(EVENER), "bench timers --pending 600 --burst 1500 --for 200ms -o json").await;
+    let rows: Vec<Value> = serde_json::from_str(&rows).unwrap();
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| row["pending"].as_u64())), [Some(0), Some(600)]);
+    assert!(rows.iter().all(|row| row["burst_per_s"].as_f64() > Some(0.0)));
+}
