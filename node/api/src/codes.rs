@@ -142,11 +142,11 @@ codes! {
         "The stream is not at the revision that the append expects (`expect`). Nothing is stored.";
     PARTLY_STORED = "EV0202" Conflict 409 "some of an append's events are already stored, the others are not",
         "send only the new events, or repeat the previous append exactly; `evener import` does so automatically",
-        "Event ids are unique for all time (P3). An append that is sent again gets the same answer. Here only some \
+        "Event ids are unique in a context (P3). An append that is sent again gets the same answer. Here only some \
          of its events exist, so it is a different append. The answer lists their ids and positions.";
     OTHER_CONTENT = "EV0203" Conflict 409 "an event with this id but different content is already stored",
         "compare it with the stored event, whose position the message gives; only a different event needs a new id",
-        "Event ids are unique for all time (P3). An event is identified by its id together with its source, both \
+        "Event ids are unique in a context (P3). An event is identified by its id together with its source, both \
          compared byte by byte: the same id from two sources means two events, as do two ids that differ in case.";
     CHECK_TOO_OLD = "EV0204" Overloaded 503 "an append waited too long for its conditions to be checked",
         "send it again with the same ids",
@@ -447,14 +447,13 @@ codes! {
          example the name of a proxy or service).";
     EXEC_NOT_ALLOWED = "EV0703" Refused 403 "this node does not run handler programs",
         "start every node that should run them with --allow-exec (processing.allow_exec)",
-        "A processor with `exec` runs a command on each node that owns one of its segments. There is no authentication \
-         yet, so every client could run any command: a node allows it only if it was started with --allow-exec. A node \
-         without it does not process segments of such a processor: they wait, show the reason, and move to a node that \
-         allows it.";
+        "A processor with `exec` runs a command on each node that owns one of its segments. Whoever may create \
+         processors could run any command, so a node allows it only if it was started with --allow-exec. On other \
+         nodes, segments of such a processor wait, show the reason, and move to a node that allows it.";
     WEBHOOK_NOT_ALLOWED = "EV0704" Refused 403 "this node does not send webhooks to that host",
         "start every node with the host in --webhook-hosts (processing.webhook_hosts)",
-        "A processor with `webhook` makes each node that owns one of its segments send requests to a URL. There is no \
-         authentication yet, so every client could reach services that only the nodes' network can reach, such as a \
+        "A processor with `webhook` makes each node that owns one of its segments send requests to a URL. Whoever may \
+         create processors could thereby reach services that only the nodes' network can reach, such as a \
          cloud metadata service. A node sends webhooks only to the hosts that it was started with. On other nodes, \
          segments of such a processor wait, show the reason, and move to a node that allows it.";
     SYSTEM_CONTEXT = "EV0705" Refused 403 "only Evener appends to the context `system`",
