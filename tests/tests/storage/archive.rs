@@ -12,6 +12,17 @@ use crate::{
     s3_server::{ARCHIVE, ARCHIVING, Fault, S3Server},
 };
 
+/// Waits until `n1` has no full chunk except the first, and returns its storage. Until then, downloads are due: the
+/// leader reads each upload back, and every node verifies an object before it drops the chunk.
+async fn until_all_dropped(cluster: &TestCluster) -> Value {
+    const CHUNK_BYTES: u64 = 64 << 10;
+    let first = cluster.folder().join("n1/chunks/00000000000000000000.chunk");
+    let is_dropped = |nodes: &Value| {
+        nodes[0]["local_bytes"].as_u64().is_some_and(|bytes| bytes < fs::metadata(&first).unwrap().len() + CHUNK_BYTES)
+    };
+    until(cluster, &["storage"], is_dropped).await[0].clone()
+}
+
 #[tokio::test]
 #[ignore = "needs minio"]
 async fn a_new_node_does_not_download_the_archive_and_reads_all_of_it() {
@@ -19,7 +30,7 @@ async fn a_new_node_does_not_download_the_archive_and_reads_all_of_it() {
     let mut cluster = s3.cluster();
     cluster.add_node("n1", &ARCHIVING).await;
     append(&cluster, 0..500).await;
-    let archived = until_archived(&cluster).await[0]["archived_bytes"].as_u64().unwrap();
+    let archived = until_all_dropped(&cluster).await["archived_bytes"].as_u64().unwrap();
     assert!(archived > 1_500_000, "{archived}");
     assert!(cluster.run_ok(&["storage"]).await.contains(ARCHIVE));
     assert!(cluster.get("n1", "/metrics").await.contains("evener_archive_bytes 1"));
@@ -27,7 +38,6 @@ async fn a_new_node_does_not_download_the_archive_and_reads_all_of_it() {
     s3.downloaded.store(0, Relaxed);
     cluster.add_node("n2", &ARCHIVING).await;
     until_archived(&cluster).await;
-    // The leader may read one more upload back.
     assert!(s3.downloaded.load(Relaxed) < 150_000, "{:?} bytes", s3.downloaded);
     let events = others(&cluster, "n2").await;
     assert!(events.len() == 400 && events == others(&cluster, "n1").await);

@@ -70,7 +70,7 @@ pub(crate) async fn until_erased(cluster: &TestCluster) {
     until(cluster, &["erasures"], |all| all["erasures"].as_array().unwrap().iter().all(is_complete)).await;
 }
 
-/// Waits until every node has dropped most of the log.
+/// Waits until every node has dropped most of the log. One chunk may still wait for its upload, or to be dropped.
 pub(crate) async fn until_archived(cluster: &TestCluster) -> Value {
     let is_small = |node: &Value| node["local_bytes"].as_u64().is_some_and(|bytes| bytes < 200_000);
     until(cluster, &["storage"], |nodes| nodes.as_array().unwrap().iter().all(is_small)).await
