@@ -93,6 +93,10 @@ async fn a_bridge_that_cannot_append_takes_no_message_and_is_reported(rig: &mut 
     rig.node.context("early-in").create().await.unwrap();
     rig.expect("early", (0..300).collect()).await;
     rig.status("early-in", |it| it.state == "running" && it.lag_messages == Some(0)).await;
+    // A node shows a report before it has registered the bridge, and only a registered one is listed as stopped.
+    let events = async || rig.cluster.run_ok(&["read", "--context", "system", "-o", "ndjson"]).await;
+    let is_registration = |line: &str| line.contains("evener.bridge-started.v1") && line.contains("early-in");
+    until("the registration", async || events().await.lines().any(is_registration)).await;
 
     bridge.kill();
     rig.status("early-in", |it| it.state == "stopped").await;
@@ -100,7 +104,7 @@ async fn a_bridge_that_cannot_append_takes_no_message_and_is_reported(rig: &mut 
     let metric = r#"evener_bridge_running{bridge="early-in",context="early-in",direction="in"} 0"#;
     until("the metric", async || rig.cluster.get("n1", "/metrics").await.contains(metric)).await;
     rig.cluster.run_ok(&["bridge", "forget", "early-in", "--context", "early-in"]).await;
-    assert!(!rig.cluster.run_ok(&["bridge", "list"]).await.contains("early-in"));
+    until("its removal", async || !rig.cluster.run_ok(&["bridge", "list"]).await.contains("early-in")).await;
 }
 
 async fn only_a_message_with_garbled_properties_is_rejected(rig: &mut Rig) {
