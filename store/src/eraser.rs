@@ -122,7 +122,7 @@ impl Eraser {
         let mut erases = location.index < self.rules.all_before(context) && !self.reader.index.is_merged(context);
         let chunk = self.reader.journal.sealed_chunk_of(location.index);
         if !erases && location.index < self.rules.end() && chunk.is_none_or(|it| !self.untouched.contains(&it.first)) {
-            let read = self.reader.fetch_stored(&[location], 0, |location, own, _, event| {
+            let read = self.reader.fetch_stored(&[location], 0, |location, own, event| {
                 erases = self.rules.erases(own, location.index, &borrow_event(event)?);
                 Ok(true)
             });

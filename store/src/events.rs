@@ -401,12 +401,17 @@ impl EventReader {
         if spare.first().into_iter().chain(spare.last()).any(|event| self.journal.is_archived(event.index)) {
             locations.truncate(wanted.max(1));
         }
-        let (mut events, mut bytes_fetched) = (Vec::with_capacity(locations.len()), 0);
-        self.fetch_each(&locations, BLOCK_BYTES_MAX, |location, own, payload, bytes| {
-            events.push(BlockEvent::new(own, location.index, location.recorded, payload.slice_ref(bytes)));
-            bytes_fetched += bytes.len();
-            Ok(bytes_fetched >= BLOCK_BYTES_MAX)
+        // The events are copied. A slice would keep the whole buffer in which its entry arrived, which the cache does
+        // not count.
+        let (mut found, mut copied) = (Vec::with_capacity(locations.len()), Vec::new());
+        self.fetch_each(&locations, BLOCK_BYTES_MAX, |location, own, bytes| {
+            found.push((own, location.index, location.recorded, bytes.len()));
+            copied.extend_from_slice(bytes);
+            Ok(copied.len() >= BLOCK_BYTES_MAX)
         })?;
+        let mut copied = Bytes::from(copied.into_boxed_slice());
+        let event = |(own, index, recorded, len)| BlockEvent::new(own, index, recorded, copied.split_to(len));
+        let events = found.into_iter().map(event).collect();
         Ok(BlockEvents::new(from, events, (self.index.clone(), context)))
     }
 
@@ -422,7 +427,7 @@ impl EventReader {
         let rest = self.fetch_each(
             locations,
             room.min(FETCH_BYTES_MAX),
-            |&EventLocation { position, recorded, .. }, _, _, event| {
+            |&EventLocation { position, recorded, .. }, _, event| {
                 if event.len() > LARGE_EVENT_BYTES && page.len() > 0 {
                     left_out = Some(position);
                     return Ok(true);
@@ -436,7 +441,7 @@ impl EventReader {
 
     /// Fetches and decodes the events at `locations` until the page has `bytes_max`; returns how many are left.
     fn fetch(&self, locations: &[EventLocation], page: &mut PageBuilder, bytes_max: usize) -> Result<usize, ReadError> {
-        self.fetch_each(locations, FETCH_BYTES_MAX, |location, _, _, bytes| {
+        self.fetch_each(locations, FETCH_BYTES_MAX, |location, _, bytes| {
             let (position, recorded) = (location.position, location.recorded);
             page.events.push(Stored { position, revision: None, recorded, event: take_event(bytes)? });
             page.bytes += bytes.len();
@@ -449,24 +454,20 @@ impl EventReader {
         &self,
         locations: &[EventLocation],
         bytes_max: usize,
-        mut take: impl FnMut(&EventLocation, ContextId, &Bytes, &[u8]) -> Result<bool, DecodeError>,
+        mut take: impl FnMut(&EventLocation, ContextId, &[u8]) -> Result<bool, DecodeError>,
     ) -> Result<usize, ReadError> {
-        self.fetch_stored(locations, bytes_max, |location, context, read, event| {
-            match self.index.stub(context, location.index, event).map(Bytes::from) {
-                Some(stub) => take(location, context, &stub, &stub),
-                None => take(location, context, read, event),
-            }
+        self.fetch_stored(locations, bytes_max, |location, context, event| {
+            take(location, context, self.index.stub(context, location.index, event).as_deref().unwrap_or(event))
         })
     }
 
-    /// Passes the events at `locations` to `take`, each with the context of its entry, the bytes that were read and its
-    /// own among them, until `take` returns that it has enough; returns how many are left. Fetches about `bytes_max` at
-    /// a time.
+    /// Passes the events at `locations` to `take`, each with the context of its entry, until `take` returns that it has
+    /// enough; returns how many are left. Fetches about `bytes_max` at a time.
     pub(crate) fn fetch_stored(
         &self,
         locations: &[EventLocation],
         bytes_max: usize,
-        mut take: impl FnMut(&EventLocation, ContextId, &Bytes, &[u8]) -> Result<bool, DecodeError>,
+        mut take: impl FnMut(&EventLocation, ContextId, &[u8]) -> Result<bool, DecodeError>,
     ) -> Result<usize, ReadError> {
         let (mut rest, mut downloads) = (locations, Downloads::of(locations));
         while let Some(first) = rest.first() {
@@ -474,7 +475,7 @@ impl EventReader {
             if let Some((context, events)) = self.read_few(rest) {
                 for event in events {
                     let EventLocation { position, index, .. } = rest[0];
-                    let taken = take(&rest[0], context, &event, &event);
+                    let taken = take(&rest[0], context, &event);
                     rest = &rest[1..];
                     if taken.map_err(|source| ReadError::Decode { position, index, source })? {
                         return Ok(rest.len());
@@ -501,7 +502,7 @@ impl EventReader {
                             })?,
                         };
                         events = Some((number, of_command));
-                        take(location, payload.context, &entry, of_command.bytes(location.nth as usize)?)
+                        take(location, payload.context, of_command.bytes(location.nth as usize)?)
                     };
                     let left = rest.len() - nth - 1;
                     if read().map_err(|source| broken(location.position, source))? || left == 0 {

@@ -87,7 +87,7 @@ impl Selection {
     ) -> io::Result<BTreeSet<T>> {
         let mut all = BTreeSet::new();
         for found in self.matches(&reader.index) {
-            let read = reader.fetch_stored(&found?, STEP_BYTES, |location, _, _, event| {
+            let read = reader.fetch_stored(&found?, STEP_BYTES, |location, _, event| {
                 all.extend(map(location.index, &borrow_event(event)?));
                 Ok(false)
             });

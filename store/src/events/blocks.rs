@@ -100,7 +100,7 @@ pub struct BlockEvent {
     context: ContextId,
     index: LogIndex,
     recorded: Timestamp,
-    /// A part of the payload of its entry.
+    /// A part of the buffer of its block.
     pub(super) bytes: Bytes,
     /// The event for handlers, once one needs it.
     shared: OnceLock<Arc<LogEvent>>,

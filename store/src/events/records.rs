@@ -28,7 +28,7 @@ impl EventReader {
             }
         }
         let (mut records, mut bytes) = (Vec::with_capacity(positions.len()), 0);
-        self.fetch_each(&locations, FETCH_BYTES_MAX, |_, _, _, event| {
+        self.fetch_each(&locations, FETCH_BYTES_MAX, |_, _, event| {
             records.push(take_event(event)?);
             bytes += event.len();
             Ok(bytes >= PAGE_BYTES_MAX)

@@ -206,6 +206,15 @@ fn a_block_has_bounded_bytes_and_events_and_one_event_always_fits() {
 }
 
 #[test]
+fn a_cached_block_does_not_keep_the_buffer_of_its_entry() {
+    let reader = reader(&large(1, 1, 100));
+    let block = reader.block(ContextId(0), Position(0), 1, 1).unwrap();
+    let index = reader.index.run(ContextId(0), Position(0), 1).unwrap()[0].index;
+    let frames = reader.journal.read_recent(index, index.next(), 0).expect("the entry is in memory");
+    assert!(!frames[0].payload.as_ptr_range().contains(&block[0].bytes.as_ptr()));
+}
+
+#[test]
 fn a_block_is_fetched_once_for_all_readers() {
     let log = large(3_000, 100, 10);
     let reader = reader(&log);

@@ -187,7 +187,7 @@ impl Snapshots<'_> {
     fn groups(&self, snapshots: &Selection) -> io::Result<Groups> {
         let mut groups = Groups::new();
         for found in snapshots.matches(&self.reader.index) {
-            let read = self.reader.fetch_stored(&found?, STEP_BYTES, |location, context, _, event| {
+            let read = self.reader.fetch_stored(&found?, STEP_BYTES, |location, context, event| {
                 let (event, location) = (borrow_event(event)?, *location);
                 let Some(stream) = event.stream() else { return Ok(false) };
                 let group = groups.entry((stream.into(), event.kind().into())).or_default();
