@@ -9,6 +9,8 @@ use tokio::process::{Child, Command};
 
 use super::{EVENER, RECORD, damage};
 
+const APPEND: &str = "evener append s --type t.v1";
+
 /// Waits until every surface shows a finding, or none does; returns it as `/health` has it.
 async fn wait(cluster: &TestCluster, code: &str, is_wanted: bool) -> Option<Finding> {
     let (begun, node) = (Instant::now(), cluster.running().remove(0));
@@ -54,6 +56,20 @@ fn paste(cluster: &TestCluster, line: &str) -> Child {
 async fn run(cluster: &TestCluster, line: &str) {
     let status = paste(cluster, line).wait().await.unwrap();
     assert!(status.success(), "{line}: {}", fs::read_to_string(cluster.folder().join("pasted.log")).unwrap());
+}
+
+/// Repeats a command during a wait for a state that lasts only for a while after that command.
+async fn repeating<T>(cluster: &TestCluster, line: &str, waiting: impl Future<Output = T>) -> T {
+    let repeated = async {
+        loop {
+            run(cluster, line).await;
+            pause().await;
+        }
+    };
+    tokio::select! {
+        done = waiting => done,
+        () = repeated => unreachable!("it has no end"),
+    }
 }
 
 /// Waits for a finding, runs its remedy with these flags, also after a dry run, and waits until it clears.
@@ -232,7 +248,8 @@ async fn a_full_disk_and_one_that_is_filling_up_are_reported() {
     restart(&mut cluster, "n2", 1, &["1MiB"]).await;
     clears(&cluster, "disk-full").await;
     cluster.run_ok(&["import", &damage::file_of_events(&cluster)]).await;
-    assert!(appears(&cluster, "disk-low").await.message.contains("left at the recent rate"));
+    let low = repeating(&cluster, APPEND, appears(&cluster, "disk-low")).await;
+    assert!(low.message.contains("left at the recent rate"), "{low:?}");
     // Once the log has stopped growing.
     clears(&cluster, "disk-low").await;
 }
@@ -259,8 +276,10 @@ async fn an_overdue_backup_is_reported_and_its_time_survives_a_restart() {
     let mut cluster = one_node(&["--backup-age-max", "8s"]).await;
     cluster.run_ok(&["append", "s", "--type", "t.v1"]).await;
     cluster.run_ok(&["cluster", "verify"]).await;
-    assert!(appears(&cluster, "backup-overdue").await.message.starts_with("No backup is known"));
-    remedy(&cluster, "backup-overdue", "").await;
+    let overdue = appears(&cluster, "backup-overdue").await;
+    assert!(overdue.message.starts_with("No backup is known"), "{overdue:?}");
+    run(&cluster, &overdue.remedy).await;
+    repeating(&cluster, &overdue.remedy, clears(&cluster, "backup-overdue")).await;
     restart(&mut cluster, "n1", 1, &["1ms"]).await;
     assert!(appears(&cluster, "backup-overdue").await.message.starts_with("The last backup"));
 }
@@ -291,7 +310,9 @@ async fn a_slow_disk_a_wrong_clock_and_another_version_are_reported() {
         for _ in 0..15 {
             cluster.run_ok(&["append", "s", "--type", "t.v1"]).await;
         }
-        for code in ["slow-fsync", "clock-skew", "mixed-versions"] {
+        // Only further writes replace those that a busy disk has delayed.
+        repeating(&cluster, APPEND, wait(&cluster, "slow-fsync", is_wanted)).await;
+        for code in ["clock-skew", "mixed-versions"] {
             wait(&cluster, code, is_wanted).await;
         }
     }
