@@ -77,7 +77,8 @@ async fn an_edited_program_continues_where_the_previous_one_ended() {
     let mut cluster = TestCluster::new(EVENER);
     cluster.add_node("n1", &[]).await;
     let (before, after) = (cluster.new_folder("before"), cluster.new_folder("after"));
-    std::fs::write(before.join("delay-us"), "3000").unwrap();
+    // The first program would need about ten seconds, so the edit finds it at work.
+    std::fs::write(before.join("delay-us"), "20000").unwrap();
     let mut lines = String::new();
     for number in 0..EVENTS {
         let stream = number % 25;
