@@ -27,13 +27,17 @@ fn rounds() -> u32 {
 /// The handling time of an event, in microseconds, so that the processing is under way when nodes are killed.
 const HANDLING_US: &str = "22000";
 
+/// With the default lease, a node that stands still for 1.25 s loses its session, and repeats events without a kill.
+/// The exit of a process is detected at once with any lease.
+const FLAGS: [&str; 4] = ["--chunk-bytes", "64KiB", "--lease", "15s"];
+
 #[tokio::test(flavor = "multi_thread")]
 async fn p1_p3_p5_p7_kills_under_load_lose_nothing_and_store_nothing_twice() {
     let input = tempfile::tempdir().unwrap();
     let path = receipt::write(input.path());
     for round in 1..=rounds() {
         eprintln!("round {round} of {}", rounds());
-        kill_in_the_middle(TestCluster::three_nodes(EVENER, &["--chunk-bytes", "64KiB"]).await, &path).await;
+        kill_in_the_middle(TestCluster::three_nodes(EVENER, &FLAGS).await, &path).await;
     }
 }
 
@@ -42,7 +46,7 @@ async fn p1_p3_p5_p7_kills_of_secure_nodes_lose_nothing_and_store_nothing_twice(
     let input = tempfile::tempdir().unwrap();
     let path = receipt::write(input.path());
     for _ in 0..rounds() {
-        kill_in_the_middle(TestCluster::three_secure_nodes(EVENER, &["--chunk-bytes", "64KiB"]).await, &path).await;
+        kill_in_the_middle(TestCluster::three_secure_nodes(EVENER, &FLAGS).await, &path).await;
     }
 }
 
@@ -78,7 +82,7 @@ async fn kill_in_the_middle(mut cluster: TestCluster, path: &Path) {
     stored_once_in_file_order(&cluster, path).await;
 
     cluster.wait_for("receipts", "shared again", |processor| balanced_over(processor, &cluster.running())).await;
-    cluster.add_node("n4", &["--chunk-bytes", "64KiB"]).await;
+    cluster.add_node("n4", &FLAGS).await;
     let joined = Instant::now();
     cluster.wait_for("receipts", "shared over four", |processor| balanced_over(processor, &cluster.running())).await;
     let even = joined.elapsed();
