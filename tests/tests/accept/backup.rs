@@ -307,6 +307,8 @@ async fn p1_a_cluster_whose_majority_is_lost_continues_from_the_directory_of_one
     let create = ["processor", "create", "counts", "--exec", "exec sleep 60", "--start", "head", "--segments", "2"];
     cluster.run_ok(&create).await;
     import(&cluster, 0, 500).await;
+    // The other two are a majority, so only a read makes sure that this node has any event.
+    cluster.run_ok(&["read", "--limit", "1", "--server", &cluster.url("n2")]).await;
     for name in ["n1", "n2", "n3"] {
         cluster.kill(name).await;
     }
