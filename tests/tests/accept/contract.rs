@@ -4,9 +4,10 @@
 use std::{
     collections::BTreeSet,
     sync::atomic::{AtomicUsize, Ordering},
+    time::Instant,
 };
 
-use evener_tests::test_cluster::TestCluster;
+use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
 use serde_json::{Value, json};
 
 use super::{EVENER, RECORD};
@@ -169,7 +170,12 @@ async fn processors_members_and_status_answer_in_the_documented_format() {
         ("reset", json!({"to": {"position": 0}, "context": [1]})),
     ];
     for (verb, body) in changes {
-        let (status, answer) = script.ask("POST", &format!("/processors/p/{verb}"), body).await;
+        let (status, mut answer) = script.ask("POST", &format!("/processors/p/{verb}"), body).await;
+        let begun = Instant::now();
+        while answer["state"] == "waiting" && begun.elapsed() < TIMEOUT {
+            pause().await;
+            answer = script.get(&format!("/operations/{}", answer["operation"].as_str().unwrap())).await;
+        }
         assert_eq!((status, &answer["state"]), (200, &json!("done")), "{verb}: {answer}");
     }
     let (status, error) = script.ask("POST", "/processors/p/promote", json!({})).await;
