@@ -1,11 +1,23 @@
 //! The lists of streams and types, over the command line and HTTP.
 
-use std::fs;
+use std::{fs, time::Instant};
 
-use evener_tests::test_cluster::TestCluster;
+use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
 use serde_json::{Value, json};
 
 use super::EVENER;
+
+/// Returns a page of names. A node that needs more than a few seconds to build its catalogs asks to try again.
+async fn get_page(cluster: &TestCluster, path: &str) -> Value {
+    let begun = Instant::now();
+    loop {
+        let page: Value = serde_json::from_str(&cluster.get("n1", path).await).unwrap();
+        if page["code"] != "EV0402" || begun.elapsed() >= TIMEOUT {
+            return page;
+        }
+        pause().await;
+    }
+}
 
 #[tokio::test]
 async fn streams_and_types_are_listed_from_memory_from_catalogs_and_without_them() {
@@ -26,9 +38,9 @@ async fn streams_and_types_are_listed_from_memory_from_catalogs_and_without_them
     cluster.run_ok(&["import", file.to_str().unwrap()]).await;
     let index = cluster.folder().join("n1/index");
     for has_catalogs in [true, false] {
-        let page = cluster.get("n1", "/streams?prefix=order%2F%C3%A9-0999&after=order%2F%C3%A9-09997&limit=1").await;
+        let page = get_page(&cluster, "/streams?prefix=order%2F%C3%A9-0999&after=order%2F%C3%A9-09997&limit=1").await;
         let expected = json!({"streams": [{"stream": "order/é-09998", "revision": 1}], "next": "order/é-09998"});
-        assert_eq!(serde_json::from_str::<Value>(&page).unwrap(), expected);
+        assert_eq!(page, expected);
         let listed = cluster.run_ok(&["streams", "--limit", "20000"]).await;
         assert_eq!(listed.lines().count(), 10_001);
         assert!(listed.lines().last().unwrap().split_whitespace().eq(["order/é-09999", "0"]));
@@ -38,10 +50,10 @@ async fn streams_and_types_are_listed_from_memory_from_catalogs_and_without_them
                 let files = fs::read_dir(&index).unwrap().map(|entry| entry.unwrap().path());
                 Vec::from_iter(files.filter(|file| file.extension().unwrap() == "names"))
             };
-            let begun = std::time::Instant::now();
+            let begun = Instant::now();
             while catalogs().is_empty() {
-                assert!(begun.elapsed() < evener_tests::test_cluster::TIMEOUT);
-                evener_tests::test_cluster::pause().await;
+                assert!(begun.elapsed() < TIMEOUT);
+                pause().await;
             }
             // The directory is then as an earlier release has left it.
             cluster.stop("n1").await;
