@@ -67,8 +67,9 @@ async fn p8_a_corrupt_byte_is_reported_and_repaired_from_the_others() {
     let local = format!("{}/events?consistency=local&stream=s1", cluster.url("n3"));
     let read = evener_tests::http::get(local).await.unwrap().text().await.unwrap();
     assert!(read.lines().count() > EVENTS / 7, "the node serves");
-    let log = fs::read_to_string(cluster.log("n3")).unwrap();
-    assert!(log.contains("checksum") && log.contains("repaired"), "{log}");
+    for word in ["checksum", "repaired"] {
+        cluster.wait_logged("n3", word).await;
+    }
     // What the start did not read is found by the regular check.
     let sealed = files.len() - 1;
     while (0..sealed).any(|nth| fs::read(&files[nth]).unwrap() != before[nth]) {
@@ -184,11 +185,11 @@ async fn a_checkpoint_in_another_format_is_skipped_with_one_log_line() {
         // An older checkpoint would be used instead.
         let _ = fs::remove_file(file.with_extension("previous"));
         cluster.start("n1").await;
-        assert_eq!(output(&cluster.log("n1")), nth + 1);
         assert_eq!(cluster.status().await.head, (EVENTS + nth) as u64);
         assert_eq!(tokens(&cluster).await, before);
         cluster.run_ok(&["append", "s1", "--type", "t.v1"]).await;
         assert_eq!(cluster.stop("n1").await, Some(0));
+        assert_eq!(output(&cluster.log("n1")), nth + 1);
     }
     cluster.start("n1").await;
     assert_eq!(output(&cluster.log("n1")), 2, "the checkpoint that was written since is used");
