@@ -52,7 +52,10 @@ async fn a_program_has_the_deadline_of_its_processor_and_can_extend_it() {
     let cluster = node_with(&events(1)).await;
     let answer = r#"sleep 4; echo '{"delivery":1,"ok":true}'"#;
     let extends = format!(r#"read -r line; echo '{{"delivery":1,"extend_ms":60000}}'; {answer}"#);
-    for (name, exec) in [("extends", extends), ("slow", format!("read -r line; {answer}"))] {
+    // A node that stands still past the deadline would accept an answer that has arrived meanwhile.
+    let edited = cluster.folder().join("edited");
+    let slow = format!("read -r line; [ -e {} ] || sleep 600; {answer}", edited.display());
+    for (name, exec) in [("extends", extends), ("slow", slow)] {
         let flags = ["--segments", "1", "--retry-attempts", "1", "--deadline", "2s"];
         cluster.run_ok(&[&["processor", "create", name, "--exec", &exec], &flags[..]].concat()).await;
     }
@@ -65,6 +68,7 @@ async fn a_program_has_the_deadline_of_its_processor_and_can_extend_it() {
     assert!(cluster.run_ok(&[&edit[..], &["--dry-run"]].concat()).await.contains("nothing was changed"));
     assert!(cluster.run_ok(&edit).await.contains("deadline is"));
     assert!(cluster.run_ok(&edit).await.contains("no change"));
+    fs::write(edited, "").unwrap();
     cluster.run_ok(&["dead-letter", "retry", "slow", "--all"]).await;
     wait_handled(&cluster, "slow").await;
     assert_eq!(cluster.processor("extends").await.definition["deadline"], "2s");
