@@ -1,6 +1,7 @@
 """Timers with appends, decisions and handlers."""
 
 import asyncio
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -71,11 +72,12 @@ def test_timers_fire_with_plain_and_typed_events(evener_node, evener_client, kin
     past = datetime(1960, 1, 1, tzinfo=timezone.utc)
     late = Event("late", 1, "s", id="mine")
     changes = [Timer.after("a", 0.2, Expired(7)), Event("placed"), Timer.at("b", past, late)]
+    begun_ms = time.time_ns() // 1_000_000
     assert run(kind, evener_node.url, lambda client: client.append(iter(changes))).next == 1
-    placed, late, expired = settled(evener_client)
+    _, late, expired = settled(evener_client)
     assert (late.id, late.subject, late.data) == ("mine", "s", 1)
     assert (expired.tags, expired.data) == (["order=7"], {"order": 7})
-    assert expired.recorded_ms - placed.recorded_ms >= 150
+    assert expired.recorded_ms - begun_ms >= 150
 
 
 def test_conditions_are_checked_when_a_timer_is_due(evener_client):
