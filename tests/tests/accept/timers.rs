@@ -62,7 +62,8 @@ async fn a_program_sets_timers_that_fire_once_through_kills_of_the_leader() {
         cluster.kill(&leader).await;
         cluster.start(&leader).await;
     }
-    cluster.wait_passed("deadlines").await;
+    // The node that was just restarted may still show an earlier head, which the tokens had reached.
+    run(&cluster, "wait caught-up deadlines").await;
     until_pending(&cluster, 0).await;
     let fired = events(&cluster, "--type expired").await;
     assert_eq!((fired.len(), BTreeSet::from_iter(fired.iter().map(|it| it["subject"].as_str())).len()), (120, 120));
@@ -156,9 +157,9 @@ async fn a_context_with_timers_is_deleted_only_by_an_erasure() {
 #[tokio::test]
 async fn a_paused_restore_holds_the_timers_of_its_backup_and_reports_them() {
     let cluster = one_node(&[]).await;
+    run(&cluster, "timer pause").await;
     run(&cluster, "timer set k --in 2s --type t --data 7").await;
     let backup = cluster.folder().join("backup");
-    run(&cluster, "timer pause").await;
     cluster.run_ok(&["backup", backup.to_str().unwrap()]).await;
     let mut restored = TestCluster::new(EVENER);
     let data = restored.folder().join("n1");
