@@ -6,7 +6,7 @@ import sys
 from contextlib import contextmanager
 
 import pytest
-from support import TIMEOUT
+from support import TIMEOUT, until
 
 from evener import Event
 
@@ -75,6 +75,8 @@ def test_a_signal_lets_handlers_finish_and_ends_all_workers(evener_node, evener_
 def test_a_second_signal_ends_the_process(evener_node, evener_client, kind):
     with handling(kind, evener_node, evener_client) as process:
         process.terminate()
+        # Two signals count as one if the first is still pending. A worker that has got it is no longer listed.
+        until(lambda: all(it["processor"] != "p" for it in evener_client.admin.cluster_status().get("workers", [])))
         assert not has_stopped(process, 0.3)
         process.terminate()
         assert process.wait(TIMEOUT) == -signal.SIGTERM
