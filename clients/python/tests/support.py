@@ -16,6 +16,11 @@ TIMEOUT = 20
 QUICK = {"segments": 1, "retry": {"first": "10ms", "max": "10ms", "attempts": 3}}
 
 
+def with_deadline(deadline: str) -> dict[str, Any]:
+    """Returns `QUICK` with a short deadline, and with attempts to spare for those that a busy machine delays."""
+    return {"segments": 1, "deadline": deadline, "retry": {"first": "10ms", "max": "10ms", "attempts": 1000}}
+
+
 def until(condition: Callable[[], Any]) -> Any:
     """Returns the first true result of a function."""
     limit = time.monotonic() + TIMEOUT

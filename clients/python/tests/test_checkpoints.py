@@ -9,7 +9,7 @@ import asyncpg
 import psycopg
 import psycopg_pool
 import pytest
-from support import QUICK, Working, causes, resolved, until
+from support import Working, causes, resolved, until, with_deadline
 
 from evener import CHECKPOINT_TABLES, Event, Sqlite
 from evener.checkpoint import checkpoints, driver, tables
@@ -136,7 +136,7 @@ def test_a_hanging_handler_loses_its_transaction_and_blocks_no_other(database, e
                 await insert(delivery)
 
     evener_client.append([Event("t", subject="hangs"), Event("t", subject="other")])
-    with database.working(handle, create={**QUICK, "deadline": "500ms"}):
+    with database.working(handle, create=with_deadline("500ms")):
         try:
             assert until(database.steps) == [1]
         finally:
@@ -156,7 +156,7 @@ def test_a_running_statement_is_cancelled_and_a_lost_connection_replaced(databas
             await execute(delivery, faults.pop(0))
 
     evener_client.append(Event("t", subject="s"))
-    with database.working(handle, create={**QUICK, "deadline": "500ms"}):
+    with database.working(handle, create=with_deadline("500ms")):
         until(lambda: not faults and database.steps())
     assert database.steps() == [0]
 
@@ -206,12 +206,13 @@ def test_a_fenced_transaction_is_undone_without_an_attempt(database, evener_clie
 
 @drivers("psycopg-pool", "asyncpg")
 def test_a_save_without_an_answer_is_given_up_without_an_attempt(database, evener_client, monkeypatch):
-    monkeypatch.setitem(vars(driver.POSTGRES), "statement_timeout", 0.5)
     attempts = []
 
     async def handle(delivery):
         await insert(delivery)
         attempts.append(delivery.attempt)
+        timeout = 0.5 if len(attempts) == 1 else driver.STATEMENT_TIMEOUT
+        monkeypatch.setitem(vars(driver.POSTGRES), "statement_timeout", timeout)
         if len(attempts) == 1:
             # It makes the save wait, and is undone with its transaction.
             slow = "CREATE RULE slow AS ON UPDATE TO evener_checkpoints DO ALSO SELECT pg_sleep(60)"

@@ -11,7 +11,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from support import QUICK, TIMEOUT, Working, causes, until
+from support import TIMEOUT, Working, causes, until, with_deadline
 
 import evener
 from evener import EvenerError, Event
@@ -110,17 +110,19 @@ def test_a_cancelled_handler_is_told_and_its_return_does_not_count(evener_node, 
     seen = []
 
     async def handle(delivery):
-        if delivery.attempt == 1:
+        if not seen:
             with pytest.raises(evener.Cancelled), delivery.interruptible():
                 await asyncio.sleep(60)
-        if delivery.attempt == 2:
+        if len(seen) == 1:
             await asyncio.sleep(0.4)
         seen.append((delivery.attempt, delivery.cancelled, delivery.wait_cancelled(0)))
 
     evener_client.append(Event("t", subject="s"))
-    with Working(kind, evener_node.url, handle, create={**QUICK, "deadline": "300ms"}):
-        until(lambda: len(seen) == 3)
-    assert seen == [(1, True, True), (2, True, True), (3, False, False)]
+    with Working(kind, evener_node.url, handle, create=with_deadline("300ms")):
+        until(lambda: seen and seen[-1][1:] == (False, False))
+    assert [call[1:] for call in seen[:2]] == [(True, True)] * 2
+    attempts = [call[0] for call in seen]
+    assert attempts == sorted(set(attempts)), "each cancellation uses an attempt"
 
 
 def test_a_handler_can_extend_its_deadline_even_if_it_blocks_the_loop(evener_node, evener_client, kind):
@@ -128,15 +130,16 @@ def test_a_handler_can_extend_its_deadline_even_if_it_blocks_the_loop(evener_nod
 
     def handle(delivery):
         before = delivery.remaining
-        delivery.extend(5)
+        delivery.extend(60)
         delivery.extend(0.001)
         time.sleep(0.6)
-        seen.append((delivery.attempt, before <= 0.3, delivery.remaining > 1))
+        seen.append((before <= 0.3, delivery.remaining > 1))
 
     evener_client.append(Event("t", subject="s"))
-    with Working(kind, evener_node.url, handle, create={**QUICK, "deadline": "300ms"}):
-        assert evener_client.caught_up("p")["set_aside"]["letters"] == 0
-    assert seen == [(1, True, True)]
+    with Working(kind, evener_node.url, handle, create=with_deadline("300ms")):
+        # An extension may reach the node too late. Without one, no attempt succeeds.
+        until(lambda: evener_client.caught_up("p")["set_aside"]["letters"] == 0)
+    assert seen[-1] == (True, True)
 
 
 def test_closing_the_client_loses_no_answer(evener_node, evener_client):

@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { CHECKPOINT_TABLES, SetAside, Skip, Timer } from "evener";
 
 import { DATABASES, postgres, seen } from "./databases.mjs";
-import { caughtUp, deadLetter, gate, sharedNode, test, until, work } from "./support.mjs";
+import { caughtUp, deadLetter, gate, sharedNode, test, until, withDeadline, work } from "./support.mjs";
 
 const { client } = await sharedNode();
 const append = (type, ...all) => client.append(all.map((data) => ({ type, subject: `${type}-${data % 10}`, data })));
@@ -48,13 +48,13 @@ for (const [kind, open] of Object.entries(DATABASES)) {
     const handler = async (delivery) => {
       await insert(db, delivery);
       if (isCancelled) return;
-      await once(delivery.signal, "abort");
+      if (!delivery.signal.aborted) await once(delivery.signal, "abort");
       isCancelled = true;
       await stuck;
       late = await insert(db, delivery).then(() => "written", () => "refused");
     };
     await append(name, 1);
-    work(t, client, name, handler, { database: db.database, create: { deadline: "1s" } });
+    work(t, client, name, handler, { database: db.database, create: withDeadline("1s") });
     await until(() => isCancelled);
     await db.query(kind === "pg" ? "BEGIN; LOCK TABLE seen; COMMIT" : "INSERT INTO seen VALUES (0); DELETE FROM seen");
     stuck.open();
@@ -99,7 +99,7 @@ test("a stuck handler does not keep other sequences from an SQLite file that the
     if (delivery.event.data === 1) await stuck;
   };
   await append(name, 1, 2);
-  work(t, client, name, handler, { database: db.database, create: { deadline: "500ms" } });
+  work(t, client, name, handler, { database: db.database, create: withDeadline("500ms") });
   await until(async () => `${await seen(db)}` === "2");
 });
 

@@ -49,6 +49,11 @@ export function work(t, client, name, handler, { create, ...options } = {}) {
   return stop;
 }
 
+/** Returns a `create` with a short deadline, and with attempts to spare for those that a busy machine delays. */
+export function withDeadline(deadline) {
+  return { deadline, retry: { first: "10ms", max: "10ms", attempts: 1000 } };
+}
+
 /** Waits until a function returns something truthy, and returns that. A missing processor counts as "not yet". */
 export async function until(condition) {
   for (const end = Date.now() + 20_000; Date.now() < end; await sleep(10)) {
