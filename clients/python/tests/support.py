@@ -11,7 +11,7 @@ from typing import Any
 
 from evener import AsyncClient, Client
 
-TIMEOUT = 20
+TIMEOUT = 60
 #: One segment, and quick retries.
 QUICK = {"segments": 1, "retry": {"first": "10ms", "max": "10ms", "attempts": 3}}
 

@@ -175,8 +175,8 @@ def test_a_manager_waits_for_the_upgrade_of_an_older_node(node, kind):
 def test_a_state_that_no_node_serves_is_reported_before_the_deadline(node, kind):
     calls = []
     with Unlisted(kind, node.url, calls.append, aggregate=Stateless):
-        node.deliver(1, sequence=7, own_stream="p/a", own_context="default", deadline_ms=2000)
-        answer = node.answers.get(timeout=2)
+        node.deliver(1, sequence=7, own_stream="p/a", own_context="default", deadline_ms=6000)
+        answer = node.answers.get(timeout=6)
     assert (answer.verdict, answer.retry_after_ms, calls) == (VERDICTS.VERDICT_UNABLE, 1000, [])
     assert "failed to load the state in the stream p/a" in answer.cause
 

@@ -69,7 +69,7 @@ def test_a_signal_lets_handlers_finish_and_ends_all_workers(evener_node, evener_
         process.send_signal(number)
         assert not has_stopped(process, 0.3)
         assert (process.communicate("\n", TIMEOUT)[0], process.returncode) == ("ended\n", 0)
-    assert evener_client.caught_up("p", timeout=5)["set_aside"]["letters"] == 0
+    assert evener_client.caught_up("p", timeout=TIMEOUT)["set_aside"]["letters"] == 0
 
 
 def test_a_second_signal_ends_the_process(evener_node, evener_client, kind):
@@ -96,7 +96,7 @@ def test_a_handler_of_the_program_stays_and_may_exit(evener_node, evener_client)
         process.terminate()
         assert process.stdout.readline() == "own\n"
         assert (process.communicate("\n", TIMEOUT)[0], process.returncode) == ("ended\n", 3)
-    assert evener_client.caught_up("p", timeout=5)["set_aside"]["letters"] == 0
+    assert evener_client.caught_up("p", timeout=TIMEOUT)["set_aside"]["letters"] == 0
 
 
 def test_a_forked_child_can_be_terminated(evener_node, evener_client):

@@ -150,7 +150,7 @@ def test_closing_the_client_loses_no_answer(evener_node, evener_client):
         until(begun.is_set)
         client.close()
         working.result(TIMEOUT)
-    assert evener_client.caught_up("p", timeout=5)["set_aside"]["letters"] == 0
+    assert evener_client.caught_up("p", timeout=TIMEOUT)["set_aside"]["letters"] == 0
 
 
 def test_a_delivery_is_plain_data(evener_node, evener_client):

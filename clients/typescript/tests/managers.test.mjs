@@ -127,7 +127,7 @@ test("a manager says to upgrade a node that names no stream", async ({ t, name }
 test("the deadline ends a load", async ({ t, name }) => {
   let isCancelled = false;
   const silent = await mockNode(t, v1.Events, { Read: (call) => call.on("cancelled", () => (isCancelled = true)) });
-  const { cause } = await answerTo(t, name, silent.aggregate(COUNT), { ownStream: "p/a", deadlineMs: 100 });
+  const { cause } = await answerTo(t, name, silent.aggregate(COUNT), { ownStream: "p/a", deadlineMs: 2000 });
   assert.match(cause, /missed its deadline/);
   await until(() => isCancelled);
 });

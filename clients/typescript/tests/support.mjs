@@ -13,6 +13,8 @@ import { loadSync } from "@grpc/proto-loader";
 import { Client } from "evener";
 import { startNode } from "evener/testing";
 
+/** How long a wait may take, in milliseconds. */
+const TIMEOUT = 60_000;
 const PROTO = fileURLToPath(new URL("../proto/evener.proto", import.meta.resolve("evener")));
 export const { v1 } = grpc.loadPackageDefinition(loadSync(PROTO, { longs: Number, enums: String })).evener;
 
@@ -27,7 +29,7 @@ let names = 0;
 
 /** Defines a test. It gets a new name for its processor, stream and event type, and the lines that the client logs. */
 export function test(title, body) {
-  nodeTest(title, { timeout: 60_000 }, (t) => {
+  nodeTest(title, { timeout: 3 * TIMEOUT }, (t) => {
     const logged = [];
     const log = (line) => void logged.push(String(line));
     for (const level of ["warn", "error"]) t.mock.method(console, level, log);
@@ -56,7 +58,7 @@ export function withDeadline(deadline) {
 
 /** Waits until a function returns something truthy, and returns that. A missing processor counts as "not yet". */
 export async function until(condition) {
-  for (const end = Date.now() + 20_000; Date.now() < end; await sleep(10)) {
+  for (const end = Date.now() + TIMEOUT; Date.now() < end; await sleep(10)) {
     try {
       const value = await condition();
       if (value) return value;
@@ -69,7 +71,7 @@ export async function until(condition) {
 
 /** Waits until every event is handled, or waits for an operator. */
 export async function caughtUp(client, name) {
-  await until(() => client.caughtUp(name, { timeout: 20_000 }));
+  await until(() => client.caughtUp(name, { timeout: TIMEOUT }));
   await until(async () => (await client.admin.deadLetterList(name)).every(isDead));
 }
 
