@@ -6,7 +6,7 @@ import pytest
 from suite import oracles
 from suite.scenario import FOREVER_MS, KEYS
 
-DEADLINE_MS = 1500
+DEADLINE_MS = 3000
 
 
 def start_worker(scenario, **declaration):

@@ -56,7 +56,11 @@ def test_a_worker_is_refused_if_its_processor_lacks_its_events(scenario):
 
 def test_one_process_is_one_worker_named_after_its_host_and_pid(scenario):
     worker = scenario.launch_worker(EVENER_WORKER=None)
-    scenario.wait("the worker is connected to all nodes", lambda: len(scenario.connections()) >= 3)
 
-    connections = sorted((entry["node"], entry["name"]) for entry in scenario.connections())
+    def on_all_nodes():
+        listed = scenario.connections()
+        return len(listed) >= 3 and listed
+
+    listed = scenario.wait("the worker is connected to all nodes", on_all_nodes)
+    connections = sorted((entry["node"], entry["name"]) for entry in listed)
     assert connections == [(node.name, f"{socket.gethostname()}:{worker.pid}") for node in scenario.cluster.nodes]

@@ -7,7 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 from .processes import sleep
 from .scenario import KEYS, PROCESSOR
 
-DEADLINE_MS = 1500
+#: The oracles cannot explain a repeat whose delivery was on its way for over half of this time.
+DEADLINE_MS = 3000
 KINDS = {"slow", "hang", "kill", "freeze", "redeploy", "kill node", "split", "merge", "reset"}
 
 
