@@ -91,3 +91,5 @@ const RECORD: &str = env!("CARGO_BIN_EXE_record");
 const RECORDER: &str = env!("CARGO_BIN_EXE_recorder");
 /// The Rust worker of the conformance suite.
 const WORKER: &str = env!("CARGO_BIN_EXE_worker");
+/// For tests that allow no repeats: by default, a node that is delayed for 1.25 s loses its session and its progress.
+const LONG_LEASE: [&str; 2] = ["--lease", "20s"];

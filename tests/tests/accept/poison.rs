@@ -9,7 +9,7 @@ use evener_tests::{
 };
 use parking_lot::Mutex;
 
-use super::{EVENER, RECORD};
+use super::{EVENER, LONG_LEASE, RECORD};
 
 const ALWAYS: &str = receipt::LONGEST_CASE;
 
@@ -33,7 +33,7 @@ async fn p6_a_failing_case_delays_only_itself() {
     let of = |case: &str| lines.iter().filter(|(of, _)| of == case).count();
     let (thrice_at, (thrice, _)) =
         lines.iter().enumerate().find(|(_, (case, _))| case != ALWAYS && of(case) >= 3).expect("a case of some events");
-    let cluster = TestCluster::three_nodes(EVENER, &[]).await;
+    let cluster = TestCluster::three_nodes(EVENER, &LONG_LEASE).await;
     let folder = cluster.new_folder("seen");
     std::fs::write(folder.join("fail-always"), ALWAYS).unwrap();
     std::fs::write(folder.join("fail-thrice"), thrice_at.to_string()).unwrap();

@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::{
-    EVENER,
+    EVENER, LONG_LEASE,
     client_packages::{python, python_with},
 };
 
@@ -33,7 +33,7 @@ pub(super) fn first_program<'d>(document: &'d str, language: &str) -> &'d str {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Python"]
 async fn the_program_in_the_readme_of_the_python_client_handles_events() {
-    let cluster = TestCluster::three_nodes(EVENER, &[]).await;
+    let cluster = TestCluster::three_nodes(EVENER, &LONG_LEASE).await;
     let python = python();
     cluster
         .run_ok(&["processor", "create", "python-totals", "--remote", "--segments", "6", "--type", "deposited"])

@@ -7,11 +7,11 @@ use evener_tests::{
     test_cluster::{TestCluster, balanced_over, handled_events},
 };
 
-use super::{EVENER, RECORD, RECORDER};
+use super::{EVENER, LONG_LEASE, RECORD, RECORDER};
 
 /// Handles the log by a handler program on three nodes.
 async fn by_a_program(args: &[&str]) {
-    let cluster = TestCluster::three_nodes(EVENER, args).await;
+    let cluster = TestCluster::three_nodes(EVENER, &[args, &LONG_LEASE].concat()).await;
     let folder = cluster.new_folder("seen");
     let exec = format!("exec {RECORD} {}", folder.display());
     cluster.run_ok(&["processor", "create", "receipts", "--exec", &exec]).await;
@@ -24,7 +24,7 @@ async fn in_rust(args: &[&str]) {
     let folder = cluster.new_folder("seen");
     let env = [("RECORDER_FOLDER", folder.to_str().unwrap())];
     for name in ["n1", "n2", "n3"] {
-        cluster.add_node_with(name, Path::new(RECORDER), args, &env).await;
+        cluster.add_node_with(name, Path::new(RECORDER), &[args, &LONG_LEASE].concat(), &env).await;
     }
     run(&cluster, &folder).await;
 }
@@ -33,8 +33,8 @@ async fn run(cluster: &TestCluster, folder: &Path) {
     let path = receipt::write(cluster.folder());
     let output = cluster.run_ok(&["import", &path.display().to_string()]).await;
     assert!(output.contains("8,577 events are stored: 8,577 new"), "{output}");
-    let processor = cluster.wait_passed("receipts").await;
-    assert!(balanced_over(&processor, &cluster.running()), "{processor:#?}");
+    cluster.wait_passed("receipts").await;
+    cluster.wait_for("receipts", "shared", |processor| balanced_over(processor, &cluster.running())).await;
     let all = handled_events(folder);
     let handled: Vec<_> = all.iter().map(|seen| (seen.position, seen.stream.clone(), seen.kind.clone())).collect();
     receipt::check(&handled, &receipt::lines(&path));

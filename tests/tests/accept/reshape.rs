@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt::Write};
 
 use evener_tests::test_cluster::{TestCluster, balanced_over, handled_events};
 
-use super::{EVENER, RECORD};
+use super::{EVENER, LONG_LEASE, RECORD};
 
 const STREAMS: u64 = 25;
 
@@ -23,7 +23,7 @@ async fn import(cluster: &TestCluster, from: u64, count: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p4_p5_splits_merges_and_moves_under_load_handle_nothing_twice_and_keep_order() {
-    let cluster = TestCluster::three_nodes(EVENER, &[]).await;
+    let cluster = TestCluster::three_nodes(EVENER, &LONG_LEASE).await;
     let folder = cluster.new_folder("seen");
     std::fs::write(folder.join("delay-us"), "1000").unwrap();
     let exec = format!("exec {RECORD} {}", folder.display());

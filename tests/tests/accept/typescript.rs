@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::{
-    EVENER,
+    EVENER, LONG_LEASE,
     client_packages::npm_project,
     python::{NODES, check_replay_hooks, first_program},
 };
@@ -109,7 +109,7 @@ async fn hooks_in_javascript_run_before_and_after_a_replay_and_are_retried() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Node.js"]
 async fn programs_in_javascript_append_on_conditions_and_handle_events() {
-    let cluster = TestCluster::three_nodes(EVENER, &[]).await;
+    let cluster = TestCluster::three_nodes(EVENER, &LONG_LEASE).await;
     let project = npm_project();
     let node = async |program: &str, file: &str| {
         let path = project.join(file);
