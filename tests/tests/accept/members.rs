@@ -3,14 +3,21 @@
 use std::time::{Duration, Instant};
 
 use evener::engine::{Operation, OperationState};
-use evener_tests::test_cluster::{TestCluster, pause, shares};
+use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause, shares};
 
 use super::{EVENER, RECORD};
 
-/// Returns the outcome of an operation, as `node` reports it.
+/// Returns the outcome of an operation, once `node` has one.
 async fn outcome(cluster: &TestCluster, node: &str, asked: &Operation) -> Operation {
     let url = format!("{}/operations/{}", cluster.url(node), asked.operation);
-    evener_tests::http::get(url).await.unwrap().json().await.unwrap()
+    let begun = Instant::now();
+    loop {
+        let known: Operation = evener_tests::http::get(&url).await.unwrap().json().await.unwrap();
+        if known.state != OperationState::Waiting || begun.elapsed() >= TIMEOUT {
+            return known;
+        }
+        pause().await;
+    }
 }
 
 async fn change(cluster: &TestCluster, args: &[&str]) -> Operation {
