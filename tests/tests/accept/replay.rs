@@ -57,6 +57,8 @@ async fn p5_a_replay_is_complete_in_order_and_marked_exactly_even_if_an_owner_is
     let last_epoch = before.segments.iter().map(|segment| segment.epoch).max().unwrap();
     let trial = cluster.run_ok(&["processor", "reset", "totals", "--to", "beginning", "--dry-run"]).await;
     assert!(trial.contains("it would handle 2000 events again"), "{trial}");
+    // The replay must last until it has been observed.
+    std::fs::write(folder.join("brake"), "").unwrap();
     // A reset restarts the handler programs, which then read the delay.
     let args =
         ["processor", "reset", "totals", "--to", "beginning", "--replay-context", r#"{"why":"schema"}"#, "--yes"];
@@ -77,6 +79,7 @@ async fn p5_a_replay_is_complete_in_order_and_marked_exactly_even_if_an_owner_is
 
     let killed = cluster.running().pop().unwrap();
     cluster.kill(&killed).await;
+    std::fs::remove_file(folder.join("brake")).unwrap();
     import(&cluster, &folder, EVENTS, 500).await;
     std::fs::write(folder.join("delay-us"), "0").unwrap();
     let ended = cluster.wait_passed("totals").await;
