@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{Json, Router, extract::State, http::StatusCode, routing::post};
+use evener_cli::ReservedPort;
 use evener_tests::test_cluster::TestCluster;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -109,7 +110,8 @@ async fn p5_p6_a_webhook_gets_every_event_in_order_once_it_can_be_reached() {
     for name in ["n1", "n2"] {
         cluster.add_node(name, &["--webhook-hosts", "127.0.0.1"]).await;
     }
-    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let reserved = ReservedPort::new().unwrap();
+    let address = reserved.address();
     let url = format!("http://{address}/hook");
     for number in 0..20 {
         let stream = format!("s{}", number % 5);
