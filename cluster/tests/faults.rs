@@ -1,6 +1,8 @@
 //! Whole nodes in virtual time on a faulty network, one scenario per test. The simulator finds such cases at random;
 //! here each has a name.
 
+#[path = "../src/cluster/tests/seeded.rs"]
+mod seeded;
 mod sim_cluster;
 
 use std::time::Duration;
@@ -15,7 +17,7 @@ use uuid::Uuid;
 
 use sim_cluster::{SimCluster, event, host};
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_killed_leader_is_replaced_within_a_second() {
     for seed in 0..6 {
         let mut cluster = SimCluster::three(seed).await;
@@ -35,7 +37,7 @@ async fn a_killed_leader_is_replaced_within_a_second() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_killed_follower_loses_its_session_at_once_and_nothing_else_happens() {
     let mut cluster = SimCluster::three(1).await;
     let (lost, leader) = (cluster.follower(), cluster.leader());
@@ -49,7 +51,7 @@ async fn a_killed_follower_loses_its_session_at_once_and_nothing_else_happens() 
     assert_eq!((cluster.leader(), cluster.node(leader).status().leadership.term), (leader, term));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p4_a_node_that_is_cut_off_stops_and_then_loses_its_session_within_two_seconds() {
     for seed in 0..8 {
         let cluster = SimCluster::three(seed).await;
@@ -68,7 +70,7 @@ async fn p4_a_node_that_is_cut_off_stops_and_then_loses_its_session_within_two_s
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_that_is_killed_just_after_it_joined_loses_its_session_soon() {
     for seed in 0..12 {
         let mut cluster = SimCluster::three(seed).await;
@@ -82,7 +84,7 @@ async fn a_node_that_is_killed_just_after_it_joined_loses_its_session_soon() {
 }
 
 /// A process whose own threads are blocked looks active to its peers.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_suspended_node_loses_leadership_and_session_and_comes_back() {
     let cluster = SimCluster::three(9).await;
     let leader = cluster.leader();
@@ -114,7 +116,7 @@ async fn a_suspended_node_loses_leadership_and_session_and_comes_back() {
     assert_ne!(stuck.status().session, session, "a new one began");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_leader_that_is_cut_off_acknowledges_nothing_and_reads_nothing_stale() {
     for seed in 0..4 {
         let cluster = SimCluster::three(seed).await;
@@ -142,7 +144,7 @@ async fn a_leader_that_is_cut_off_acknowledges_nothing_and_reads_nothing_stale()
 }
 
 /// No other node is elected, as no two can reach each other.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_leader_without_a_majority_proposes_nothing_and_reports_it_soon() {
     let cluster = SimCluster::three(10).await;
     let leads = cluster.leader();
@@ -175,7 +177,7 @@ async fn a_leader_without_a_majority_proposes_nothing_and_reports_it_soon() {
 }
 
 /// Their sockets are closed, so the leader knows at once; callers still wait a while, as the voters may soon be back.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_leader_whose_majority_is_killed_ends_no_session_and_continues_when_one_is_back() {
     let mut cluster = SimCluster::three(11).await;
     let leads = cluster.leader();
@@ -200,7 +202,7 @@ async fn a_leader_whose_majority_is_killed_ends_no_session_and_continues_when_on
     assert_eq!(cluster.store(leads, 1, 100).await.first, Position(0));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_leader_cut_off_in_either_direction_is_replaced() {
     for (seed, inward) in [(1, true), (2, false), (3, true), (4, false)] {
         let cluster = SimCluster::three(seed).await;
@@ -217,7 +219,7 @@ async fn a_leader_cut_off_in_either_direction_is_replaced() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p3_only_an_append_whose_answer_is_lost_is_noted_as_resent() {
     let cluster = SimCluster::three(5).await;
     let (leads, asks) = (cluster.leader(), cluster.follower());
@@ -238,7 +240,7 @@ async fn p3_only_an_append_whose_answer_is_lost_is_noted_as_resent() {
     assert_eq!((lost.repeated, is_resent, is_other_resent), (true, true, false));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn connections_that_break_all_the_time_lose_and_duplicate_nothing() {
     let cluster = SimCluster::three(5).await;
     let storm = async {
@@ -261,7 +263,7 @@ async fn connections_that_break_all_the_time_lose_and_duplicate_nothing() {
     assert_eq!(cluster.node(1).state().head(ContextId::DEFAULT), Position(120));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn every_node_appends_the_largest_events_at_once() {
     let cluster = SimCluster::three(6).await;
     let client = |nth: u64| {
@@ -277,7 +279,7 @@ async fn every_node_appends_the_largest_events_at_once() {
     assert_eq!(cluster.node(1).state().head(ContextId::DEFAULT), Position(12));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn an_idle_cluster_writes_nothing() {
     let cluster = SimCluster::three(7).await;
     cluster.store(1, 1, 100).await;
@@ -287,7 +289,7 @@ async fn an_idle_cluster_writes_nothing() {
     assert_eq!(last, cluster.nodes().map(|node| node.status().last).collect::<Vec<_>>());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_member_removed_while_it_was_down_does_not_come_back() {
     let mut cluster = SimCluster::three(8).await;
     let lost = cluster.follower();
@@ -303,7 +305,7 @@ async fn a_member_removed_while_it_was_down_does_not_come_back() {
     cluster.store(leader, 1, 100).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_member_removed_while_it_runs_stops_and_sends_no_requests() {
     for seed in 0..3 {
         let cluster = SimCluster::three(seed).await;
@@ -320,7 +322,7 @@ async fn a_member_removed_while_it_runs_stops_and_sends_no_requests() {
 }
 
 /// A member that does not know of the removal yet receives the new address from the removed one.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_member_removed_does_not_come_back_through_one_that_lags() {
     let mut cluster = SimCluster::three(8).await;
     let (leader, lost) = (cluster.leader(), cluster.follower());
@@ -341,7 +343,7 @@ async fn a_member_removed_does_not_come_back_through_one_that_lags() {
     assert_eq!(members.len(), 2, "{members:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_killed_while_it_joins_joins_again_by_the_same_command() {
     for seed in 0..4 {
         let mut cluster = SimCluster::three(seed).await;
@@ -363,7 +365,7 @@ async fn a_node_killed_while_it_joins_joins_again_by_the_same_command() {
 }
 
 /// It has no log yet and so knows of no context: that is not the caller's fault.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_that_has_just_joined_takes_an_append() {
     for seed in 0..4 {
         let mut cluster = SimCluster::three(seed).await;
@@ -372,7 +374,7 @@ async fn a_node_that_has_just_joined_takes_an_append() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_follower_and_a_whole_cluster_are_found_at_new_addresses() {
     let mut cluster = SimCluster::three(9).await;
     let moved = cluster.follower();
@@ -400,7 +402,7 @@ async fn a_follower_and_a_whole_cluster_are_found_at_new_addresses() {
     cluster.settle(3).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn invalid_starts_are_refused_with_a_reason() {
     let mut cluster = SimCluster::three(10).await;
     let cluster_id = cluster.node(1).id();
@@ -436,7 +438,7 @@ async fn invalid_starts_are_refused_with_a_reason() {
     cluster.settle(3).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn four_nodes_have_three_voters_and_five_have_five() {
     let mut cluster = SimCluster::three(11).await;
     cluster.join(4).await;
@@ -457,7 +459,7 @@ async fn four_nodes_have_three_voters_and_five_have_five() {
         .await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_process_that_restarts_at_once_keeps_its_new_session() {
     for seed in 0..8 {
         let mut cluster = SimCluster::three(seed).await;
@@ -473,7 +475,7 @@ async fn a_process_that_restarts_at_once_keeps_its_new_session() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_minority_reports_it_and_the_majority_continues() {
     let mut cluster = SimCluster::three(12).await;
     let alone = cluster.leader();

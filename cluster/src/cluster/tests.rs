@@ -23,6 +23,7 @@ mod random_damage;
 mod repair;
 mod retention;
 mod sealing;
+mod seeded;
 mod sharing;
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
@@ -119,6 +120,7 @@ impl TestCluster {
         config.checkpoint.entries = 20;
         config.checkpoint.index_events = 10;
         config.disk_reserve = Some(256 << 10);
+        config.searches.is_inline = true;
         config.seed = nth + 100 * self.starts;
         config.random_id = Uuid::from_u128(u128::from(nth + 1000 * self.starts));
         (self.configure)(&mut config);
@@ -259,7 +261,7 @@ fn event(id: u128) -> Request {
     Request { request: Uuid::from_u128(id), events: vec![event], ..Request::default() }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_minority_cannot_write_and_loses_its_session() {
     let cluster = TestCluster::bootstrapped(3, 3).await;
     pass(Duration::from_secs(1)).await;
@@ -285,7 +287,7 @@ async fn a_minority_cannot_write_and_loses_its_session() {
     cluster.same().await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_former_leader_does_not_end_sessions() {
     let cluster = TestCluster::bootstrapped(12, 3).await;
     let leader = cluster.leader().unwrap();
@@ -298,7 +300,7 @@ async fn a_former_leader_does_not_end_sessions() {
     assert_eq!(cluster.nodes[&leader].state().sessions[&starts].session, session, "the session is active");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_cluster_recovers_after_all_nodes_were_killed() {
     let mut cluster = TestCluster::bootstrapped(4, 3).await;
     for id in 0..20 {
@@ -315,7 +317,7 @@ async fn a_cluster_recovers_after_all_nodes_were_killed() {
     assert_eq!(cluster.append(2, 20).await.unwrap(), Position(20));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn an_idle_cluster_writes_nothing() {
     let cluster = TestCluster::bootstrapped(5, 3).await;
     cluster.append(1, 1).await.unwrap();
@@ -328,7 +330,7 @@ async fn an_idle_cluster_writes_nothing() {
     assert_eq!(ends(), before);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn leadership_is_transferred() {
     let cluster = TestCluster::bootstrapped(7, 3).await;
     let from = cluster.leader().unwrap();
@@ -339,7 +341,7 @@ async fn leadership_is_transferred() {
     assert_eq!(cluster.append(from, 1).await.unwrap(), Position(0));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn three_nodes_that_stop_at_once_do_not_wait_for_exited_nodes() {
     let cluster = TestCluster::bootstrapped(18, 3).await;
     let start = Instant::now();
@@ -353,7 +355,7 @@ async fn three_nodes_that_stop_at_once_do_not_wait_for_exited_nodes() {
     assert!(start.elapsed() < Duration::from_secs(1), "{:?}", start.elapsed());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn the_last_of_three_nodes_detects_that_the_quorum_is_lost() {
     let mut cluster = TestCluster::bootstrapped(19, 3).await;
     let left = cluster.nodes[&1].clone();
@@ -373,7 +375,7 @@ async fn the_last_of_three_nodes_detects_that_the_quorum_is_lost() {
     assert!(start.elapsed() < Duration::from_secs(1), "{:?}", start.elapsed());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p10_silent_connections_do_not_block_other_connections() {
     let mut cluster = TestCluster::bootstrapped(21, 1).await;
     let host = cluster.net.host("silent");
@@ -394,7 +396,7 @@ async fn p10_silent_connections_do_not_block_other_connections() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_restart_recovers_from_the_checkpoint_and_sealed_chunks() {
     let mut cluster = TestCluster::bootstrapped(8, 3).await;
     let bytes = CHUNK_BYTES_MIN / 4;
@@ -421,7 +423,7 @@ async fn a_restart_recovers_from_the_checkpoint_and_sealed_chunks() {
     cluster.same().await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_whose_disk_fails_stops_and_reports_why() {
     let cluster = TestCluster::bootstrapped(9, 3).await;
     let failing = cluster.leader().unwrap();
@@ -438,7 +440,7 @@ async fn a_node_whose_disk_fails_stops_and_reports_why() {
     assert!(error.message.contains("this node has stopped"), "{error}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_bootstrap_on_a_failing_disk_fails_at_once() {
     let mut refused = 0;
     for operations in 1..40 {
@@ -455,7 +457,7 @@ async fn a_bootstrap_on_a_failing_disk_fails_at_once() {
     assert!(refused > 5, "{refused} disks failed early enough");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_whose_disk_is_still_full_does_not_start() {
     let mut cluster = TestCluster::bootstrapped(23, 1).await;
     for operations in 0..4 {
@@ -469,7 +471,7 @@ async fn a_node_whose_disk_is_still_full_does_not_start() {
     assert_eq!(cluster.append(1, 1).await.unwrap(), Position(0), "the node accepts appends once there is space");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn appends_beyond_the_queue_limit_are_refused_at_once() {
     let mut cluster = TestCluster::new(11);
     let mut config = cluster.config(1);
@@ -487,7 +489,7 @@ async fn appends_beyond_the_queue_limit_are_refused_at_once() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn queued_appends_share_entries() {
     let cluster = TestCluster::bootstrapped(12, 3).await;
     let before = cluster.nodes[&1].status().last.unwrap();
@@ -502,7 +504,7 @@ async fn queued_appends_share_entries() {
 
 /// The leader's answers do not reach a node that has closed its links: what it had sent was queued again, and nothing
 /// took it from the queue.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn appends_in_flight_on_a_node_that_stops_are_answered() {
     let cluster = TestCluster::bootstrapped(31, 3).await;
     let follower = cluster.nodes.keys().find(|nth| Some(**nth) != cluster.leader()).unwrap();

@@ -37,7 +37,7 @@ fn stored_at(node: &Cluster, position: Position) -> Event {
     node.events().get(ContextId::DEFAULT, position).unwrap().unwrap().event
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p2_each_append_of_a_batch_gets_its_own_positions_in_one_entry() {
     // The filter of an index file may report a new id, whose append then has an entry of its own.
     let cluster = TestCluster::configured(90, 3, |config| config.checkpoint.index_events = usize::MAX).await;
@@ -58,7 +58,7 @@ async fn p2_each_append_of_a_batch_gets_its_own_positions_in_one_entry() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p3_repeated_and_forged_ids_in_a_batch_are_found_however_old_they_are() {
     let cluster = TestCluster::bootstrapped(91, 3).await;
     let node = &cluster.nodes[&2];
@@ -87,7 +87,7 @@ async fn p3_repeated_and_forged_ids_in_a_batch_are_found_however_old_they_are() 
     assert_eq!(answers.collect::<Vec<_>>(), [again(0), new(100), again(99), again(100), None, None, None, new(101)]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p3_an_event_that_was_stored_under_its_bare_id_is_found_from_a_batch() {
     for bare in [Uuid::from_u128(7), short([7]).events[0].id] {
         let cluster = TestCluster::bootstrapped(92, 1).await;
@@ -99,7 +99,7 @@ async fn p3_an_event_that_was_stored_under_its_bare_id_is_found_from_a_batch() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p3_batches_are_stored_once_if_the_leader_is_killed_at_any_moment() {
     for micros in (0..3_000).step_by(250) {
         let mut cluster = TestCluster::bootstrapped(93, 3).await;
@@ -117,7 +117,7 @@ async fn p3_batches_are_stored_once_if_the_leader_is_killed_at_any_moment() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_node_that_stops_reports_which_short_appends_may_be_stored() {
     let mut cluster = TestCluster::bootstrapped(94, 3).await;
     let leader = cluster.leader().unwrap();
@@ -135,7 +135,7 @@ async fn p1_a_node_that_stops_reports_which_short_appends_may_be_stored() {
     assert!(node.short_appends.push(&short([3])).is_none());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p10_a_limit_applies_to_short_appends_as_soon_as_it_is_set() {
     let cluster = TestCluster::bootstrapped(95, 1).await;
     let (node, request) = (&cluster.nodes[&1], short([1, 2, 3]));
@@ -147,7 +147,7 @@ async fn p10_a_limit_applies_to_short_appends_as_soon_as_it_is_set() {
     assert!(node.short_appends.push(&request).is_none(), "the queue knows the limit now");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p10_the_queue_of_short_appends_is_bounded_and_takes_no_others() {
     let cluster = TestCluster::bootstrapped(96, 1).await;
     let (node, mut long) = (&cluster.nodes[&1], short([1]));
@@ -160,7 +160,7 @@ async fn p10_the_queue_of_short_appends_is_bounded_and_takes_no_others() {
     assert_eq!(taken, 2_048);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p3_a_long_append_whose_request_was_dropped_is_finished_like_any_other() {
     let cluster = TestCluster::bootstrapped(97, 3).await;
     let node = &cluster.nodes[&2];
@@ -177,7 +177,7 @@ async fn p3_a_long_append_whose_request_was_dropped_is_finished_like_any_other()
     assert_eq!(answers.await, [Some((0, false)), Some((0, true)), None, Some((20, false)), None]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn more_large_entries_than_small_ones_are_in_flight() {
     for (bytes, entries) in [(100, 4), (140 << 10, 7)] {
         let cluster = TestCluster::bootstrapped(99, 3).await;

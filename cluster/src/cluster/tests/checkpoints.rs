@@ -23,7 +23,7 @@ impl TestCluster {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_start_with_an_undecodable_checkpoint_replays_the_log() {
     let mut cluster = TestCluster::bootstrapped(41, 3).await;
     for id in 0..60 {
@@ -59,7 +59,7 @@ async fn a_start_with_an_undecodable_checkpoint_replays_the_log() {
     assert_eq!(cluster.append(2, 300).await.unwrap(), Position(93));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn checkpoints_are_written_one_at_a_time() {
     let cluster = TestCluster::bootstrapped(45, 1).await;
     cluster.append(1, 1).await.unwrap();
@@ -72,7 +72,7 @@ async fn checkpoints_are_written_one_at_a_time() {
 
 /// Tests checkpoints of a shorter and of a longer log: without the check, the first would be accepted as this
 /// log's, and the second would look like lost frames.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_start_with_another_clusters_checkpoint_replays_the_log() {
     for events in [45, 150] {
         let mut other = TestCluster::new(43);
@@ -111,7 +111,7 @@ async fn a_start_with_another_clusters_checkpoint_replays_the_log() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_position_without_events_is_replicated_sealed_and_recovered() {
     let mut cluster = TestCluster::bootstrapped(78, 3).await;
     for position in 1..200 {

@@ -12,7 +12,7 @@ fn sessions(cluster: &TestCluster) -> BTreeMap<u64, Option<SessionId>> {
 }
 
 /// The suspended node's own clocks did not advance; the other nodes may have ended its session meanwhile.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_that_was_suspended_begins_a_new_session() {
     for leads in [true, false] {
         let cluster = TestCluster::bootstrapped(1, 3).await;
@@ -51,7 +51,7 @@ async fn check_delay(cluster: &TestCluster) {
     assert!((earliest..latest).contains(&due), "{due:?}, {earliest:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn slow_links_do_not_shorten_the_delay_of_a_timer() {
     let cluster = TestCluster::bootstrapped(1, 3).await;
     cluster.net.set_latency(Duration::from_millis(40), Duration::from_millis(40));
@@ -59,7 +59,7 @@ async fn slow_links_do_not_shorten_the_delay_of_a_timer() {
     check_delay(&cluster).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_suspend_does_not_shorten_the_delay_of_a_timer() {
     let cluster = TestCluster::bootstrapped(1, 3).await;
     pass(Duration::from_secs(3)).await;
@@ -74,7 +74,7 @@ fn recorded_and_right(cluster: &TestCluster) -> (Timestamp, Timestamp) {
     (recorded, cluster.right_time())
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_leader_whose_clock_jumps_transfers_leadership_and_stamps_correct_times() {
     for (seed, off_ms) in [(1, 3_600_000), (2, -3_600_000), (3, 3_600_000_000_000), (4, 2_500)] {
         let cluster = TestCluster::bootstrapped(seed, 3).await;
@@ -102,7 +102,7 @@ async fn a_leader_whose_clock_jumps_transfers_leadership_and_stamps_correct_time
 
 /// A single node has no other clock to compare with. The log's time stays ahead; the status reports how far it is
 /// ahead.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn the_status_reports_how_far_the_log_is_ahead() {
     let cluster = TestCluster::bootstrapped(1, 1).await;
     let hour = Duration::from_secs(3_600);
@@ -118,7 +118,7 @@ async fn the_status_reports_how_far_the_log_is_ahead() {
 }
 
 /// Two elections in a row would take longer than a session lasts without a renewal.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_new_leader_with_a_wrong_clock_renews_the_sessions_before_it_transfers_leadership() {
     let cluster = TestCluster::bootstrapped(1, 3).await;
     cluster.clocks[&2].set_offset(60_000);
@@ -143,7 +143,7 @@ async fn a_new_leader_with_a_wrong_clock_renews_the_sessions_before_it_transfers
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn leadership_is_not_transferred_to_a_node_with_a_full_disk() {
     let cluster = TestCluster::bootstrapped(1, 3).await;
     cluster.disks[&3].set_capacity(Some(0));

@@ -130,7 +130,7 @@ impl TestCluster {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn the_disk_levels_off() {
     let (cluster, mut sizes) = (TestCluster::dropping(1, 1, local).await, Vec::new());
     for _ in 0..12 {
@@ -142,7 +142,7 @@ async fn the_disk_levels_off() {
     assert!(late.0 < early.0 + 8_000 * 5 && late.1 < early.1 * 3 / 2, "{sizes:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn ids_and_streams_are_forgotten_with_their_last_event_and_readers_are_told() {
     let cluster = TestCluster::dropping(2, 1, local).await;
     cluster.cycles(3).await;
@@ -167,7 +167,7 @@ async fn ids_and_streams_are_forgotten_with_their_last_event_and_readers_are_tol
     assert_eq!(revisions("u95"), [Some(Revision(0))]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_only_erased_events_of_contexts_that_need_no_stubs_are_dropped() {
     let cluster = TestCluster::dropping(3, 1, local).await;
     cluster.cycles(1).await;
@@ -186,7 +186,7 @@ async fn p1_only_erased_events_of_contexts_that_need_no_stubs_are_dropped() {
     assert!(matches!(node.propose(merge).await.unwrap(), Outcome::Refused(_)));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_checkpoints_and_index_are_derived_from_a_compacted_log() {
     for configure in [local, archiving] {
         let mut cluster = TestCluster::dropping(4, 1, configure).await;
@@ -210,7 +210,7 @@ async fn p8_checkpoints_and_index_are_derived_from_a_compacted_log() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_nodes_join_catch_up_and_repair_a_compacted_log() {
     let mut cluster = TestCluster::dropping(5, 3, local).await;
     cluster.cycles(1).await;
@@ -230,7 +230,7 @@ async fn p8_nodes_join_catch_up_and_repair_a_compacted_log() {
     cluster.check_contents().await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_revisions_survive_the_repair_of_an_index_that_lags_behind_a_compaction() {
     let cluster = TestCluster::dropping(8, 1, local).await;
     let (node, disk) = (&cluster.nodes[&1], MemoryDisk::new());
@@ -268,7 +268,7 @@ async fn p8_revisions_survive_the_repair_of_an_index_that_lags_behind_a_compacti
     assert_eq!(revision(), [Some(Revision(9))]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_follower_that_missed_a_compaction_stops_and_copies_it_without_a_quorum() {
     let mut cluster = TestCluster::dropping(6, 3, local).await;
     cluster.net.partition(&["n3"], &["n1", "n2"]);
@@ -286,7 +286,7 @@ async fn a_follower_that_missed_a_compaction_stops_and_copies_it_without_a_quoru
     cluster.check_contents().await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_compacted_log_is_verified_and_restored_from_its_base_on() {
     let mut cluster = TestCluster::dropping(7, 1, local).await;
     cluster.cycles(1).await;

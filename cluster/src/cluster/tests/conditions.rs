@@ -22,7 +22,7 @@ fn guarded(id: u128, items: usize, marker: u64) -> Request {
     Request { conditions: vec![Condition { criteria, marker: Position(marker) }], ..event(id) }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p10_a_condition_beyond_the_budget_is_refused_until_it_has_a_later_marker() {
     let cluster = tagged(|config| config.searches.condition_probes_max = 50_000).await;
     let error = cluster.nodes[&1].append(&guarded(5_000, 100, 0)).await.unwrap_err();
@@ -31,7 +31,7 @@ async fn p10_a_condition_beyond_the_budget_is_refused_until_it_has_a_later_marke
     assert_eq!((appended.first, appended.repeated), (Position(2_000), false));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p3_an_append_whose_second_check_fails_has_an_unknown_outcome() {
     let cluster = tagged(|config| config.searches.condition_probes_max = 50_000).await;
     let (node, request) = (&cluster.nodes[&1], guarded(5_000, 100, 0));
@@ -39,7 +39,7 @@ async fn p3_an_append_whose_second_check_fails_has_an_unknown_outcome() {
     assert_eq!(answer.unwrap_err().class, Class::Unknown, "the first attempt may be stored");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p10_the_longest_conditions_delay_only_each_other() {
     let cluster = tagged(|_| {}).await;
     let (node, longest) = (&cluster.nodes[&1], guarded(5_000, 200, 0));

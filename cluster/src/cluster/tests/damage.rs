@@ -91,7 +91,7 @@ fn assert_lost(why: &str, file: &str) {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_damage_that_a_read_finds_in_the_open_chunk_is_repaired() {
     let cluster = TestCluster::filled(70, 3, cold_without_scrubbing).await;
     for nth in 1..=3 {
@@ -101,7 +101,7 @@ async fn p8_damage_that_a_read_finds_in_the_open_chunk_is_repaired() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_damaged_chunk_that_fills_up_gets_the_hash_of_what_was_written_and_is_repaired() {
     let cluster = TestCluster::filled(71, 3, cold_without_scrubbing).await;
     cluster.flip(2, &cluster.chunk(0), FIRST_FRAME);
@@ -115,7 +115,7 @@ async fn p8_a_damaged_chunk_that_fills_up_gets_the_hash_of_what_was_written_and_
     cluster.until_repaired(2).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_footer_of_zeros_is_repaired_although_it_looks_like_a_torn_write() {
     let cluster = TestCluster::filled(79, 3, cold).await;
     // After a read, the node has what it needs of the footer in memory.
@@ -134,7 +134,7 @@ async fn p8_a_footer_of_zeros_is_repaired_although_it_looks_like_a_torn_write() 
     assert_eq!(disk.read(&file, 0, len as usize).unwrap(), whole);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_missing_open_chunk_stops_the_node_and_its_start_repairs_it() {
     let mut cluster = TestCluster::filled(72, 3, cold).await;
     cluster.disks[&2].perform(vec![Op::Remove { file: cluster.chunk(0) }]).unwrap();
@@ -146,7 +146,7 @@ async fn p8_a_missing_open_chunk_stops_the_node_and_its_start_repairs_it() {
     cluster.until_repaired(2).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_the_scrubber_repairs_every_kind_of_file_without_other_nodes() {
     let cluster = TestCluster::filled(73, 1, |_| {}).await;
     let disk = &cluster.disks[&1];
@@ -163,7 +163,7 @@ async fn p8_the_scrubber_repairs_every_kind_of_file_without_other_nodes() {
     cluster.until("its last page is back", |_| disk.len(&index).unwrap() == Some(len)).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_nodes_that_are_all_damaged_in_different_frames_of_a_chunk_repair_each_other() {
     let cluster = TestCluster::filled(74, 3, cold).await;
     for file in [cluster.chunk(0), cluster.chunk(2)] {
@@ -174,7 +174,7 @@ async fn p8_nodes_that_are_all_damaged_in_different_frames_of_a_chunk_repair_eac
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_damaged_majority_refuses_appends_until_the_intact_copy_is_back() {
     let mut cluster = TestCluster::filled(75, 3, cold).await;
     let file = cluster.chunk(3);
@@ -203,7 +203,7 @@ async fn p8_a_damaged_majority_refuses_appends_until_the_intact_copy_is_back() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_half_of_the_members_refuse_appends_if_they_are_the_majority_of_the_voters() {
     let mut cluster = TestCluster::filled(79, 4, cold).await;
     let (file, voters) = (cluster.chunk(3), cluster.nodes[&1].status().voters);
@@ -216,7 +216,7 @@ async fn p8_half_of_the_members_refuse_appends_if_they_are_the_majority_of_the_v
     assert_eq!(cluster.append(damaged[0], 1_000).await.unwrap_err().reason, Some(ErrorReason::Damaged));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_stopped_majority_that_is_damaged_at_the_same_place_is_repaired_from_the_minority() {
     for from_end in [0, 1] {
         let mut cluster = TestCluster::filled(76, 3, cold).await;
@@ -237,7 +237,7 @@ async fn p8_a_stopped_majority_that_is_damaged_at_the_same_place_is_repaired_fro
 }
 
 /// The end of the file may have had acknowledged entries that the minority lacks.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_node_that_has_lost_the_end_of_its_log_waits_for_a_quorum() {
     let mut cluster = TestCluster::filled(77, 3, cold).await;
     let file = cluster.chunk(0);
@@ -248,7 +248,7 @@ async fn p8_a_node_that_has_lost_the_end_of_its_log_waits_for_a_quorum() {
     assert!(timeout(TEST_TIMEOUT, cluster.starting(config).1).await.is_err());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_the_same_damage_on_every_running_node_stops_all_of_them() {
     for from_end in [0, 2] {
         let cluster = TestCluster::filled(78, 3, cold_without_scrubbing).await;
@@ -264,7 +264,7 @@ async fn p8_the_same_damage_on_every_running_node_stops_all_of_them() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_the_same_damage_on_every_stopped_node_fails_their_starts() {
     let mut cluster = TestCluster::filled(79, 3, cold).await;
     let file = cluster.chunk(0);
@@ -278,7 +278,7 @@ async fn p8_the_same_damage_on_every_stopped_node_fails_their_starts() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_the_only_node_reports_damage_and_keeps_its_other_events_readable() {
     let cluster = TestCluster::filled(81, 1, cold).await;
     let (node, file) = (&cluster.nodes[&1], cluster.chunk(2));
@@ -288,7 +288,7 @@ async fn p8_the_only_node_reports_damage_and_keeps_its_other_events_readable() {
     assert!(!cluster.can_read(1) && node.events().get(ContextId::DEFAULT, Position(99)).is_ok());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_the_only_node_keeps_running_and_refuses_appends_if_its_open_chunk_is_damaged() {
     for is_missing in [false, true] {
         let cluster = TestCluster::filled(82, 1, cold).await;
@@ -305,7 +305,7 @@ async fn p1_the_only_node_keeps_running_and_refuses_appends_if_its_open_chunk_is
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p10_a_node_stops_if_many_chunks_wait_for_the_repair_of_its_open_chunk() {
     let mut cluster = TestCluster::filled(83, 3, cold).await;
     let file = cluster.chunk(0);
@@ -320,7 +320,7 @@ async fn p10_a_node_stops_if_many_chunks_wait_for_the_repair_of_its_open_chunk()
     assert!(stopped().unwrap().contains(&file));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_frame_that_a_lost_write_has_left_is_replaced_and_no_other() {
     let cluster = TestCluster::filled(84, 1, |_| {}).await;
     let journal = &cluster.nodes[&1].journal;
@@ -333,7 +333,7 @@ async fn p8_a_frame_that_a_lost_write_has_left_is_replaced_and_no_other() {
     cluster.until_repaired(1).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_running_node_verifies_and_repairs_each_of_its_other_files_on_request() {
     let cluster = TestCluster::filled(77, 1, cold_without_scrubbing).await;
     let names = || cluster.disks[&1].image().files().into_iter().map(|(file, _)| file);

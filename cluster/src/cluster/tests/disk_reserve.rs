@@ -27,7 +27,7 @@ impl TestCluster {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn no_node_stops_when_three_equal_disks_fill_up() {
     let mut cluster = TestCluster::bootstrapped(31, 3).await;
     cluster.set_capacity(Some(CAPACITY));
@@ -53,7 +53,7 @@ async fn no_node_stops_when_three_equal_disks_fill_up() {
     cluster.same().await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_leader_with_a_low_disk_transfers_leadership_to_a_node_with_space() {
     let cluster = TestCluster::bootstrapped(32, 3).await;
     let leader = cluster.leader().unwrap();
@@ -69,7 +69,7 @@ async fn a_leader_with_a_low_disk_transfers_leadership_to_a_node_with_space() {
     cluster.same().await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_checkpoint_without_disk_space_is_retried() {
     let cluster = TestCluster::bootstrapped(33, 1).await;
     let (disk, applied_state) = (&cluster.disks[&1], &cluster.nodes[&1].applied_state);
@@ -92,7 +92,7 @@ async fn a_checkpoint_without_disk_space_is_retried() {
     cluster.until("the checkpoint that failed is written", |_| saved() != before).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_without_space_for_its_first_chunk_does_not_start() {
     let mut cluster = TestCluster::new(34);
     cluster.disks.insert(1, disk());
@@ -111,7 +111,7 @@ async fn a_node_without_space_for_its_first_chunk_does_not_start() {
     assert_eq!(cluster.append(1, 1).await.unwrap(), Position(0));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_on_a_full_disk_starts_once_there_is_space() {
     let mut cluster = TestCluster::bootstrapped(35, 1).await;
     cluster.append(1, 1).await.unwrap();
@@ -130,7 +130,7 @@ fn is_full(error: &StartError) -> bool {
     matches!(error, StartError::Open(OpenError::Io { source, .. }) if source.kind() == ErrorKind::StorageFull)
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_pending_timer_does_not_keep_a_full_disk_from_being_freed() {
     use evener_core::{
         erasure::{Erase, StorageChange},

@@ -83,7 +83,7 @@ impl TestCluster {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p2_a_catch_up_by_files_drops_entries_that_were_never_committed() {
     let (mut cluster, _) = TestCluster::with_stale_tail().await;
     let chunks = cluster.nodes[&2].journal.chunks();
@@ -95,7 +95,7 @@ async fn p2_a_catch_up_by_files_drops_entries_that_were_never_committed() {
     cluster.assert_whole(1, 7).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p2_a_catch_up_that_fails_at_any_operation_leaves_a_log_of_one_history() {
     let (mut cluster, _) = TestCluster::with_stale_tail().await;
     let stale = cluster.disks[&1].image();
@@ -130,7 +130,7 @@ async fn p2_a_catch_up_that_fails_at_any_operation_leaves_a_log_of_one_history()
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_stale_chunk_with_entries_that_were_truncated_since_is_repaired_and_is_no_divergence() {
     for is_running in [false, true] {
         let mut cluster = TestCluster::configured(93, 3, damage::cold).await;
@@ -162,7 +162,7 @@ async fn p8_a_stale_chunk_with_entries_that_were_truncated_since_is_repaired_and
 }
 
 /// That is what the catch-up of an older version has left.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p2_a_spliced_log_is_refused_at_the_start() {
     let (mut cluster, next) = TestCluster::with_stale_tail().await;
     for chunk in cluster.nodes[&2].journal.chunks().into_iter().filter(|chunk| chunk.first >= next) {
@@ -178,7 +178,7 @@ async fn p2_a_spliced_log_is_refused_at_the_start() {
     assert!(why.contains("diverged") && why.contains(&format!("entry {next}")), "{why}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_the_last_node_with_entries_that_a_majority_has_lost_stops_and_keeps_them() {
     // Few appends are sent by Raft, many as files. In a later term, both histories have the same terms.
     for (appends, in_later_term) in [(2, false), (200, false), (2, true), (200, true)] {
@@ -194,7 +194,7 @@ async fn p1_the_last_node_with_entries_that_a_majority_has_lost_stops_and_keeps_
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_leader_whose_term_a_majority_has_used_again_stops_and_keeps_its_entries() {
     let mut cluster = TestCluster::bootstrapped(94, 3).await;
     let older = [1, 2].map(|nth| (nth, cluster.disks[&nth].image()));
@@ -219,7 +219,7 @@ async fn p1_a_leader_whose_term_a_majority_has_used_again_stops_and_keeps_its_en
 }
 
 /// Neither terms nor files show the difference.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p2_a_replica_whose_state_differs_from_the_majority_stops() {
     let mut cluster = TestCluster::configured(92, 3, |config| config.journal.chunk_bytes = 1 << 20).await;
     cluster.roll_back_majority(true).await;
@@ -229,7 +229,7 @@ async fn p2_a_replica_whose_state_differs_from_the_majority_stops() {
     cluster.append(2, 2_000).await.unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_majority_on_older_copies_elects_the_node_that_has_the_lost_entries() {
     for seed in 0..4 {
         let mut cluster = TestCluster::bootstrapped(seed, 3).await;
@@ -251,7 +251,7 @@ async fn p1_a_majority_on_older_copies_elects_the_node_that_has_the_lost_entries
 }
 
 /// Both histories begin that chunk at the same index, so the node tries to catch up by files.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_copied_chunk_does_not_replace_the_last_copy_of_committed_entries() {
     let mut cluster = TestCluster::configured(95, 3, |config| config.checkpoint = Default::default()).await;
     let older = [2, 3].map(|nth| (nth, cluster.disks[&nth].image()));

@@ -2,7 +2,7 @@
 
 use super::*;
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_killed_leader_is_replaced_and_rejoins_after_its_restart() {
     let mut cluster = TestCluster::bootstrapped(1, 3).await;
     for id in 0..30 {
@@ -28,7 +28,7 @@ async fn a_killed_leader_is_replaced_and_rejoins_after_its_restart() {
 
 /// The listener of a killed process accepts one more connection from one voter but not from the other. This must not
 /// make both ask for votes at the same time.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_broken_connection_attempt_does_not_delay_an_election() {
     for (seed, broken) in [(4, 1), (5, 2), (8, 1), (9, 2)] {
         let mut cluster = TestCluster::bootstrapped(seed, 3).await;
@@ -46,7 +46,7 @@ async fn a_broken_connection_attempt_does_not_delay_an_election() {
 }
 
 /// The voter that campaigns first has a shorter log than the other one, and loses a term.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_voter_with_a_shorter_log_does_not_delay_an_election() {
     for seed in 1..=4 {
         let mut cluster = TestCluster::bootstrapped(seed, 3).await;
@@ -65,7 +65,7 @@ async fn a_voter_with_a_shorter_log_does_not_delay_an_election() {
 }
 
 /// The voter that would be first by its number has the shorter log.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn with_slow_syncs_a_killed_leader_costs_one_election_and_no_session() {
     for (seed, sync) in [(1, 20), (2, 20), (3, 150), (4, 150)] {
         let mut cluster = TestCluster::bootstrapped(seed, 3).await;
@@ -99,7 +99,7 @@ async fn with_slow_syncs_a_killed_leader_costs_one_election_and_no_session() {
 
 /// The leader restarts before another node finds its port closed: the others still follow it, and their own elections
 /// wait until its lease has ended.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_leader_that_restarts_quickly_campaigns_at_once() {
     let mut cluster = TestCluster::bootstrapped(1, 3).await;
     let lost = cluster.leader().unwrap();
@@ -120,7 +120,7 @@ async fn a_leader_that_restarts_quickly_campaigns_at_once() {
 }
 
 /// A frozen process keeps its sockets open and only stops answering; here its packets are lost in both directions.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn an_unresponsive_leader_is_replaced_before_a_session_is_lost() {
     for seed in 1..=10 {
         let cluster = TestCluster::bootstrapped(seed, 3).await;
@@ -147,7 +147,7 @@ async fn an_unresponsive_leader_is_replaced_before_a_session_is_lost() {
 }
 
 /// A leader that only one voter cannot reach stays the leader.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn one_broken_link_to_the_leader_starts_no_election() {
     let cluster = TestCluster::bootstrapped(1, 3).await;
     let leader = cluster.leader().unwrap();
@@ -160,7 +160,7 @@ async fn one_broken_link_to_the_leader_starts_no_election() {
 
 /// The follower still knows a leader, which does not answer. Requests that cannot be sent are refused at once; the
 /// outcome of a request sent before is unknown.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn an_isolated_follower_refuses_requests_at_once() {
     for seed in 1..=5 {
         let cluster = TestCluster::bootstrapped(seed, 3).await;
@@ -192,7 +192,7 @@ async fn an_isolated_follower_refuses_requests_at_once() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p7_a_node_that_the_leader_cannot_reach_reports_it_and_has_no_session() {
     use std::io::ErrorKind::{ConnectionRefused, HostUnreachable};
     // The first error looks as if the process had exited.
@@ -221,7 +221,7 @@ async fn p7_a_node_that_the_leader_cannot_reach_reports_it_and_has_no_session() 
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn of_five_members_five_vote_and_of_four_three() {
     let mut cluster = TestCluster::bootstrapped(2, 3).await;
     cluster.join(4).await.unwrap();

@@ -57,7 +57,7 @@ impl TestCluster {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_new_leader_and_a_restarted_node_do_not_need_the_bucket() {
     let mut cluster = TestCluster::configured(1, 3, archiving).await;
     cluster.fill_archive().await;
@@ -68,7 +68,7 @@ async fn a_new_leader_and_a_restarted_node_do_not_need_the_bucket() {
     cluster.settle().await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_an_open_chunk_that_an_archived_one_has_overwritten_is_repaired_at_the_next_start() {
     use evener_store::{
         chunk::chunk_file,
@@ -95,7 +95,7 @@ async fn p8_an_open_chunk_that_an_archived_one_has_overwritten_is_repaired_at_th
     cluster.nodes[&2].journal.verify_chunk(open).unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_follower_that_was_cut_off_catches_up_from_the_archive() {
     let cluster = TestCluster::configured(2, 3, archiving).await;
     cluster.set_cut_off("n3", true);
@@ -105,7 +105,7 @@ async fn a_follower_that_was_cut_off_catches_up_from_the_archive() {
     assert_eq!(cluster.nodes[&3].events().head(ContextId::DEFAULT), Position(600));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p11_blanked_entries_of_a_new_leader_are_no_divergence() {
     let mut cluster = TestCluster::configured(3, 3, small_chunks).await;
     for id in 1..=600 {
@@ -121,7 +121,7 @@ async fn p11_blanked_entries_of_a_new_leader_are_no_divergence() {
     cluster.until("all have swept", TestCluster::are_erasures_complete).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_cluster_that_was_rolled_back_deletes_no_object() {
     let mut cluster = TestCluster::configured(4, 1, archiving).await;
     cluster.fill_archive().await;
@@ -141,7 +141,7 @@ async fn p1_a_cluster_that_was_rolled_back_deletes_no_object() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p10_erasures_are_refused_with_an_older_member_and_beyond_the_limit_of_rules() {
     let stream = || Selector::Stream("s".into());
     let older = TestCluster::configured(5, 1, |config| config.level = FeatureLevel::WORKERS).await;

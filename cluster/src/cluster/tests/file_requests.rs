@@ -70,7 +70,7 @@ impl FileRequest {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p10_requests_for_files_wait_in_bounded_queues_and_delay_no_other_kind() {
     let cluster = TestCluster::bootstrapped(81, 1).await;
     let node = &cluster.nodes[&1];

@@ -57,7 +57,7 @@ async fn with_copied_heads(seed: u64) -> TestCluster {
     cluster
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_follower_that_has_copied_heads_restarts_without_the_bucket() {
     let mut cluster = with_copied_heads(1).await;
     *bucket().fault.lock() = Some(BucketFault::Unreachable);
@@ -66,7 +66,7 @@ async fn a_follower_that_has_copied_heads_restarts_without_the_bucket() {
     assert_eq!(cluster.append(3, 200).await.unwrap(), Position(200));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_follower_that_is_rolled_back_past_an_erasure_joins_again() {
     let mut cluster = with_copied_heads(2).await;
     // Without its index, it has to read the archive.
@@ -86,7 +86,7 @@ async fn p8_a_follower_that_is_rolled_back_past_an_erasure_joins_again() {
     assert_eq!(readable(&cluster.nodes[&3], 200), 200);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_snapshot_reads_the_later_versions_of_its_chunks_also_if_it_starts_without_the_bucket() {
     let mut cluster = TestCluster::configured(3, 1, archiving).await;
     archive(&cluster, 0..200).await;
@@ -104,7 +104,7 @@ async fn p1_a_snapshot_reads_the_later_versions_of_its_chunks_also_if_it_starts_
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p2_the_chunk_of_a_clone_is_no_later_version() {
     let mut cluster = TestCluster::configured(4, 1, archiving).await;
     let (common, objects, mut first) = (cluster.disks[&1].image(), bucket().objects.lock().clone(), None);

@@ -34,7 +34,7 @@ fn unreadable_group() -> Group {
     Group { context: ContextId::DEFAULT, events: 1, repeatable: true, commands: vec![unreadable()] }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn an_undecodable_command_does_not_enter_the_log() {
     let cluster = TestCluster::bootstrapped(31, 3).await;
     let leader = cluster.leader().unwrap();
@@ -53,7 +53,7 @@ async fn an_undecodable_command_does_not_enter_the_log() {
     assert_eq!(cluster.append(leader, 1).await.unwrap(), Position(0));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn an_undecodable_entry_is_skipped_by_all_nodes() {
     let mut cluster = TestCluster::bootstrapped(32, 3).await;
     let leader = cluster.leader().unwrap();
@@ -90,7 +90,7 @@ async fn an_undecodable_entry_is_skipped_by_all_nodes() {
     assert_ne!(cluster.nodes[&1].state().chain, chain);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p3_events_of_older_members_are_recognized_after_the_level_is_raised() {
     let older = FeatureLevel(FeatureLevel::SOURCE_IDS.0 - 1);
     let mut cluster = TestCluster::new(34);
@@ -125,7 +125,7 @@ async fn p3_events_of_older_members_are_recognized_after_the_level_is_raised() {
     assert_eq!(stored, request("t").events[0]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_command_that_older_members_cannot_read_is_refused_until_they_are_upgraded() {
     let older = FeatureLevel(FeatureLevel::RESET.0 - 1);
     let mut cluster = TestCluster::new(35);
@@ -153,7 +153,7 @@ fn unless(id: u128, marker: Position) -> Request {
     Request { conditions: vec![condition], ..event(id) }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_marker_is_refused_only_beyond_the_head_of_the_leader() {
     let cluster = TestCluster::bootstrapped(33, 3).await;
     let leader = cluster.leader().unwrap();
@@ -178,7 +178,7 @@ async fn a_marker_is_refused_only_beyond_the_head_of_the_leader() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_chunk_that_is_applied_before_it_is_synced_is_sealed_without_another_entry() {
     for slow in [1, 2] {
         let cluster = TestCluster::bootstrapped(7, 3).await;

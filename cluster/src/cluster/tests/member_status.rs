@@ -31,7 +31,7 @@ fn refused(answer: Result<usize, String>, why: &str) {
     assert!(message.contains(why), "{message}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p10_a_status_arrives_whole_up_to_its_limit() {
     let cluster = TestCluster::bootstrapped(71, 3).await;
     for (nth, bytes) in [(1, 0), (2, STATUS_BYTES_MAX), (3, STATUS_BYTES_MAX + 1)] {
@@ -43,7 +43,7 @@ async fn p10_a_status_arrives_whole_up_to_its_limit() {
     assert_eq!(cluster.status_of(3, 1).await, Ok(0), "the link still works");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_status_request_to_an_unavailable_member_fails_in_time() {
     let mut cluster = TestCluster::bootstrapped(72, 3).await;
     refused(cluster.status_of(1, 2).await, "starting or stopping");

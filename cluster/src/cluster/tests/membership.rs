@@ -6,7 +6,7 @@ use evener_store::disk::Op;
 use super::*;
 use crate::catch_up::join;
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_refused_join_reports_the_reason() {
     let mut cluster = TestCluster::bootstrapped(6, 1).await;
     cluster.join(2).await.unwrap();
@@ -30,7 +30,7 @@ async fn a_refused_join_reports_the_reason() {
     assert!(error.contains("create a cluster with --bootstrap"), "{error}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn the_directory_of_one_cluster_does_not_join_another() {
     let mut cluster = TestCluster::bootstrapped(16, 3).await;
     let mine = cluster.nodes[&1].id();
@@ -49,7 +49,7 @@ async fn the_directory_of_one_cluster_does_not_join_another() {
     cluster.start(Config { join: vec!["n8:7000".into(), "n1:7000".into()], ..config }).await.unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_that_has_lost_its_disk_creates_no_second_cluster_while_the_others_are_down() {
     let mut cluster = TestCluster::bootstrapped(18, 3).await;
     cluster.kill(1).await;
@@ -67,7 +67,7 @@ async fn a_node_that_has_lost_its_disk_creates_no_second_cluster_while_the_other
     assert_eq!(cluster.nodes[&1].id(), cluster.nodes[&2].id());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn nodes_with_the_same_settings_create_one_cluster() {
     for seed in 0..20 {
         let mut cluster = TestCluster::new(100 + seed);
@@ -79,7 +79,7 @@ async fn nodes_with_the_same_settings_create_one_cluster() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn nodes_with_different_addresses_to_join_create_one_cluster() {
     let ring = [vec![2], vec![3], vec![4], vec![1]];
     let star = [vec![], vec![1], vec![1], vec![1, 2]];
@@ -100,7 +100,7 @@ async fn nodes_with_different_addresses_to_join_create_one_cluster() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_new_node_joins_neither_of_two_clusters() {
     let mut cluster = TestCluster::new(19);
     for nth in [1, 2] {
@@ -116,7 +116,7 @@ async fn a_new_node_joins_neither_of_two_clusters() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn all_members_restart_with_the_command_that_joined_them() {
     let mut cluster = TestCluster::bootstrapped(17, 3).await;
     for nth in 1..=3 {
@@ -130,7 +130,7 @@ async fn all_members_restart_with_the_command_that_joined_them() {
     assert_eq!(cluster.append(3, 1).await.unwrap(), Position(0));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_removed_node_stops_and_reports_its_removal() {
     let mut cluster = TestCluster::bootstrapped(13, 4).await;
     cluster.kill(4).await;
@@ -156,7 +156,7 @@ async fn a_removed_node_stops_and_reports_its_removal() {
     assert!(cluster.nodes[&4].was_removed() && why.contains(&notice), "{why}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_slow_voter_learns_that_it_is_no_longer_needed_after_its_removal() {
     let cluster = TestCluster::bootstrapped(14, 5).await;
     cluster.net.partition(&["n3"], &["n1", "n2", "n4", "n5"]);
@@ -169,7 +169,7 @@ async fn a_slow_voter_learns_that_it_is_no_longer_needed_after_its_removal() {
     assert!(begun.elapsed() < Duration::from_secs(20), "{:?} of simulated time", begun.elapsed());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p7_the_others_can_write_after_the_only_voter_was_removed() {
     for seed in 40..50 {
         let mut cluster = TestCluster::bootstrapped(seed, 2).await;
@@ -182,7 +182,7 @@ async fn p7_the_others_can_write_after_the_only_voter_was_removed() {
 }
 
 /// Its disk was replaced: it comes back without the entries that it had acknowledged, as another node.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_with_an_emptied_directory_replaces_its_former_self() {
     let mut cluster = TestCluster::bootstrapped(57, 3).await;
     for id in 0..30 {
@@ -210,7 +210,7 @@ async fn a_node_with_an_emptied_directory_replaces_its_former_self() {
 }
 
 /// The old disk is found again and put back, damaged, after the node has come back with a new one.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_replaced_directory_that_is_damaged_replaces_nobody() {
     let mut cluster = TestCluster::bootstrapped(58, 3).await;
     for id in 0..30 {
@@ -237,7 +237,7 @@ async fn a_replaced_directory_that_is_damaged_replaces_nobody() {
     cluster.settle().await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_that_left_refuses_its_next_start() {
     let mut cluster = TestCluster::bootstrapped(20, 4).await;
     cluster.nodes.remove(&4).unwrap().leave().await.unwrap();
@@ -250,7 +250,7 @@ async fn a_node_that_left_refuses_its_next_start() {
     assert!(error.to_string().contains(" at 2023-11-14T"), "the time recorded in its own log: {error}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_whose_directory_lost_its_log_does_not_start() {
     let mut cluster = TestCluster::bootstrapped(14, 3).await;
     cluster.kill(2).await;
@@ -263,7 +263,7 @@ async fn a_node_whose_directory_lost_its_log_does_not_start() {
     assert!(error.contains("holds no log"), "{error}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_restored_from_an_older_copy_stops_and_the_leader_does_not() {
     let mut cluster = TestCluster::bootstrapped(16, 3).await;
     let leader = cluster.leader().unwrap();
@@ -300,7 +300,7 @@ async fn a_node_restored_from_an_older_copy_stops_and_the_leader_does_not() {
     assert_eq!(cluster.append(restored, 31).await.unwrap(), Position(31));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_rolled_back_directory_comes_back_as_a_learner_at_its_next_start() {
     let mut cluster = TestCluster::bootstrapped(17, 3).await;
     let nth = cluster.leader().unwrap();
@@ -337,7 +337,7 @@ async fn p8_a_rolled_back_directory_comes_back_as_a_learner_at_its_next_start() 
     cluster.assert_whole(nth, 101).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_rolled_back_directory_is_refused_however_much_it_has_lost_and_missed() {
     for (lost, missed) in [(3, 0), (3, 200), (200, 0), (200, 200)] {
         let mut cluster = TestCluster::bootstrapped(18, 3).await;
@@ -357,7 +357,7 @@ async fn p8_a_rolled_back_directory_is_refused_however_much_it_has_lost_and_miss
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_no_cluster_is_created_under_the_id_of_another() {
     let mut cluster = TestCluster::bootstrapped(19, 1).await;
     let config = Config { bootstrap: true, cluster: Some(cluster.nodes[&1].id()), ..cluster.config(2) };
@@ -366,7 +366,7 @@ async fn p1_no_cluster_is_created_under_the_id_of_another() {
     cluster.start(Config { join: vec!["n1:7000".into()], ..config }).await.unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn an_interrupted_join_is_resumed() {
     let mut cluster = TestCluster::bootstrapped(15, 1).await;
     let at = cluster.nodes[&1].peer_addr().to_owned();

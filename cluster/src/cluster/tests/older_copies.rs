@@ -26,7 +26,7 @@ impl TestCluster {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_young_founder_knows_whom_to_ask_whether_its_directory_is_an_older_copy() {
     let mut cluster = TestCluster::with_older_founder(1).await;
     let config = cluster.config(1);
@@ -34,7 +34,7 @@ async fn p8_a_young_founder_knows_whom_to_ask_whether_its_directory_is_an_older_
     assert!(why.contains("older copy"), "{why}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_an_older_copy_does_not_vote_while_the_member_that_knows_is_slow_to_answer() {
     for (seed, has_file) in [(2, true), (3, true), (4, false)] {
         let mut cluster = TestCluster::with_older_founder(seed).await;
@@ -57,7 +57,7 @@ async fn p1_an_older_copy_does_not_vote_while_the_member_that_knows_is_slow_to_a
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_the_heartbeats_of_an_older_copy_do_not_erase_what_a_member_knows() {
     let mut cluster = TestCluster::with_older_founder(5).await;
     let known = cluster.nodes[&2].heartbeats.held_by(NodeId(1));
@@ -70,7 +70,7 @@ async fn p8_the_heartbeats_of_an_older_copy_do_not_erase_what_a_member_knows() {
     assert_eq!(cluster.nodes[&2].heartbeats.held_by(NodeId(1)), known);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_copy_from_before_the_others_joined_stops_when_they_contact_it() {
     let mut cluster = TestCluster::configured(6, 1, young).await;
     let alone = cluster.disks[&1].image();
@@ -85,7 +85,7 @@ async fn p8_a_copy_from_before_the_others_joined_stops_when_they_contact_it() {
     assert_eq!(cluster.append(2, 0).await.unwrap(), Position(0));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_copy_that_lacks_nothing_but_a_vote_is_refused() {
     let mut cluster = TestCluster::bootstrapped(7, 3).await;
     pass(Duration::from_secs(1)).await;
@@ -103,7 +103,7 @@ async fn p8_a_copy_that_lacks_nothing_but_a_vote_is_refused() {
     assert!(why.contains("older copy"), "{why}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_restart_of_the_whole_cluster_needs_only_a_majority() {
     for (count, is_silent) in [(3, false), (3, true), (5, true)] {
         let mut cluster = TestCluster::configured(8, count, young).await;
@@ -126,7 +126,7 @@ async fn a_restart_of_the_whole_cluster_needs_only_a_majority() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_that_was_down_while_a_voter_was_replaced_forms_a_majority_with_the_new_one() {
     let mut cluster = TestCluster::configured(10, 3, young).await;
     cluster.kill(2).await;
@@ -143,7 +143,7 @@ async fn a_node_that_was_down_while_a_voter_was_replaced_forms_a_majority_with_t
     assert_eq!(cluster.append(4, 1).await.unwrap(), Position(1));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_young_founder_repairs_its_log_from_the_members_that_it_last_had() {
     let mut cluster = TestCluster::configured(9, 3, young).await;
     cluster.append(1, 0).await.unwrap();
@@ -157,7 +157,7 @@ async fn p8_a_young_founder_repairs_its_log_from_the_members_that_it_last_had() 
     cluster.assert_whole(1, 1).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_copy_from_when_the_founder_was_the_only_voter_does_not_lead_alone() {
     let mut cluster = TestCluster::configured(11, 2, young).await;
     pass(Duration::from_secs(1)).await;
@@ -177,7 +177,7 @@ async fn p1_a_copy_from_when_the_founder_was_the_only_voter_does_not_lead_alone(
     assert_eq!(cluster.append(2, 1).await.unwrap(), Position(1));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn the_only_voter_restarts_without_its_learner() {
     let mut cluster = TestCluster::configured(12, 2, young).await;
     cluster.kill(1).await;

@@ -62,7 +62,7 @@ impl TestCluster {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_node_that_has_cut_its_tail_waits_for_the_node_that_may_have_it() {
     let mut cluster = TestCluster::without_the_intact_node(false).await;
     // The second start finds nothing to cut, and must remember.
@@ -84,7 +84,7 @@ async fn p1_a_node_that_has_cut_its_tail_waits_for_the_node_that_may_have_it() {
     assert_eq!(cluster.append(2, 100).await.unwrap(), Position(EVENTS));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_power_cut_that_garbles_a_majority_needs_no_operator_and_loses_nothing() {
     for (is_covered, intact) in WATERMARKS.into_iter().flat_map(|is_covered| [1, 3].map(|nth| (is_covered, nth))) {
         let mut cluster = TestCluster::configured(2, 3, one_chunk).await;
@@ -106,7 +106,7 @@ async fn p1_a_power_cut_that_garbles_a_majority_needs_no_operator_and_loses_noth
 }
 
 /// All nodes seal a chunk at about the same time, when the next one has begun.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_power_cut_while_a_majority_seals_a_chunk_needs_no_operator() {
     for (count, before_footer) in [(3, 0), (3, 20), (1, 0)] {
         let mut cluster = TestCluster::configured(5, count, |config| config.checkpoint = Default::default()).await;
@@ -137,7 +137,7 @@ async fn p1_a_power_cut_while_a_majority_seals_a_chunk_needs_no_operator() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_leader_sends_a_garbled_tail_again_and_its_follower_stays_a_member() {
     for is_covered in WATERMARKS {
         let mut cluster = TestCluster::configured(3, 3, one_chunk).await;
@@ -152,7 +152,7 @@ async fn p1_a_leader_sends_a_garbled_tail_again_and_its_follower_stays_a_member(
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_an_operator_can_accept_the_loss_if_the_intact_node_is_gone() {
     for is_covered in WATERMARKS {
         let mut cluster = TestCluster::without_the_intact_node(is_covered).await;
@@ -179,7 +179,7 @@ async fn p1_an_operator_can_accept_the_loss_if_the_intact_node_is_gone() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_the_only_node_does_not_drop_synced_entries_unless_an_operator_accepts_that() {
     let mut cluster = TestCluster::configured(4, 1, one_chunk).await;
     let garblings = cluster.append_at_risk(&[1], true).await;
@@ -193,7 +193,7 @@ async fn p8_the_only_node_does_not_drop_synced_entries_unless_an_operator_accept
     assert!((1..EVENTS).contains(&cluster.append(1, 100).await.unwrap().0));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_the_only_voter_does_not_reuse_the_positions_of_events_that_its_learner_has() {
     for is_slow in [false, true] {
         let mut cluster = TestCluster::configured(6, 2, one_chunk).await;

@@ -14,7 +14,7 @@ fn archiving(config: &mut Config) {
     (config.storage.bucket, config.storage.local_bytes) = (Some(BUCKET.with(Arc::clone) as _), 2 * CHUNK_BYTES_MIN);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_leader_downloads_no_chunk_for_a_follower_that_does_not_answer() {
     let mut cluster = TestCluster::configured(1, 3, archiving).await;
     cluster.kill(3).await;
@@ -32,7 +32,7 @@ async fn a_leader_downloads_no_chunk_for_a_follower_that_does_not_answer() {
     assert!(downloaded() - before < 1_000, "{} bytes are more than the fences", downloaded() - before);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_follower_that_was_cut_off_gets_archived_entries() {
     let cluster = TestCluster::configured(2, 3, archiving).await;
     let leader = cluster.leader().unwrap();
@@ -50,7 +50,7 @@ async fn a_follower_that_was_cut_off_gets_archived_entries() {
 }
 
 /// The retry of a dead letter reads its event like this.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_block_of_one_archived_event_downloads_no_later_chunks() {
     let cluster = TestCluster::configured(3, 1, archiving).await;
     for id in 0..400 {

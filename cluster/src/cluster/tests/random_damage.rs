@@ -85,7 +85,7 @@ impl TestCluster {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_random_faults_on_a_minority_are_found_and_repaired() {
     let set = |name: &str, usual| std::env::var(name).map_or(usual, |value| value.parse().unwrap());
     let (faults, seed) = (set("EVENER_FAULTS", FAULTS), set("EVENER_SEED", SEED));
@@ -151,7 +151,7 @@ async fn p8_random_faults_on_a_minority_are_found_and_repaired() {
 }
 
 /// The small files have so few of the bytes that a random fault seldom hits them.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_small_file_that_is_stale_or_swapped_loses_nothing() {
     let mut cluster = TestCluster::configured(61, 3, damage::cold).await;
     let mut events = 0_u64;
@@ -188,7 +188,7 @@ async fn p8_a_small_file_that_is_stale_or_swapped_loses_nothing() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_stale_vote_is_raised_to_the_term_of_the_log_before_it_is_used() {
     let mut cluster = TestCluster::bootstrapped(62, 3).await;
     let older = cluster.files(2).into_iter().find(|(name, _)| name == "vote").unwrap().1;

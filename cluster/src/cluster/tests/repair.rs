@@ -70,7 +70,7 @@ impl TestCluster {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_damage_of_a_stopped_node_is_repaired_from_the_others_when_it_starts() {
     let mut cluster = TestCluster::bootstrapped(51, 3).await;
     let mut events: u32 = 0;
@@ -110,7 +110,7 @@ async fn p8_damage_of_a_stopped_node_is_repaired_from_the_others_when_it_starts(
 }
 
 /// Neither of the two is admitted by a quorum before it is repaired, but the third one has all that they lack.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_majority_that_is_damaged_at_different_places_is_repaired() {
     let mut cluster = TestCluster::bootstrapped(56, 3).await;
     for id in 0..100 {
@@ -134,7 +134,7 @@ async fn p8_a_majority_that_is_damaged_at_different_places_is_repaired() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_damage_of_a_running_node_is_found_and_repaired() {
     let mut cluster = TestCluster::bootstrapped(52, 3).await;
     for id in 0..100 {
@@ -161,7 +161,7 @@ async fn p8_damage_of_a_running_node_is_found_and_repaired() {
     cluster.assert_whole(2, 101).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_damage_that_no_other_node_can_repair_stops_the_start() {
     let mut cluster = TestCluster::bootstrapped(53, 1).await;
     for id in 0..50 {
@@ -184,7 +184,7 @@ async fn p8_damage_that_no_other_node_can_repair_stops_the_start() {
     assert!(error.contains("vote") && error.contains("join again with an empty one"), "{error}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_new_node_copies_the_sealed_chunks_as_files() {
     let mut cluster = TestCluster::bootstrapped(55, 3).await;
     for id in 0..200 {
@@ -235,7 +235,7 @@ async fn a_new_node_copies_the_sealed_chunks_as_files() {
     cluster.assert_whole(6, 200).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_new_node_copies_the_index_and_the_checkpoint_and_needs_neither() {
     let mut cluster = TestCluster::configured(58, 3, |config| config.scrub_bytes_per_second = 0).await;
     for id in 0..200 {
@@ -264,7 +264,7 @@ async fn a_new_node_copies_the_index_and_the_checkpoint_and_needs_neither() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_new_node_gets_a_new_checkpoint_unless_another_one_may_be_copying_it() {
     let seldom = |config: &mut Config| config.checkpoint = Checkpoint::default();
     let mut cluster = TestCluster::configured(61, 3, seldom).await;
@@ -293,7 +293,7 @@ async fn a_new_node_gets_a_new_checkpoint_unless_another_one_may_be_copying_it()
     cluster.assert_whole(5, 201).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_node_that_has_ended_writes_no_checkpoint() {
     let seldom = |config: &mut Config| config.checkpoint = Checkpoint::default();
     let cluster = TestCluster::configured(62, 1, seldom).await;
@@ -304,7 +304,7 @@ async fn a_node_that_has_ended_writes_no_checkpoint() {
     assert!(verify_checkpoints(&cluster.disks[&1]).0.is_empty());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_new_node_that_crashes_at_any_moment_of_its_copy_joins_with_all_events() {
     let mut cluster = TestCluster::bootstrapped(59, 3).await;
     let (mut events, mut checkpoints) = (0, BTreeSet::new());
@@ -330,7 +330,7 @@ async fn p1_a_new_node_that_crashes_at_any_moment_of_its_copy_joins_with_all_eve
     cluster.assert_whole(4, events as u64).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_copy_is_as_fast_as_its_limit_allows() {
     let mut cluster = TestCluster::bootstrapped(60, 3).await;
     for id in 0..200 {
@@ -344,7 +344,7 @@ async fn a_copy_is_as_fast_as_its_limit_allows() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_member_that_was_down_for_long_copies_what_it_missed_as_files() {
     let mut cluster = TestCluster::bootstrapped(56, 3).await;
     for id in 0..20 {
@@ -368,7 +368,7 @@ async fn a_member_that_was_down_for_long_copies_what_it_missed_as_files() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_member_whose_copy_of_the_log_was_interrupted_continues() {
     let mut cluster = TestCluster::bootstrapped(57, 3).await;
     cluster.kill(3).await;
@@ -393,7 +393,7 @@ async fn a_member_whose_copy_of_the_log_was_interrupted_continues() {
     cluster.assert_whole(3, 300).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn no_cluster_is_created_on_the_rest_of_another_log() {
     let mut cluster = TestCluster::new(56);
     let disk = disk();
@@ -407,7 +407,7 @@ async fn no_cluster_is_created_on_the_rest_of_another_log() {
 }
 
 /// A misdirected write can leave them, with or without damaging a frame.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_foreign_bytes_after_the_last_frame_are_cleared_while_the_node_runs() {
     for damages_frame in [true, false] {
         let cluster = TestCluster::bootstrapped(1, 3).await;
@@ -426,7 +426,7 @@ async fn p8_foreign_bytes_after_the_last_frame_are_cleared_while_the_node_runs()
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_vote_that_waits_for_a_slow_disk_is_not_taken_for_damage() {
     let cluster = TestCluster::bootstrapped(1, 1).await;
     let journal = &cluster.nodes[&1].journal;
@@ -436,7 +436,7 @@ async fn a_vote_that_waits_for_a_slow_disk_is_not_taken_for_damage() {
 }
 
 /// One misdirected write starts both the repair of a frame and the clearing of what follows it.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_the_open_chunk_is_not_shortened_during_a_repair() {
     let cluster = TestCluster::bootstrapped(1, 3).await;
     cluster.append(1, 0).await.unwrap();

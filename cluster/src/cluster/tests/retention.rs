@@ -56,7 +56,7 @@ impl TestCluster {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p9_a_leader_that_starts_a_year_ahead_neither_erases_nor_stamps() {
     for clocks in [&[YEAR_MS, 0, 0][..], &[YEAR_MS, 0]] {
         let mut cluster = TestCluster::with_period(3, MONTHS).await;
@@ -66,7 +66,7 @@ async fn p9_a_leader_that_starts_a_year_ahead_neither_erases_nor_stamps() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p9_a_step_of_all_clocks_needs_a_confirmation_which_covers_no_later_step() {
     for count in [1, 3] {
         let mut cluster = TestCluster::with_period(count as u64, MONTHS).await;
@@ -81,7 +81,7 @@ async fn p9_a_step_of_all_clocks_needs_a_confirmation_which_covers_no_later_step
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p9_events_that_were_stamped_in_the_past_get_their_whole_period() {
     let cluster = TestCluster::bootstrapped(1, 1).await;
     cluster.append(1, 1).await.unwrap();
@@ -93,7 +93,7 @@ async fn p9_events_that_were_stamped_in_the_past_get_their_whole_period() {
     assert_eq!(cluster.expired_after(5).await, (1, None));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn events_that_were_stamped_ahead_expire_despite_a_restart_loop_and_then_the_log_is_idle() {
     let mut cluster = TestCluster::bootstrapped(1, 1).await;
     cluster.reboot_with_clocks(&[YEAR_MS]).await;
@@ -111,7 +111,7 @@ async fn events_that_were_stamped_ahead_expire_despite_a_restart_loop_and_then_t
     assert_eq!(cluster.nodes[&1].status().last, last);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p9_nothing_expires_while_the_clocks_disagree_or_a_restore_holds_it() {
     let cluster = TestCluster::with_period(3, 5 * SECOND).await;
     cluster.clocks[&2].set_offset(YEAR_MS);
@@ -124,7 +124,7 @@ async fn p9_nothing_expires_while_the_clocks_disagree_or_a_restore_holds_it() {
     assert_eq!(cluster.expired_after(3).await, (1, None));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p9_time_counts_only_while_a_majority_vouches_for_the_clock() {
     let cluster = TestCluster::with_period(3, 20 * SECOND).await;
     cluster.clocks[&2].set_offset(YEAR_MS);
@@ -135,7 +135,7 @@ async fn p9_time_counts_only_while_a_majority_vouches_for_the_clock() {
     assert_eq!(cluster.expired_after(15).await, (1, None));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn events_expire_without_a_node_whose_disk_is_full_during_an_election() {
     for (full, leaders) in [(1, &[2][..]), (3, &[2]), (3, &[2, 1])] {
         let cluster = TestCluster::with_period(3, 5 * SECOND).await;
@@ -159,7 +159,7 @@ async fn events_expire_without_a_node_whose_disk_is_full_during_an_election() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p9_a_wrong_clock_erases_nothing_before_or_at_the_end_of_an_upgrade() {
     let mut cluster = TestCluster::configured(1, 1, |config| config.level = FeatureLevel::ERASURE).await;
     cluster.append(1, 1).await.unwrap();
@@ -174,7 +174,7 @@ async fn p9_a_wrong_clock_erases_nothing_before_or_at_the_end_of_an_upgrade() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_brief_leap_of_the_only_clock_does_not_reach_the_log() {
     let cluster = TestCluster::with_period(1, MONTHS).await;
     cluster.clocks[&1].set_offset(YEAR_MS);
@@ -184,7 +184,7 @@ async fn a_brief_leap_of_the_only_clock_does_not_reach_the_log() {
     assert!(cluster.nodes[&1].log_time_ahead() < SECOND);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_reset_of_the_logs_time_outlasts_appends_in_flight_sealing_and_restarts() {
     let mut cluster = TestCluster::with_period(3, MONTHS).await;
     cluster.reboot_with_clocks(&[YEAR_MS; 3]).await;
@@ -217,7 +217,7 @@ async fn a_reset_of_the_logs_time_outlasts_appends_in_flight_sealing_and_restart
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_reset_of_the_logs_time_outlasts_an_immediate_crash() {
     for count in [1, 3] {
         let mut cluster = TestCluster::with_period(count as u64, MONTHS).await;

@@ -5,7 +5,7 @@ use evener_store::{chunk::chunk_file, disk::Op};
 
 use super::*;
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn chunks_that_ended_early_are_copied_and_repaired() {
     let mut cluster = TestCluster::configured(1, 3, |config| config.journal.chunk_bytes = 1 << 20).await;
     cluster.kill(3).await;
@@ -33,7 +33,7 @@ async fn chunks_that_ended_early_are_copied_and_repaired() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p10_no_chunk_ends_early_with_an_older_member() {
     let older = TestCluster::configured(2, 1, |config| config.level = FeatureLevel::ERASURE).await;
     assert!(older.nodes[&1].seal_chunk().await.unwrap_err().message.contains("upgrade"));

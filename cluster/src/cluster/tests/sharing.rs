@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use super::*;
 use crate::tenant::work_for;
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn appends_to_many_contexts_take_as_long_as_appends_to_one() {
     // The tests' tiny chunks and frequent checkpoints would occupy the disk, whose jobs take a millisecond each.
     let usual = |config: &mut Config| (config.checkpoint, config.journal.chunk_bytes) = (Default::default(), 1 << 20);
@@ -47,7 +47,7 @@ async fn appends_to_many_contexts_take_as_long_as_appends_to_one() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p10_a_tenant_that_fills_the_proposer_does_not_lock_out_another() {
     let cluster = TestCluster::configured(202, 3, |config| config.proposer.commands_max = 32).await;
     let append = |(id, tenant)| work_for(Tenant::Token(tenant), cluster.append(1, id));
@@ -56,7 +56,7 @@ async fn p10_a_tenant_that_fills_the_proposer_does_not_lock_out_another() {
     assert_eq!(admitted, [&[true; 32][..], &[false; 8], &[true]].concat());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn reads_that_share_confirmations_see_every_append_that_was_acknowledged_before_them() {
     let cluster = TestCluster::bootstrapped(203, 3).await;
     let client = async |first: u128| {
@@ -70,7 +70,7 @@ async fn reads_that_share_confirmations_see_every_append_that_was_acknowledged_b
     join_all((0..60).map(client)).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn an_append_wakes_only_the_watchers_of_its_stream() {
     let cluster = TestCluster::bootstrapped(204, 3).await;
     let watch = |stream| {

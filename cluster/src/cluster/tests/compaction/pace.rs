@@ -32,7 +32,7 @@ impl TestCluster {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn the_last_stubs_are_freed_although_the_node_keeps_restarting() {
     let (mut cluster, begun) = (TestCluster::with_new_base().await, Instant::now());
     while cluster.has_waiting_base() {
@@ -44,7 +44,7 @@ async fn the_last_stubs_are_freed_although_the_node_keeps_restarting() {
     assert!(begun.elapsed() >= PERIOD / 2);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p9_a_jump_of_the_monotonic_clock_compacts_nothing() {
     let cluster = TestCluster::with_new_base().await;
     pass(PERIOD / 10).await;
@@ -53,7 +53,7 @@ async fn p9_a_jump_of_the_monotonic_clock_compacts_nothing() {
     assert!(cluster.has_waiting_base());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_base_keeps_its_pace_when_the_last_context_opts_out() {
     let cluster = TestCluster::with_new_base().await;
     cluster.change(StorageChange::Compaction(CompactionChange::DropStubs(CLICKS, false))).await;
@@ -63,7 +63,7 @@ async fn a_base_keeps_its_pace_when_the_last_context_opts_out() {
     cluster.until("the log is compacted", |it| !it.has_waiting_base()).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_paused_restore_neither_compacts_nor_drops() {
     let cluster = TestCluster::with_new_base().await;
     let confirm = RetentionChange::Confirm(vec![CLICKS], Confirmation::default());
@@ -81,7 +81,7 @@ async fn a_paused_restore_neither_compacts_nor_drops() {
     cluster.until("the stub is dropped", |it| it.nodes[&1].events().first(CLICKS) == Position(2)).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn the_majority_compacts_without_a_follower_whose_disk_is_full() {
     let mut cluster = TestCluster::dropping(1, 3, local).await;
     cluster.disks[&3].set_capacity(Some(0));

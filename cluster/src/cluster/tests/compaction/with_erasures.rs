@@ -33,7 +33,7 @@ async fn restored(source: Arc<dyn Disk>) -> TestCluster {
     cluster
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn the_next_tenant_inherits_no_dropped_events_and_keeps_its_revisions() {
     let (cluster, tenant) = (TestCluster::configured(1, 1, local).await, context::of("tenant"));
     let node = &cluster.nodes[&1];
@@ -58,7 +58,7 @@ async fn the_next_tenant_inherits_no_dropped_events_and_keeps_its_revisions() {
     create(4).await.expect_err("its revisions depend on the stub of the deleted context");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p11_a_repetition_takes_its_events_from_a_backup_that_has_more_stubs() {
     let cluster = TestCluster::dropping(2, 1, archiving).await;
     cluster.cycles(3).await;
@@ -77,7 +77,7 @@ async fn p11_a_repetition_takes_its_events_from_a_backup_that_has_more_stubs() {
     assert!(repeated.target.order().unwrap().range.contains(&first));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_disk_snapshot_finds_the_later_versions_of_objects_with_hollow_entries() {
     let cluster = TestCluster::dropping(3, 1, archiving).await;
     cluster.cycles(3).await;
@@ -90,7 +90,7 @@ async fn a_disk_snapshot_finds_the_later_versions_of_objects_with_hollow_entries
     assert!(later.iter().any(|head| head.chunk == chunk), "{later:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_disk_snapshot_is_restored_although_its_objects_were_compacted_since() {
     let cluster = TestCluster::dropping(4, 1, archiving).await;
     cluster.cycles(3).await;

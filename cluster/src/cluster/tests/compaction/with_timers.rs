@@ -32,7 +32,7 @@ async fn fired(cluster: &TestCluster, keys: [&str; 2]) -> [usize; 2] {
     keys.map(|key| read(node, CLICKS, Some(key), false).iter().filter(|it| it.event.kind != DROPPED_TYPE).count())
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn the_conditions_of_a_timer_outlast_the_events_that_are_dropped() {
     let cluster = TestCluster::dropping(31, 1, local).await;
     set(&cluster.nodes[&1], CLICKS, "holds", "never").await;
@@ -42,7 +42,7 @@ async fn the_conditions_of_a_timer_outlast_the_events_that_are_dropped() {
     assert_eq!(fired(&cluster, ["holds", "fails"]).await, [1, 0]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn an_erasure_as_of_a_mark_takes_a_timer_that_was_renewed_since() {
     let cluster = TestCluster::configured(32, 1, local).await;
     let (node, selector) = (&cluster.nodes[&1], Selector::Stream("erased".into()));
@@ -58,7 +58,7 @@ async fn an_erasure_as_of_a_mark_takes_a_timer_that_was_renewed_since() {
     assert_eq!(fired(&cluster, ["erased", "kept"]).await, [1, 1], "the first is the stub of the earlier event");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_context_that_is_created_again_has_no_requests_and_no_names_of_the_deleted_one() {
     let cluster = TestCluster::configured(33, 1, local).await;
     let (node, context) = (&cluster.nodes[&1], context::of("tenant"));
@@ -75,7 +75,7 @@ async fn a_context_that_is_created_again_has_no_requests_and_no_names_of_the_del
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn the_lists_have_what_is_not_dropped_on_old_and_new_members() {
     let mut cluster = TestCluster::dropping(34, 1, local).await;
     cluster.cycles(3).await;
@@ -94,7 +94,7 @@ async fn the_lists_have_what_is_not_dropped_on_old_and_new_members() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn an_erasure_as_of_a_mark_spares_a_timer_that_was_set_since() {
     let cluster = TestCluster::configured(35, 1, local).await;
     let (node, selector) = (&cluster.nodes[&1], Selector::Tag("t=1".into()));

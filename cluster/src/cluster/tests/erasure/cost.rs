@@ -10,7 +10,7 @@ impl TestCluster {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn erasures_and_uploads_progress_although_rounds_come_faster_than_chunks_are_examined() {
     let cluster = TestCluster::configured(1, 1, |config| {
         archiving(config);
@@ -28,7 +28,7 @@ async fn erasures_and_uploads_progress_although_rounds_come_faster_than_chunks_a
     assert!(storage.objects().any(|(id, _)| id.chunk > last));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn erasures_that_follow_each_other_seal_one_chunk_early_and_rewrite_it_once() {
     let cluster = TestCluster::configured(2, 3, |config| config.journal.chunk_bytes = 1 << 20).await;
     cluster.append_all(1..11).await;
@@ -43,7 +43,7 @@ async fn erasures_that_follow_each_other_seal_one_chunk_early_and_rewrite_it_onc
     assert!(cluster.nodes[&2].storage_status().log_bytes < 32 << 10);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_follower_with_a_full_disk_loses_its_session_and_stops_no_erasure() {
     let cluster = TestCluster::configured(3, 3, small_chunks).await;
     cluster.disks[&3].set_capacity(Some(0));

@@ -84,7 +84,7 @@ impl TestCluster {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_copy_deletes_nothing_while_the_original_runs_and_archives() {
     let mut original = TestCluster::configured(1, 1, archiving).await;
     original.append_all(1..71).await;
@@ -112,7 +112,7 @@ async fn p1_a_copy_deletes_nothing_while_the_original_runs_and_archives() {
     assert_eq!(original.payloads().await, 120);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_an_older_copy_or_one_of_the_files_writes_nothing_while_the_original_is_down() {
     fn in_directory<const ID: u64>(config: &mut Config) {
         archiving(config);
@@ -136,7 +136,7 @@ async fn p1_an_older_copy_or_one_of_the_files_writes_nothing_while_the_original_
     original.until("it needs no operator", TestCluster::are_erasures_complete).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_elections_and_a_member_on_a_new_disk_are_no_dispute() {
     let mut cluster = TestCluster::configured(3, 3, |config| {
         archiving(config);
@@ -155,7 +155,7 @@ async fn p1_elections_and_a_member_on_a_new_disk_are_no_dispute() {
     cluster.until("the erasure is complete", TestCluster::are_erasures_complete).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_an_object_is_verified_before_the_drop_and_uploaded_again() {
     let mut cluster = TestCluster::configured(4, 3, |config| {
         archiving(config);
@@ -180,7 +180,7 @@ async fn p8_an_object_is_verified_before_the_drop_and_uploaded_again() {
     assert_eq!(cluster.payloads().await, 400);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_an_object_that_the_server_refuses_is_uploaded_again_unless_it_refuses_all() {
     let mut cluster = TestCluster::configured(9, 1, |config| {
         small_chunks(config);
@@ -202,7 +202,7 @@ async fn p8_an_object_that_the_server_refuses_is_uploaded_again_unless_it_refuse
     assert_eq!(cluster.payloads().await, 400);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_p11_an_erasure_completes_although_a_head_is_damaged_before_a_member_has_fetched_it() {
     let mut cluster = TestCluster::configured(10, 3, archiving).await;
     cluster.append_all(1..71).await;
@@ -219,7 +219,7 @@ async fn p8_p11_an_erasure_completes_although_a_head_is_damaged_before_a_member_
     assert_eq!(cluster.payloads().await, 60);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_a_backup_repairs_a_chunk_that_is_damaged_both_on_the_disk_and_in_the_archive() {
     let mut cluster = TestCluster::configured(11, 1, |config| {
         archiving(config);
@@ -242,7 +242,7 @@ async fn p8_a_backup_repairs_a_chunk_that_is_damaged_both_on_the_disk_and_in_the
     assert_eq!(cluster.payloads().await, 70);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_p11_a_lost_object_is_taken_from_a_copy_that_is_older_than_an_erasure() {
     let mut cluster = TestCluster::configured(5, 1, archiving).await;
     cluster.append_all(1..71).await;
@@ -268,7 +268,7 @@ async fn p8_p11_a_lost_object_is_taken_from_a_copy_that_is_older_than_an_erasure
     assert_eq!((&objects()[&name], cluster.payloads().await), (&erased, 60));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_an_object_outlasts_and_repairs_a_successor_that_is_damaged_during_the_grace_period() {
     let mut cluster = TestCluster::configured(6, 1, archiving).await;
     cluster.append_all(1..71).await;
@@ -284,7 +284,7 @@ async fn p8_an_object_outlasts_and_repairs_a_successor_that_is_damaged_during_th
     assert_eq!(cluster.payloads().await, 60);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_node_that_was_rolled_back_lists_no_object_for_deletion_that_it_needs() {
     let mut cluster = TestCluster::configured(7, 1, archiving).await;
     cluster.append_all(1..71).await;
@@ -302,7 +302,7 @@ async fn p1_a_node_that_was_rolled_back_lists_no_object_for_deletion_that_it_nee
     assert!(cluster.payloads().await >= 60);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn events_keep_expiring_although_an_object_is_lost() {
     let mut cluster = TestCluster::configured(8, 1, archiving).await;
     cluster.append_all(1..71).await;

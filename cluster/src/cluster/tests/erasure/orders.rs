@@ -21,7 +21,7 @@ async fn erase(node: &Cluster, context: &str, selector: Selector) {
     node.change_storage(StorageChange::Erase(node.prepare_erasure(context, selector).await.unwrap())).await.unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_a_node_that_missed_the_deletion_of_a_context_does_not_acknowledge_its_events() {
     let cluster = TestCluster::bootstrapped(1, 3).await;
     let (leader, behind) = (&cluster.nodes[&1], &cluster.nodes[&3]);
@@ -48,7 +48,7 @@ async fn p1_a_node_that_missed_the_deletion_of_a_context_does_not_acknowledge_it
     assert_eq!(appended.first, Position(1));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn closing_the_books_again_recognizes_imported_events_and_reports_those_it_spares() {
     let cluster = TestCluster::bootstrapped(2, 1).await;
     let node = &cluster.nodes[&1];
