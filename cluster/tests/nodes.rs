@@ -9,7 +9,8 @@ use evener_cluster::{
 use evener_core::{
     append::{Expect, Expected, Request},
     event::Event,
-    id::{ContextId, NodeId, Position, Revision},
+    id::{ContextId, LogIndex, NodeId, Position, Revision},
+    state::State,
 };
 use evener_store::disk::MemoryDisk;
 use tokio::time::timeout;
@@ -116,18 +117,27 @@ async fn vote(nodes: &[Cluster], voters: usize) {
     .await;
 }
 
-fn leader(nodes: &[Cluster]) -> Option<usize> {
-    nodes.iter().position(|node| node.status().role == Role::Leader)
+async fn leader(nodes: &[Cluster]) -> usize {
+    let mut leader = None;
+    until("a node leads", || {
+        leader = nodes.iter().position(|node| node.status().role == Role::Leader);
+        leader.is_some()
+    })
+    .await;
+    leader.expect("the wait has found one")
 }
 
 async fn same(nodes: &[Cluster]) {
+    let mut states: Vec<(LogIndex, State)> = Vec::new();
     until("all nodes have applied the same", || {
-        let ends: Vec<_> = nodes.iter().map(|node| (node.status().last, node.status().applied)).collect();
-        ends.windows(2).all(|pair| pair[0] == pair[1])
+        // The nodes keep running, so each state is taken together with its index.
+        states = nodes.iter().map(|node| node.with_state(|state, applied| (applied, state.clone()))).collect();
+        let end = states[0].0;
+        states.iter().all(|(applied, _)| *applied == end) && nodes.iter().all(|node| node.status().last == Some(end))
     })
     .await;
-    for pair in nodes.windows(2) {
-        assert_eq!(*pair[0].state(), *pair[1].state());
+    for pair in states.windows(2) {
+        assert_eq!(pair[0], pair[1]);
     }
 }
 
@@ -143,7 +153,7 @@ async fn three_nodes_append_lose_their_leader_and_continue() {
     }
     same(&nodes).await;
 
-    let lost = leader(&nodes).unwrap();
+    let lost = leader(&nodes).await;
     nodes.remove(lost).kill().await;
     for id in 4..=6 {
         let node = &nodes[id as usize % 2];
