@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from api import Api, Credentials, Refused
-from control import require, wait
+from control import wait
 from network import Network, Proxy
 from processes import HOST, Process, Processes, reserve_port
 from services import ARCHIVE
@@ -94,19 +94,20 @@ class Cluster:
 
     def kill(self, node: Node) -> None:
         node.proxy.close()
-        require(node.process.end(signal.SIGKILL) == -signal.SIGKILL, f"{node.name} had exited before its kill")
+        node.process.end(signal.SIGKILL, -signal.SIGKILL)
 
     def stop(self, node: Node) -> None:
-        status = node.process.end(signal.SIGTERM)
+        node.process.end(signal.SIGTERM, 0)
         node.proxy.close()
-        require(status == 0, f"{node.name} exited with {status} after SIGTERM")
 
-    def remove(self, node: Node) -> None:
+    def remove(self, node: Node) -> bool:
+        """Removes a member, and returns whether it has left by itself."""
         node.process.may_exit = True
         self.ask(self.others(node)).change("/cluster/leave", node=node.name)
-        wait(f"{node.name} exits after its removal", lambda: not node.process.is_running())
+        has_left = wait_removed(node.process)
         node.proxy.close()
         self.nodes.remove(node)
+        return has_left
 
     def make_leader(self, node: Node) -> None:
         refusals: list[Refused] = []
@@ -152,3 +153,15 @@ class Cluster:
         proxy.open()
         command = [self.binary, "serve", "--name", name, "--data", data, *addresses, *SETTINGS, *ARCHIVE_SETTINGS]
         return self._processes.start(name, *command, *flags)
+
+
+def wait_removed(process: Process) -> bool:
+    """Checks the exit of a node that was told to leave, and returns whether it has left by itself.
+
+    If its session lapses first, as on a busy machine, the cluster removes it, and it reports that as an error.
+    """
+
+    def is_right(status: int) -> bool:
+        return status == 0 or (status == 4 and "error[EV0514]" in process.output())
+
+    return process.wait_exit("its removal", is_right) == 0

@@ -1,6 +1,5 @@
 """The checks after the load has stopped: on every node, in the projection, and in the restored backup."""
 
-import signal
 import sqlite3
 import time
 from contextlib import closing
@@ -76,7 +75,7 @@ class Ending:
         """Restores the last scheduled backup. `earlier` were complete when the cluster had settled."""
         # The next one may have begun before that.
         wait("a later backup is complete", lambda: len(self._programs.backups()) >= earlier + 2)
-        self._programs.running[BACKUP].end(signal.SIGTERM)
+        self._programs.stop(BACKUP)
         backups, binary, data = self._programs.backups(), self._cluster.binary, self._processes.folder / "restored"
         self._tally.add("scheduled backups", len(backups))
         say(f"restore {backups[-1]}")

@@ -100,7 +100,7 @@ class Faults:
         joining = self._cluster.add()
         self._cluster.wait_whole()
         say(f"  {joining.name} has joined at port {joining.port}; {leaving.name} leaves")
-        self._cluster.remove(leaving)
+        self._tally.add("removed nodes that exited with 0", self._cluster.remove(leaving))
 
     def _lose_disk(self) -> None:
         node = self._random.choice(self._mortals())

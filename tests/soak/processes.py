@@ -6,7 +6,7 @@ import signal
 import socket
 import subprocess
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from control import TIMEOUT, Violation, require, wait
@@ -55,13 +55,19 @@ class Process:
     def send(self, number: signal.Signals) -> None:
         self._popen.send_signal(number)
 
-    def end(self, number: signal.Signals) -> int:
-        """Sends a signal, and returns the exit status."""
+    def end(self, number: signal.Signals, status: int) -> None:
+        """Sends a signal, and checks the exit status. That is `-number` if the signal itself ends the process."""
         self.check()
         self.may_exit = True
         self.send(number)
-        wait(f"{self.name} exits after {number.name}", lambda: not self.is_running())
-        return self._popen.returncode
+        self.wait_exit(number.name, lambda found: found == status)
+
+    def wait_exit(self, cause: str, is_right: Callable[[int], bool]) -> int:
+        """Waits for an exit that is expected, and checks and returns its status."""
+        wait(f"{self.name} exits after {cause}", lambda: not self.is_running())
+        status = self._popen.returncode
+        require(is_right(status), f"{self.name} exited with {status} after {cause}:\n{self.output()[-2000:]}")
+        return status
 
 
 class Processes:

@@ -9,7 +9,7 @@ from contextlib import closing
 from pathlib import Path
 
 from cluster import Cluster
-from control import TIMEOUT, require
+from control import TIMEOUT
 from processes import Process, Processes
 from projection import TABLES
 from services import BACKUPS, QUEUE
@@ -48,11 +48,15 @@ class Programs:
         self.running[name] = self._processes.start(name, *self._command(name), variables=variables)
 
     def kill(self, name: str) -> None:
-        require(self.running[name].end(signal.SIGKILL) == -signal.SIGKILL, f"{name} had exited before its kill")
+        self.running[name].end(signal.SIGKILL, -signal.SIGKILL)
+
+    def stop(self, name: str) -> None:
+        """Stops a bridge, which handles SIGTERM, or the backups, which do not: the next run resumes their work."""
+        self.running[name].end(signal.SIGTERM, 0 if name in BRIDGES else -signal.SIGTERM)
 
     def upgrade(self) -> None:
         for name in (*BRIDGES, BACKUP):
-            self.running[name].end(signal.SIGTERM)
+            self.stop(name)
             self.start(name)
 
     def backups(self) -> list[str]:

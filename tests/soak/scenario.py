@@ -30,7 +30,7 @@ REQUIRED = [
     *("timers fired", "timers cancelled in time", "timers replaced in time", "checks of a pending timer"),
     *("events projected", "events emitted", "events bridged", "handlers failed as planned"),
     *("nodes restarted with the new binary", "nodes that rely on the archive", "nodes compared with the model"),
-    *("reads of the whole log", "scheduled backups", "backups restored and compared"),
+    *("reads of the whole log", "scheduled backups", "backups restored and compared", "removed nodes that exited with 0"),
 ]
 
 
@@ -194,6 +194,8 @@ class Scenario:
         ending.check_nodes()
         ending.check_workers()
         ending.check_backup(backups)
+        for name in BRIDGES:
+            programs.stop(name)
         ending.check_logs()
 
     def _judge_resources(self, faults: Faults) -> None:
