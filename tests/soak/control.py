@@ -11,6 +11,8 @@ T = TypeVar("T")
 
 #: How long a wait may last, in seconds.
 TIMEOUT = 120.0
+#: The same for work that grows with the length of the run.
+LONG_TIMEOUT = 10 * TIMEOUT
 #: The range of the polling interval, in seconds. It grows during a wait, so that polling spares a busy machine.
 POLL_INTERVAL_MIN, POLL_INTERVAL_MAX = 0.1, 1.0
 
@@ -53,13 +55,13 @@ def sleep(seconds: float) -> None:
         raise Aborted
 
 
-def wait(what: str, condition: Callable[[], T | None], detail: Callable[[], object] = str) -> T:
+def wait(what: str, condition: Callable[[], T | None], detail: Callable[[], object] = str, timeout: float = TIMEOUT) -> T:
     """Returns the first true result of `condition`. `detail` explains a timeout."""
     began = time.monotonic()
     while not (result := condition()):
         waited = time.monotonic() - began
-        if waited > TIMEOUT:
-            raise Violation(f"waited for {TIMEOUT:.0f} s until {what}\n{detail()}".strip())
+        if waited > timeout:
+            raise Violation(f"waited for {timeout:.0f} s until {what}\n{detail()}".strip())
         sleep(min(POLL_INTERVAL_MIN + waited / 10, POLL_INTERVAL_MAX))
     return result
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from api import Api, Credentials
 from canaries import check_erased
 from cluster import SETTINGS, Cluster
-from control import require, say, wait
+from control import LONG_TIMEOUT, require, say, wait
 from model import Model
 from processes import HOST, Processes, reserve_port
 from programs import BACKUP, PROCESSORS, WORKERS, Programs
@@ -43,7 +43,8 @@ class Ending:
             erasures = api.get("/erasures")["erasures"]
             return [it for it in erasures if it["target"] != "retention" and it["stage"] != "complete"]
 
-        wait("the erasures are complete", lambda: not unfinished(), unfinished)
+        # Each new leader begins the grace period of replaced objects again, so they can pile up during the faults.
+        wait("the erasures are complete", lambda: not unfinished(), unfinished, LONG_TIMEOUT)
 
     def check_nodes(self) -> None:
         for node in self._cluster.nodes:
@@ -73,11 +74,12 @@ class Ending:
 
     def check_backup(self, earlier: int) -> None:
         """Restores the last scheduled backup. `earlier` were complete when the cluster had settled."""
-        # The next one may have begun before that.
-        wait("a later backup is complete", lambda: len(self._programs.backups()) >= earlier + 2)
+        # The next one may have begun before that. Each waits for its interval, and up to a minute for an expiry.
+        wait("a later backup is complete", lambda: len(self._programs.backups()) >= earlier + 2, timeout=LONG_TIMEOUT)
         self._programs.stop(BACKUP)
         backups, binary, data = self._programs.backups(), self._cluster.binary, self._processes.folder / "restored"
         self._tally.add("scheduled backups", len(backups))
+        self._tally.add("scheduled backups that failed", self._programs.failed_backups())
         say(f"restore {backups[-1]}")
         self._processes.run("restore", binary, "verify", backups[-1])
         self._processes.run("restore", binary, "restore", backups[-1], "--data", data)

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from control import TIMEOUT, Violation, require, wait
+from control import LONG_TIMEOUT, Violation, require, wait
 
 HOST = "127.0.0.1"
 
@@ -90,8 +90,7 @@ class Processes:
     def run(self, name: str, *command: object) -> None:
         """Runs a command that must succeed."""
         process = self._start(name, command, {}, may_exit=True)
-        # Verifications and restores take longer as the log grows.
-        status = process._popen.wait(10 * TIMEOUT)
+        status = process._popen.wait(LONG_TIMEOUT)
         require(status == 0, f"{name} exited with {status}:\n{process.output()[-2000:]}")
 
     def _start(self, name: str, command: tuple[object, ...], variables: Mapping[str, str], may_exit: bool) -> Process:

@@ -61,7 +61,10 @@ class Programs:
 
     def backups(self) -> list[str]:
         """Returns the URLs of the completed backups, the latest last."""
-        return sorted(set(re.findall(rf"{PREFIX}/\d{{4}}-[\dT.-]+Z", self.running[BACKUP].output())))
+        return sorted(set(re.findall(rf"({PREFIX}/[\dT.-]+Z): backup of cluster", self.running[BACKUP].output())))
+
+    def failed_backups(self) -> int:
+        return self.running[BACKUP].output().count("the next backup starts in")
 
     def projected(self) -> int:
         """Returns the number of deposits in the projection."""

@@ -1,4 +1,4 @@
-"""Each wrong exit status is caught. Shell scripts stand in for the nodes and the programs."""
+"""Wrong exit statuses and failed backups are noticed. Shell scripts stand in for the nodes and the programs."""
 
 import tempfile
 import unittest
@@ -8,7 +8,7 @@ from unittest.mock import Mock
 from cluster import wait_removed
 from control import Violation, wait
 from processes import Processes
-from programs import BACKUP, BRIDGES, Programs
+from programs import BACKUP, BRIDGES, PREFIX, Programs
 
 
 class Case(unittest.TestCase):
@@ -39,6 +39,14 @@ class Stop(Case):
             self.start(name, script)
             with self.subTest(name), self.assertRaisesRegex(Violation, f"{name} exited with {status} after SIGTERM"):
                 self.programs.stop(name)
+
+
+class Backups(Case):
+    def test_a_backup_that_an_error_names_is_not_complete(self) -> None:
+        done, failed = (f"{PREFIX}/2026-01-31T08000{second}.123Z" for second in range(2))
+        lines = [f"{done}: backup of cluster c", f"error[EV0411]: {failed}: timed out", "the next backup starts in 9s"]
+        self.start(BACKUP, "; ".join(f"echo '{line}'" for line in lines))
+        self.assertEqual((self.programs.backups(), self.programs.failed_backups()), ([done], 1))
 
 
 class Removal(Case):
