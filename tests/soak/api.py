@@ -75,11 +75,20 @@ class Api:
 
     def read(self, context: str, start: int) -> Reading:
         """Reads a page, which is linearizable and comes from the files of the node that answers."""
-        began = time.time()
         path = f"/events?context={context}&from={start}&limit={PAGE_EVENTS}&erased=stubs"
-        *events, end = map(json.loads, self._request("GET", path, None, SLOW_ANSWER_TIMEOUT).splitlines())
-        require("next" in end, f"GET {path} ended with {end}")
-        return Reading(start, events, len(events) < PAGE_EVENTS, began, time.time())
+        errors: list[object] = []
+
+        def attempt() -> Reading | None:
+            began = time.time()
+            *events, end = map(json.loads, self._request("GET", path, None, SLOW_ANSWER_TIMEOUT).splitlines())
+            # Once a long answer has begun, its last line takes the place of status 503 or 504.
+            if end.get("class") in ("overloaded", "unknown"):
+                errors.append(end)
+                return None
+            require("next" in end, f"GET {path} ended with {end}")
+            return Reading(start, events, len(events) < PAGE_EVENTS, began, time.time())
+
+        return wait(f"a node completes GET {path}", attempt, lambda: errors[-1:])
 
     def _request(self, method: str, path: str, body: object, timeout: float) -> str:
         """Repeats a request until a node has the answer."""

@@ -1,5 +1,6 @@
 """Searches files for the random strings in the payloads of erased events."""
 
+import os
 import re
 from collections.abc import Iterable
 from contextlib import suppress
@@ -15,9 +16,9 @@ def check_erased(folders: Iterable[Path], erased: set[str], kept: set[str]) -> N
     found: set[str] = set()
     for folder in folders:
         searched = 0
-        for file in folder.rglob("*"):
-            # Running nodes replace their files.
-            with suppress(FileNotFoundError, IsADirectoryError):
+        # Running nodes replace their files, and MinIO removes the folder of an object, at which `rglob` would fail.
+        for file in (Path(parent, name) for parent, _, names in os.walk(folder) for name in names):
+            with suppress(FileNotFoundError):
                 content = file.read_bytes()
                 canaries = {canary.decode() for canary in CANARY.findall(content)}
                 require(not canaries & erased, f"{file} has erased bytes: {sorted(canaries & erased)[:5]}")

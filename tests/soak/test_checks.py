@@ -1,12 +1,17 @@
-"""The checks of the projection, the resources, the erased bytes and the tally each catch their fault."""
+"""The checks of the projection, the resources, the erased bytes, reads and the tally each catch their fault."""
 
+import json
+import os
 import sqlite3
 import tempfile
 import unittest
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
+from typing import Any
+from unittest.mock import Mock, patch
 
+from api import Api
 from canaries import check_erased
 from control import Violation
 from ledger import Entry
@@ -91,6 +96,32 @@ class Canaries(unittest.TestCase):
     def test_a_search_that_finds_nothing(self) -> None:
         with self.assertRaisesRegex(Violation, "only 0 of 1"):
             self.search("compressed")
+
+    def test_a_folder_that_vanishes_during_the_search(self) -> None:
+        def scandir(path: str, original: Callable[[str], Any] = os.scandir) -> Any:
+            if Path(path).name == "replaced":
+                os.rmdir(path)
+            return original(path)
+
+        with tempfile.TemporaryDirectory() as folder:
+            Path(folder, "replaced").mkdir()
+            Path(folder, "kept").write_text(self.KEPT)
+            with patch("os.scandir", scandir):
+                check_erased([Path(folder)], {self.ERASED}, {self.KEPT})
+
+
+class Reads(unittest.TestCase):
+    def read(self, *ends: object) -> list[Any]:
+        answers = [f'{{"attempt": {nth}}}\n{json.dumps(end)}\n' for nth, end in enumerate(ends)]
+        return Api.read(Mock(_request=Mock(side_effect=answers)), "default", 0).events
+
+    def test_a_read_that_ends_in_an_outage_is_repeated(self) -> None:
+        self.assertEqual(self.read({"code": "EV0411", "class": "overloaded"}, {"next": 1}), [{"attempt": 1}])
+
+    def test_any_other_end(self) -> None:
+        for end in ({"class": "refused"}, {"position": 1}):
+            with self.subTest(end), self.assertRaisesRegex(Violation, "ended with"):
+                self.read(end, {"next": 1})
 
 
 class Coverage(unittest.TestCase):
