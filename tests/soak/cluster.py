@@ -16,6 +16,7 @@ from services import ARCHIVE
 NODES = 5
 # Small chunks reach the archive within seconds. The findings that are ignored concern only the machine.
 SETTINGS = ["--secure", "--chunk-bytes", "256KiB", "--poll-time", "0s", "--health-ignore", "slow-fsync,disk-low"]
+# This is the smallest cache of the archive, which the load fills in the first quarter of an hour.
 ARCHIVE_SETTINGS = ["--archive", f"s3://{ARCHIVE}", "--archive-local-bytes", "512KiB", "--archive-cache-bytes", "16MiB"]
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from control import Violation
+from control import Violation, say
 from processes import Process, open_files
 
 #: A process is judged if it has run for this long, in seconds. Before that, its caches and its allocator still fill.
@@ -36,6 +36,7 @@ def judge(name: str, samples: list[Sample]) -> str | None:
         return None
     second = [it for it in samples if life / 4 <= it.seconds - began < life / 2]
     last = [it for it in samples if it.seconds - began >= life * 3 / 4]
+    second, last = _working(second), _working(last)
     allowed = {"memory_mib": MEMORY_MIB + MEMORY_SHARE * median(it.memory_mib for it in second)}
     levels = []
     for field, growth_max in (allowed | {"threads": THREADS, "sockets": SOCKETS}).items():
@@ -46,6 +47,11 @@ def judge(name: str, samples: list[Sample]) -> str | None:
     if (files := max(it.files for it in samples)) > FILES_MAX:
         raise Violation(f"{name} leaks: it had {files} files open")
     return f"{name} in {life / 60:.0f} minutes: {', '.join(levels)}, at most {files} files"
+
+
+def _working(samples: list[Sample]) -> list[Sample]:
+    """Leaves out the pauses between backups, which have one thread. They shrink as the log grows, which is no leak."""
+    return [it for it in samples if it.threads > 1] or samples
 
 
 class Resources:
@@ -62,6 +68,19 @@ class Resources:
                     sample = self._measure(process.pid)
                     self.samples[process].append(sample)
                     print(process.name, process.pid, *sample, sep=",", file=file)
+
+    def report(self) -> tuple[list[Process], list[str]]:
+        """Prints the levels of the processes that have run long enough. Returns those that are level, and the leaks."""
+        level, leaks = [], []
+        for process, samples in self.samples.items():
+            try:
+                if text := judge(process.name, samples):
+                    say(text)
+                    level.append(process)
+            except Violation as leak:
+                say(str(leak))
+                leaks.append(str(leak))
+        return level, leaks
 
     def _measure(self, pid: int) -> Sample:
         status = dict(re.findall(r"(?m)^(\w+):\s+(\d+)", Path(f"/proc/{pid}/status").read_text()))

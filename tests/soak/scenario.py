@@ -14,7 +14,7 @@ from faults import Faults
 from model import Model
 from processes import Processes
 from programs import BACKUP, BRIDGES, WORKERS, Programs
-from resources import JUDGED_AFTER, Resources, judge
+from resources import JUDGED_AFTER, Resources
 from services import start_minio, start_rabbitmq
 from tally import Tally
 from timers import Timers
@@ -78,8 +78,13 @@ class Scenario:
         say("stop the load")
         for loop in self._load:
             loop.finish()
+        # One run shows both results, even if one of them is a failure.
+        level, leaks = self._resources.report()
         self._check(Ending(self._processes, self._cluster, programs, self._model, timers), programs)
-        self._judge_resources(faults)
+        require(not leaks, "\n".join(leaks))
+        if faults.survivor.process not in level:
+            minutes = JUDGED_AFTER // 60
+            self.unproven.append(f"that memory, threads and open files level off: no node ran for {minutes} minutes")
         self._tally.require([*REQUIRED, *(f"fault: {kind}" for kind in faults.kinds)])
 
     def _start(self) -> Programs:
@@ -197,11 +202,3 @@ class Scenario:
         for name in BRIDGES:
             programs.stop(name)
         ending.check_logs()
-
-    def _judge_resources(self, faults: Faults) -> None:
-        levels = {process: judge(process.name, samples) for process, samples in self._resources.samples.items()}
-        for text in filter(None, levels.values()):
-            say(text)
-        if levels[faults.survivor.process] is None:
-            minutes = JUDGED_AFTER // 60
-            self.unproven.append(f"that memory, threads and open files level off: no node ran for {minutes} minutes")

@@ -16,7 +16,7 @@ from canaries import check_erased
 from control import Violation
 from ledger import Entry
 from projection import ADD, INSERT, TABLES, check_projection
-from resources import JUDGED_AFTER, Sample, judge
+from resources import JUDGED_AFTER, Resources, Sample, judge
 from tally import Tally
 
 Row = tuple[int, str, str, int]
@@ -57,7 +57,7 @@ class Projection(unittest.TestCase):
             self.check(*self.ROWS, then="UPDATE balances SET cents = 0 WHERE account = 'y'")
 
 
-class Resources(unittest.TestCase):
+class Levels(unittest.TestCase):
     def judge(self, field: str, growth: Callable[[int], int], seconds: int = 3600) -> str | None:
         level = {"memory_mib": 100, "threads": 20, "sockets": 40, "files": 10}
         rows = ({**level, field: level[field] + growth(second)} for second in range(0, seconds, 2))
@@ -72,6 +72,26 @@ class Resources(unittest.TestCase):
         for field, each_hour in [("memory_mib", 64), ("threads", 12), ("sockets", 30), ("files", 160)]:
             with self.subTest(field), self.assertRaisesRegex(Violation, f"leaks.*{field}"):
                 self.judge(field, lambda second, rate=each_hour: second * rate // 3600)  # type: ignore[misc]
+
+    def test_backups_that_take_longer_are_no_leak_but_one_in_them_is(self) -> None:
+        def samples(leaked_each_hour: int) -> list[Sample]:
+            def sample(second: int) -> Sample:
+                is_running, leaked = second % 45 < 5 + second / 100, second * leaked_each_hour // 3600
+                return Sample(second, 20, 1 + 5 * is_running, 15 * is_running + leaked, 3)
+
+            return [sample(second) for second in range(0, 3600, 2)]
+
+        self.assertIsNotNone(judge("backup", samples(0)))
+        with self.assertRaisesRegex(Violation, "leaks: sockets"):
+            judge("backup", samples(30))
+
+    def test_a_leak_does_not_hide_the_other_processes(self) -> None:
+        resources, leaking, level = Resources(Path(os.devnull)), Mock(), Mock()
+        for process, each_minute in [(leaking, 1.8), (level, 0)]:
+            resources.samples[process] = [Sample(60 * at, 100 + each_minute * at, 20, 40, 10) for at in range(55)]
+        with patch("resources.say") as say:
+            found, leaks = resources.report()
+        self.assertEqual((found, len(leaks), say.call_count), ([level], 1, 2))
 
     def test_a_short_life_is_not_judged(self) -> None:
         self.assertIsNone(self.judge("threads", lambda second: 0, JUDGED_AFTER))
