@@ -55,7 +55,9 @@ def sleep(seconds: float) -> None:
         raise Aborted
 
 
-def wait(what: str, condition: Callable[[], T | None], detail: Callable[[], object] = str, timeout: float = TIMEOUT) -> T:
+def wait(
+    what: str, condition: Callable[[], T | None], detail: Callable[[], object] = str, timeout: float = TIMEOUT
+) -> T:
     """Returns the first true result of `condition`. `detail` explains a timeout."""
     began = time.monotonic()
     while not (result := condition()):

@@ -30,7 +30,8 @@ REQUIRED = [
     *("timers fired", "timers cancelled in time", "timers replaced in time", "checks of a pending timer"),
     *("events projected", "events emitted", "events bridged", "handlers failed as planned"),
     *("nodes restarted with the new binary", "nodes that rely on the archive", "nodes compared with the model"),
-    *("reads of the whole log", "scheduled backups", "backups restored and compared", "removed nodes that exited with 0"),
+    *("reads of the whole log", "scheduled backups", "backups restored and compared"),
+    "removed nodes that exited with 0",
 ]
 
 
