@@ -1,17 +1,22 @@
-"""The checks of the projection, the resources, the erased bytes and the tally each catch their fault."""
+"""The checks of the projection, the resources, the erased bytes, reads and the tally each catch their fault."""
 
+import json
+import os
 import sqlite3
 import tempfile
 import unittest
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
+from typing import Any
+from unittest.mock import Mock, patch
 
+from api import Api
 from canaries import check_erased
 from control import Violation
 from ledger import Entry
 from projection import ADD, INSERT, TABLES, check_projection
-from resources import JUDGED_AFTER, Sample, judge
+from resources import JUDGED_AFTER, Resources, Sample, judge
 from tally import Tally
 
 Row = tuple[int, str, str, int]
@@ -52,7 +57,7 @@ class Projection(unittest.TestCase):
             self.check(*self.ROWS, then="UPDATE balances SET cents = 0 WHERE account = 'y'")
 
 
-class Resources(unittest.TestCase):
+class Levels(unittest.TestCase):
     def judge(self, field: str, growth: Callable[[int], int], seconds: int = 3600) -> str | None:
         level = {"memory_mib": 100, "threads": 20, "sockets": 40, "files": 10}
         rows = ({**level, field: level[field] + growth(second)} for second in range(0, seconds, 2))
@@ -67,6 +72,26 @@ class Resources(unittest.TestCase):
         for field, each_hour in [("memory_mib", 64), ("threads", 12), ("sockets", 30), ("files", 160)]:
             with self.subTest(field), self.assertRaisesRegex(Violation, f"leaks.*{field}"):
                 self.judge(field, lambda second, rate=each_hour: second * rate // 3600)  # type: ignore[misc]
+
+    def test_backups_that_take_longer_are_no_leak_but_one_in_them_is(self) -> None:
+        def samples(leaked_each_hour: int) -> list[Sample]:
+            def sample(second: int) -> Sample:
+                is_running, leaked = second % 45 < 5 + second / 100, second * leaked_each_hour // 3600
+                return Sample(second, 20, 1 + 5 * is_running, 15 * is_running + leaked, 3)
+
+            return [sample(second) for second in range(0, 3600, 2)]
+
+        self.assertIsNotNone(judge("backup", samples(0)))
+        with self.assertRaisesRegex(Violation, "leaks: sockets"):
+            judge("backup", samples(30))
+
+    def test_a_leak_does_not_hide_the_other_processes(self) -> None:
+        resources, leaking, level = Resources(Path(os.devnull)), Mock(), Mock()
+        for process, each_minute in [(leaking, 1.8), (level, 0)]:
+            resources.samples[process] = [Sample(60 * at, 100 + each_minute * at, 20, 40, 10) for at in range(55)]
+        with patch("resources.say") as say:
+            found, leaks = resources.report()
+        self.assertEqual((found, len(leaks), say.call_count), ([level], 1, 2))
 
     def test_a_short_life_is_not_judged(self) -> None:
         self.assertIsNone(self.judge("threads", lambda second: 0, JUDGED_AFTER))
@@ -91,6 +116,32 @@ class Canaries(unittest.TestCase):
     def test_a_search_that_finds_nothing(self) -> None:
         with self.assertRaisesRegex(Violation, "only 0 of 1"):
             self.search("compressed")
+
+    def test_a_folder_that_vanishes_during_the_search(self) -> None:
+        def scandir(path: str, original: Callable[[str], Any] = os.scandir) -> Any:
+            if Path(path).name == "replaced":
+                os.rmdir(path)
+            return original(path)
+
+        with tempfile.TemporaryDirectory() as folder:
+            Path(folder, "replaced").mkdir()
+            Path(folder, "kept").write_text(self.KEPT)
+            with patch("os.scandir", scandir):
+                check_erased([Path(folder)], {self.ERASED}, {self.KEPT})
+
+
+class Reads(unittest.TestCase):
+    def read(self, *ends: object) -> list[Any]:
+        answers = [f'{{"attempt": {nth}}}\n{json.dumps(end)}\n' for nth, end in enumerate(ends)]
+        return Api.read(Mock(_request=Mock(side_effect=answers)), "default", 0).events
+
+    def test_a_read_that_ends_in_an_outage_is_repeated(self) -> None:
+        self.assertEqual(self.read({"code": "EV0411", "class": "overloaded"}, {"next": 1}), [{"attempt": 1}])
+
+    def test_any_other_end(self) -> None:
+        for end in ({"class": "refused"}, {"position": 1}):
+            with self.subTest(end), self.assertRaisesRegex(Violation, "ended with"):
+                self.read(end, {"next": 1})
 
 
 class Coverage(unittest.TestCase):
