@@ -18,8 +18,8 @@ from typing import Any
 from report import Line
 
 HERE = Path(__file__).parent
-TOOLS = Path(os.environ["COMPARE_TOOLS"]).resolve()
-EVENER = Path(os.environ["COMPARE_EVENER"]).resolve()
+TOOLS = Path(os.environ.get("COMPARE_TOOLS") or HERE / "../../target/compare").resolve()
+EVENER = Path(os.environ.get("COMPARE_EVENER") or HERE / "../../target/dist/evener").resolve()
 HOST = "127.0.0.1"
 PAYLOAD = "x" * 200
 TIMEOUT = 300

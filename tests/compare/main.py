@@ -1,9 +1,11 @@
 """Runs the comparisons that the command line selects, and reports them."""
 
 import argparse
+import json
 import signal
 import sys
 import time
+from dataclasses import asdict
 from pathlib import Path
 
 import axon
@@ -33,6 +35,7 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=3, help="rounds of each measurement [default: 3]")
     parser.add_argument("--seconds", type=float, default=2, help="length of one measurement [default: 2]")
     parser.add_argument("--chart", type=Path, default="target/compare.svg", help="[default: %(default)s]")
+    parser.add_argument("--json", action="store_true", help="print the values of all rounds, and no table or chart")
     options = parser.parse_args()
     if unknown := set(options.peers) - set(PEERS):
         parser.error(f"unknown peer {min(unknown)}; choose from {', '.join(PEERS)}")
@@ -56,8 +59,12 @@ def main() -> int:
         print(f"{peer} took {time.monotonic() - begun:.0f} s", file=sys.stderr)
     groups = [(line.peer, line.their_durability) for line in lines]
     lines.sort(key=lambda line: groups.index((line.peer, line.their_durability)))
+    if options.json:
+        print(json.dumps([asdict(line) for line in lines], indent=2))
+        return 1 if failed else 0
     print(f"{run(EVENER, '--version').strip()}: medians of {options.rounds} rounds of {options.seconds:g} s.\n")
     print(report.table(lines))
+    print("\nA ratio above 1 means that Evener is ahead: a higher rate, or a shorter time.")
     options.chart.write_text(report.chart(lines), encoding="utf-8")
     if failed:
         print(f"\nIncomplete: {', '.join(failed)} failed.")

@@ -39,7 +39,7 @@ def table(lines: list[Line]) -> str:
             f"| {line.peer} | {line.name} | {figure(median(line.ours))} | {line.our_durability} "
             f"| {figure(median(line.theirs))} | {line.their_durability} | {middle} | {low} to {high} |"
         )
-    return "\n".join([*rows, "", "A ratio above 1 means that Evener is ahead: a higher rate, or a shorter time."])
+    return "\n".join(rows)
 
 
 def chart(lines: list[Line]) -> str:

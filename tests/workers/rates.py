@@ -1,4 +1,4 @@
-"""Measures the rate at which workers project events into PostgreSQL, in interleaved runs beside the Rust worker."""
+"""Measures the rate at which workers project events into PostgreSQL, in interleaved runs."""
 
 import argparse
 import json
@@ -25,7 +25,7 @@ APPEND_EVENTS = 2000
 
 def main():
     options = parse_options()
-    commands = {"rust": options.rust, **dict(options.worker)}
+    commands = ({"rust": options.rust} if options.rust else {}) | dict(options.worker)
     rates = {(name, mode): [] for mode in MODES for name in commands}
     with tempfile.TemporaryDirectory() as folder, closing(Cluster(options.evener, Path(folder), [])) as cluster:
         cluster.start()
@@ -35,7 +35,10 @@ def main():
                 rate = measure(options, cluster, Path(folder), events, commands[name], MODES[mode])
                 rates[name, mode].append(rate)
                 print(f"run {run + 1}, {name}, {mode}: {rate:,.0f} events/s", file=sys.stderr)
-    print_table(commands, rates)
+    if options.json:
+        print(json.dumps([{"worker": name, **{mode: rates[name, mode] for mode in MODES}} for name in commands]))
+    else:
+        print_table(commands, rates)
 
 
 def parse_options():
@@ -47,13 +50,17 @@ def parse_options():
     add = parser.add_argument
     add("--evener", required=True, metavar="BINARY", help="Run the nodes with this program")
     add("--postgres", required=True, metavar="URL", help="Create temporary databases on this PostgreSQL server")
-    add("--rust", required=True, metavar="COMMAND", type=shlex.split, help="Compare with this worker program")
+    add("--rust", metavar="COMMAND", type=shlex.split, help="Compare with this worker program")
     add("--worker", action="append", default=[], metavar="NAME=COMMAND", type=named_command, help="Measure this one")
     add("--events", type=int, default=400_000, metavar="N", help="Append this many events first")
     add("--seconds", type=float, default=5, metavar="S", help="End a run after this time, or before the last events")
     add("--runs", type=int, default=3, metavar="N", help="Take the median of this many runs")
     add("--segments", type=int, default=6, metavar="N", help="Give the processor this many segments")
-    return parser.parse_args()
+    add("--json", action="store_true", help="Print the rates of all runs as JSON")
+    options = parser.parse_args()
+    if not (options.rust or options.worker):
+        parser.error("pass --rust or --worker")
+    return options
 
 
 def append_backlog(cluster, count):
@@ -114,14 +121,16 @@ def check_prefixes(events, rows):
 
 
 def print_table(names, rates):
+    """Prints each rate with its ratio to that of the first worker."""
+    first = next(iter(names))
     print("| Worker | " + " | ".join(f"{mode.capitalize()}, events/s (range) | Ratio" for mode in MODES) + " |")
     print("|---|" + "--:|--:|" * len(MODES))
     for name in names:
         cells = [name]
         for mode in MODES:
             runs = rates[name, mode]
-            median, of_rust = statistics.median(runs), statistics.median(rates["rust", mode])
-            cells += [f"{median:,.0f} ({min(runs):,.0f} to {max(runs):,.0f})", f"{median / of_rust:.2f}"]
+            median, of_first = statistics.median(runs), statistics.median(rates[first, mode])
+            cells += [f"{median:,.0f} ({min(runs):,.0f} to {max(runs):,.0f})", f"{median / of_first:.2f}"]
         print(f"| {' | '.join(cells)} |")
 
 
