@@ -1,0 +1,34 @@
+"""Blocks are replaced one at a time, and the headline and the chart follow from them."""
+
+import unittest
+
+import page
+from programs import TOP
+from sections import SECTIONS
+
+TEXT = "a\n<!-- figures: one -->\nold\n<!-- end -->\nb\n<!-- figures: one-more -->\nother\n<!-- end -->\n"
+TABLE = "| Nodes | Writers | Rate |\n|---|--:|--:|\n| 3 | 1 | 10 |\n| 3 | 16 | 1,600 |"
+
+
+class Blocks(unittest.TestCase):
+    def test_only_the_named_block_changes(self) -> None:
+        once = page.with_block(TEXT, "one", r"new \1")
+        self.assertEqual(once, TEXT.replace("old", "\nnew \\1\n"))
+        self.assertEqual(page.with_block(once, "one", r"new \1"), once)
+
+    def test_a_missing_repeated_or_unfinished_block_is_refused(self) -> None:
+        for text in ("", TEXT + TEXT, TEXT.replace("<!-- end -->", "", 1)):
+            self.assertRaises(LookupError, page.with_block, text, "one", "new")
+
+    def test_a_cell_is_found_only_in_a_unique_row(self) -> None:
+        text = page.with_block(TEXT, "one", TABLE)
+        self.assertEqual(page.cell(text, "one", "Rate", {0: "3", 1: "16"}), "1,600")
+        for row in ({0: "3"}, {0: "5"}):
+            self.assertRaises(LookupError, page.cell, text, "one", "Rate", row)
+
+    def test_the_manual_has_a_block_for_each_section(self) -> None:
+        text = (TOP / "docs/performance.md").read_text(encoding="utf-8")
+        for name in SECTIONS:
+            page.span(text, name)
+        self.assertEqual(text.count("<!-- figures:"), len(SECTIONS))
+        page.span((TOP / "README.md").read_text(encoding="utf-8"), "headline")
