@@ -86,6 +86,12 @@ impl Database {
         Self { server, pool, events: Node::on(store.clone()), store }
     }
 
+    /// Starts one whose leases outlast a stall of the machine. A program that loses its lease repeats events.
+    async fn with_long_lease() -> Self {
+        let database = Self::start().await;
+        Self { store: database.store.clone().lease(Duration::from_secs(15)), ..database }
+    }
+
     /// Appends the `nth` event of each of these keys.
     async fn append(&self, keys: std::ops::Range<u32>, nth: u32) {
         self.events.append(format!("s{nth}"), keys.map(|key| Counted { key, nth })).await.unwrap();
@@ -123,7 +129,7 @@ async fn caught_up(processor: &RunningProcessor) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn programs_share_the_segments_evenly_and_hand_them_over_without_repeating_an_event() {
-    let database = Database::start().await;
+    let database = Database::with_long_lease().await;
     let seen = Seen::default();
     let run = async |program| {
         let counter = Processor::new("counter").on(see).segments(8).with_state(seen.of(program));
@@ -198,7 +204,7 @@ async fn fail_at_seven(event: Counted, Attempt(attempt): Attempt, State(state): 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn a_failing_sequence_is_set_aside_and_retried_while_the_others_continue() {
-    let database = Database::start().await;
+    let database = Database::with_long_lease().await;
     let state = Fragile::default();
     let fragile = Processor::new("fragile").on(fail_at_seven).segments(2).retry(20.millis(), 40.millis(), 4);
     let running = database.store.run(fragile.with_state(state.clone())).await.unwrap();
@@ -395,7 +401,7 @@ async fn count_replays(event: Counted, Replaying(replaying): Replaying, State(se
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn a_reset_replays_events_after_its_hook_and_a_pause_stops_all_programs() {
-    let database = Database::start().await;
+    let database = Database::with_long_lease().await;
     let seen = Seen::default();
     let replays = Processor::new("replays").on(count_replays).before_replay(clear).segments(2);
     let running = database.store.run(replays.with_state(seen.clone())).await.unwrap();
@@ -432,7 +438,7 @@ async fn store_batch(batch: Batch<Counted>, State(batches): State<Batches>) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn batches_and_starts_at_the_head_work_as_on_a_node() {
-    let database = Database::start().await;
+    let database = Database::with_long_lease().await;
     database.append(0..100, 0).await;
     let batches = Batches::default();
     let all = Processor::new("all").on_batch(store_batch).segments(1).with_state(batches.clone());
@@ -512,7 +518,7 @@ async fn pause_at_a_retry(event: Counted, Attempt(attempt): Attempt, State(state
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn a_paused_processor_begins_no_further_event_that_was_set_aside() {
-    let database = Database::start().await;
+    let database = Database::with_long_lease().await;
     let state = Pausing::default();
     let pausing = Processor::new("pausing").on(pause_at_a_retry).retry(500.millis(), 500.millis(), 9);
     let running = database.store.run(pausing.with_state(state.clone())).await.unwrap();
