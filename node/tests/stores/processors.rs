@@ -521,11 +521,11 @@ async fn a_paused_processor_begins_no_further_event_that_was_set_aside() {
     let database = Database::with_long_lease().await;
     let state = Pausing::default();
     let pausing = Processor::new("pausing").on(pause_at_a_retry).retry(500.millis(), 500.millis(), 9);
-    let running = database.store.run(pausing.with_state(state.clone())).await.unwrap();
-    let running = state.processor.get_or_init(|| running);
     for nth in 0..3 {
         database.append(7..8, nth).await;
     }
+    let running = database.store.run(pausing.with_state(state.clone())).await.unwrap();
+    let running = state.processor.get_or_init(|| running);
     caught_up(running).await;
     let mut looks = tokio::time::interval(Duration::from_millis(20));
     timeout(LONG, async {
