@@ -31,6 +31,10 @@ async fn receiver() -> (SocketAddr, mpsc::UnboundedReceiver<(HeaderMap, Bytes)>)
     async fn record(State(requests): State<Requests>, headers: HeaderMap, body: Bytes) {
         requests.send((headers, body)).unwrap();
     }
+    async fn hangs(requests: State<Requests>, headers: HeaderMap, body: Bytes) {
+        record(requests, headers, body).await;
+        std::future::pending::<()>().await;
+    }
     async fn endless() -> Response {
         let parts = futures::stream::repeat_with(|| Ok::<_, std::io::Error>(Bytes::from_static(&[b' '; 1_024])));
         (StatusCode::INTERNAL_SERVER_ERROR, Body::from_stream(parts)).into_response()
@@ -57,7 +61,7 @@ async fn receiver() -> (SocketAddr, mpsc::UnboundedReceiver<(HeaderMap, Bytes)>)
         )
         .route("/endless", post(endless))
         .route("/broken", post(broken))
-        .route("/hangs", post(async || std::future::pending::<()>().await))
+        .route("/hangs", post(hangs))
         .with_state(requests);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -190,8 +194,12 @@ async fn a_response_is_read_within_bounds_and_not_followed() {
     assert_eq!(cause("/endless").await, "it answered 500 Internal Server Error");
     assert_eq!(verdict(&format!("http://{address}/broken")).await, Verdict::Handled);
     assert_eq!(verdict(&format!("http://{address}/skip")).await, Verdict::Skip { cause: "no".into() });
-    let hangs = runner(&format!("http://{address}/hangs"), Duration::from_millis(50)).run(delivery()).await;
-    assert!(matches!(&hangs, Verdict::Retry { cause, .. } if cause.contains("within 50ms, its deadline")), "{hangs:?}");
+    let hangs = tokio::spawn(runner(&format!("http://{address}/hangs"), Duration::from_secs(30)).run(delivery()));
+    received.recv().await.unwrap();
+    // The receiver has the request. From here on the paused clock advances whenever all tasks are idle.
+    tokio::time::pause();
+    let hangs = hangs.await.unwrap();
+    assert!(matches!(&hangs, Verdict::Retry { cause, .. } if cause.contains("within 30s, its deadline")), "{hangs:?}");
 }
 
 #[tokio::test]
