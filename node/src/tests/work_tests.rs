@@ -68,10 +68,9 @@ struct Proxy {
 impl Served {
     async fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let port = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
         let mut settings = Settings { data: folder.path().join("node"), bootstrap: true, ..Settings::default() };
         settings.listen = "127.0.0.1:0".parse().unwrap();
-        settings.peer_listen = port().parse().unwrap();
+        settings.peer_listen = "127.0.0.1:0".parse().unwrap();
         Self { node: Node::with(settings).start().await.unwrap(), folder }
     }
 
