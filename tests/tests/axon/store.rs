@@ -27,7 +27,7 @@ use evener_tests::test_cluster::TestCluster;
 use futures::{StreamExt, TryStreamExt, stream};
 
 pub(crate) use self::{dcb::tagged, format::samples};
-use crate::{EVENER, bus::clients::until};
+use crate::EVENER;
 
 /// A cluster whose nodes serve Axon's protocol.
 pub(crate) struct Nodes {
@@ -36,16 +36,17 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
+    /// Starts nodes, of which `n1` is the host.
     pub(crate) async fn start(count: usize, args: &[&str]) -> Self {
         let (mut cluster, mut ports) = (TestCluster::new(EVENER), BTreeMap::new());
         for name in (1..=count).map(|n| format!("n{n}")) {
             let port = ReservedPort::new().unwrap();
             cluster.add_node(&name, &[args, &["--axon-listen", &port.address()]].concat()).await;
             ports.insert(name, port);
+            // A node that joins earlier would become the host. Besides, a node forgets the reports that reach it before
+            // it is the host, and unlike applications, tests report only once.
+            cluster.wait_logged("n1", "host=Here").await;
         }
-        // A node forgets the reports that reach it before it is the host. Unlike applications, tests report only once.
-        let is_host = |name: &String| std::fs::read_to_string(cluster.log(name)).unwrap().contains("host=Here");
-        until(async || ports.keys().any(is_host)).await;
         Self { cluster, ports }
     }
 
