@@ -29,6 +29,9 @@ use futures::{StreamExt, TryStreamExt, stream};
 pub(crate) use self::{dcb::tagged, format::samples};
 use crate::EVENER;
 
+/// With the default lease, a stall of 1.25 s ends the sessions in a cluster of three, and the host and segments move.
+pub(crate) const LONG_LEASE: [&str; 2] = ["--lease", "20s"];
+
 /// A cluster whose nodes serve Axon's protocol.
 pub(crate) struct Nodes {
     pub cluster: TestCluster,

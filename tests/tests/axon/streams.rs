@@ -20,7 +20,10 @@ use evener_axon::{
 };
 use futures::TryStreamExt;
 
-use crate::{bus::clients::*, store::event};
+use crate::{
+    bus::clients::*,
+    store::{LONG_LEASE, event},
+};
 
 const ID: &str = "my stream";
 const NAME: &str = "axon-stream:my%20stream";
@@ -126,7 +129,7 @@ async fn listed(channel: &Channel) -> Vec<StreamStatus> {
 
 #[tokio::test]
 async fn p5_instances_share_the_segments_and_take_over_what_is_not_acknowledged() {
-    let nodes = Nodes::start(3, &[]).await;
+    let nodes = Nodes::start(3, &LONG_LEASE).await;
     let (channel, store) = (nodes.channel(1), nodes.client("n1", ""));
     let per_aggregate = || properties(4, &["SequentialPerAggregatePolicy"]);
     let mut a = Consumer::open(&channel, "a", per_aggregate()).await;

@@ -6,6 +6,7 @@ use evener_axon::{
 };
 
 use super::clients::*;
+use crate::store::LONG_LEASE;
 
 /// Waits until these nodes direct clients to a host.
 async fn wait_for_host(nodes: &Nodes, asked: &[usize], host: usize) {
@@ -37,7 +38,7 @@ async fn assert_sent_away(mut control: Control) {
 
 #[tokio::test]
 async fn applications_move_only_when_their_host_stops_or_fails() {
-    let mut nodes = Nodes::start(3, &[]).await;
+    let mut nodes = Nodes::start(3, &LONG_LEASE).await;
     wait_for_host(&nodes, &[1, 2, 3], 1).await;
     assert_sent_away(Control::open(&nodes.channel(2), "a").await).await;
     assert_eq!(Commands::open(&nodes.channel(2), "a", 100, 1).await.err().unwrap().code(), Unavailable);

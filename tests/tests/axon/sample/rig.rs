@@ -5,7 +5,7 @@ use evener_tests::{postgres::Postgres, test_cluster::TestCluster};
 use sqlx::{Executor, PgPool};
 
 use super::bank::Bank;
-use crate::EVENER;
+use crate::{EVENER, store::LONG_LEASE};
 
 pub(super) struct Rig {
     pub(super) cluster: TestCluster,
@@ -40,11 +40,14 @@ impl Rig {
         let (mut cluster, ports) = (TestCluster::new(EVENER), [(); 3].map(|()| ReservedPort::new().unwrap()));
         let addresses = ports.each_ref().map(ReservedPort::address);
         for (name, address) in ["n1", "n2", "n3"].into_iter().zip(&addresses) {
+            let mut args = vec!["--axon-listen", address.as_str()];
+            args.extend(LONG_LEASE);
             if is_secure && name == "n1" {
-                cluster.add_node(name, &["--axon-listen", address, "--secure"]).await;
+                args.push("--secure");
+                cluster.add_node(name, &args).await;
                 cluster.log_in_at(name);
             } else {
-                cluster.add_node(name, &["--axon-listen", address]).await;
+                cluster.add_node(name, &args).await;
             }
         }
         let database = Database::start().await;
