@@ -50,9 +50,9 @@ async fn two_instances_stay_exact_through_operations_and_kills() {
     cluster.wait_for(BALANCES, "balanced", is_balanced).await;
     cluster.run_ok(&["processor", "split", BALANCES]).await;
     assert_eq!(rig.database.owners().await.len(), 17);
-    cluster.wait_for(BALANCES, "split", |now| now.segments.len() == 17 && is_balanced(now)).await;
+    let split = cluster.wait_for(BALANCES, "split", |now| now.segments.len() == 17 && is_balanced(now)).await;
 
-    let host = cluster.processor(BALANCES).await.definition["host"].as_str().unwrap().to_owned();
+    let host = split.definition["host"].as_str().unwrap().to_owned();
     until("a leader other than the host", async || cluster.leader().await != host).await;
     let leader = cluster.leader().await;
     reminders.schedule(&a).await;
