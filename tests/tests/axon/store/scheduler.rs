@@ -16,6 +16,7 @@ async fn a_scheduled_event_arrives_once_although_every_node_is_killed() {
         let request = ScheduleEventRequest { instant, event: Some(sent.clone()) };
         tokens.push(scheduler.schedule_event(request).await.unwrap().into_inner().token);
     }
+    let scheduled = jiff::Timestamp::now().as_millisecond();
     assert!(nodes.cluster.run_ok(&["timer", "list"]).await.contains(&format!("axon-{}", tokens[4])));
     for token in [tokens[4].clone(), "unknown".into()] {
         assert!(
@@ -31,6 +32,8 @@ async fn a_scheduled_event_arrives_once_although_every_node_is_killed() {
     until(async || nodes.cluster.run(&["timer", "list"]).await.stdout.starts_with(b"no timer is pending")).await;
     let events = nodes.client("n2", "").all().await;
     assert_eq!(events.len(), 4);
-    let expected = Event { timestamp: instant + 1_000, aggregate_type: String::new(), ..sent };
+    // An event that is scheduled after its due time has the time of its scheduling.
+    let timestamp = events[3].timestamp.clamp(instant + 1_000, scheduled.max(instant + 1_000));
+    let expected = Event { timestamp, aggregate_type: String::new(), ..sent };
     assert_eq!(events[3], expected);
 }
