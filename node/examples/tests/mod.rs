@@ -3,7 +3,6 @@
 use std::{
     env,
     io::{BufRead, BufReader},
-    net::TcpListener,
     process::{Command, Stdio},
 };
 
@@ -19,13 +18,12 @@ pub(crate) fn assert_prints(main: fn() -> Result, expected: &[&str]) -> Result {
         return main();
     }
     let folder = tempfile::tempdir()?;
-    let peer = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
     let mut child = Command::new(env::current_exe()?)
         .current_dir(&folder)
         .env_clear()
         .env("TMPDIR", folder.path())
         .envs([(CHILD, "1"), ("RUST_TEST_NOCAPTURE", "1")])
-        .envs([("EVENER_NODE__LISTEN", "127.0.0.1:0"), ("EVENER_NODE__PEER_LISTEN", &peer)])
+        .envs([("EVENER_NODE__LISTEN", "127.0.0.1:0"), ("EVENER_NODE__PEER_LISTEN", "127.0.0.1:0")])
         .stdout(Stdio::piped())
         .spawn()?;
     let mut lines = BufReader::new(child.stdout.take().expect("it is piped")).lines().map_while(|line| line.ok());
