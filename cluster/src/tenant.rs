@@ -15,6 +15,11 @@ pub fn work_for<F: Future>(tenant: Tenant, work: F) -> TaskLocalFuture<Tenant, F
     TENANT.scope(tenant, work)
 }
 
+/// Like [`work_for`], for work that does not wait.
+pub(crate) fn do_for<T>(tenant: Tenant, work: impl FnOnce() -> T) -> T {
+    TENANT.sync_scope(tenant, work)
+}
+
 /// Returns the tenant for which this task works.
 pub(crate) fn current() -> Tenant {
     TENANT.try_with(|tenant| *tenant).unwrap_or_default()

@@ -9,6 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use evener_core::{
+    fairness::Tenant,
     id::{FeatureLevel, NodeId},
     spacing::Spacing,
 };
@@ -40,7 +41,7 @@ use crate::{
     net::{message::HEAD_BYTES, transport::Clock},
     peers::member_links::{Links, RequestError},
     raft::{Consensus, Payload, WriteError},
-    resends,
+    resends, tenant,
 };
 
 /// The maximum bytes of commands sent to the leader at once. The leader splits them into several entries.
@@ -153,6 +154,8 @@ impl Proposer {
         let groups = proposal::decode(groups).ok_or_else(malformed)?;
         let enqueue = |group: Group| match append_refusal.as_ref().filter(|_| group.events > 0) {
             Some(why) => Err(Error::new(Class::Invalid, why.encode())),
+            // They must not count for this node, whose own commands would lose their place in the reserve.
+            None if group.events > 0 => tenant::do_for(Tenant::Anonymous, || self.enqueue(group, true)),
             None => self.enqueue(group, true),
         };
         let waiting: Vec<_> =
@@ -241,9 +244,10 @@ impl Proposer {
                 self.more.notified().await;
             }
             if let Some(due) = due.take().filter(|due| Instant::now() < *due && spacing.waits()) {
-                let before = self.queue.lock().added();
+                // Only a second append is a gain: processors report their progress beside a lone writer, too.
+                let before = self.queue.lock().appends().max(1);
                 sleep_until(due).await;
-                spacing.on_waited(self.queue.lock().added() != before);
+                spacing.on_waited(self.queue.lock().appends() > before);
             }
             // A leader without a majority sends no proposals: their outcome would stay unknown.
             let leader = self.leadership.borrow().deciding_leader();

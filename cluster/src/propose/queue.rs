@@ -17,7 +17,6 @@ pub(super) struct Queue {
     last: ContextId,
     /// Whether the node stops: nothing takes proposals from the queue any more.
     is_closed: bool,
-    added: u64,
 }
 
 /// Proposals that are sent together.
@@ -34,13 +33,12 @@ impl Queue {
     /// Returns the waiting proposals of a context, to add one; `None` if the queue is closed. A proposal that is
     /// dropped instead reports the end to its caller.
     pub(super) fn open(&mut self, context: ContextId) -> Option<&mut VecDeque<Proposal>> {
-        self.added += 1;
         (!self.is_closed).then(|| self.waiting.entry(context).or_default())
     }
 
-    /// Returns how many proposals were ever added.
-    pub(super) const fn added(&self) -> u64 {
-        self.added
+    /// Returns how many of the proposals have events.
+    pub(super) fn appends(&self) -> usize {
+        self.waiting.values().flatten().filter(|it| it.group.events > 0).count()
     }
 
     /// Drops all proposals, and every later one.

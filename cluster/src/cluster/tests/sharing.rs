@@ -57,6 +57,48 @@ async fn p10_a_tenant_that_fills_the_proposer_does_not_lock_out_another() {
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]
+async fn p10_forwarded_appends_do_not_lock_out_the_leader() {
+    let cluster = TestCluster::configured(205, 3, |config| config.proposer.commands_max = 32).await;
+    cluster.net.set_latency(Duration::from_millis(50), Duration::from_millis(50));
+    let leader = cluster.leader().unwrap();
+    let flood = (0..32).map(|id| work_for(Tenant::Token(1), cluster.append(leader % 3 + 1, id)));
+    let own = async {
+        cluster.until("the leader is full", |cluster| cluster.nodes[&leader].status().proposing >= 32).await;
+        cluster.append(leader, 32).await
+    };
+    let (flood, own) = tokio::join!(try_join_all(flood), own);
+    assert!(flood.is_ok() && own.is_ok(), "{flood:?}, {own:?}");
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn a_lone_writer_is_exempt_from_the_commit_delay_beside_other_commands() {
+    const DELAY: Duration = Duration::from_millis(100);
+    let cluster = TestCluster::configured(206, 1, |config| config.proposer.spacing = DELAY).await;
+    let others = async {
+        for nth in 1.. {
+            let (operation, change) = (Uuid::from_u128(nth), Change::CreateContext("other".into()));
+            let create = Command::Operate(Operate { operation, principal: None, reason: None, change });
+            cluster.nodes[&1].propose_all(&[create]).await.unwrap();
+            pass(DELAY * 3).await;
+        }
+    };
+    let writer = async {
+        let mut delayed = 0;
+        for id in 0..500 {
+            let begun = Instant::now();
+            cluster.append(1, id).await.unwrap();
+            delayed += u32::from(begun.elapsed() > DELAY / 2);
+        }
+        delayed
+    };
+    let delayed = tokio::select! {
+        () = others => unreachable!(),
+        delayed = writer => delayed,
+    };
+    assert!((1..=12).contains(&delayed), "{delayed} appends have waited");
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn reads_that_share_confirmations_see_every_append_that_was_acknowledged_before_them() {
     let cluster = TestCluster::bootstrapped(203, 3).await;
     let client = async |first: u128| {
