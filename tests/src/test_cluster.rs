@@ -520,7 +520,7 @@ pub fn handled_events(folder: &Path) -> Vec<Handled> {
 }
 
 /// The interval at which conditions are polled.
-pub const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// Waits one poll interval.
 pub async fn pause() {

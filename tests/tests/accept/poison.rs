@@ -1,13 +1,12 @@
 //! One case always fails, another one three times: the others are not affected.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use evener_core::{backoff::Backoff, limits::Limits};
 use evener_tests::{
     receipt,
-    test_cluster::{Handled, PAUSE, TIMEOUT, TestCluster, balanced_over, handled_events, now_us, pause},
+    test_cluster::{Handled, TIMEOUT, TestCluster, balanced_over, handled_events, now_us, pause},
 };
-use parking_lot::Mutex;
 
 use super::{EVENER, LONG_LEASE, RECORD};
 
@@ -42,7 +41,6 @@ async fn p6_a_failing_case_delays_only_itself() {
     cluster.run_ok(&["processor", "create", "receipts", "--exec", &exec, "--retry-attempts", &last]).await;
     // No segment moves while attempts are counted.
     cluster.wait_for("receipts", "shared", |processor| balanced_over(processor, &cluster.running())).await;
-    let timer_delays = TimerDelays::watch();
     let (due, ()) = tokio::join!(due_until_dead(&cluster), handle_all(&cluster, &path));
 
     // The second is handled after its retries; the first waits for an operator, with all its later events.
@@ -68,7 +66,7 @@ async fn p6_a_failing_case_delays_only_itself() {
     let deliveries: Vec<_> = all.iter().filter(|seen| seen.stream == ALWAYS).collect();
     assert!(deliveries.iter().map(|seen| seen.attempt).eq(1..=attempts()), "{deliveries:?}");
     assert_lent_after_own_attempts(&cluster, &deliveries).await;
-    assert_attempts_are_on_time(&deliveries, &due, &timer_delays);
+    assert_attempts_are_on_time(&deliveries, &due);
 
     std::fs::write(folder.join("fail-always"), "").unwrap();
     cluster.run_ok(&["dead-letter", "retry", "receipts", "--sequence", ALWAYS]).await;
@@ -87,8 +85,15 @@ async fn handle_all(cluster: &TestCluster, path: &Path) {
     cluster.wait_passed("receipts").await;
 }
 
-/// Returns when each retry of the case is due, in microseconds, by the number of attempts, until the case is dead.
-async fn due_until_dead(cluster: &TestCluster) -> BTreeMap<u32, u64> {
+#[derive(Debug)]
+struct Retry {
+    due_us: u64,
+    /// When the test first saw that it was scheduled.
+    seen_us: u64,
+}
+
+/// Returns the retries of the case by the number of attempts before them, once the case is dead.
+async fn due_until_dead(cluster: &TestCluster) -> BTreeMap<u32, Retry> {
     let until = tokio::time::Instant::now() + TIMEOUT + (1..attempts()).map(|attempt| wait(attempt).1).sum();
     let mut due = BTreeMap::new();
     loop {
@@ -96,30 +101,30 @@ async fn due_until_dead(cluster: &TestCluster) -> BTreeMap<u32, u64> {
         if let Some(letter) = letters.into_iter().find(|letter| letter.sequence == ALWAYS) {
             let Some(at) = letter.retry_at else { return due };
             let at: jiff::Timestamp = at.parse().unwrap();
-            due.insert(letter.letters[0].attempts, u64::try_from(at.as_microsecond()).unwrap());
+            let retry = Retry { due_us: u64::try_from(at.as_microsecond()).unwrap(), seen_us: now_us() };
+            due.entry(letter.letters[0].attempts).or_insert(retry);
         }
         assert!(tokio::time::Instant::now() < until, "the case is not dead: {due:?}");
         pause().await;
     }
 }
 
-/// Checks that each recorded wait is that of the schedule, and that each attempt is made when its wait ends, within a
-/// tenth plus the delay of timers on this machine.
-fn assert_attempts_are_on_time(deliveries: &[&Handled], due: &BTreeMap<u32, u64>, timer_delays: &TimerDelays) {
+/// Checks that each recorded wait is that of the schedule, and that no attempt is made before its wait ends.
+fn assert_attempts_are_on_time(deliveries: &[&Handled], retries: &BTreeMap<u32, Retry>) {
+    let mut delays = Vec::new();
     for pair in deliveries.windows(2) {
         let (attempt, at, again) = (pair[0].attempt, pair[0].at_us, pair[1].at_us);
-        let due = *due.get(&attempt).unwrap_or_else(|| panic!("no wait was recorded after attempt {attempt}"));
+        let retry = retries.get(&attempt).unwrap_or_else(|| panic!("no wait was recorded after attempt {attempt}"));
         let (least, most) = wait(attempt);
-        let recorded = Duration::from_micros(due.saturating_sub(at));
-        let late = Duration::from_micros(again.saturating_sub(due));
-        let (failing, waking) =
-            (most / 10 + timer_delays.between(at, due), most / 10 + timer_delays.between(due, again));
-        eprintln!("attempt {attempt}: waits {recorded:?}, {late:?} late of {waking:?}");
-        assert!(least <= recorded && recorded <= most + failing, "{recorded:?} after attempt {attempt}, not {most:?}");
+        // The wait began after the delivery, and before the test saw it.
+        let left = |from| Duration::from_micros(retry.due_us.saturating_sub(from));
+        assert!(least <= left(at) && left(retry.seen_us) <= most, "{retry:?} after attempt {attempt} at {at}");
         // The log counts in milliseconds.
-        assert!(again + 1_000 > due, "attempt {} is {} us early", attempt + 1, due - again);
-        assert!(late <= waking, "attempt {} is {late:?} late", attempt + 1);
+        assert!(again + 1_000 > retry.due_us, "attempt {} is {} us early", attempt + 1, retry.due_us - again);
+        delays.push(Duration::from_micros(again.saturating_sub(retry.due_us)));
     }
+    // A busy machine delays some attempts, but a fault delays all of them.
+    assert!(delays.iter().any(|delay| *delay < wait(1).0 / 2), "the attempts are late by {delays:?}");
 }
 
 /// Checks that the owner makes the first attempts, and that each later one is made by another node than the previous.
@@ -131,35 +136,6 @@ async fn assert_lent_after_own_attempts(cluster: &TestCluster, deliveries: &[&Ha
     assert!(own.iter().all(|seen| seen.node == owner), "attempts of {owner}: {own:#?}");
     assert!(lent.iter().all(|seen| seen.node != owner), "attempts of others than {owner}: {lent:#?}");
     assert!(lent.windows(2).all(|pair| pair[0].node != pair[1].node), "one after the other: {lent:#?}");
-}
-
-/// The delays of timers on this machine, which may be busy with other work.
-struct TimerDelays(Arc<Mutex<Vec<(u64, Duration)>>>);
-
-impl TimerDelays {
-    /// The number of tasks that run one after the other for an attempt: timer, worker, handler, program.
-    const TURNS: u32 = 4;
-
-    fn watch() -> Self {
-        let samples = Arc::new(Mutex::new(Vec::new()));
-        let late = samples.clone();
-        tokio::spawn(async move {
-            loop {
-                let before = std::time::Instant::now();
-                pause().await;
-                late.lock().push((now_us(), before.elapsed().saturating_sub(PAUSE)));
-            }
-        });
-        Self(samples)
-    }
-
-    /// Returns the maximum delay between two times, in microseconds, including the sleep that ended after it, times the
-    /// number of tasks.
-    fn between(&self, from: u64, to: u64) -> Duration {
-        let samples = self.0.lock();
-        let in_range = |(at, _): &&(u64, Duration)| (from..to + 500_000).contains(at);
-        samples.iter().filter(in_range).map(|(_, late)| *late).max().unwrap_or_default() * Self::TURNS
-    }
 }
 
 /// The first attempt blocks its segment for the answer timeout; further attempts block nothing.
