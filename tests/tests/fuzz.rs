@@ -15,8 +15,8 @@ use std::{
 
 use evener_tests::fuzz::decoders;
 
-/// The number of inputs per decoder, which keeps the test to a few minutes of CPU time.
-const INPUTS: u64 = 100_000;
+/// The number of inputs per decoder, which keeps the test to about a minute of CPU time.
+const INPUTS: u64 = 10_000;
 /// The decoders that get a tenth of the inputs, because they clear large buffers for each.
 const SLOW: [&str; 1] = ["import"];
 

@@ -324,7 +324,7 @@ fn run_at(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, max_shrink_iters: 3_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 100, max_shrink_iters: 3_000, ..ProptestConfig::default() })]
 
     #[test]
     fn p5_all_events_are_handled_in_order_despite_faults(

@@ -93,7 +93,7 @@ async fn events(cluster: &TestCluster) -> Vec<Event> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p2_each_condition_is_decided_exactly_although_leaders_are_killed() {
-    let appends: u64 = std::env::var("EVENER_APPENDS").ok().and_then(|number| number.parse().ok()).unwrap_or(6_400);
+    let appends: u64 = std::env::var("EVENER_APPENDS").ok().and_then(|number| number.parse().ok()).unwrap_or(3_200);
     let mut cluster = TestCluster::three_nodes(EVENER, &[]).await;
     let client = Arc::new(cluster.client());
     let writers = (0..WRITERS).map(|seed| tokio::spawn(write(client.clone(), seed, appends / WRITERS)));

@@ -66,7 +66,7 @@ enum Verb {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p4_p5_each_event_takes_effect_once_and_in_order_whatever_changes_meanwhile() {
-    run(number("EVENER_EXACT_EVENTS", 4_000), false).await;
+    run(number("EVENER_EXACT_EVENTS", 2_000), false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

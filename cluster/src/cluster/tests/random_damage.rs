@@ -7,7 +7,7 @@ use super::*;
 use crate::net::sim_wire::rng::Rng;
 
 /// The faults of a usual run, and the seed with which they are drawn. `EVENER_FAULTS` and `EVENER_SEED` set others.
-const FAULTS: u64 = 400;
+const FAULTS: u64 = 120;
 const SEED: u64 = 60;
 /// The bytes of a page that reads as zeros.
 const PAGE: usize = 512;

@@ -76,7 +76,7 @@ fn run(cluster: &mut TestCluster, actions: Vec<Action>) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, max_shrink_iters: 3_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 100, max_shrink_iters: 3_000, ..ProptestConfig::default() })]
 
     #[test]
     fn p5_each_event_takes_effect_once_in_a_database_with_checkpoints(

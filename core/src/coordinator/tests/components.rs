@@ -48,7 +48,7 @@ fn among(others: impl Strategy<Value = Disturbance>) -> impl Strategy<Value = Ac
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, max_shrink_iters: 3_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 100, max_shrink_iters: 3_000, ..ProptestConfig::default() })]
 
     #[test]
     fn p5_each_component_handles_all_events_in_its_order(

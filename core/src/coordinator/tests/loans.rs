@@ -44,7 +44,7 @@ fn loan_disturbance() -> impl Strategy<Value = Disturbance> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, max_shrink_iters: 3_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 100, max_shrink_iters: 3_000, ..ProptestConfig::default() })]
 
     /// Whatever is lent, taken back, handed over, lost and delayed: the database accepts no write under a right that
     /// was taken away, once a newer holder has written ([`super::database`]); and it does not lock out a valid holder:

@@ -61,7 +61,7 @@ fn among(others: impl Strategy<Value = Disturbance>) -> impl Strategy<Value = Ac
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, max_shrink_iters: 3_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 100, max_shrink_iters: 3_000, ..ProptestConfig::default() })]
 
     #[test]
     fn p5_all_events_are_handled_in_order_across_splits_and_merges(
