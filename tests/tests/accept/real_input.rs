@@ -32,7 +32,9 @@ async fn in_rust(args: &[&str]) {
 async fn run(cluster: &TestCluster, folder: &Path) {
     let path = receipt::write(cluster.folder());
     let output = cluster.run_ok(&["import", &path.display().to_string()]).await;
-    assert!(output.contains("8,577 events are stored: 8,577 new"), "{output}");
+    // A batch that the import sends again, because its answer was late, does not count as new.
+    assert!(output.contains("8,577 events are stored"), "{output}");
+    assert_eq!(cluster.status().await.head, receipt::EVENTS as u64, "nothing is stored twice");
     cluster.wait_passed("receipts").await;
     cluster.wait_for("receipts", "shared", |processor| balanced_over(processor, &cluster.running())).await;
     let all = handled_events(folder);
