@@ -104,6 +104,8 @@ async fn p2_each_condition_is_decided_exactly_although_leaders_are_killed() {
                 break;
             }
         }
+        let is_writing = !writers.iter().all(tokio::task::JoinHandle::is_finished);
+        assert!(is_writing || part > 1, "the writers have finished before the first kill");
         let leader = cluster.leader().await;
         cluster.kill(&leader).await;
         cluster.start(&leader).await;
