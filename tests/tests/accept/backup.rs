@@ -288,7 +288,8 @@ async fn a_restored_cluster_handles_nothing_while_its_processors_are_paused() {
     cluster.run_ok(&["processor", "delete", "p", "--yes"]).await;
 
     let data = other.folder().join("r1").display().to_string();
-    cluster.run_ok(&["restore", &backup, "--data", &data, "--paused"]).await;
+    let printed = cluster.run_ok(&["restore", &backup, "--data", &data, "--paused"]).await;
+    assert!(printed.contains("are paused. To continue, run `evener processor resume NAME`"), "{printed}");
     other.add_node("r1", &[]).await;
     other.run_ok(&["append", "s", "--type", "t", "--data", "2"]).await;
     for name in ["p", "q"] {

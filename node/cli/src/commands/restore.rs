@@ -92,7 +92,7 @@ impl Args {
             let end = &done.restore.cut.recorded;
             eprintln!("warning: the backup has no event after {end}; if the cluster had any, use a later backup");
         }
-        self.output.show_done(&done, || words(&done, self.to_archive.as_deref()))
+        self.output.show_done(&done, || words(&done, self.to_archive.as_deref(), self.paused))
     }
 }
 
@@ -121,7 +121,7 @@ fn details(RestoreDetails { disk_bytes, archived_bytes, missing, .. }: &RestoreD
     format!("{}  about {disk} bytes on the disk, and {archived} in the archive\n", lines.concat())
 }
 
-fn words(done: &RestoreOutcome, archive: Option<&str>) -> String {
+fn words(done: &RestoreOutcome, archive: Option<&str>, is_paused: bool) -> String {
     let Restore { directory, cluster, backup_of, cut, left_out, processors } = &done.restore;
     let mut progress: String = processors.iter().map(continues).collect();
     if !left_out.is_empty() {
@@ -140,11 +140,16 @@ fn words(done: &RestoreOutcome, archive: Option<&str>) -> String {
         );
     }
     let archive = archive.map(|url| format!(" --archive {url}")).unwrap_or_default();
+    let pause = if is_paused {
+        "Processors, timers and retention are paused. To continue, run `evener processor resume NAME`,\n\
+         `evener timer resume` and `evener context confirm-expiry`."
+    } else {
+        "Processors continue and pending timers fire again. To inspect the data first, restore it with --paused."
+    };
     format!(
         "{directory}: cluster {cluster}, restored from {backup_of} as of {}\n  {} up to entry {} of the log\n\
          {progress}\nStart its first node:\n\n  evener serve --data {directory} --name NAME{archive}\n\n\
-         Retention periods start anew for the restored events; with --paused, nothing expires until you confirm it.\n\
-         Pending timers fire again; with --paused, only after `evener timer resume`.\n\
+         {pause}\nRetention periods start anew for the restored events.\n\
          If the old cluster was secure, add --secure or your --tls flags. Its tokens and its CA are not restored.\n",
         cut.recorded,
         stored_events(&cut.heads),
