@@ -46,16 +46,17 @@ impl Cluster {
         let member = || self.applied_state.view.state().members.contains_key(&self.me());
         // The leader may have removed this node already, once its session was over.
         match self.remove(self.me()).await {
-            Err(error) if member() => return Err(error),
+            Err(error) if member() && self.removed.get().is_none() => return Err(error),
             Ok(()) | Err(_) => {}
         }
         // This node learns of its removal only as long as it is a member of the Raft group.
-        let _ = timeout(REMOVAL_TIMEOUT, async {
+        let released = async {
             let mut applied = self.applied_state.view.applied();
             let _ = applied.wait_for(|_| !member()).await;
             self.until_not_needed().await;
-        })
-        .await;
+        };
+        // If its own log never commits the removal, a peer's notice stops it: see `on_removed`.
+        let _ = timeout(REMOVAL_TIMEOUT, self.stop.run_until_cancelled(released)).await;
         self.shutdown().await;
         Ok(())
     }

@@ -170,6 +170,31 @@ async fn a_slow_voter_learns_that_it_is_no_longer_needed_after_its_removal() {
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]
+async fn a_node_leaves_although_its_log_never_reaches_its_removal() {
+    for (nth, others) in [(3, ["n1", "n2", "n4"]), (4, ["n1", "n2", "n3"])] {
+        let cluster = TestCluster::bootstrapped(15, 4).await;
+        cluster.net.partition(&[&format!("n{nth}")], &others);
+        for id in 0..100 {
+            cluster.append(1, id).await.unwrap();
+        }
+        cluster.net.heal();
+        let node = &cluster.nodes[&nth];
+        timeout(Duration::from_secs(20), node.leave()).await.expect("it stops").unwrap();
+        assert!(node.was_removed() && node.state().members.contains_key(&node.me()), "only peers have told it");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn a_node_leaves_although_it_was_removed_while_it_was_cut_off() {
+    let cluster = TestCluster::bootstrapped(15, 4).await;
+    cluster.net.partition(&["n4"], &["n1", "n2", "n3"]);
+    cluster.nodes[&1].remove(NodeId(4)).await.unwrap();
+    pass(Duration::from_secs(5)).await;
+    cluster.net.heal();
+    cluster.nodes[&4].leave().await.unwrap();
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
 async fn p7_the_others_can_write_after_the_only_voter_was_removed() {
     for seed in 40..50 {
         let mut cluster = TestCluster::bootstrapped(seed, 2).await;
