@@ -47,12 +47,14 @@ async fn large_events_stay_whole(new: impl Fn() -> TestCluster, args: &[&str]) {
     }
     let file = path(&cluster, "large.json");
     fs::write(&file, large(0, false).data).unwrap();
+    // An unoptimized node on a busy machine may need longer than the default for so much data.
+    let data = ["--data-file", &file, "--timeout", "60s"];
     cluster
-        .run_ok(&["timer", "set", "t", "--in", "1ms", "--stream", "late", "--type", "t", "--data-file", &file])
+        .run_ok(&[&["timer", "set", "t", "--in", "1ms", "--stream", "late", "--type", "t"][..], &data].concat())
         .await;
     cluster.wait_for("p", "fired", |processor| processor.head == 19).await;
-    cluster.run_ok(&["append", "late", "--type", "t", "--data-file", &file]).await;
-    cluster.run_ok(&["snapshot", "late", "--name", "s", "--position", "18", "--data-file", &file]).await;
+    cluster.run_ok(&[&["append", "late", "--type", "t"][..], &data].concat()).await;
+    cluster.run_ok(&[&["snapshot", "late", "--name", "s", "--position", "18"][..], &data].concat()).await;
     assert!(cluster.run_ok(&["read", "--stream", "late", "--snapshot", "s", "-o", "json"]).await.len() > BYTES - 99);
     assert_eq!(cluster.wait_passed("p").await.set_aside.dead, 0);
 
