@@ -20,6 +20,10 @@ jobs:
   linux:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        command: [.ci/run, .ci/run --long]
     env:
       # Ubuntu's AppArmor profiles allow the sandbox of the runner's Chrome, but not that of its Chromium.
       EVENER_CHROMIUM: google-chrome
@@ -29,7 +33,7 @@ jobs:
         with:
           init-shell: none
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
-      - run: .ci/run
+      - run: ${{ matrix.command }}
 
   macos:
     runs-on: macos-15
