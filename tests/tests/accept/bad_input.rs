@@ -28,7 +28,7 @@ async fn a_malformed_line_is_reported_with_its_number_and_what_was_stored() {
     let path = file.display().to_string();
     let (_, output) = cluster.run_err(&["import", &path]).await;
     assert!(output.contains("line 4000 of") && output.contains(&path), "{output}");
-    assert!(output.contains("3,999 events are stored"), "{output}");
+    assert!(output.contains("3,999 events are stored: 3,999 new"), "{output}");
     assert_eq!(cluster.status().await.head, 3_999, "the lines before it are stored");
     assert!(
         output.contains("at column 17") && !output.contains("line 1 column"),
@@ -36,7 +36,7 @@ async fn a_malformed_line_is_reported_with_its_number_and_what_was_stored() {
     );
     std::fs::write(&file, text.replace(broken, &event(4_000))).unwrap();
     let output = cluster.run_ok(&["import", &path]).await;
-    assert!(output.contains("5,000 events are stored"), "{output}");
+    assert!(output.contains("5,000 events are stored: 1,001 new"), "{output}");
     assert_eq!(cluster.status().await.head, 5_000, "nothing is stored twice");
 }
 
