@@ -149,7 +149,7 @@ fn words(done: &RestoreOutcome, archive: Option<&str>, is_paused: bool) -> Strin
     format!(
         "{directory}: cluster {cluster}, restored from {backup_of} as of {}\n  {} up to entry {} of the log\n\
          {progress}\nStart its first node:\n\n  evener serve --data {directory} --name NAME{archive}\n\n\
-         {pause}\nRetention periods start anew for the restored events.\n\
+         {pause}\nRetention periods start again for the restored events.\n\
          If the old cluster was secure, add --secure or your --tls flags. Its tokens and its CA are not restored.\n",
         cut.recorded,
         stored_events(&cut.heads),
