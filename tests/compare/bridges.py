@@ -8,13 +8,15 @@ from itertools import count
 from typing import Any
 from urllib.request import ProxyHandler, build_opener
 
-from bench import EVENER, HOST, PAYLOAD, Bench, Figures, Side, found, listens, run
+from bench import EVENER, HERE, HOST, PAYLOAD, Bench, Figures, Side, found, listens, run
 from jvm import Driver
 from kafka import NEVER, Kafka
 
 OUT, IN = "bridge out, against the tool's producer (events/s)", "bridge in, against the tool's consumer (events/s)"
 # The size of one of these events as a structured CloudEvent.
 MESSAGE_BYTES = 380
+# Where `.ci/install` puts the broker and its Erlang.
+RABBITMQ = HERE.parents[1] / "target/ci/rabbitmq"
 
 
 def with_kafka(bench: Bench) -> None:
@@ -39,6 +41,7 @@ def with_rabbitmq(bench: Bench) -> None:
     port, messages = bench.port(), int(bench.seconds * 10_000)
     variables = {
         "HOME": bench.folder,
+        "PATH": f"{RABBITMQ}/bin:{os.environ['PATH']}",
         "ERL_EPMD_ADDRESS": HOST,
         "ERL_EPMD_PORT": bench.port(),
         "RABBITMQ_DIST_PORT": bench.port(),
@@ -51,7 +54,7 @@ def with_rabbitmq(bench: Bench) -> None:
     }
     environment = os.environ | {name: str(value) for name, value in variables.items()}
     bench.start("epmd", env=environment)
-    bench.until(lambda: listens(port), bench.start("/usr/lib/rabbitmq/bin/rabbitmq-server", env=environment))
+    bench.until(lambda: listens(port), bench.start(RABBITMQ / "lib/rabbitmq/sbin/rabbitmq-server", env=environment))
     url = f"amqp://{HOST}:{port}"
     driver, name = Driver(bench, url), found(r"RabbitMQ \d[\d.]+", (bench.folder / "log").read_text())
 
