@@ -27,7 +27,7 @@ FSYNC = {1: "fsync on 1 node", 3: "fsync on 2 of 3 nodes"}
 P50, P99 = (f"append to subscriber at 1,000/s, {rank} (ms)" for rank in ("p50", "p99"))
 BULK = "batched appends (events/s)"
 # A side is warm when no rate has risen by this factor in so many passes.
-RISE, WARM_PASSES, WARM_PASSES_MAX = 1.05, 2, 15
+RISE, WARM_PASSES, WARM_PASSES_MAX = 1.05, 2, 30
 # The streams of commands, and the events that each has at first.
 STREAMS, STREAM_EVENTS = 10_000, 20
 

@@ -87,9 +87,12 @@ BENCH = {
     ),
 }
 
+#: The JVMs of Kafka warm up so slowly that a shorter pass would hide the rise.
+SECONDS = {"kafka": 4}
 PEERS = {
     peer: Section(
-        tables.comparison, {"compare": f"tests/compare/run {peer} --rounds {{3|1}} --seconds {{2|0.5}} --json"}
+        tables.comparison,
+        {"compare": f"tests/compare/run {peer} --rounds {{3|1}} --seconds {{{SECONDS.get(peer, 2)}|0.5}} --json"},
     )
     for peer in (*CHARTED, "axon", "axon-processors")
 }

@@ -28,7 +28,7 @@ CONDITIONS = {
     "none": "none",
     "recent": "on the events since their last append",
     "whole-log": "one that searches the whole log",
-    "worst": "the longest such condition",
+    "worst": "the longest such condition, which is refused on a log of this size",
 }
 HANDLERS = {"exec": "`--exec` program", "connected": "gRPC client", "emit": "Rust, emitting one event for each"}
 SCENARIOS = {"segment-moved": "segment moved: its events", "other-segments": "segment moved: other events"}
