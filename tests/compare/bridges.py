@@ -8,7 +8,7 @@ from itertools import count
 from typing import Any
 from urllib.request import ProxyHandler, build_opener
 
-from bench import EVENER, HERE, HOST, PAYLOAD, Bench, Figures, Side, found, listens, run
+from bench import EVENER, HERE, HOST, PAYLOAD, Bench, Failed, Figures, Side, found, listens, run
 from jvm import Driver
 from kafka import NEVER, Kafka
 
@@ -38,6 +38,8 @@ def with_kafka(bench: Bench) -> None:
 
 
 def with_rabbitmq(bench: Bench) -> None:
+    if not RABBITMQ.is_dir():
+        raise Failed(f"{RABBITMQ} is missing; run .ci/install")
     port, messages = bench.port(), int(bench.seconds * 10_000)
     variables = {
         "HOME": bench.folder,
