@@ -1,9 +1,10 @@
-//! The estimate of a lag that is not counted yet. The log is cut into equal ranges, and the first events of each stand
-//! for all of it, so that a segment with many events shows wherever these begin.
+//! The estimate of a lag that is not counted yet. The log is cut into ranges, and the first events of each stand for
+//! all of it, so that a segment with many events shows wherever these begin.
 
 use std::{collections::BTreeMap, ops::Range};
 
 use evener_core::{
+    hash,
     id::Position,
     processor::Processor,
     segment::{Segment, SegmentSet},
@@ -22,7 +23,7 @@ const SAMPLES_MAX: u64 = 32;
 const SAMPLE_EVENTS_MAX: usize = 32;
 /// The positions that are searched for them, since criteria may match rarely.
 const SAMPLE_POSITIONS_MAX: u64 = 16_384;
-/// The shortest range, so that a small lag takes few reads.
+/// The least average length of a range, so that a small lag takes few reads.
 const RANGE_POSITIONS_MIN: u64 = 128;
 
 /// Estimates the events of a range that each part of a token has still to handle.
@@ -45,9 +46,12 @@ pub(super) fn estimate(log: Option<&Log<'_>>, processor: &Processor, range: Rang
     lags.collect()
 }
 
+/// Cuts a range at uneven distances. Even ones could fall in step with keys that take turns, and then every sample
+/// would have the same keys.
 fn cut(Range { start, end }: Range<Position>) -> impl Iterator<Item = Range<Position>> {
     let width = (end.0 - start.0).div_ceil(SAMPLES_MAX).max(RANGE_POSITIONS_MIN);
-    let bound = move |nth: u64| end.min(Position(start.0 + nth * width));
+    let shift = move |nth: u64| if nth == 0 { 0 } else { hash::xxh64(&nth.to_le_bytes(), 0) % width };
+    let bound = move |nth: u64| end.min(Position(start.0 + nth * width + shift(nth)));
     (0..SAMPLES_MAX).map(move |nth| bound(nth)..bound(nth + 1)).filter(|range| !range.is_empty())
 }
 
@@ -78,5 +82,31 @@ impl Sample {
 
     fn positions_from(&self, next: Position) -> f64 {
         (self.range.end.0 - self.range.start.max(next).0) as f64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ranges_cover_each_position_once() {
+        for length in (1..10_000).chain([1 << 40]) {
+            let (start, end) = (Position(7), Position(7 + length));
+            let covered = cut(start..end).try_fold(start, |next, range| (range.start == next).then_some(range.end));
+            assert_eq!(covered, Some(end), "{length} positions");
+        }
+    }
+
+    #[test]
+    fn samples_do_not_fall_in_step_with_keys_that_take_turns() {
+        for (keys, turns) in [(100, 4), (128, 1), (1_000, 1), (1_000, 50)] {
+            let ranges = cut(Position(0)..Position(keys * turns * SAMPLES_MAX));
+            let sampled = ranges.flat_map(|range| (range.start.0..range.end.0).take(SAMPLE_EVENTS_MAX));
+            let mut by_quarter = [0; 4];
+            sampled.for_each(|position| by_quarter[(position % keys * 4 / keys) as usize] += 1);
+            let is_spread = by_quarter.iter().all(|events| (1..512).contains(events));
+            assert!(is_spread, "the quarters of {keys} keys have {by_quarter:?} of the sampled events");
+        }
     }
 }
