@@ -254,7 +254,12 @@ fn setting_of(variable: &str) -> Result<Option<&'static str>, ApiError> {
 
 fn unknown(name: &str, origin: &str, known: impl Iterator<Item = String>) -> ApiError {
     let error = ApiError::new(&codes::UNKNOWN_SETTING, format!("there is no setting '{name}' ({origin})"));
-    match nearest(name, known) {
+    // A key in the wrong section looks more like the other settings of that section than like its own name.
+    let key = |name: &str| name.split_once('.').or_else(|| name.split_once("__")).map(|(_, key)| key.to_owned());
+    let known: Vec<String> = known.collect();
+    let elsewhere = || known.iter().filter(|known| key(known) == key(name)).cloned();
+    let near = nearest(name, elsewhere()).or_else(|| elsewhere().next());
+    match near.or_else(|| nearest(name, known.into_iter())) {
         Some(near) => error.hint(format!("did you mean {near}? `evener config` lists all settings")),
         None => error,
     }
@@ -304,6 +309,16 @@ mod tests {
         assert!(one_underscore.hint.contains("did you mean EVENER_NODE__DATA?"), "{}", one_underscore.hint);
         let section = error(sources(&[], &[], "listen = \"a:1\""));
         assert!(section.message.contains("outside of a section"), "{}", section.message);
+    }
+
+    #[test]
+    fn a_key_in_the_wrong_section_is_suggested_in_its_own() {
+        let file = error(sources(&[], &[], "[node]\nlease = \"5s\""));
+        assert!(file.hint.contains("did you mean cluster.lease?"), "{}", file.hint);
+        let in_two = error(sources(&[], &[], "[axom]\nlisten = \"a:1\""));
+        assert!(in_two.hint.contains("did you mean axon.listen?"), "{}", in_two.hint);
+        let variable = error(sources(&[], &[("EVENER_NODE__LEASE", "5s")], ""));
+        assert!(variable.hint.contains("did you mean EVENER_CLUSTER__LEASE?"), "{}", variable.hint);
     }
 
     #[test]
