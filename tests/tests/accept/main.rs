@@ -68,6 +68,7 @@ mod secure_clients;
 mod secure_peers;
 mod secure_port;
 mod snapshots;
+mod supervisor;
 mod terminal;
 mod timers;
 mod typescript;

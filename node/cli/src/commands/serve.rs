@@ -112,23 +112,28 @@ impl Args {
                     node.peer().unwrap_or_default(),
                 ));
             }
-            let ready = node.is_ready();
-            let line = node.ready_line().unwrap_or_default();
-            print(&line);
-            // The node serves even if it is not ready yet: a supervisor must not restart it.
-            notify_supervisor(&[NotifyState::Ready, NotifyState::Status(&line)]);
-            if ready {
-                tracing::info!("ready");
-            } else {
-                tokio::spawn(report_when_ready(node.clone(), line));
-            }
-            let ended = node.run().await;
+            // `run` installs the signal handlers. It comes first, since a stop may follow the announcement at once.
+            let (ended, ()) = tokio::join!(biased; node.clone().run(), async move { announce(&node) });
             notify_supervisor(&[NotifyState::Stopping]);
             ended.map_err(|error| match error.cause().downcast_ref::<ApiError>() {
                 Some(error) => error.clone(),
                 None => ApiError::new(&codes::FAILED_NODE, error.to_string()),
             })
         })
+    }
+}
+
+/// Prints the ready line, and tells the supervisor that the node has started.
+fn announce(node: &Node) {
+    let ready = node.is_ready();
+    let line = node.ready_line().unwrap_or_default();
+    print(&line);
+    // The node serves even if it is not ready yet: a supervisor must not restart it.
+    notify_supervisor(&[NotifyState::Ready, NotifyState::Status(&line)]);
+    if ready {
+        tracing::info!("ready");
+    } else {
+        tokio::spawn(report_when_ready(node.clone(), line));
     }
 }
 
