@@ -209,7 +209,8 @@ codes! {
         "read the current state, and repeat the request if it still applies",
         "Changes of ownership name the version of the claims they are based on and are refused if that has changed.";
     LIMIT_REACHED = "EV0307" Refused 422 "a limit of the cluster is reached",
-        "delete what is no longer needed; `evener cluster status -o json` (GET /status/cluster) shows the limits",
+        "delete what is no longer needed; `evener cluster status -o json` (GET /status/cluster) shows the limits \
+         that `evener cluster set-limit` changes",
         "Limits are part of the replicated state. The message names the one that is reached.";
     UNKNOWN_OPERATION = "EV0308" Invalid 404 "no recorded operation has this id",
         "`evener operations` lists those that are recorded; older ones are dropped (`operations_max`)",
