@@ -32,7 +32,7 @@ pub(super) fn sha256(bytes: &[u8]) -> Sha256 {
     sha2::Sha256::digest(bytes).into()
 }
 
-/// Generates a P-256 key, which all clients support.
+/// Generates a key of rcgen's default curve, P-384.
 pub(super) fn new_key() -> Result<KeyPair, String> {
     KeyPair::generate().map_err(not_issued)
 }
