@@ -261,7 +261,8 @@ async fn commands_that_the_text_mentions_exist_with_their_flags() {
     let parses = async |command: &str| {
         Command::new(EVENER).args(command.split_whitespace()).arg("--help").output().await.unwrap().status.success()
     };
-    assert!(commands.contains("bench read") && !parses("bench read --nothing").await);
+    assert!(commands.iter().any(|command| command.starts_with("bench read")), "the search finds commands");
+    assert!(!parses("bench read --nothing").await);
     for command in commands {
         assert!(parses(&command).await, "evener {command}");
     }
