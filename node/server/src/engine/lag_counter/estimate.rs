@@ -1,5 +1,5 @@
 //! The estimate of a lag that is not counted yet. The log is cut into ranges, and the first events of each stand for
-//! all of it, so that a segment with many events shows wherever these begin.
+//! all of it. A segment that becomes busy anywhere in the log therefore shows in the estimate.
 
 use std::{collections::BTreeMap, ops::Range};
 
