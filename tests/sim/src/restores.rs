@@ -20,7 +20,6 @@ use evener_store::{
     disk::{DiskImage, MemoryDisk},
 };
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -51,8 +50,8 @@ pub(super) struct Restores {
     seed: u64,
     vault: Arc<LateBucket>,
     keep: Option<NonZeroUsize>,
-    /// The most events that a complete backup has reported.
-    promised: Arc<Mutex<Option<u64>>>,
+    /// The latest entry that a complete backup has reported, and the events up to it.
+    promised: Arc<Mutex<Option<(u64, u64)>>>,
     /// A node's disk, and the committed events on it.
     snapshot: Arc<Mutex<Option<(DiskImage, u64)>>>,
 }
@@ -100,7 +99,7 @@ impl Restores {
             match done {
                 Ok(done) => {
                     let before = *self.promised.lock();
-                    *self.promised.lock() = before.max(Some(done.cut.heads["default"]));
+                    *self.promised.lock() = before.max(Some((done.cut.entry, done.cut.heads["default"])));
                     *self.vault.holds_after.lock() = Some(rng.between(0, 24));
                     if self.vault.deliver() {
                         self.cluster.monitor.report(self.promised_backup().err().map(violation));
@@ -130,13 +129,13 @@ impl Restores {
         let vault = without_faults(&self.vault.inner);
         let kept = |name: &String| Some(Some(name.strip_suffix("/backup.json")?.to_owned()));
         let names: Vec<_> = vault.objects.lock().keys().rev().filter_map(kept).chain([None]).collect();
-        let promised = *self.promised.lock();
+        let promised = self.promised.lock().map(|(entry, _)| entry);
+        // After a wrong clock, the last name is not that of the latest backup. After a late upload, `backup.json` is
+        // outdated and readers take its copy. So the report says which entry a backup has.
+        let entry_in = |note: &String| note.rsplit_once("up to entry ")?.1.parse::<u64>().ok();
         let is_intact = |name: &Option<String>| {
-            // After a wrong clock, the last name is not that of the latest backup.
-            let key = name.as_ref().map_or("backup.json".to_owned(), |name| format!("{name}/backup.json"));
-            let manifest = vault.objects.lock().get(&key).and_then(|it| serde_json::from_slice::<Value>(it).ok());
-            manifest.and_then(|it| it["cut"]["heads"]["default"].as_u64()) >= promised
-                && in_bucket::verify(vault.clone(), name.as_deref()).is_ok_and(|it| it.ok)
+            let report = in_bucket::verify(vault.clone(), name.as_deref());
+            report.is_ok_and(|it| it.ok && it.notes.iter().find_map(entry_in) >= promised)
         };
         names
             .into_iter()
@@ -152,7 +151,7 @@ impl Restores {
     async fn restore_both(&self) -> Result<(), String> {
         self.vault.deliver();
         let (promised, snapshot) = (*self.promised.lock(), self.snapshot.lock().take());
-        if let Some(events) = promised {
+        if let Some((_, events)) = promised {
             let (name, vault) = (self.promised_backup()?, without_faults(&self.vault.inner));
             self.restore("the backup", events, |target, new, options| {
                 on_disks::restore_from_bucket_with(vault, name.as_deref(), target, new, options)
