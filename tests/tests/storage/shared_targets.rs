@@ -8,7 +8,7 @@ use evener::{
 };
 use evener_store::{
     FileDisk,
-    archive::{LateBucket, MemoryBucket},
+    archive::{BucketFault, LateBucket, MemoryBucket},
 };
 use evener_tests::test_cluster::{TestCluster, copy_folder, pause};
 
@@ -50,6 +50,32 @@ async fn p1_no_late_request_of_an_earlier_backup_damages_a_later_one() {
             }
             let report = in_bucket::verify(bucket, in_bucket::split_url(&done.unwrap().directory).1).unwrap();
             assert_eq!(report.events, Some(events), "request {late} with {keep:?}: {report:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn p1_no_damaged_upload_of_a_repeated_backup_damages_the_complete_one() {
+    let cluster = filled(TestCluster::new(EVENER)).await;
+    let client = cluster.client();
+    for keep in [None, NonZeroUsize::new(1)] {
+        for damaged in 0.. {
+            let bucket = Arc::new(LateBucket::default());
+            let first = in_bucket::backup(&client, bucket.clone(), 0, keep).await.unwrap();
+            *bucket.holds_after.lock() = Some(damaged);
+            if in_bucket::backup(&client, bucket.clone(), 0, keep).await.is_ok() {
+                break;
+            }
+            *bucket.inner.fault.lock() = Some(BucketFault::WrongWrites);
+            assert!(bucket.deliver());
+            *bucket.inner.fault.lock() = None;
+            let has = |name: &str| bucket.inner.objects.lock().contains_key(&format!("{name}/backup.json"));
+            // If the log has grown, a complete second backup may have replaced the first.
+            let name = in_bucket::split_url(&first.directory).1;
+            if name.is_none_or(has) {
+                let events = in_bucket::verify(bucket, name).map(|report| report.events);
+                assert!(matches!(events, Ok(Some(20))), "request {damaged} with {keep:?}: {events:?}");
+            }
         }
     }
 }

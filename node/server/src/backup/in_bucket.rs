@@ -126,8 +126,13 @@ async fn write(service: &dyn Service, root: &BucketDisk, options: &BackupOptions
         return Err(ApiError::new(&codes::BUCKET, message).hint("run the backup again"));
     }
     // Only a manifest that was read has its hash.
-    let written = match (own.last().filter(|latest| latest.manifest.encode() == manifest.encode()), &name) {
-        (Some(same), _) => manifest.write(&latest).map(|()| name = Some(same.name.clone())),
+    let same = own.last().filter(|it| it.manifest.encode() == manifest.encode() && kept(root).contains(&it.name));
+    let written = match (same, &name) {
+        // It has no copy, so a damaged upload over it could destroy the only backup.
+        (Some(same), _) => {
+            name = Some(same.name.clone());
+            Ok(())
+        }
         (None, Some(name)) => root.create(&format!("{name}/{MANIFEST}"), &manifest.encode().into()),
         (None, None) => run.replace_single(&manifest),
     };
