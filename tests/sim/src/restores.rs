@@ -101,7 +101,10 @@ impl Restores {
                     let before = *self.promised.lock();
                     *self.promised.lock() = before.max(Some((done.cut.entry, done.cut.heads["default"])));
                     *self.vault.holds_after.lock() = Some(rng.between(0, 24));
-                    if self.vault.deliver() {
+                    // A late upload that is stored damaged would be bit rot in the only copy, after it was read back.
+                    // S3 refuses such an upload, unless checksums are off.
+                    let damages = *self.vault.inner.fault.lock() == Some(BucketFault::WrongWrites);
+                    if !damages && self.vault.deliver() {
                         self.cluster.monitor.report(self.promised_backup().err().map(violation));
                     }
                 }
