@@ -25,10 +25,21 @@ impl Cluster {
     /// As [`Cluster::append`]. Some of the commands may have been processed.
     pub async fn emit(&self, context: ContextId, emits: Vec<(Emit, Vec<TimerChange>)>) -> Result<Vec<Outcome>, Error> {
         self.check_running()?;
-        let (mut emits, timers): (Vec<_>, Vec<_>) = emits.into_iter().unzip();
+        let (mut emits, mut timers): (Vec<_>, Vec<Vec<_>>) = emits.into_iter().unzip();
         let bytes =
             |(emit, timers): (&Emit, &Vec<_>)| emit.bytes() + timers.iter().map(TimerChange::bytes).sum::<usize>();
         let sizes: Vec<usize> = emits.iter().zip(&timers).map(bytes).collect();
+        // The records of timers are stored before the log can refuse their command. One that is sent again must not
+        // store them again, because they may have been erased since.
+        if timers.iter().flatten().any(|change| change.set.is_some()) {
+            self.barrier().await?;
+            let state = self.state();
+            for (emit, timers) in emits.iter_mut().zip(&mut timers) {
+                if state.strip_if_past(emit) {
+                    timers.clear();
+                }
+            }
+        }
         if timers.iter().any(|timers| !timers.is_empty()) {
             self.check_level(FeatureLevel::TIMERS)?;
             let (timers, deadline) = (Vec::from_iter(timers.iter().map(Vec::as_slice)), self.config.proposer.deadline);

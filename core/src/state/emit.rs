@@ -2,10 +2,10 @@
 
 use super::State;
 use crate::{
-    append::Appended,
+    append::{Append, Appended},
     command::{Emit, Handled, Outcome, RefusalReason},
     event::EventContent,
-    id::{ContextId, FeatureLevel, LogIndex},
+    id::{ContextId, FeatureLevel, LogIndex, Position},
 };
 
 impl State {
@@ -26,21 +26,42 @@ impl State {
         outcome
     }
 
+    /// Empties a command whose event is done or whose claim has ended, and returns whether it has. The rest may still
+    /// move the token, but only if the event is done: so whenever it is applied, no emitted event is lost.
+    pub fn strip_if_past(&self, emit: &mut Emit) -> bool {
+        let token = self.token_of_claim(emit);
+        let Handled::InOrder { position, after, .. } = &mut emit.handled else { return false };
+        let is_past = token.is_none_or(|token| token > *position);
+        if is_past {
+            (*after, emit.append) = (position.next(), Append::default());
+        }
+        is_past
+    }
+
+    /// Returns the token of the segment whose event was handled in order, unless the claim has ended.
+    fn token_of_claim<E>(&self, emit: &Emit<E>) -> Option<Position> {
+        let Emit { node, session, processor, handled: Handled::InOrder { segment, epoch, .. }, .. } = emit else {
+            return None;
+        };
+        let processor =
+            self.processors.get(processor).filter(|it| self.is_active(*node, *session) && !it.is_preparing());
+        let share = processor?.segments.get(segment).filter(|share| share.claim.admits(*node, *epoch));
+        Some(share?.token.low())
+    }
+
     /// Returns whether the event is not marked as done yet, so that the emitted events are not stored yet either.
     fn is_due<E>(&mut self, emit: &Emit<E>) -> Result<bool, RefusalReason> {
         let Emit { node, session, processor, handled, .. } = emit;
-        let is_active = self.is_active(*node, *session);
-        let processor = self.processors.get_mut(processor).filter(|processor| is_active && !processor.is_preparing());
-        let processor = processor.ok_or(RefusalReason::Fenced)?;
         match handled {
-            Handled::InOrder { segment, epoch, position, after, .. } => {
-                let share = processor.segments.get(segment).filter(|share| share.claim.admits(*node, *epoch));
-                let token = share.ok_or(RefusalReason::Fenced)?.token.low();
+            Handled::InOrder { position, after, .. } => {
+                let token = self.token_of_claim(emit).ok_or(RefusalReason::Fenced)?;
                 // If an earlier event is not done yet, the token must not pass it.
                 if token < *after { Err(RefusalReason::Outdated) } else { Ok(token <= *position) }
             }
             Handled::Letter { right, sequence, position } => {
-                processor.may_change(*node, *right, sequence, *position).map(|_| true)
+                let is_active = self.is_active(*node, *session);
+                let processor = self.processors.get_mut(processor).filter(|it| is_active && !it.is_preparing());
+                processor.ok_or(RefusalReason::Fenced)?.may_change(*node, *right, sequence, *position).map(|_| true)
             }
         }
     }

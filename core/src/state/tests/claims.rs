@@ -143,6 +143,32 @@ fn p4_an_owner_that_regains_its_claim_emits_nothing_under_the_old_epoch() {
 }
 
 #[test]
+fn p5_only_a_past_emission_is_stripped_and_the_rest_never_skips_its_event() {
+    let (mut log, old) = regained_claim();
+    let (session, processor, present) = (log.session(1).unwrap(), log.processor().id, epoch(&log, 0));
+    let emit = |epoch, after, position| {
+        let (after, position) = (Position(after), Position(position));
+        let handled = Handled::InOrder { segment: SegmentId(0), epoch, position, after, next: position.next() };
+        let event = Event { id: uuid::Uuid::from_u128(1), kind: "emitted".into(), ..Event::default() };
+        let append = crate::append::Append { checked_to: Position(10), events: vec![event], ..Default::default() };
+        Emit { node: NodeId(1), session, processor, handled, append }
+    };
+    let strip = |log: &Log, mut emit: Emit| log.state.strip_if_past(&mut emit).then_some(emit);
+    assert_eq!(strip(&log, emit(present, 0, 0)), None);
+    assert_eq!(strip(&log, emit(present, 1, 1)), None, "it follows one that is not applied yet");
+    let fenced = strip(&log, emit(old, 0, 0)).unwrap();
+    assert_eq!(log.apply(Command::Emit(fenced)), Outcome::Refused(RefusalReason::Fenced));
+
+    let (mut before, _) = regained_claim();
+    log.apply(Command::Emit(emit(present, 0, 0)));
+    let repeated = strip(&log, emit(present, 0, 0)).unwrap();
+    assert!(repeated.append.events.is_empty());
+    assert!(matches!(log.apply(Command::Emit(repeated.clone())), Outcome::Appended(it) if it.repeated));
+    assert_eq!(before.apply(Command::Emit(repeated)), Outcome::Refused(RefusalReason::Outdated));
+    assert_eq!([token(&before, 0), token(&log, 0)], [Position(0), Position(1)]);
+}
+
+#[test]
 fn p4_an_owner_that_regains_its_claim_moves_nothing_under_the_old_epoch() {
     let (mut log, old) = regained_claim();
     let (session, as_of) = (log.session(1).unwrap(), log.index);

@@ -1,7 +1,9 @@
 //! Where timers and the lists of names meet erasures and dropped stubs.
 
 use evener_core::{
+    command::{Emit, Handled, Outcome, RefusalReason},
     context,
+    id::{Epoch, ProcessorId, SegmentId, SessionId},
     timer::{Due, NewTimer, TimerChange},
 };
 use evener_store::index::{Listed, Listing};
@@ -56,6 +58,42 @@ async fn an_erasure_as_of_a_mark_takes_a_timer_that_was_renewed_since() {
     assert!(node.state().timers.contexts[&CLICKS].renewed > LogIndex(0));
     erase(node, node.prepare_erasure_as_of("default", selector, Some(mark)).await.unwrap()).await;
     assert_eq!(fired(&cluster, ["erased", "kept"]).await, [1, 1], "the first is the stub of the earlier event");
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn p11_a_repetition_at_a_node_that_lags_does_not_store_an_erased_timer_again() {
+    let cluster = TestCluster::configured(35, 3, local).await;
+    let leader = cluster.leader().unwrap();
+    let (node, lagging) = (&cluster.nodes[&leader], &cluster.nodes[&(leader % 3 + 1)]);
+    lagging.append(&in_stream(1, "other")).await.unwrap();
+    cluster.net.block(node.name(), lagging.name());
+    let (request, event) = (in_stream(2, "erased"), in_stream(3, "erased").events.remove(0));
+    let timer = NewTimer { due: Due::After(YEAR), event, conditions: Vec::new(), expect: Vec::new() };
+    let changes = [TimerChange { key: "key".into(), set: Some(timer) }];
+    node.append_timed(&request, &changes).await.unwrap();
+    erase(node, node.prepare_erasure("default", Selector::Stream("erased".into())).await.unwrap()).await;
+    let heal = async {
+        pass(Duration::from_millis(50)).await;
+        cluster.net.heal();
+    };
+    let (answer, ()) = tokio::join!(lagging.append_timed(&request, &changes), heal);
+    assert!(answer.as_ref().map_or_else(|error| error.class == Class::Refused, |it| it.repeated), "{answer:?}");
+    node.barrier().await.unwrap();
+    assert_eq!(node.events().head(ContextId::TIMERS), Position(1));
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn p11_a_former_owner_stores_no_timer() {
+    let cluster = TestCluster::configured(36, 1, local).await;
+    let (node, event) = (&cluster.nodes[&1], in_stream(1, "erased").events.remove(0));
+    let timer = NewTimer { due: Due::After(YEAR), event, conditions: Vec::new(), expect: Vec::new() };
+    let (position, after, next) = (Position(0), Position(0), Position(1));
+    let handled = Handled::InOrder { segment: SegmentId(0), epoch: Epoch(1), position, after, next };
+    let (session, processor) = (SessionId(0), ProcessorId(0));
+    let emit = Emit { node: node.me(), session, processor, handled, append: Default::default() };
+    let outcomes = node.emit(CLICKS, vec![(emit, vec![TimerChange { key: "key".into(), set: Some(timer) }])]).await;
+    assert_eq!(outcomes.unwrap(), [Outcome::Refused(RefusalReason::Fenced)]);
+    assert_eq!(node.events().head(ContextId::TIMERS), Position(0));
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]
