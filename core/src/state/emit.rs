@@ -26,8 +26,8 @@ impl State {
         outcome
     }
 
-    /// Empties a command whose event is done or whose claim has ended, and returns whether it has. The rest may still
-    /// move the token, but only if the event is done: so whenever it is applied, no emitted event is lost.
+    /// Removes the output from a command whose event is done or whose claim has ended, and returns whether it did.
+    /// The log then accepts the command only if the event is done, so no emitted event is lost.
     pub fn strip_if_past(&self, emit: &mut Emit) -> bool {
         let token = self.token_of_claim(emit);
         let Handled::InOrder { position, after, .. } = &mut emit.handled else { return false };
