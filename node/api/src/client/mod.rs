@@ -371,12 +371,12 @@ impl Client {
     }
 
     fn connect_error(&self, server: &str, error: &BoxError) -> ApiError {
+        if is_timeout(&**error) {
+            self.servers.mark_unresponsive(server);
+        }
         self.servers.mark_unreachable(server);
         if let Some(error) = handshake::error(server, &**error) {
             return error;
-        }
-        if is_timeout(&**error) {
-            self.servers.mark_unresponsive(server);
         }
         ApiError::new(&codes::NO_SERVER, format!("failed to connect to {server}: {}", root_cause(&**error)))
     }

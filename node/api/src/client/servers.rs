@@ -30,12 +30,18 @@ struct Server {
     basic_auth: Option<HeaderValue>,
     /// When it last left a request without an answer.
     unresponsive_since: Option<Instant>,
-    /// Whether it was unresponsive or unreachable since any server last answered.
-    has_failed: bool,
+    /// Its latest failure since any server last answered.
+    failure: Option<Failure>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Failure {
+    Unresponsive,
+    Unreachable,
 }
 
 /// A server that left a request without an answer is skipped for this time, even if it is named as the leader:
-/// another failed attempt would take seconds.
+/// another failed attempt would take seconds. None is skipped once all have failed.
 const SKIP_TIME: Duration = Duration::from_secs(10);
 
 impl Servers {
@@ -115,15 +121,32 @@ impl Servers {
     /// Records that this server left a request without an answer.
     pub(super) fn mark_unresponsive(&self, url: &str) {
         if let Some(server) = self.0.lock().find(url) {
-            (server.unresponsive_since, server.has_failed) = (Some(Instant::now()), true);
+            (server.unresponsive_since, server.failure) = (Some(Instant::now()), Some(Failure::Unresponsive));
         }
     }
 
     /// Records that no connection to this server could be opened.
     pub(super) fn mark_unreachable(&self, url: &str) {
         if let Some(server) = self.0.lock().find(url) {
-            server.has_failed = true;
+            server.failure = Some(Failure::Unreachable);
         }
+    }
+
+    /// Records that an unreachable server is back, and selects it.
+    pub(super) fn mark_returned(&self, url: &str) {
+        let mut list = self.0.lock();
+        if let Some(place) = list.servers.iter().position(|server| server.url == url) {
+            let server = &mut list.servers[place];
+            (server.unresponsive_since, server.failure) = (None, None);
+            list.current = place;
+        }
+    }
+
+    /// Returns the unreachable servers, or none unless all servers have failed.
+    pub(super) fn unreachable_if_all_failed(&self) -> Vec<String> {
+        let list = self.0.lock();
+        let unreachable = list.servers.iter().filter(|server| server.failure == Some(Failure::Unreachable));
+        if list.have_all_failed() { unreachable.map(|server| server.url.clone()).collect() } else { Vec::new() }
     }
 
     /// Returns whether every server was unresponsive or unreachable since the last answer.
@@ -145,7 +168,7 @@ impl Servers {
     pub(super) fn mark_answered(&self, url: &str) {
         let mut list = self.0.lock();
         list.answered = true;
-        list.servers.iter_mut().for_each(|server| server.has_failed = false);
+        list.servers.iter_mut().for_each(|server| server.failure = None);
         if let Some(server) = list.find(url) {
             server.unresponsive_since = None;
         }
@@ -166,7 +189,7 @@ impl List {
     }
 
     fn have_all_failed(&self) -> bool {
-        self.servers.iter().all(|server| server.has_failed)
+        self.servers.iter().all(|server| server.failure.is_some())
     }
 
     fn find(&mut self, url: &str) -> Option<&mut Server> {
@@ -187,7 +210,7 @@ impl Server {
         let (user, address) = authority.rsplit_once('@').unwrap_or(("", authority));
         check_address(address).map_err(|why| invalid(&format!("'{scheme}://{rest}' is not an address: {why}")))?;
         let basic_auth = (!user.is_empty()).then(|| basic_auth(user));
-        Ok(Self { url: format!("{scheme}://{address}{path}"), basic_auth, unresponsive_since: None, has_failed: false })
+        Ok(Self { url: format!("{scheme}://{address}{path}"), basic_auth, unresponsive_since: None, failure: None })
     }
 
     fn is_skipped(&self) -> bool {
