@@ -14,6 +14,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
     base::Base,
+    boot,
     checkpoint::{Checkpoint, SavedCheckpoint},
     chunk, codec,
     disk::{Disk, MemoryDisk, Op},
@@ -21,8 +22,11 @@ use crate::{
     frame::{Frame, FrameKind, FrameLocation},
     hollow::Restored,
     identity::Identity,
+    lost_tail::LostTail,
+    members::KnownMembers,
     packed::{self, Layout, Packer},
     payload::{self, EncodedCommand},
+    rejoin::Rejoin,
     verdict::{ACCEPTED_MAX, Verdict},
     vote::VoteRecord,
     watermark::Watermark,
@@ -44,6 +48,10 @@ pub fn decoders() -> Vec<Decoder> {
         Decoder::new("identity", |bytes| _ = Identity::read(&disk("identity", bytes)), identities),
         Decoder::new("vote", |bytes| _ = VoteRecord::read(&disk("vote", bytes)), votes),
         Decoder::new("watermark", |bytes| _ = Watermark::read(&disk("watermark", bytes)), watermarks),
+        Decoder::new("boot", |bytes| _ = boot::read(&disk("boot", bytes)), || golden("boot")),
+        Decoder::new("lost-tail", |bytes| _ = LostTail::read(&disk("lost-tail", bytes)), || golden("lost-tail")),
+        Decoder::new("members", |bytes| _ = KnownMembers::read(&disk("members", bytes)), || golden("members")),
+        Decoder::new("rejoin", |bytes| _ = Rejoin::read(&disk("rejoin", bytes)), || golden("rejoin")),
         Decoder::new("packed-chunk", packed_chunk, packed_chunks),
         Decoder { memory: 4 * ACCEPTED_MAX, ..Decoder::new("base", |bytes| _ = Base::decode(bytes), bases) },
     ]
@@ -60,6 +68,12 @@ pub fn commands() -> Vec<Command> {
             .expect("the golden file can be read")
     });
     commands.collect()
+}
+
+/// Returns the golden copies of a small file.
+fn golden(name: &str) -> Vec<Vec<u8>> {
+    let lines = include_str!("small/golden.txt").lines().filter_map(|line| line.split_once(": "));
+    lines.filter(|(file, _)| *file == name).map(|(_, hex)| from_hex(hex)).collect()
 }
 
 fn from_hex(text: &str) -> Vec<u8> {

@@ -285,6 +285,14 @@ mod golden {
     }
 
     #[test]
+    fn golden_rejoins() {
+        use crate::rejoin::Rejoin;
+        let peers = ["n1:4751", "n2:4751"].map(String::from).into();
+        let mark = Rejoin { incarnation: Incarnation(Uuid::from_u128(7)), peers };
+        check("rejoin", &[mark], |disk| Rejoin::read(disk).unwrap(), |mark, disk| mark.write(disk).unwrap());
+    }
+
+    #[test]
     fn golden_watermarks() {
         let end = Some((FrameLocation { chunk: LogIndex(5), offset: 0x1234 }, LogIndex(9)));
         let watermarks =
