@@ -344,8 +344,8 @@ codes! {
          limit on threads or open files (`ulimit -a`). Or the directory is an older copy, or its log has diverged from \
          the cluster's: the message and the runbook say what to do then.";
     REMOVED = "EV0514" Refused 422 "the node was removed from its cluster",
-        "to join again, start with an empty directory and --join HOST:PORT; the cluster has all the data from the old \
-         directory",
+        "to join again, start with an empty directory and --join HOST:PORT, and in a secure cluster a new \
+         invitation; the cluster has all the data from the old directory",
         "A member leaves permanently (`evener cluster leave`), and its id is never used again. The directory of a \
          removed member cannot be used any more; the cluster keeps all acknowledged data, and the name can be used \
          again.";

@@ -345,4 +345,7 @@ async fn a_schedule_repeats_the_backup_and_keeps_the_latest_ones() {
         assert!(nth < 500 && running.try_wait().unwrap().is_none(), "{seen:?}");
         pause().await;
     }
+    running.kill().await.unwrap();
+    let (_, error) = cluster.run_err(&["backup", folder.to_str().unwrap()]).await;
+    assert!(error.contains("is a directory of backups") && error.contains("add --keep"), "{error}");
 }

@@ -141,7 +141,7 @@ fn words(done: &RestoreOutcome, archive: Option<&str>, is_paused: bool) -> Strin
     }
     let archive = archive.map(|url| format!(" --archive {url}")).unwrap_or_default();
     let pause = if is_paused {
-        "Processors, timers and retention are paused. To continue, run `evener processor resume NAME`,\n\
+        "The backup's processors, timers and retention are paused. To continue, run `evener processor resume NAME`,\n\
          `evener timer resume` and `evener context confirm-expiry`."
     } else {
         "Processors continue and pending timers fire again. To inspect the data first, restore it with --paused."

@@ -27,6 +27,7 @@ use super::{
     BackupOptions, BackupOutcome, OpenBackup,
     chunk_copy::ChunkCopy,
     directory::entries,
+    kept::kept,
     manifest::{FileEntry, MANIFEST, Manifest, PACKED, PLAIN, chunk_in, hex, version_file},
     not_read, open_backup,
     origin::{ORIGIN, Origin},
@@ -185,6 +186,10 @@ pub(super) fn check_target(directory: &Path) -> Result<(), ApiError> {
     let Some(other) = names.iter().find(|name| !begun(name)) else { return Ok(()) };
     if names.iter().any(|name| name == MANIFEST) {
         return Ok(());
+    }
+    if kept(directory).is_ok_and(|backups| !backups.is_empty()) {
+        let message = format!("{} is a directory of backups, not a single backup", directory.display());
+        return Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("add --keep N, or use another directory"));
     }
     let message = format!("{} holds {other}, and no backup", directory.display());
     Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("use a new directory, or one that holds an earlier backup"))
