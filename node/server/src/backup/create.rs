@@ -26,8 +26,7 @@ use serde::Serialize;
 use super::{
     BackupOptions, BackupOutcome, OpenBackup,
     chunk_copy::ChunkCopy,
-    directory::entries,
-    kept::kept,
+    directory::{entries, is_name},
     manifest::{FileEntry, MANIFEST, Manifest, PACKED, PLAIN, chunk_in, hex, version_file},
     not_read, open_backup,
     origin::{ORIGIN, Origin},
@@ -187,7 +186,7 @@ pub(super) fn check_target(directory: &Path) -> Result<(), ApiError> {
     if names.iter().any(|name| name == MANIFEST) {
         return Ok(());
     }
-    if kept(directory).is_ok_and(|backups| !backups.is_empty()) {
+    if names.iter().any(|name| is_name(name)) {
         let message = format!("{} is a directory of backups, not a single backup", directory.display());
         return Err(ApiError::new(&codes::OTHER_BACKUP, message).hint("add --keep N, or use another directory"));
     }

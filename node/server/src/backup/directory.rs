@@ -1,4 +1,4 @@
-//! The content of a directory that has to be empty.
+//! What the target directory of a backup or a restore contains.
 
 use std::{fs, io, path::Path};
 
@@ -9,6 +9,11 @@ const OF_VOLUME: [&str; 5] = ["lost+found", ".snapshot", ".snapshots", ".zfs", "
 #[must_use]
 pub fn is_unused(directory: &Path) -> bool {
     entries(directory).is_ok_and(|names| names.is_empty())
+}
+
+/// Returns whether a text has the form of a backup's name.
+pub(super) fn is_name(text: &str) -> bool {
+    text.replace(|c: char| c.is_ascii_digit(), "0") == "0000-00-00T000000.000Z"
 }
 
 /// Returns the names in a directory, without those of the volume; none if it does not exist.

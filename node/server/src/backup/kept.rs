@@ -25,9 +25,10 @@ use evener_store::{Disk, FileDisk, OpenError, chunk::CHUNK_DIR, disk::Op};
 use super::{
     BackupOptions, BackupOutcome,
     create::{Backup, backup_in, check_target, preview, report_completed},
+    directory::is_name,
     manifest::{MANIFEST, Manifest},
     not_read, open_backup,
-    pruning::{self, Collection, is_name, new_name, prune, read_kept},
+    pruning::{self, Collection, new_name, prune, read_kept},
 };
 use crate::{
     api::{Adapter, Answers, Ask, Service, ask},

@@ -69,11 +69,6 @@ pub(super) fn new_name(recorded: &str, latest: Option<&Kept>, taken: &[String]) 
     name(time)
 }
 
-/// Returns whether a text has the form of a backup's name.
-pub(super) fn is_name(text: &str) -> bool {
-    text.replace(|c: char| c.is_ascii_digit(), "0") == "0000-00-00T000000.000Z"
-}
-
 /// Splits the other backups of a cluster into the surplus and those that stay. Those that lack files go first.
 fn split(mut others: Vec<Kept>, options: &BackupOptions) -> (Vec<Kept>, Vec<Kept>) {
     others.sort_by_key(|backup| backup.has_files);
