@@ -14,7 +14,8 @@ use crate::{
     append::Append,
     command::{Change, Command, LetterChange, LetterMove, Outcome, RefusalReason, Selection},
     erasure::{
-        COMPLETED_KEPT, ChunkRecord, Erase, Object, Stage, StorageChange, Target, blank_edit, orders::OrdersChange,
+        COMPLETED_KEPT, ChunkRecord, Erase, Object, Rules, Stage, StorageChange, Target, blank_edit,
+        orders::OrdersChange,
     },
     event::{DataKind, Event},
     id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
@@ -45,6 +46,24 @@ fn examined(log: &mut Log, round: LogIndex, upload: Option<u64>) -> Outcome {
     let object = upload.map(|upload| Object { upload, bytes: 2, head_bytes: 1, head_hash: 0 });
     let record = ChunkRecord { round, hash: 0, has_blanks: true, has_copies: false, quotes: None, object };
     change(log, StorageChange::Examined(CHUNK, round, Some(record)))
+}
+
+#[test]
+fn p11_the_rule_for_a_name_selects_only_earlier_events_with_that_kind_of_name() {
+    let in_stream = Event { stream: Some("x".into()), ..Event::default() };
+    let tagged = Event { tags: vec!["x".into()], ..Event::default() };
+    for (target, selected, other) in
+        [(Target::Stream("x".into()), &in_stream, &tagged), (Target::Tag("x".into()), &tagged, &in_stream)]
+    {
+        let (log, id) = (&mut Log::of(1), Uuid::from_u128(1));
+        let request = Erase { id, context: "default".into(), target, events: 0, principal: None, reason: "r".into() };
+        assert_eq!(change(log, StorageChange::Erase(request)), Outcome::Done);
+        let (erasure, mut rules) = (log.state.storage.erasure(id).unwrap(), Rules::default());
+        rules.add(erasure, erasure.index);
+        assert!(rules.erases(ContextId::DEFAULT, LogIndex(0), selected));
+        assert!(!rules.erases(ContextId::DEFAULT, LogIndex(0), other));
+        assert!(!rules.erases(ContextId::DEFAULT, erasure.index.next(), selected));
+    }
 }
 
 #[test]
