@@ -24,7 +24,7 @@ pub struct Tally {
     /// The real time that the soak took.
     pub real_time: Duration,
     runs: u64,
-    invalid: u64,
+    invalid: Vec<Case>,
     virtual_seconds: u64,
     faults: Counts<FaultKind>,
     recoveries: Counts<Recovery>,
@@ -37,7 +37,7 @@ impl Tally {
         self.runs += 1;
         self.failures.extend(outcome.failure.map(|failure| (case, failure)));
         let Some(summary) = outcome.summary else { return };
-        self.invalid += u64::from(summary.verdict == Verdict::Invalid);
+        self.invalid.extend((summary.verdict == Verdict::Invalid).then_some(case));
         self.virtual_seconds += summary.virtual_seconds;
         self.faults.merge(summary.faults);
         self.recoveries.merge(summary.recoveries);
@@ -57,7 +57,28 @@ impl fmt::Display for Tally {
         writeln!(f, "{runs} seeds in {minutes:.1} min of real time: {hours:.1} simulated hours")?;
         writeln!(f, "effective faults: {faults}")?;
         writeln!(f, "recoveries: {recoveries}")?;
-        writeln!(f, "{} failing seeds; {invalid} invalid ones, which prove nothing", failures.len())?;
+        writeln!(f, "{} failing seeds; {} invalid ones, which prove nothing", failures.len(), invalid.len())?;
+        invalid.iter().try_for_each(|case| writeln!(f, "{case}: invalid\n  repeat: {}", case.command()))?;
         failures.iter().try_for_each(|(case, failure)| writeln!(f, "{case}: {failure}\n  repeat: {}", case.command()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invalid_run_does_not_fail_the_soak_and_can_be_repeated() {
+        let (held, invalid) = (Case::new(1, 20), Case::new(2, 20));
+        let mut tally = Tally::default();
+        for (case, verdict) in [(held, Verdict::Held), (invalid, Verdict::Invalid)] {
+            let (faults, recoveries) = Default::default();
+            let summary = Summary { verdict, virtual_seconds: 20, faults, recoveries };
+            tally.add(case, Outcome { summary: Some(summary), failure: None });
+        }
+
+        let text = tally.to_string();
+        assert!(tally.passed() && text.contains("0 failing seeds; 1 invalid"), "{text}");
+        assert!(text.contains(&invalid.command()) && !text.contains(&held.command()), "{text}");
     }
 }
