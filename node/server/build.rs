@@ -25,6 +25,10 @@ fn of_package() -> Option<String> {
 
 /// Returns the commit of Evener's own repository, but not that of a repository into which the sources were copied.
 fn of_checkout() -> Option<String> {
+    // Each commit would rebuild the tests and the simulator. Cargo's own checkout of a git URL gets no commits.
+    if env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some() && fs::metadata("../../.cargo-ok").is_err() {
+        return None;
+    }
     git(&["--show-prefix"]).filter(|prefix| prefix == "node/server/")?;
     for file in ["HEAD", "logs/HEAD"] {
         // Cargo would take a missing file for a change in every build.

@@ -41,5 +41,5 @@ pub mod fuzz;
 
 /// The version of Evener and, if it is known, the commit that it was built from: `0.2.0+1a2b3c4d`.
 ///
-/// A build without the repository can name the commit in the environment variable `EVENER_COMMIT`.
+/// A debug build of a working copy omits the commit. Any build can name it in the environment variable `EVENER_COMMIT`.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("EVENER_VERSION_SUFFIX"));
