@@ -17,6 +17,7 @@ mod leaderless;
 mod older_copy;
 mod older_majority;
 mod slow_election;
+mod stall;
 mod torn_write;
 mod uncommitted_tail;
 
@@ -120,6 +121,7 @@ impl FaultInjector {
             FaultKind::FullDisk => return self.full_disk(&voters, exclusive),
             FaultKind::Leaderless => return self.leaderless(&voters).await,
             FaultKind::BarredOwner => return self.barred_owner(&voters).await,
+            FaultKind::Stall => return self.stall().await,
             FaultKind::DamagedBackup => self.damaged_backup(&voters).await?,
             FaultKind::UnknownCandidate => self.unknown_candidate(&voters).await?,
             FaultKind::OlderCopy => self.older_copy(&voters).await?,

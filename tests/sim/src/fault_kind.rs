@@ -72,6 +72,8 @@ pub enum FaultKind {
     DamagedBackup,
     /// A node starts on an older copy, and reaches only lagging voters that have joined since.
     UnknownCandidate,
+    /// A follower and the leader stall for just less and just more than a session tolerates, and are killed.
+    Stall,
 }
 
 impl FaultKind {
@@ -107,7 +109,8 @@ impl FaultKind {
     ];
 
     /// The staged faults that run only as scenarios.
-    pub const SCRIPTED: [Self; 4] = [Self::Leaderless, Self::BarredOwner, Self::DamagedBackup, Self::UnknownCandidate];
+    pub const SCRIPTED: [Self; 5] =
+        [Self::Stall, Self::Leaderless, Self::BarredOwner, Self::DamagedBackup, Self::UnknownCandidate];
 
     /// The faults that workers draw themselves, while processes are killed or other faults strike.
     pub const OF_WORKERS: [Self; 3] = [Self::SlowWorker, Self::HungWorker, Self::LeavingWorker];
