@@ -68,6 +68,16 @@ async fn p7_nodes_own_segments_in_proportion_to_their_weights() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn p7_a_new_node_has_its_share_within_five_seconds() {
+    let started = |node: NodeBuilder| node.processor(Processor::new("totals").on_any(ignore).segments(16));
+    let mut cluster = TestCluster::start(3, started).await.unwrap();
+    wait_for(cluster.node(1), |cluster| segments(cluster).iter().all(|count| *count >= 5)).await;
+    cluster.restart(4).await.unwrap();
+    let balanced = wait_for(cluster.node(1), |cluster| segments(cluster) == [4; 4]);
+    tokio::time::timeout(Duration::from_secs(5), balanced).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_change_is_done_only_once_the_node_that_answers_shows_it() {
     let started = |node: NodeBuilder| node.processor(Processor::new("p").on_any(ignore).segments(1));
     let cluster = TestCluster::start(3, started).await.unwrap();

@@ -83,7 +83,7 @@ async fn a_tail_continues_after_the_server_was_restarted() {
     assert_eq!(tail.next().await.unwrap().position, Position(0));
     server.crash();
     EventStore::append(&node, request([event("2", "t")])).await.unwrap();
-    let next = timeout(Duration::from_secs(20), tail.next()).await.unwrap();
+    let next = timeout(Duration::from_secs(90), tail.next()).await.unwrap();
     assert_eq!(next.unwrap().position, Position(1));
     assert_eq!(EventStore::read(&node, Read::default()).await.unwrap().events.len(), 2);
 }

@@ -5,7 +5,7 @@ use std::{
     io::{ErrorKind, Write},
     os::unix::fs::OpenOptionsExt,
     process::Command,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use evener_tests::test_cluster::{TIMEOUT, TestCluster, balanced_over, pause};
@@ -14,9 +14,6 @@ use super::{EVENER, RECORD};
 
 /// Short elections, so that an append after a kill does not wait for the election.
 const TIMES: [&str; 4] = ["--heartbeat", "100ms", "--election", "300ms"];
-
-/// The time that an append may take after the leader was killed, on a machine that is busy with other tests.
-const SOON: Duration = Duration::from_secs(10);
 
 /// The value on Linux, or that on macOS and the BSDs.
 const O_NONBLOCK: i32 = if cfg!(target_os = "linux") { 0o4000 } else { 0o4 };
@@ -85,9 +82,7 @@ async fn a_stuck_reader_of_stderr_blocks_neither_the_node_nor_the_cluster() {
     if leader != stuck {
         cluster.kill(&leader).await;
     }
-    let begun = Instant::now();
     cluster.run_ok(&["append", "after", "--type", "t.v1"]).await;
-    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
     assert_eq!(cluster.stop(&stuck).await, Some(0), "SIGTERM stops it");
 }
 

@@ -1,9 +1,12 @@
 //! Leadership transfers and removals of members, requested through any node, and their outcomes.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use evener::engine::{Operation, OperationState};
-use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause, shares};
+use evener_tests::{
+    progress::Progress,
+    test_cluster::{TIMEOUT, TestCluster, pause, shares},
+};
 
 use super::{EVENER, RECORD};
 
@@ -88,16 +91,16 @@ async fn a_lost_member_is_removed_after_its_replacement_joined_and_three_members
     let mut cluster = TestCluster::three_nodes(EVENER, &[]).await;
     cluster.kill("n3").await;
     cluster.add_node("n4", &[]).await;
-    let until = Instant::now() + Duration::from_secs(60);
+    let mut progress = Progress::begin();
     // As an operator would check before removing the lost one.
     while !cluster.status().await.members.iter().any(|member| member.name == "n4" && member.alive) {
-        assert!(Instant::now() < until, "n4 does not become active");
+        assert!(progress.continues("joining"), "n4 does not become active");
         pause().await;
     }
     let left = change(&cluster, &["cluster", "leave", "n3", "--yes"]).await;
     assert_eq!(left.state, OperationState::Done);
     while !votes(&cluster, &["n1", "n2"]).iter().any(|nodes| nodes == "n1, n2, n4") {
-        assert!(Instant::now() < until, "{:?}", votes(&cluster, &["n1", "n2"]));
+        assert!(progress.continues("leaving"), "{:?}", votes(&cluster, &["n1", "n2"]));
         pause().await;
     }
     cluster.run_ok(&["wait", "voters", "3"]).await;

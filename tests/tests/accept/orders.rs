@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use evener_tests::progress::Progress;
 use evener_tests::{
     manual::root,
     test_cluster::{TIMEOUT, TestCluster, pause},
@@ -76,9 +77,11 @@ async fn every_order_ends_once(program: &Path, arguments: &[&str]) {
     }
     payments += &run(&command, &["pay"], &rounds[0]).await;
 
-    let begun = Instant::now();
-    while streams(&cluster).await.values().filter(|events| events.len() >= 2).count() < 2 * 4 * ORDERS {
-        assert!(begun.elapsed() < TIMEOUT, "{:?}", streams(&cluster).await);
+    let mut progress = Progress::begin();
+    while let ended = streams(&cluster).await.values().filter(|events| events.len() >= 2).count()
+        && ended < 2 * 4 * ORDERS
+    {
+        assert!(progress.continues(ended), "{:?}", streams(&cluster).await);
         pause().await;
     }
     for processor in ["fulfilment", "order-table"] {

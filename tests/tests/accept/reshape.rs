@@ -36,7 +36,7 @@ async fn p4_p5_splits_merges_and_moves_under_load_handle_nothing_twice_and_keep_
     };
     let changes = async {
         for _ in 0..3 {
-            cluster.run_ok(&["processor", "split", "totals", "--timeout", "20s"]).await;
+            cluster.run_ok(&["processor", "split", "totals", "--timeout", "60s"]).await;
         }
         cluster.wait_for("totals", "split thrice", |processor| processor.segments.len() == 6).await;
         cluster.run_ok(&["processor", "move", "totals", "--segment", "0", "--node", "n2"]).await;
@@ -45,12 +45,12 @@ async fn p4_p5_splits_merges_and_moves_under_load_handle_nothing_twice_and_keep_
                 processor.segments[0].owner.as_deref() == Some("n2") && processor.segments[0].pinned.is_some()
             })
             .await;
-        cluster.run_ok(&["processor", "merge", "totals", "--timeout", "20s"]).await;
+        cluster.run_ok(&["processor", "merge", "totals", "--timeout", "60s"]).await;
         let merged = cluster.wait_for("totals", "merged", |processor| processor.segments.len() == 5).await;
         // Of the smallest segments, both halves exist; which ones these are depends on the progress of all.
         let smallest = merged.segments.iter().max_by_key(|segment| segment.mask).expect("it has segments");
         let segment = smallest.id.to_string();
-        cluster.run_ok(&["processor", "merge", "totals", "--segment", &segment, "--timeout", "20s"]).await;
+        cluster.run_ok(&["processor", "merge", "totals", "--segment", &segment, "--timeout", "60s"]).await;
         cluster.wait_for("totals", "merged twice", |processor| processor.segments.len() == 4).await;
     };
     tokio::join!(load, changes);

@@ -1,8 +1,11 @@
 //! Retention on real nodes with wrong clocks and after restores, and the remedies of its findings.
 
-use std::{path::Path, time::Instant};
+use std::path::Path;
 
-use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
+use evener_tests::{
+    progress::Progress,
+    test_cluster::{TestCluster, pause},
+};
 
 use super::{EVENER, findings, older_data::lines};
 
@@ -15,9 +18,11 @@ async fn stubs(cluster: &TestCluster) -> usize {
 }
 
 async fn until_stubs(cluster: &TestCluster, count: usize) {
-    let begun = Instant::now();
-    while stubs(cluster).await != count {
-        assert!(begun.elapsed() < TIMEOUT, "{}", run(cluster, "erasures").await);
+    let mut progress = Progress::begin();
+    while let stubs = stubs(cluster).await
+        && stubs != count
+    {
+        assert!(progress.continues(stubs), "{}", run(cluster, "erasures").await);
         pause().await;
     }
 }

@@ -7,7 +7,10 @@ use std::{
 };
 
 use evener::{engine::GetCluster, prelude::*};
-use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
+use evener_tests::{
+    progress::Progress,
+    test_cluster::{TestCluster, pause},
+};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
@@ -55,14 +58,14 @@ async fn balancer(nodes: Arc<Mutex<Vec<String>>>) -> String {
 
 /// Waits until the status lists so many workers, with equal shares of all segments.
 async fn shared_by(cluster: &TestCluster, count: usize) {
-    let begun = Instant::now();
+    let mut progress = Progress::begin();
     loop {
         let workers = cluster.client().get(GetCluster::default()).await.unwrap().workers;
         if workers.len() == count && workers.iter().all(|worker| worker.segments == 12 / count as u64) {
             cluster.run_ok(&["wait", "balanced"]).await;
             return;
         }
-        assert!(begun.elapsed() < TIMEOUT / 2, "{workers:#?}");
+        assert!(progress.continues(Vec::from_iter(workers.iter().map(|worker| worker.segments))), "{workers:#?}");
         pause().await;
     }
 }

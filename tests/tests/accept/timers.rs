@@ -1,9 +1,12 @@
 //! Timers on real nodes, over the command line, HTTP and handler programs.
 
-use std::{collections::BTreeSet, fs, path::Path, time::Instant};
+use std::{collections::BTreeSet, fs, path::Path};
 
 use evener::engine::ListTimers;
-use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
+use evener_tests::{
+    progress::Progress,
+    test_cluster::{TestCluster, pause},
+};
 use serde_json::{Value, json};
 
 use super::{EVENER, findings};
@@ -24,9 +27,11 @@ async fn events(cluster: &TestCluster, flags: &str) -> Vec<Value> {
 }
 
 async fn until_pending(cluster: &TestCluster, count: u64) {
-    let begun = Instant::now();
-    while cluster.client().get(ListTimers::default()).await.map(|page| page.pending) != Ok(count) {
-        assert!(begun.elapsed() < TIMEOUT, "{}", run(cluster, "timer list").await);
+    let mut progress = Progress::begin();
+    while let pending = cluster.client().get(ListTimers::default()).await.ok().map(|page| page.pending)
+        && pending != Some(count)
+    {
+        assert!(progress.continues(pending), "{}", run(cluster, "timer list").await);
         pause().await;
     }
 }

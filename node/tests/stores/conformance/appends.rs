@@ -6,8 +6,8 @@ use evener::{
 };
 use evener_core::{event::DataKind, tracking::Tracking};
 
+use super::{event, request};
 use super::{head, read_all};
-use crate::{event, request};
 
 pub(super) async fn an_append_is_stored_completely_and_read_as_it_was_given(store: &dyn EventStore) {
     let first = head(store).await;

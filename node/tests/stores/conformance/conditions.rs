@@ -10,8 +10,8 @@ use evener::{
     },
 };
 
+use super::{event, request};
 use super::{head, read_all};
-use crate::{event, request};
 
 fn criterion(types: &[&str], tags: &[&str]) -> Criterion {
     let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();

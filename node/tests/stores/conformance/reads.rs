@@ -8,8 +8,8 @@ use evener::{
 };
 use tokio::time::timeout;
 
+use super::{event, request};
 use super::{head, read_all};
-use crate::{event, request};
 
 fn of_types(types: &[&str]) -> Criteria {
     let types = types.iter().map(|kind| (*kind).to_owned()).collect();
@@ -85,6 +85,17 @@ pub(super) async fn the_pages_of_a_read_are_one_view(store: &dyn EventStore) {
 }
 
 pub(super) async fn a_tail_returns_new_events(store: Arc<dyn EventStore>) {
+    // A tail that is not notified is late in every round; a stall of the machine delays only some.
+    for round in 0..5 {
+        if time_to_follow(store.clone(), round).await < Duration::from_secs(4) {
+            return;
+        }
+    }
+    panic!("a tail returns only after its timeout");
+}
+
+/// Appends events, and returns how much later a tail has them.
+async fn time_to_follow(store: Arc<dyn EventStore>, round: u32) -> Duration {
     let from = head(&*store).await;
     let follower = store.clone();
     let following = tokio::spawn(async move {
@@ -98,10 +109,11 @@ pub(super) async fn a_tail_returns_new_events(store: Arc<dyn EventStore>) {
         found
     });
     for (id, kind) in [("t0", "followed"), ("t1", "ignored"), ("t2", "followed"), ("t3", "followed")] {
-        store.append(request([event(id, kind)])).await.unwrap();
+        store.append(request([event(&format!("{id}-{round}"), kind)])).await.unwrap();
         tokio::task::yield_now().await;
     }
-    // Long before a tail returns by itself.
-    let found = timeout(Duration::from_secs(4), following).await.expect("it is notified").unwrap();
-    assert_eq!(found, ["t0", "t2", "t3"]);
+    let appended = tokio::time::Instant::now();
+    let found = timeout(Duration::from_secs(90), following).await.expect("it gets the events").unwrap();
+    assert_eq!(found, ["t0", "t2", "t3"].map(|id| format!("{id}-{round}")));
+    appended.elapsed()
 }

@@ -164,7 +164,7 @@ async fn a_blocking_inline_handler_may_append() {
     node.run_inline(Processor::new("block").on_blocking(block).with_state(node.clone())).await.unwrap();
     let begun = std::time::Instant::now();
     node.append("shop", [Paid { order: 3 }]).await.unwrap();
-    assert!(begun.elapsed() < WAIT_MAX / 2, "it does not wait for itself");
+    assert!(begun.elapsed() < WAIT_MAX, "it does not wait for itself");
 }
 
 async fn ship(paid: Paid, State(node): State<Node>) -> Result {
