@@ -6,7 +6,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends g++ libssl-dev 
 WORKDIR /src
 COPY . .
 ARG EVENER_COMMIT
-RUN cargo build --profile dist --locked --bin evener --features axon,brokers,mongodb,otlp,postgres,s3
+RUN cargo build --profile dist --locked -p evener-cli --features axon,brokers,mongodb,otlp,postgres,s3
 
 FROM debian:bookworm-slim
 # The certificates are for TLS to webhooks, brokers, buckets, databases and trace receivers. librdkafka is linked to

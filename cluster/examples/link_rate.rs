@@ -1,7 +1,7 @@
 //! Measures how many calls per second a link handles over loopback TCP, with both ends in this process, compared with
 //! the bare sockets.
 //!
-//!     cargo run --profile dist -p evener-cluster --example link_rate [seconds per line]
+//!     cargo run --profile dist -p evener-cluster -F examples --example link_rate [seconds per line]
 
 use std::{
     fs, io,

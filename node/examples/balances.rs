@@ -1,4 +1,4 @@
-//! The whole of an event processor: an event, its handler, a node. `cargo run --example balances`.
+//! The whole of an event processor: an event, its handler, a node. `cargo run -p evener --example balances`.
 #![allow(clippy::unwrap_used, reason = "a poisoned lock ends an example")]
 
 use evener::prelude::*;

@@ -1,7 +1,7 @@
 //! Writes a line for each event to the file that `CASES` names: position, case, activity, attempt.
 //!
 //! Start it with the same settings as `evener serve`, on as many nodes as there are:
-//! `CASES=cases.tsv cargo run --example cases -- --data n1 --bootstrap`.
+//! `CASES=cases.tsv cargo run -p evener -F examples --example cases -- --data n1 --bootstrap`.
 
 use std::{
     fs::{File, OpenOptions},

@@ -1,7 +1,7 @@
 //! The rate of appends to an event store in PostgreSQL, beside the rate at which the same server commits single rows of
 //! the same size, one after the other. Creates the tables of the store in that database.
 //!
-//! `cargo run --profile dist -p evener --features postgres --example postgres_append_rate DATABASE_URL`
+//! `cargo run --profile dist -p evener -F examples,postgres --example postgres_append_rate DATABASE_URL`
 
 mod append_load;
 

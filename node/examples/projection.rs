@@ -1,5 +1,5 @@
 //! A projection into SQLite in which each event takes effect exactly once, and its replay into a table with a new
-//! column. `cargo run --example projection --features sqlite`.
+//! column. `cargo run -p evener --example projection --features sqlite`.
 
 use evener::{Promotion, prelude::*};
 use sqlx::{Sqlite, SqlitePool};

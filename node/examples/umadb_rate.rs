@@ -3,7 +3,7 @@
 //! ```text
 //! evener serve --data /tmp/evener --bootstrap &
 //! umadb --db-path /tmp/uma.db &
-//! cargo run --profile dist -p evener --example umadb_rate http://127.0.0.1:4750 http://127.0.0.1:50051
+//! cargo run --profile dist -p evener -F examples --example umadb_rate http://127.0.0.1:4750 http://127.0.0.1:50051
 //! ```
 
 use std::time::Instant;

@@ -2,7 +2,7 @@
 //! a block of fields before it (version 1), and with every value of every event as a tagged field. The three forms
 //! alternate, so that other load on the machine affects all of them.
 //!
-//! `cargo run --profile dist -p evener-store --example append_fields_rate [ROUNDS]`
+//! `cargo run --profile dist -p evener-store -F examples --example append_fields_rate [ROUNDS]`
 
 use std::{fs, hint::black_box, time::Instant};
 

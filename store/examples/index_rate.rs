@@ -1,7 +1,7 @@
 //! The rates at which one core encodes, decodes, indexes, finds and reads events, with baselines on the same bytes.
 //! Reads come from files, through the page cache: the journal keeps hardly any frames in memory here.
 //!
-//! `cargo run --profile dist -p evener-store --example index_rate [EVENTS]`
+//! `cargo run --profile dist -p evener-store -F examples --example index_rate [EVENTS]`
 
 use std::{hint::black_box, sync::Arc, time::Instant};
 

@@ -1,7 +1,7 @@
 //! Measures the start of a journal with many small entries, its memory, and scattered reads.
 //!
-//! `cargo run --profile dist -p evener-store --example journal_start -- DIRECTORY [ENTRIES]` writes the log if the
-//! directory is empty, and measures otherwise. Linux only.
+//! `cargo run --profile dist -p evener-store -F examples --example journal_start -- DIRECTORY [ENTRIES]`
+//! writes the log if the directory is empty, and measures otherwise. Linux only.
 
 use std::{error::Error, fs, sync::Arc, sync::mpsc::channel, time::Instant};
 

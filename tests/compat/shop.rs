@@ -138,7 +138,7 @@ async fn run_store(url: &str) -> Result {
 }
 
 #[tokio::main]
-async fn main() -> Result {
+pub(crate) async fn main() -> Result {
     match env::var("SHOP_STORE") {
         Ok(url) => run_store(&url).await,
         Err(_) => run_node().await,

@@ -15,12 +15,12 @@ TOP = Path(__file__).resolve().parents[2]
 
 #: Examples and the worker's package enable the features for tests, which the binary must not have. They therefore share
 #: little with its build, and get one build together.
-OTHER_PROGRAMS = "-p evener-tests -p evener-mongodb --bin worker --example mongodb_append_rate"
+OTHER_PROGRAMS = "-p evener-tests -p evener-mongodb -F examples --bin programs --example mongodb_append_rate"
 #: The place of each program in the folder of a build, and the arguments of cargo for it.
 BUILDS = {
-    "evener": "--bin evener --features {all}",
+    "evener": "-p evener-cli --features {all}",
     "examples/mongodb_append_rate": OTHER_PROGRAMS,
-    "worker": OTHER_PROGRAMS,
+    "programs": OTHER_PROGRAMS,
 }
 
 

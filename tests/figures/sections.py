@@ -115,7 +115,7 @@ OTHERS = {
         needs=(postgres, mongodb),
     ),
     "rust-worker": Section(
-        tables.workers, {"rates": f"{RATES} --worker Rust=worker"}, programs=("worker",), needs=(postgres,)
+        tables.workers, {"rates": f"{RATES} --worker Rust=programs"}, programs=("programs",), needs=(postgres,)
     ),
 }
 

@@ -7,12 +7,20 @@ use evener_core::fuzz::Decoder;
 pub mod mutate;
 pub mod run;
 
-/// Returns every decoder of every crate.
+/// Returns every decoder of every linked crate.
 #[must_use]
 pub fn decoders() -> Vec<Decoder> {
-    let own = [evener_store::fuzz::decoders(), evener_cluster::fuzz::decoders(), evener::fuzz::decoders()];
-    let others = [evener_cli::fuzz::decoders(), evener_axon::fuzz::decoders(), evener_brokers::fuzz::decoders()];
-    [own, others].concat().concat()
+    [
+        evener_store::fuzz::decoders(),
+        evener_cluster::fuzz::decoders(),
+        evener::fuzz::decoders(),
+        evener_cli::fuzz::decoders(),
+        #[cfg(feature = "axon")]
+        evener_axon::fuzz::decoders(),
+        #[cfg(feature = "brokers")]
+        evener_brokers::fuzz::decoders(),
+    ]
+    .concat()
 }
 
 /// Returns the decoder with this name.

@@ -21,11 +21,11 @@ mod timers_guide {}
 #[doc = include_str!("../../docs/build/process-managers.md")]
 mod process_managers_guide {}
 
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "otlp"))]
 #[doc = include_str!("../../docs/operate/tracing.md")]
 mod tracing_guide {}
 
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "mongodb"))]
 #[doc = include_str!("../../docs/integrate/mongodb.md")]
 mod mongodb_guide {}
 

@@ -10,10 +10,12 @@ mod disk_reserve;
 mod divergence;
 mod elections;
 mod erasure;
+mod faults;
 mod file_requests;
 mod heads;
 mod host;
 mod log_contents;
+mod loopback;
 mod member_status;
 mod membership;
 mod older_copies;
@@ -25,6 +27,7 @@ mod retention;
 mod sealing;
 mod seeded;
 mod sharing;
+mod sim_cluster;
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 

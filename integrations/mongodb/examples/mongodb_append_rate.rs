@@ -1,7 +1,7 @@
 //! The rates of appends to event stores in MongoDB and in PostgreSQL, with the same loads in turn. Creates a store in
 //! each database, and leaves its events there.
 //!
-//! `cargo run --profile dist -p evener-mongodb --example mongodb_append_rate MONGODB_URL POSTGRES_URL`
+//! `cargo run --profile dist -p evener-mongodb -F examples --example mongodb_append_rate MONGODB_URL POSTGRES_URL`
 
 #[path = "../../../node/examples/append_load/mod.rs"]
 mod append_load;

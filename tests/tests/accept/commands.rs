@@ -1,9 +1,6 @@
 //! The output of commands.
 
-use std::{
-    process::Stdio,
-    time::{Duration, Instant},
-};
+use std::process::Stdio;
 
 use evener_tests::test_cluster::TestCluster;
 use tokio::{
@@ -69,12 +66,8 @@ async fn a_first_start_reports_the_ports_assigned_by_the_system() {
     let line = BufReader::new(solo.stdout.take().unwrap()).lines().next_line().await.unwrap().unwrap();
     let ready: serde_json::Value = serde_json::from_str(&line).unwrap();
     // A node writes its log from another thread, so the text may follow the line on stdout.
-    let deadline = Instant::now() + Duration::from_secs(10);
-    let mut welcome = String::new();
-    while !welcome.contains("Try next:") && Instant::now() < deadline {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-        welcome = std::fs::read_to_string(&log).unwrap();
-    }
+    cluster.wait_logged("solo", "Try next:").await;
+    let welcome = std::fs::read_to_string(&log).unwrap();
     for word in ["http", "peer"].map(|word| ready[word].as_str().unwrap()) {
         assert!(welcome.contains(word) && !word.ends_with(":0"), "{word} in {welcome}");
     }
@@ -130,4 +123,10 @@ async fn dead_letters_show_their_events_and_can_be_selected_without_a_subject() 
     assert!(output.contains("1 event of 1 sequence of mail"), "{output}");
     let output = cluster.run_ok(&["dead-letter", "retry", "mail", "--all"]).await;
     assert!(output.contains("2 sequences of mail are retried now") && !output.contains("done"), "{output}");
+}
+
+#[tokio::test]
+async fn config_rejects_a_log_filter_that_serve_would_reject() {
+    let (_, error) = TestCluster::new(EVENER).run_err(&["config", "-o", "json", "--log-filter", "x=y=z"]).await;
+    assert!(error.contains(evener::codes::BAD_SETTING.id) && error.contains("x=y=z"), "{error}");
 }

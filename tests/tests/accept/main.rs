@@ -86,12 +86,12 @@ mod wrong_starts;
 /// The binary under test.
 const EVENER: &str = env!("CARGO_BIN_EXE_evener-under-test");
 /// A program with an embedded node, whose handler writes to a database with checkpoints.
-const LEDGER: &str = env!("CARGO_BIN_EXE_ledger");
+const LEDGER: &str = env!("CARGO_BIN_EXE_programs");
 /// A handler program that records its events.
 const RECORD: &str = env!("CARGO_BIN_EXE_record");
 /// A program with an embedded node, whose handler records its events.
-const RECORDER: &str = env!("CARGO_BIN_EXE_recorder");
+const RECORDER: &str = env!("CARGO_BIN_EXE_programs");
 /// The Rust worker of the conformance suite.
-const WORKER: &str = env!("CARGO_BIN_EXE_worker");
+const WORKER: &str = env!("CARGO_BIN_EXE_programs");
 /// For tests that allow no repeats: by default, a node that is delayed for 1.25 s loses its session and its progress.
 const LONG_LEASE: [&str; 2] = ["--lease", "20s"];

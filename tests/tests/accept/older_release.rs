@@ -22,7 +22,7 @@ use super::{
     older_data::{check_contains, lines},
 };
 
-const SHOP: &str = env!("CARGO_BIN_EXE_shop");
+const SHOP: &str = env!("CARGO_BIN_EXE_programs");
 const ENTRIES: &str = "SELECT cents FROM entries ORDER BY cents";
 const SET_VERSION_2: &str = "INSERT INTO evener_checkpoints VALUES ('evener/version', 0, 0, 0, 2, '')";
 

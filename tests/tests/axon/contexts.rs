@@ -12,7 +12,7 @@ use evener_axon::{
 };
 use futures::TryStreamExt;
 
-use crate::{bus::clients::*, store::event};
+use crate::axon::{bus::clients::*, store::event};
 
 async fn listed(channel: &Channel) -> Vec<String> {
     let all = ContextAdminServiceClient::new(channel.clone()).get_contexts(()).await.unwrap().into_inner();

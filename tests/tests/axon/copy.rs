@@ -6,7 +6,7 @@ use evener_axon::proto::event::{Event, GetAggregateEventsRequest};
 use evener_tests::test_cluster::TIMEOUT;
 use tokio::{process::Command, time::timeout};
 
-use crate::{
+use crate::axon::{
     EVENER,
     bus::clients::assert_has,
     store::{Nodes, event, payload, samples, tagged},

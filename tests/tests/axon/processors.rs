@@ -16,7 +16,7 @@ use evener_axon::{
 };
 use evener_tests::test_cluster::{TestCluster, shares};
 
-use crate::bus::clients::*;
+use crate::axon::bus::clients::*;
 use application::{TokenStore, report};
 
 const NAME: &str = "axon:orders";
@@ -92,7 +92,7 @@ async fn a_start_is_sent_although_the_last_report_says_that_the_processor_runs()
     until(async || nodes.cluster.run_ok(&["processor", "list"]).await.contains(NAME)).await;
     let mut admin = EventProcessorAdminServiceClient::new(channel.clone());
     let _starting = tokio::spawn(async move { admin.start_event_processor(identifier()).await });
-    let sent = crate::bus::clients::soon(control.inbound.message()).await.unwrap().unwrap();
+    let sent = crate::axon::bus::clients::soon(control.inbound.message()).await.unwrap().unwrap();
     assert!(format!("{sent:?}").contains("StartEventProcessor"), "{sent:?}");
 }
 

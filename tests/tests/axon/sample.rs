@@ -1,10 +1,6 @@
 //! The Spring Boot application in `integrations/axon/sample`, on three nodes. It is slow to start, so each test runs
 //! several scenarios.
 
-#[allow(dead_code, reason = "it is shared with the tests of the brokers")]
-#[path = "../brokers/process.rs"]
-mod process;
-
 mod bank;
 mod rig;
 
@@ -16,8 +12,8 @@ use evener::engine::Processor;
 use evener_tests::test_cluster::balanced_over;
 use serde_json::json;
 
+use crate::process::{self, until};
 use load::Load;
-use process::until;
 use rig::Rig;
 
 const BALANCES: &str = "axon:balances";

@@ -27,7 +27,7 @@ use evener_tests::test_cluster::TestCluster;
 use futures::{StreamExt, TryStreamExt, stream};
 
 pub(crate) use self::{dcb::tagged, format::samples};
-use crate::EVENER;
+use crate::axon::EVENER;
 
 /// With the default lease, a stall of 1.25 s ends the sessions in a cluster of three, and the host and segments move.
 pub(crate) const LONG_LEASE: [&str; 2] = ["--lease", "20s"];

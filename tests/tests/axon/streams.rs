@@ -20,7 +20,7 @@ use evener_axon::{
 };
 use futures::TryStreamExt;
 
-use crate::{
+use crate::axon::{
     bus::clients::*,
     store::{LONG_LEASE, event},
 };

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use evener_tests::test_cluster::TIMEOUT;
 use tokio::{process::Command, time::timeout};
 
-use crate::store::Nodes;
+use crate::axon::store::Nodes;
 
 const JVM: [&str; 3] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Daxoniq.update-checker.disabled=true"];
 
@@ -30,7 +30,7 @@ async fn run_suites(version: u32, count: usize) {
     let mut java = Command::new(top.join("target/ci/jdk/bin/java"));
     java.env("AXON_ADDRESS", nodes.address("n1")).env("EVENER_SERVER", nodes.cluster.url("n1"));
     java.env("SECURE_ADDRESS", secure.address("n1")).env("SECURE_DATA", secure.cluster.folder().join("n1"));
-    java.env("EVENER", crate::EVENER);
+    java.env("EVENER", crate::axon::EVENER);
     java.env("AXONIQ_UPDATE_CHECKER_DISABLED", "true").arg(format!("-Duser.home={}", classes.display()));
     java.args(JVM).args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", &path]);
     java.args(["org.junit.platform.console.ConsoleLauncher", "execute", "--disable-ansi-colors", "--scan-classpath"]);

@@ -4,7 +4,7 @@ use std::{fs, process::Command};
 
 use evener_cli::ReservedPort;
 
-use crate::{EVENER, process::Process};
+use crate::brokers::{EVENER, process::Process};
 
 #[tokio::test]
 async fn mistakes_are_named_without_the_password() {

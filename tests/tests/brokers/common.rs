@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{
+use crate::brokers::{
     process::{Process, until},
     rig::{Rig, event},
 };

@@ -3,7 +3,7 @@
 use evener::{Criteria, cloudevent};
 use serde_json::{Value, json};
 
-use crate::{
+use crate::brokers::{
     common::{self, binary},
     pki::write_private,
     process::{Process, until},

@@ -4,7 +4,7 @@ use std::{ops::Range, process::Command};
 
 use serde_json::{Value, json};
 
-use crate::{
+use crate::brokers::{
     common::{self, binary},
     pki::write_private,
     process::{Process, until},

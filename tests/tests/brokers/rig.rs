@@ -14,7 +14,7 @@ use evener_cli::ReservedPort;
 use evener_tests::test_cluster::TestCluster;
 use serde_json::{Value, json};
 
-use crate::{
+use crate::brokers::{
     EVENER,
     pki::{Pem, write_private},
     process::{Process, until},

@@ -6,7 +6,7 @@ use evener::{Node, codes, engine::Processor};
 use evener_tests::test_cluster::{TestCluster, copy_folder, handled_events};
 use serde_json::{Value, json};
 
-use crate::{
+use crate::storage::{
     EVENER, RECORD,
     events::{append, others, path, restored, until, until_archived},
     s3_server::{ARCHIVE, ARCHIVING, Fault, S3Server},

@@ -7,7 +7,7 @@ use evener_tests::test_cluster::pause;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
-use crate::{
+use crate::storage::{
     events::*,
     s3_server::{ARCHIVE, ARCHIVING, S3Server},
 };

@@ -15,7 +15,7 @@ use evener::{
 use evener_tests::test_cluster::{TestCluster, copy_folder};
 use futures::future::BoxFuture;
 
-use crate::{EVENER, events::*};
+use crate::storage::{EVENER, events::*};
 
 /// Passes on each reply of a node through a function.
 struct Filtered<F>(Node, F);

@@ -6,7 +6,7 @@ use evener::{Node, engine::Processor};
 use futures::future::join_all;
 use serde_json::json;
 
-use crate::{
+use crate::storage::{
     events::{ERASE, event, has_canary, until_archived, with_canary},
     last_copy::impatient,
     s3_server::{ARCHIVE, ARCHIVING, S3Server},

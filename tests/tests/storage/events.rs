@@ -8,9 +8,11 @@ use std::{
 
 use evener::{Node, RawEvent};
 use evener_core::event::DataKind;
-use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
+use evener_tests::{
+    progress::Progress,
+    test_cluster::{TestCluster, pause},
+};
 use serde_json::Value;
-use tokio::time::Instant;
 use uuid::Uuid;
 
 /// The texts in the payloads of the stream `secret`, and in those of all others.
@@ -54,12 +56,12 @@ pub(crate) async fn json(cluster: &TestCluster, args: &[&str]) -> Value {
 
 /// Repeats a command until its output meets a condition.
 pub(crate) async fn until(cluster: &TestCluster, args: &[&str], is: impl Fn(&Value) -> bool) -> Value {
-    let begun = Instant::now();
+    let mut progress = Progress::begin();
     loop {
         let output = cluster.run(&[args, &["-o", "json"]].concat()).await;
         match serde_json::from_slice(&output.stdout) {
             Ok(found) if is(&found) => return found,
-            _ => assert!(begun.elapsed() < TIMEOUT, "{args:?} still gives {output:?}"),
+            _ => assert!(progress.continues(output.stdout.clone()), "{args:?} still gives {output:?}"),
         }
         pause().await;
     }

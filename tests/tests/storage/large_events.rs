@@ -5,10 +5,11 @@ use std::fs;
 use evener::{Node, RawEvent, engine::Read};
 use evener_tests::test_cluster::TestCluster;
 
-use crate::{
+#[cfg(feature = "s3")]
+use crate::storage::s3_server::{ARCHIVING, S3Server};
+use crate::storage::{
     EVENER, RECORD,
     events::{CANARY, ERASE, FILLER, SHORT_CHUNKS, append, event, others, path, restored, until_erased, with_canary},
-    s3_server::{ARCHIVING, S3Server},
 };
 
 const BYTES: usize = 4_180_000;
@@ -85,6 +86,7 @@ async fn p1_large_events_are_replicated_handled_erased_and_restored() {
     large_events_stay_whole(|| TestCluster::new(EVENER), &SHORT_CHUNKS).await;
 }
 
+#[cfg(feature = "s3")]
 #[tokio::test]
 #[ignore = "needs minio"]
 async fn p1_large_events_are_archived() {

@@ -3,7 +3,7 @@
 use evener_tests::test_cluster::{TestCluster, copy_folder};
 use serde_json::Value;
 
-use crate::{
+use crate::storage::{
     events::{ERASE, append, has_canary, json, others, path, until, until_archived, until_erased},
     s3_server::{ARCHIVE, ARCHIVING, S3Server, request},
 };

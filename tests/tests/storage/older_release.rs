@@ -11,7 +11,7 @@ use std::{
 use evener_tests::test_cluster::{TestCluster, copy_folder};
 use serde_json::Value;
 
-use crate::{
+use crate::storage::{
     events::{ERASE, FILLER, has_canary, json, others, path, until, until_archived, until_erased, with_canary},
     s3_server::{ARCHIVE, ARCHIVING, Fault, S3Server, request},
 };

@@ -16,12 +16,11 @@ use evener_tests::test_cluster::{TestCluster, copy_folder};
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::{
-    EVENER,
-    events::*,
-    s3_server::{ARCHIVE, ARCHIVING, Fault, S3Server},
-};
+#[cfg(feature = "s3")]
+use crate::storage::s3_server::{ARCHIVE, ARCHIVING, Fault, S3Server};
+use crate::storage::{EVENER, events::*};
 
+#[cfg(feature = "s3")]
 #[tokio::test]
 #[ignore = "needs minio"]
 async fn p1_a_disk_snapshot_outlives_an_erasure() {
@@ -46,6 +45,7 @@ async fn p1_a_disk_snapshot_outlives_an_erasure() {
     assert!(others(&copy, "n1").await == events);
 }
 
+#[cfg(feature = "s3")]
 #[tokio::test]
 #[ignore = "needs minio"]
 async fn every_kind_of_backup_is_restored_into_an_archive() {

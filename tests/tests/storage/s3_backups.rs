@@ -11,7 +11,7 @@ use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
 use serde_json::Value;
 use tokio::{net::TcpListener, time::timeout};
 
-use crate::{
+use crate::storage::{
     EVENER,
     events::*,
     s3_server::{Fault, S3Server, SECRET_KEY, request, variables},

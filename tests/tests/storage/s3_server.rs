@@ -23,7 +23,7 @@ use tokio::{
     time::Instant,
 };
 
-use crate::{EVENER, events::FILLER};
+use crate::storage::{EVENER, events::FILLER};
 
 pub(crate) const SECRET_KEY: &str = "only-for-this-test";
 pub(crate) const ARCHIVE: &str = "s3://events/archive";

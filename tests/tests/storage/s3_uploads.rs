@@ -9,7 +9,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
-use crate::s3_server::{S3Server, request, variables};
+use crate::storage::s3_server::{S3Server, request, variables};
 
 async fn create(bucket: &dyn Bucket, content: u8) -> Result<(), ErrorKind> {
     request(|reply| bucket.create("object", vec![content].into(), reply)).await.map_err(|error| error.kind())

@@ -7,7 +7,7 @@ use evener_tests::test_cluster::{TIMEOUT, pause};
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::{
+use crate::storage::{
     events::{event, until},
     s3_server::{ARCHIVE, Fault, S3Server},
 };

@@ -12,7 +12,9 @@ use evener_store::{
 };
 use evener_tests::test_cluster::{TestCluster, copy_folder, pause};
 
-use crate::{EVENER, events::*, s3_server::S3Server};
+#[cfg(feature = "s3")]
+use crate::storage::s3_server::S3Server;
+use crate::storage::{EVENER, events::*};
 
 async fn filled(mut cluster: TestCluster) -> TestCluster {
     cluster.add_node("n1", &SHORT_CHUNKS).await;
@@ -91,6 +93,7 @@ async fn p1_a_backup_uses_no_object_whose_deletion_was_announced() {
     assert_eq!(in_bucket::verify(bucket, None).unwrap().events, Some(20));
 }
 
+#[cfg(feature = "s3")]
 #[tokio::test]
 #[ignore = "needs minio"]
 async fn p1_a_clone_is_refused_although_it_continues_the_backups() {

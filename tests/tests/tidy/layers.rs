@@ -143,6 +143,7 @@ pub(crate) const LAYERS: &[Layer] = &[
         folder: "examples/rust",
         allowed: Allowed::Only(&["evener-client", "serde", "sqlx", "tokio"]),
     },
+    Layer { package: "evener-features", folder: "tests/features", allowed: Allowed::AllExcept(&["evener-tests"]) },
     Layer { package: "evener-tests", folder: "tests", allowed: Allowed::AllExcept(&[]) },
 ];
 

@@ -2,6 +2,7 @@
 //! files, licences of dependencies. Each rule is also tested with a bad sample, so that a broken checker fails.
 #![allow(clippy::unwrap_used, reason = "the panic of a test is its report")]
 
+mod builds;
 mod chart;
 mod cycles;
 mod deploy;
@@ -32,14 +33,7 @@ fn top() -> PathBuf {
 }
 
 fn metadata() -> Metadata {
-    let rustc = Command::new("rustc").arg("-vV").output().expect("rustc has built this test");
-    let rustc = String::from_utf8(rustc.stdout).unwrap();
-    let host = rustc.lines().find_map(|line| line.strip_prefix("host: ")).expect("rustc names its host");
-    // Dependencies of other platforms are not downloaded.
-    let flags = ["--locked", "--offline", "--filter-platform", host].map(String::from);
-    let mut command = MetadataCommand::new();
-    command.manifest_path(top().join("Cargo.toml")).other_options(flags);
-    command.exec().expect("the lock file is up to date and its crates are downloaded")
+    MetadataCommand::new().manifest_path(top().join("Cargo.toml")).no_deps().exec().expect("the manifests are valid")
 }
 
 /// Returns every Rust file of the repository, by its path from the root.
@@ -133,7 +127,7 @@ fn a_module_imports_only_those_declared_before_it() {
 /// Returns the crates that a program compiles if it depends on this package alone.
 fn compiled_for(package: &str, features: &str) -> Vec<String> {
     let mut tree = Command::new(env!("CARGO"));
-    tree.current_dir(top()).args(["tree", "--frozen", "--edges", "no-dev", "--prefix", "none"]);
+    tree.current_dir(top()).args(["tree", "--locked", "--edges", "no-dev", "--prefix", "none"]);
     let tree = tree.args(["--package", package, "--features", features]).output().unwrap();
     assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
     String::from_utf8(tree.stdout).unwrap().lines().map(|line| line.split(' ').next().unwrap().to_owned()).collect()

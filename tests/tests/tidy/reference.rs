@@ -8,7 +8,7 @@ use evener_core::limits::Limits;
 
 use crate::{deploy, findings, top};
 
-const GENERATE: &str = "EVENER_GENERATE=1 cargo test --workspace --test tidy";
+const GENERATE: &str = "EVENER_GENERATE=1 cargo test-more --test tidy";
 
 #[test]
 fn the_reference_is_generated_from_the_code() {

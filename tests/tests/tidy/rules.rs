@@ -147,8 +147,8 @@ pub(crate) const BANS: &[Ban] = &[
         except: &[
             "tests/src/",
             "tests/sim/src/",
-            "cluster/tests/nodes.rs",
-            "cluster/tests/sim_cluster/",
+            "cluster/src/cluster/tests/loopback.rs",
+            "cluster/src/cluster/tests/sim_cluster.rs",
             "node/api/src/handler/tests.rs",
             "node/src/tests/checkpoint_tests.rs",
             "node/src/tests/long_sequence_tests.rs",

@@ -5,7 +5,7 @@ use evener_otlp::Traces;
 use tracing::{Instrument, info_span};
 use tracing_subscriber::prelude::*;
 
-use crate::{
+use crate::traces::{
     receiver::{Receiver, id},
     traced_node,
 };

@@ -28,7 +28,7 @@ pub(crate) use evener_axon::proto::{
     },
 };
 
-pub(crate) use crate::store::Nodes;
+pub(crate) use crate::axon::store::Nodes;
 
 impl Nodes {
     /// Starts one node, and connects to it.

@@ -6,7 +6,7 @@ use evener_axon::{
 };
 
 use super::clients::*;
-use crate::store::LONG_LEASE;
+use crate::axon::store::LONG_LEASE;
 
 /// Waits until these nodes direct clients to a host.
 async fn wait_for_host(nodes: &Nodes, asked: &[usize], host: usize) {

@@ -12,7 +12,7 @@ use evener_axon::{
 use evener_tests::test_cluster::pause;
 use parking_lot::Mutex;
 
-use crate::bus::clients::{Control, FromClient, ToClient};
+use crate::axon::bus::clients::{Control, FromClient, ToClient};
 
 /// The segments by id, each with its size and its owner.
 #[derive(Clone)]

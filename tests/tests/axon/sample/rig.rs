@@ -5,7 +5,7 @@ use evener_tests::{postgres::Postgres, test_cluster::TestCluster};
 use sqlx::{Executor, PgPool};
 
 use super::bank::Bank;
-use crate::{EVENER, store::LONG_LEASE};
+use crate::axon::{EVENER, store::LONG_LEASE};
 
 pub(super) struct Rig {
     pub(super) cluster: TestCluster,

@@ -7,7 +7,7 @@ use futures::{StreamExt, future::join_all, stream};
 use tokio::time::timeout;
 
 use super::{Client, Nodes, assert_refused, event};
-use crate::EVENER;
+use crate::axon::EVENER;
 
 #[tokio::test]
 async fn contexts_are_separate_and_must_exist() {

@@ -5,7 +5,7 @@ use evener_axon::proto::event::{
 };
 
 use super::*;
-use crate::bus::clients::until;
+use crate::axon::bus::clients::until;
 
 #[tokio::test]
 async fn a_scheduled_event_arrives_once_although_every_node_is_killed() {

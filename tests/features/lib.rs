@@ -1,0 +1,1 @@
+//! This crate has no code: its manifest aligns the features of shared dependencies.
