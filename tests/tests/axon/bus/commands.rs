@@ -1,6 +1,6 @@
 //! The command bus.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use evener_axon::{
     Channel,
@@ -10,6 +10,7 @@ use evener_axon::{
         meta_data_value::Data::{NumberValue, TextValue},
     },
 };
+use evener_tests::stalls::once_within;
 use futures::{
     StreamExt,
     future::{select_all, try_join_all},
@@ -119,17 +120,18 @@ async fn a_failure_says_whether_the_command_was_delivered() {
 #[tokio::test]
 async fn a_command_waits_for_a_handler_that_reconnects_to_an_established_host() {
     let (_nodes, channel) = Nodes::with_channel().await;
-    let handler = Commands::open(&channel, "a", 100, 1).await.unwrap();
+    let mut handler = Some(Commands::open(&channel, "a", 100, 1).await.unwrap());
     // This takes as long as a new host expects handlers.
     assert_has(&dispatch(&channel, Command { name: "other".into(), ..command([]) }).await.unwrap(), &["AXONIQ-4000"]);
-    let closed = Instant::now();
-    handler.close().await;
-    let mut answer = dispatch(&channel, command([(Timeout, NumberValue(2_000))]));
-    let early = tokio::time::timeout(Duration::from_millis(400), &mut answer).await;
-    let _again = Commands::open(&channel, "a", 100, 1).await.unwrap();
     // A stall can keep the handler away for longer than the host expects it.
-    if closed.elapsed() < Duration::from_secs(2) {
-        assert!(early.is_err(), "{early:?}");
-        assert_has(&answer.await.unwrap(), &["AXONIQ-4003", "handler a did not"]);
-    }
+    let reconnect = async || {
+        handler.take().unwrap().close().await;
+        let mut answer = dispatch(&channel, command([(Timeout, NumberValue(2_000))]));
+        let early = tokio::time::timeout(Duration::from_millis(400), &mut answer).await;
+        handler = Some(Commands::open(&channel, "a", 100, 1).await.unwrap());
+        (early, answer)
+    };
+    let (early, answer) = once_within(Duration::from_secs(2), "reconnecting", reconnect).await;
+    assert!(early.is_err(), "{early:?}");
+    assert_has(&answer.await.unwrap(), &["AXONIQ-4003", "handler a did not"]);
 }

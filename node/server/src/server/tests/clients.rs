@@ -1,5 +1,9 @@
 //! A client with several servers, some of which accept connections and do not answer, as a stopped process does.
 
+#[allow(unreachable_pub, reason = "the harness exports it")]
+#[path = "../../../../../tests/src/stalls.rs"]
+mod stalls;
+
 use std::{future::pending, sync::Arc, time::Duration};
 
 use axum::{Router, routing::get};
@@ -16,6 +20,7 @@ use tokio::{
     time::Instant,
 };
 
+use self::stalls::once_within;
 use crate::{
     api::{Answers, Change, Consistency, Processor, Read, Reply, Request, What},
     client::{ATTEMPT_TIMEOUT, BATCH_BYTES, CHECK_AFTER, Client, LONE_APPENDS_MAX},
@@ -107,16 +112,17 @@ fn append() -> Request {
 
 #[tokio::test]
 async fn requests_move_from_a_frozen_server_to_the_next_and_stay_there() {
-    let client = Client::connect(&format!("{},{}", frozen().await, empty().await)).unwrap();
-    let begun = Instant::now();
-    assert_eq!(client.ask(&Request::Processors).await.unwrap(), Reply::Processors(Vec::<Processor>::new()));
-    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
-    let (begun, hasty) = (Instant::now(), Client::connect(&client.servers().join(",")).unwrap().within(CHECK_AFTER));
-    assert!(hasty.ask(&Request::Processors).await.is_ok(), "a short deadline leaves time for the second server");
-    assert!(begun.elapsed() < CHECK_AFTER, "{:?}", begun.elapsed());
-    let again = Instant::now();
-    assert_eq!(client.head(ContextId::DEFAULT, Consistency::Local).await.unwrap(), Position(0));
-    assert!(again.elapsed() < CHECK_AFTER, "{:?}", again.elapsed());
+    let servers = format!("{},{}", frozen().await, empty().await);
+    let ask = async |client: Client| (client.ask(&Request::Processors).await, client);
+    let connect = || Client::connect(&servers).unwrap();
+    let (reply, client) = once_within(SOON, "moving on", async || ask(connect()).await).await;
+    assert_eq!(reply.unwrap(), Reply::Processors(Vec::<Processor>::new()));
+    assert!(servers.ends_with(&client.server()), "the next request goes to the second server");
+    let head = async || client.head(ContextId::DEFAULT, Consistency::Local).await;
+    assert_eq!(once_within(CHECK_AFTER, "the next request", head).await.unwrap(), Position(0));
+    let (reply, _) =
+        once_within(CHECK_AFTER, "a hasty request", async || ask(connect().within(CHECK_AFTER)).await).await;
+    assert!(reply.is_ok(), "a short deadline leaves time for the second server");
 }
 
 #[tokio::test]
@@ -156,9 +162,7 @@ async fn read_after(bytes: u64, freezes: bool) {
 
 #[tokio::test]
 async fn a_read_continues_on_another_server_if_its_server_freezes() {
-    let begun = Instant::now();
-    read_after(500, true).await;
-    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
+    once_within(SOON, "the read", async || read_after(500, true).await).await;
 }
 
 #[tokio::test]
