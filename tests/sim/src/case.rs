@@ -4,6 +4,9 @@ use std::fmt;
 
 use super::{fault_kind::FaultKind, sim_rng::SimRng};
 
+/// The command that builds the optimized simulator, and runs it with the arguments that follow.
+pub const COMMAND: &str = "cargo run --profile sim -p evener-sim --";
+
 /// The arguments that determine a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Case {
@@ -22,9 +25,11 @@ impl Case {
         Self { seed, seconds, scenario: None }
     }
 
-    /// Creates a case of a soak: one seed in three is the scenario of a staged fault.
+    /// Creates a case of a soak: one seed in three is the scenario of a staged fault. Unless `seconds` is given, most
+    /// runs are short, so that more plans are tried.
     #[must_use]
-    pub fn drawn(seed: u64, seconds: u64) -> Self {
+    pub fn drawn(seed: u64, seconds: Option<u64>) -> Self {
+        let seconds = seconds.unwrap_or(if SimRng::new(seed).derive("is long").once_in(10) { 60 } else { 20 });
         let mut rng = SimRng::new(seed).derive("soak");
         Self {
             seed,
@@ -44,7 +49,7 @@ impl Case {
     /// Returns the command that repeats the run.
     #[must_use]
     pub fn command(&self) -> String {
-        format!("cargo run --profile sim -p evener-sim -- {} --trace", self.args().join(" "))
+        format!("{COMMAND} {} --trace", self.args().join(" "))
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 
 use clap::Parser;
 use evener_sim::{
-    case::Case,
+    case::{COMMAND, Case},
     fault_kind::{FaultKind, Recovery},
     plan::Plan,
     report::Verdict,
@@ -35,9 +35,9 @@ struct Args {
     /// Run this seed; with --for, begin at this seed instead of a random one
     #[arg(long, required_unless_present = "duration")]
     seed: Option<u64>,
-    /// Inject faults for this many virtual seconds
-    #[arg(long, default_value_t = 60)]
-    seconds: u64,
+    /// Inject faults for this many virtual seconds [default: 60; with --for, 20 for nine seeds in ten]
+    #[arg(long)]
+    seconds: Option<u64>,
     /// Inject only this kind of fault
     #[arg(long)]
     scenario: Option<FaultKind>,
@@ -50,7 +50,7 @@ struct Args {
     /// Print a summary as JSON, and the report on stderr
     #[arg(long, conflicts_with = "duration")]
     json: bool,
-    /// Run fresh seeds for this much real time, such as 10m
+    /// Run fresh seeds for this much real time, such as 10m; needs an optimized build
     #[arg(long = "for", value_parser = duration)]
     duration: Option<Duration>,
     /// Run this many seeds at a time [default: one per core]
@@ -68,7 +68,8 @@ impl Args {
     fn case(&self, seed: u64) -> Case {
         match (self.scenario, self.duration) {
             (None, Some(_)) => Case::drawn(seed, self.seconds),
-            (scenario, _) => Case { seed, seconds: self.seconds, scenario },
+            (scenario, Some(_)) => Case { scenario, ..Case::drawn(seed, self.seconds) },
+            (scenario, None) => Case { seed, seconds: self.seconds.unwrap_or(60), scenario },
         }
     }
 }
@@ -81,6 +82,12 @@ fn main() -> ExitCode {
     let args = Args::parse();
     let seed = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let Some(duration) = args.duration else { return run_one(&args, args.case(seed)) };
+    if env!("OPT_LEVEL") == "0" {
+        let given: Vec<_> = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()).collect();
+        let given = shlex::try_join(given.iter().map(String::as_str)).expect("no argument contains a null byte");
+        eprintln!("error: this build is not optimized, so --for would try far fewer seeds\n  run: {COMMAND} {given}");
+        return ExitCode::from(2);
+    }
     soak(&args, seed, duration).unwrap_or_else(|error| {
         eprintln!("failed to run seeds with their output in {}: {error}", args.output.display());
         ExitCode::FAILURE

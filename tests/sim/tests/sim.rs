@@ -33,7 +33,7 @@ cases! { p1_p2_p3_p4_p5_p7_p9_hold, run_seed:
     seed_4 seed_5 seed_6 seed_7 seed_8 seed_9 seed_10 seed_11 seed_12 seed_13 seed_14 seed_15 seed_16
 }
 
-cases! { p4_p5_hold_in_scenario, run_scenario: short_freeze long_freeze upgrade hung_worker }
+cases! { p4_p5_hold_in_scenario, run_scenario: short_freeze long_freeze stall upgrade hung_worker }
 
 cases! { p1_p2_p3_p4_p5_p7_p8_p9_hold_for_seeds_that_once_failed, run_recorded:
     backup_from_damaged_node cloned_cluster damaged_object diverged_follower erasure_burst idle_with_a_bar
@@ -75,4 +75,14 @@ fn a_run_of_no_time_needs_no_faults_and_different_seeds_give_different_runs() {
         report.split_once(": ").unwrap().1.split_once(" virtual s").unwrap().0.to_owned()
     };
     assert_ne!(figures(1), figures(2));
+}
+
+#[test]
+fn a_soak_needs_an_optimized_build() {
+    let (sim, folder) = (env!("CARGO_BIN_EXE_sim"), tempfile::tempdir().unwrap());
+    let output = Command::new(sim).args(["--for", "0s", "--output", "a b"]).current_dir(&folder).output().unwrap();
+    let is_optimized = env!("OPT_LEVEL") != "0";
+    let advice = "cargo run --profile sim -p evener-sim -- --for 0s --output 'a b'\n";
+    assert_eq!(output.status.success(), is_optimized, "{output:?}");
+    assert_eq!(output.stderr.ends_with(advice.as_bytes()), !is_optimized, "{output:?}");
 }
