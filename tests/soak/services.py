@@ -7,7 +7,7 @@ from pathlib import Path
 from control import wait
 from processes import HOST, Processes, reserve_port
 
-MINIO = "conda/bin/minio"
+MINIO = "bin/minio"
 RABBITMQ = "rabbitmq/lib/rabbitmq/sbin/rabbitmq-server"
 ARCHIVE, BACKUPS = "archive", "backups"
 QUEUE = "deposits"

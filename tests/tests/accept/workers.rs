@@ -25,9 +25,22 @@ fn pytest(folder: &str) -> Command {
 
 /// Runs the suite for a worker program, and moves a processor from it to the Rust worker.
 fn conforms(worker: &str) {
-    let (database, mut suite) = (Postgres::start(), pytest("tests/workers"));
+    passes("tests/workers", worker);
+}
+
+/// Runs one scenario of the suite, which has each kind of fault.
+fn survives_one_seed(worker: &str, kind: &str) {
+    passes(&format!("tests/workers/test_random.py::test_a_projection_is_exact_under_random_faults[{kind}]"), worker);
+}
+
+fn passes(scenarios: &str, worker: &str) {
+    let (database, mut suite) = (Postgres::start(), pytest(scenarios));
     suite.args(["--seed", "1", "--evener", EVENER, "--postgres", &database.url()]);
     check(suite.args(["--worker", worker, "--other-worker", &format!("'{WORKER}'")]), &database);
+}
+
+fn typescript_worker() -> String {
+    format!("node '{}'", npm_project_with_drivers().join("worker.mjs").display())
 }
 
 fn python_worker(kind: &str) -> String {
@@ -55,7 +68,31 @@ fn p5_the_asyncio_worker_conforms() {
 #[test]
 #[ignore = "needs Node.js, Python and PostgreSQL"]
 fn p5_the_typescript_worker_conforms() {
-    conforms(&format!("node '{}'", npm_project_with_drivers().join("worker.mjs").display()));
+    conforms(&typescript_worker());
+}
+
+#[test]
+#[ignore = "needs Python and PostgreSQL"]
+fn p5_the_rust_worker_survives_one_seed() {
+    survives_one_seed(&format!("'{WORKER}'"), "batches");
+}
+
+#[test]
+#[ignore = "needs Python and PostgreSQL"]
+fn p5_the_blocking_python_worker_survives_one_seed() {
+    survives_one_seed(&python_worker("sync"), "single");
+}
+
+#[test]
+#[ignore = "needs Python and PostgreSQL"]
+fn p5_the_asyncio_worker_survives_one_seed() {
+    survives_one_seed(&python_worker("asyncio"), "batches");
+}
+
+#[test]
+#[ignore = "needs Node.js, Python and PostgreSQL"]
+fn p5_the_typescript_worker_survives_one_seed() {
+    survives_one_seed(&typescript_worker(), "single");
 }
 
 #[test]
