@@ -37,5 +37,5 @@ suite lint "librdkafka"
 
 # npm may compile the driver for SQLite, which needs C++.
 plain_tools="postgres pgbouncer nodejs cpp chromium npm_tools grpcurl java linters"
-# The plain run has these too, but does not look for the findings in the console.
+# The plain run has these too.
 also_plain='test(/^findings::|^page::an_operator_changes_processors/)'

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A stall slows down some tries, but a fault slows down all of them.
-const TRIES: usize = 5;
+pub const TRIES: usize = 5;
 
 /// Repeats `run` until it takes less than `limit`, and returns the result of that try.
 pub async fn once_within<T>(limit: Duration, what: &str, mut run: impl AsyncFnMut() -> T) -> T {

@@ -1,6 +1,10 @@
 //! Every client against secure nodes, with tokens that allow no more than it needs.
 
-use std::{fs, process::Stdio, time::Instant};
+use std::{
+    fs,
+    process::Stdio,
+    time::{Duration, Instant},
+};
 
 use evener::{Credentials, Node, Position, Processor, Raw, codes};
 use evener_tests::test_cluster::{TIMEOUT, TestCluster};
@@ -164,6 +168,15 @@ async fn each_store_of_a_copy_has_its_own_credentials() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revocation_ends_the_tail_and_the_work_of_a_rust_program_on_another_node() {
+    let mut delays = Vec::new();
+    while delays.last().is_none_or(|delay| *delay >= Duration::from_secs(1)) {
+        assert!(delays.len() < evener_tests::stalls::TRIES, "revocations took {delays:?}");
+        delays.push(longest_revocation().await);
+    }
+}
+
+/// Revokes the tokens of three clients of a follower, and returns the longest time until one was refused.
+async fn longest_revocation() -> Duration {
     #[derive(evener::Event, serde::Serialize, serde::Deserialize)]
     #[event(name = "placed.v1")]
     struct Placed {}
@@ -195,17 +208,20 @@ async fn a_revocation_ends_the_tail_and_the_work_of_a_rust_program_on_another_no
         ended = &mut working => panic!("{ended:?}"),
         handled = handled => handled.unwrap(),
     }
-    // The gate's own tests check in virtual time how soon a revocation takes effect.
-    cluster.run_ok(&["token", "revoke", "reader"]).await;
+    let revoke = async |name| {
+        cluster.run_ok(&["token", "revoke", name]).await;
+        Instant::now()
+    };
+    let revoked = revoke("reader").await;
     assert_eq!(timeout(TIMEOUT, tail.next()).await.unwrap().unwrap_err().code, "EV0700");
-    cluster.run_ok(&["token", "revoke", "worker"]).await;
+    let (longest, revoked) = (revoked.elapsed(), revoke("worker").await);
     let error = timeout(TIMEOUT, working).await.unwrap().unwrap_err();
     assert!(format!("{error:?}").contains("EV0700"), "{error:?}");
-    cluster.run_ok(&["token", "revoke", "writer"]).await;
-    let revoked = Instant::now();
+    let (longest, revoked) = (longest.max(revoked.elapsed()), revoke("writer").await);
     while writer.append("s", [Placed {}]).await.inspect_err(|error| assert_eq!(error.code, "EV0700")).is_ok() {
         assert!(revoked.elapsed() < TIMEOUT);
     }
+    longest.max(revoked.elapsed())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -51,7 +51,7 @@ fn a_program_with_handlers_rejects_unknown_flags_and_prints_help() {
     let help = run("--help");
     let output = String::from_utf8(help.stdout).unwrap();
     assert!(
-        help.status.success() && output.starts_with("Usage: recorder ") && output.contains("\n  --join "),
+        help.status.success() && output.starts_with("Usage: programs ") && output.contains("\n  --join "),
         "{output}"
     );
     assert!(!cluster.folder().join("data").exists(), "nothing was created");

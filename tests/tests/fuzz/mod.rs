@@ -2,7 +2,7 @@
 //! its input. There is a process per decoder; `tests/fuzz/` has the inputs that once failed.
 //!
 //! ```sh
-//! EVENER_FUZZ_INPUTS=10000000 cargo test --release -p evener-tests --test integrations fuzz:: -- --nocapture
+//! EVENER_FUZZ_INPUTS=10000000 cargo test --release -p evener-tests -F axon,brokers --test integrations fuzz::
 //! ```
 
 use std::{
@@ -18,6 +18,8 @@ use evener_tests::fuzz::decoders;
 const INPUTS: u64 = 10_000;
 /// The decoders that get a tenth of the inputs, because they clear large buffers for each.
 const SLOW: [&str; 1] = ["import"];
+/// The features that add decoders, and whether they are on.
+const FEATURES: [(&str, bool); 2] = [(" -F axon", cfg!(feature = "axon")), (" -F brokers", cfg!(feature = "brokers"))];
 
 fn run(decoder: &str, args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_fuzz"));
@@ -35,8 +37,10 @@ fn failure(decoder: &str, args: &[&str]) -> Option<String> {
     }
     let keep = std::env::temp_dir().join(format!("evener-fuzz-{decoder}-last"));
     let args = args.join(" ");
+    let features: String = FEATURES.iter().filter_map(|(flag, is_on)| is_on.then_some(*flag)).collect();
     Some(format!(
-        "{decoder}: {}\n{output_text}repeat with: cargo run -p evener-tests --bin fuzz -- --decoder {decoder} {args}\n\
+        "{decoder}: {}\n{output_text}\
+         repeat with: cargo run -p evener-tests{features} --bin fuzz -- --decoder {decoder} {args}\n\
          if it exited without output, add --keep {}; store the input as tests/fuzz/{decoder}-NAME",
         output.status,
         keep.display()
@@ -70,7 +74,11 @@ fn inputs_that_once_failed_are_decoded_without_failing() {
         let path = file.unwrap().path();
         let name = path.file_name().unwrap().to_str().unwrap().to_owned();
         let decoder = decoders().into_iter().find(|decoder| name.starts_with(&format!("{}-", decoder.name)));
-        let Some(decoder) = decoder else { panic!("{name} does not begin with the name of a decoder") };
+        let Some(decoder) = decoder else {
+            let has_all = FEATURES.iter().all(|(_, is_on)| *is_on);
+            assert!(!has_all, "{name} does not begin with the name of a decoder");
+            continue;
+        };
         assert_eq!(failure(decoder.name, &["--file", path.to_str().unwrap()]), None);
     }
 }

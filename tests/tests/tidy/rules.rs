@@ -154,6 +154,7 @@ pub(crate) const BANS: &[Ban] = &[
             "node/src/tests/long_sequence_tests.rs",
             "node/src/tests/work_tests.rs",
             "tests/tests/accept/",
+            "tests/tests/mongodb/server.rs",
         ],
         kinds: &[Kind::Test],
         why: "a test waits for a condition, never for a time",

@@ -4,6 +4,9 @@ mod client_reads;
 mod clients;
 mod serving;
 mod small;
+#[allow(unreachable_pub, reason = "the harness exports it")]
+#[path = "../../../../tests/src/stalls.rs"]
+mod stalls;
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -98,7 +98,7 @@ pub(super) async fn a_tail_returns_new_events(store: Arc<dyn EventStore>) {
 async fn time_to_follow(store: Arc<dyn EventStore>, round: u32) -> Duration {
     let from = head(&*store).await;
     let follower = store.clone();
-    let following = tokio::spawn(async move {
+    let mut following = tokio::spawn(async move {
         let mut read = Read { from, criteria: of_types(&["followed"]), ..Read::default() };
         let mut found = Vec::new();
         while found.len() < 3 {
@@ -108,6 +108,7 @@ async fn time_to_follow(store: Arc<dyn EventStore>, round: u32) -> Duration {
         }
         found
     });
+    assert!(timeout(Duration::from_millis(300), &mut following).await.is_err(), "it waits for events");
     for (id, kind) in [("t0", "followed"), ("t1", "ignored"), ("t2", "followed"), ("t3", "followed")] {
         store.append(request([event(&format!("{id}-{round}"), kind)])).await.unwrap();
         tokio::task::yield_now().await;

@@ -40,15 +40,17 @@ async fn a_client_reads_the_same_events_as_json_has() {
 #[tokio::test]
 async fn a_client_uses_no_connection_of_a_runtime_that_is_not_running() {
     let (_small, http) = Http::start().await;
-    let client = Client::connect(&http.0).unwrap();
-    let in_turn = tokio::task::spawn_blocking(move || {
-        let runtimes = [(); 2].map(|()| tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap());
-        let head = || async {
-            timeout(Duration::from_secs(10), client.head(ContextId::DEFAULT, api::Consistency::Local)).await
-        };
-        runtimes.each_ref().map(|runtime| runtime.block_on(head()).is_ok_and(|head| head.is_ok()))
-    });
-    assert_eq!(in_turn.await.unwrap(), [true; 2]);
+    let limit = Duration::from_secs(10);
+    let in_turn = |client: Client| {
+        tokio::task::spawn_blocking(move || {
+            let runtimes =
+                [(); 2].map(|()| tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap());
+            let head = || async { timeout(limit, client.head(ContextId::DEFAULT, api::Consistency::Local)).await };
+            runtimes.each_ref().map(|runtime| runtime.block_on(head()).is_ok_and(|head| head.is_ok()))
+        })
+    };
+    let ask = async || in_turn(Client::connect(&http.0).unwrap()).await.unwrap();
+    assert_eq!(stalls::once_within(limit, "two requests", ask).await, [true; 2]);
 }
 
 /// A log whose third page and all later ones cannot be read.

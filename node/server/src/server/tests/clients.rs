@@ -1,9 +1,5 @@
 //! A client with several servers, some of which accept connections and do not answer, as a stopped process does.
 
-#[allow(unreachable_pub, reason = "the harness exports it")]
-#[path = "../../../../../tests/src/stalls.rs"]
-mod stalls;
-
 use std::{future::pending, sync::Arc, time::Duration};
 
 use axum::{Router, routing::get};
@@ -20,7 +16,7 @@ use tokio::{
     time::Instant,
 };
 
-use self::stalls::once_within;
+use super::stalls::once_within;
 use crate::{
     api::{Answers, Change, Consistency, Processor, Read, Reply, Request, What},
     client::{ATTEMPT_TIMEOUT, BATCH_BYTES, CHECK_AFTER, Client, LONE_APPENDS_MAX},
