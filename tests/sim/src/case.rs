@@ -25,17 +25,20 @@ impl Case {
         Self { seed, seconds, scenario: None }
     }
 
-    /// Creates a case of a soak: one seed in three is the scenario of a staged fault. Unless `seconds` is given, most
-    /// runs are short, so that more plans are tried.
+    /// Creates a case of a soak: one seed in three is the scenario of a staged fault.
     #[must_use]
     pub fn drawn(seed: u64, seconds: Option<u64>) -> Self {
-        let seconds = seconds.unwrap_or(if SimRng::new(seed).derive("is long").once_in(10) { 60 } else { 20 });
         let mut rng = SimRng::new(seed).derive("soak");
-        Self {
-            seed,
-            seconds,
-            scenario: rng.once_in(3).then(|| rng.pick(&[&FaultKind::STAGED[..], &FaultKind::SCRIPTED].concat())),
-        }
+        let scenario = rng.once_in(3).then(|| rng.pick(&[&FaultKind::STAGED[..], &FaultKind::SCRIPTED].concat()));
+        Self::of_soak(seed, seconds, scenario)
+    }
+
+    /// Creates a case of a soak with a given scenario. Without `seconds`, most are short, so that more plans are tried.
+    #[must_use]
+    pub fn of_soak(seed: u64, seconds: Option<u64>, scenario: Option<FaultKind>) -> Self {
+        // A short run may end before a node has two files of a kind.
+        let is_long = scenario == Some(FaultKind::MisdirectedFile) || SimRng::new(seed).derive("is long").once_in(10);
+        Self { seed, seconds: seconds.unwrap_or(if is_long { 60 } else { 20 }), scenario }
     }
 
     /// Returns the arguments of the simulator.

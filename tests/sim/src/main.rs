@@ -35,7 +35,7 @@ struct Args {
     /// Run this seed; with --for, begin at this seed instead of a random one
     #[arg(long, required_unless_present = "duration")]
     seed: Option<u64>,
-    /// Inject faults for this many virtual seconds [default: 60; with --for, 20 for nine seeds in ten]
+    /// Inject faults for this many virtual seconds [default: 60; with --for, mostly 20]
     #[arg(long)]
     seconds: Option<u64>,
     /// Inject only this kind of fault
@@ -68,7 +68,7 @@ impl Args {
     fn case(&self, seed: u64) -> Case {
         match (self.scenario, self.duration) {
             (None, Some(_)) => Case::drawn(seed, self.seconds),
-            (scenario, Some(_)) => Case { scenario, ..Case::drawn(seed, self.seconds) },
+            (scenario, Some(_)) => Case::of_soak(seed, self.seconds, scenario),
             (scenario, None) => Case { seed, seconds: self.seconds.unwrap_or(60), scenario },
         }
     }
