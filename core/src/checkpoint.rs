@@ -33,7 +33,14 @@
 //! longer has, and other events get their positions. A new cluster has none of the events that the rows of another
 //! cluster refer to. Continuing from such a row would skip events, so the segment stalls until an operator resets the
 //! processor.
+//!
+//! **Lost transactions.** A failover or a restore can put the database behind. The log keeps what it
+//! [expects](Expected), and nothing is handled under a claim unless the tables [have that](compare).
 
+mod comparison;
+mod contention;
+mod expected;
+mod origin;
 mod survey;
 
 use alloc::{
@@ -42,15 +49,22 @@ use alloc::{
 };
 use core::{fmt, ops::RangeInclusive};
 
-use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub use self::survey::survey;
+use self::origin::valid_next;
+pub use self::{
+    comparison::{Doubt, Repair, Shortfall, compare, lacks_rows},
+    contention::{CONFLICTS_TIME_MAX, Contention, conflict_wait, is_conflict},
+    expected::{Expected, RETRIED_MAX, Receipts, Retried, SKIPPED_MAX},
+    origin::{Origin, Restored, beyond_head},
+    survey::survey,
+};
 use crate::{
     command::LetterMove,
-    id::{ClusterId, ContextId, Epoch, Position},
+    id::{ClusterId, Epoch, Position},
     letter::SetAside,
     processor::Processor,
+    replay::Committed,
     segment::Segment,
     worker::Report,
 };
@@ -83,27 +97,6 @@ pub struct Record {
     pub handled: bool,
 }
 
-/// A restore from a backup of another cluster, whose log this one continues: what that cluster's rows say holds up to
-/// the restored moment.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Restored {
-    /// The other cluster.
-    pub cluster: ClusterId,
-    /// The last epoch in the backup. The other cluster issued higher ones later.
-    pub epoch: Epoch,
-    /// The position of the next event in each context.
-    pub heads: BTreeMap<ContextId, Position>,
-}
-
-/// The log with which rows are compared.
-#[derive(Clone, Copy, Debug)]
-pub struct Origin<'a> {
-    /// Its cluster.
-    pub cluster: ClusterId,
-    /// The restores from which it emerged, oldest first.
-    pub restores: &'a [Restored],
-}
-
 /// Why nothing may be handled under a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClaimError {
@@ -123,6 +116,8 @@ pub enum ClaimError {
         /// The cluster that wrote this.
         cluster: ClusterId,
     },
+    /// The database lacks transactions that it had committed. It is repaired unless there is a doubt.
+    Behind(Option<Doubt>),
 }
 
 /// What a claim changes in the tables.
@@ -181,6 +176,8 @@ pub struct Checkpoint {
     unresolved: Vec<(u64, Position)>,
     /// The parts of the log in which a handled event needs a record, by the hash of its sequence.
     once_unlisted: BTreeMap<u64, Vec<RangeInclusive<Position>>>,
+    /// Skipped events that a repair delivers again.
+    skipped: Committed,
 }
 
 impl Checkpoint {
@@ -197,6 +194,7 @@ impl Checkpoint {
             passed_over_before: 0,
             unresolved: Vec::new(),
             once_unlisted: BTreeMap::new(),
+            skipped: Committed(BTreeSet::new()),
         }
     }
 
@@ -275,27 +273,32 @@ impl Checkpoint {
         };
         let (void, records): (Vec<Record>, Vec<Record>) = records.iter().partition(|record| is_void(record));
         self.rows.clear();
-        cut(self.segment, (self.cluster, self.epoch), &valid, &mut self.rows);
+        cut(self.segment, &valid, &mut self.rows);
+        self.rows.iter_mut().for_each(|row| (row.cluster, row.epoch) = (self.cluster, self.epoch));
+        self.skipped = log.expected.map(|it| it.skipped_ahead(processor, self.segment)).unwrap_or_default();
         self.records = records.iter().map(|record| (record.position, record.handled)).collect();
         self.once_unlisted = once_unlisted(processor, self.segment);
-        let mut set_aside: BTreeMap<u32, Vec<&SetAside>> = BTreeMap::new();
-        for (sequence, letters) in processor.set_aside_in(self.segment) {
-            set_aside.entry(sequence.hash() as u32).or_default().push(letters);
-        }
-        let has_letter = |record: &Record| {
-            let mut same = set_aside.get(&record.hash).into_iter().flatten();
-            same.any(|set_aside| set_aside.letters.may_have(record.position))
-        };
+        let has_letter = letter_finder(processor, self.segment);
         // While it is of this epoch, a transaction that handles its event may still be committed.
         let is_fenced = |record: &Record| {
             let mut of = rows.iter().filter(|row| row.part.holds(u64::from(record.hash)));
             of.any(|row| row.cluster != log.cluster || row.epoch < self.epoch)
         };
-        let is_settled =
-            |record: &&Record| is_fenced(record) && self.is_settled(processor, record) && !has_letter(record);
-        let settled = records.iter().filter(is_settled);
-        let settled = settled.chain(&void).copied().collect();
+        // The claim of a reset must keep the evidence for the repair that follows it.
+        let retried = log.expected.iter().flat_map(|expected| &expected.retried);
+        let lost: BTreeSet<_> =
+            retried.map(|it| Record { position: it.position, hash: it.hash, handled: false }).collect();
+        let is_settled = |record: &Record| {
+            is_fenced(record) && self.is_settled(processor, record) && !has_letter(record) && !lost.contains(record)
+        };
+        let (mut settled, kept): (Vec<Record>, Vec<Record>) = records.into_iter().partition(is_settled);
+        for record in settled.iter().filter(|record| record.handled) {
+            self.records.remove(&record.position);
+        }
+        settled.extend(void);
         self.forget_passed(processor);
+        // If the database loses one of these, `next` must not pass its event without a trace.
+        self.passed_over.extend(kept.iter().filter(|it| it.handled).map(|it| (it.position, u64::from(it.hash))));
         let mut passed_over = Vec::new();
         for (sequence, set_aside) in processor.set_aside_in(self.segment) {
             let hash = sequence.hash();
@@ -318,7 +321,7 @@ impl Checkpoint {
         self.passed_over_before = self.passed_over.len();
         let mut wanted = self.rows.clone();
         for row in rows.iter().filter(|row| !self.segment.covers(row.part)) {
-            outside(*row, self.segment, &mut wanted);
+            wanted.extend(row.part.without(self.segment).map(|part| Row { part, ..*row }));
         }
         let (old, new): (BTreeSet<Row>, BTreeSet<Row>) = (rows.iter().copied().collect(), wanted.into_iter().collect());
         let removed = old.difference(&new).map(|row| row.part).collect();
@@ -345,11 +348,44 @@ impl Checkpoint {
         records
     }
 
-    /// Returns whether the database has the effects of an event, as of the claim.
+    /// Returns whether the database has the effects of an event, as of the claim, or is not to get them.
     #[must_use]
     pub fn has_handled(&self, hash: u64, position: Position) -> bool {
         let is_passed = || self.row_of(hash).is_some_and(|row| position < row.next);
-        self.records.get(&position).copied().unwrap_or_else(is_passed)
+        self.records.get(&position).copied().unwrap_or_else(is_passed) || self.skipped.contains(hash, position)
+    }
+
+    /// Adds receipts for what the database has of these events.
+    pub fn add_receipts(&self, events: &[(u64, Position)], receipts: &mut Receipts) {
+        for &(hash, position) in events {
+            self.row_of(hash).into_iter().for_each(|row| receipts.add_row(self.epoch, row.part, row.next));
+            if self.records.get(&position) == Some(&true) {
+                receipts.add_record(self.epoch, position, hash as u32);
+            }
+        }
+    }
+
+    /// Returns whether the next transaction would not notice the loss of a retry, because no row has changed since.
+    #[must_use]
+    pub fn follows_retry(&self, expected: &Expected) -> bool {
+        expected.retried.iter().any(|retried| {
+            retried.epoch == self.epoch && self.row_of(retried.hash.into()).is_some_and(|row| row.next <= retried.next)
+        })
+    }
+
+    /// Returns what a claim changes to prepare a replay, if there is no hook that could [save](Self::save_replay) it.
+    ///
+    /// # Errors
+    ///
+    /// If another claim has written rows since this one.
+    pub fn rewind(&self, from: Position, rows: &[Row], records: &[Record]) -> Result<Changes, ClaimError> {
+        if let Some(other) = rows.iter().find(|row| row.epoch != self.epoch) {
+            return Err(ClaimError::Fenced { epoch: self.epoch, latest: other.epoch });
+        }
+        let ahead = rows.iter().filter(|row| row.next > from);
+        let (removed, inserted) = ahead.map(|row| (row.part, Row { next: from, ..*row })).unzip();
+        let settled = records.iter().filter(|record| record.position >= from).copied().collect();
+        Ok(Changes { removed, inserted, settled, passed_over: Vec::new() })
     }
 
     /// Returns what a transaction must write to record that it handles these events, which are not letters.
@@ -432,6 +468,15 @@ impl Checkpoint {
     }
 }
 
+/// Returns a function that tells whether the event of a record in a segment may be a letter.
+fn letter_finder(processor: &Processor, segment: Segment) -> impl Fn(&Record) -> bool {
+    let mut set_aside: BTreeMap<u32, Vec<&SetAside>> = BTreeMap::new();
+    for (sequence, letters) in processor.set_aside_in(segment) {
+        set_aside.entry(sequence.hash() as u32).or_default().push(letters);
+    }
+    move |record| set_aside.get(&record.hash).into_iter().flatten().any(|it| it.letters.may_have(record.position))
+}
+
 /// Returns the parts of the log with letters of a segment that are or were not listed, by the hash of their sequence.
 fn once_unlisted(processor: &Processor, segment: Segment) -> BTreeMap<u64, Vec<RangeInclusive<Position>>> {
     let dropped = processor.replay.iter().flat_map(|replay| &replay.dropped);
@@ -451,59 +496,18 @@ fn is_passed(processor: &Processor, hash: u64, position: Position) -> bool {
     processor.share_of(hash).is_some_and(|(_, share)| !share.token.wants(hash, position))
 }
 
-/// Returns the parts for which the database has the effects of events that the log does not have, each with the error
-/// of a claim on it.
-#[must_use]
-pub fn beyond_head(processor: &Processor, log: Origin<'_>, rows: &[Row]) -> Vec<(Segment, ClaimError)> {
-    rows.iter().filter_map(|row| Some((row.part, valid_next(row, processor, log).err()?))).collect()
-}
-
-/// Returns the position up to which a row is right about the events of the processor.
-///
-/// # Errors
-///
-/// The row says that events were handled which the log does not have, and no reset has settled that.
-fn valid_next(row: &Row, processor: &Processor, log: Origin<'_>) -> Result<Position, ClaimError> {
-    let restored = log.restores.iter().position(|restored| restored.cluster == row.cluster);
-    // Such a processor was deleted, unless it was created after the backup.
-    let is_lost = restored.is_some_and(|at| row.epoch > log.restores[at].epoch);
-    if row.epoch <= processor.created_epoch && !is_lost && (restored.is_some() || row.cluster == log.cluster) {
-        return Ok(Position(0));
-    }
-    if row.cluster == log.cluster {
-        return Ok(row.next);
-    }
-    let head = |restored: &Restored| restored.heads.get(&processor.definition.context).copied();
-    let common = restored.and_then(|at| log.restores[at..].iter().filter_map(head).min()).unwrap_or(Position(0));
-    if row.next > common && !processor.replaces_rows {
-        return Err(ClaimError::BeyondHead { next: row.next, head: common, cluster: row.cluster });
-    }
-    Ok(row.next.min(common))
-}
-
 /// Adds rows that make up `segment`, with the progress of those in `rows` that share events with it.
-fn cut(segment: Segment, claim: (ClusterId, Epoch), rows: &[Row], into: &mut Vec<Row>) {
-    let (cluster, epoch) = claim;
+fn cut(segment: Segment, rows: &[Row], into: &mut Vec<Row>) {
+    let (cluster, epoch) = Default::default();
     let within: Vec<Row> = rows.iter().filter(|row| row.part.overlaps(segment)).copied().collect();
     match within.iter().find(|row| row.part.covers(segment)) {
-        Some(row) => into.push(Row { part: segment, epoch, next: row.next, cluster }),
+        Some(row) => into.push(Row { part: segment, ..*row }),
         None if within.is_empty() => into.push(Row { part: segment, epoch, next: Position(0), cluster }),
         None => {
             let (low, high) = segment.split().expect("a segment that covers a smaller one has halves");
-            cut(low, claim, &within, into);
-            cut(high, claim, &within, into);
+            cut(low, &within, into);
+            cut(high, &within, into);
         }
-    }
-}
-
-/// Adds rows for what a row covers outside of `segment`, which is a share of it.
-fn outside(row: Row, segment: Segment, into: &mut Vec<Row>) {
-    let mut part = row.part;
-    while part != segment {
-        let (low, high) = part.split().expect("a segment that covers a smaller one has halves");
-        let (inner, outer) = if low.covers(segment) { (low, high) } else { (high, low) };
-        into.push(Row { part: outer, ..row });
-        part = inner;
     }
 }
 
@@ -518,6 +522,10 @@ impl fmt::Display for ClaimError {
                 "token beyond head: {next} > {head}: the database has the effects of events that only the cluster \
                  {cluster} had"
             ),
+            Self::Behind(Some(doubt)) => write!(f, "the database is behind the log: {doubt}"),
+            Self::Behind(None) => {
+                write!(f, "the database is behind the log, so the missing events are delivered again")
+            }
         }
     }
 }

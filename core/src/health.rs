@@ -157,6 +157,8 @@ codes! {
     WorkerHung "worker-hung" Warning;
     TimersOverdue "timers-overdue" Warning;
     CallRefused "call-refused" Warning;
+    DatabaseBehind "database-behind" Critical;
+    Contention "lock-contention" Warning;
 }
 
 /// Something that needs attention.

@@ -147,8 +147,11 @@ impl FeatureLevel {
     pub const LARGE_APPENDS: Self = Self::TIMERS;
     /// From this level on the host of applications stays until it leaves, and the youngest node succeeds it.
     pub const LASTING_HOST: Self = Self::TIMERS;
+    /// From this level on the log knows what the databases of processors have committed, what their programs have
+    /// declared, and which events their versions add.
+    pub const RECEIPTS: Self = Self(20);
     /// The level of this build.
-    pub const CURRENT: Self = Self::TIMERS;
+    pub const CURRENT: Self = Self::RECEIPTS;
 }
 
 /// A cluster, chosen once when it is created.

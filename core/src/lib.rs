@@ -47,6 +47,7 @@ pub mod incident;
 pub mod letter;
 
 pub mod balance;
+pub mod declaration;
 pub mod host;
 pub mod member;
 pub mod processor;

@@ -13,10 +13,10 @@ use crate::{
     limits::Limits,
     replay::Replay,
     scale::Scale,
-    segment::Segment,
+    segment::{Positions, Segment},
     shared_map::SharedMap,
     time::Timestamp,
-    token::Token,
+    token::{Item, Token},
     version::Role,
 };
 
@@ -192,7 +192,18 @@ impl Processor {
     /// Returns the position before which one of its segments at least has passed events.
     #[must_use]
     pub fn high(&self) -> Option<Position> {
-        self.segments.values().flat_map(|share| share.token.items()).map(|item| item.next).max()
+        self.token_items().map(|item| item.next).max()
+    }
+
+    /// Returns the items of all its tokens.
+    pub fn token_items(&self) -> impl Iterator<Item = &Item> {
+        self.segments.values().flat_map(|share| share.token.items())
+    }
+
+    /// Returns the next position of each part.
+    #[must_use]
+    pub fn positions(&self) -> Positions {
+        self.token_items().map(|item| (item.part, item.next)).collect()
     }
 
     /// Returns the sequences set aside whose hash `segment` covers.

@@ -1,9 +1,12 @@
 //! A segment: the share of a processor's events whose hashes end in the same bits.
 
+mod positions;
+
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::positions::Positions;
 use crate::id::SegmentId;
 
 /// A share: all hashes with `hash & mask == id`. The mask is `2^k - 1`, and `id <= mask`.
@@ -35,6 +38,28 @@ impl Segment {
     #[must_use]
     pub const fn covers(self, other: Self) -> bool {
         self.mask <= other.mask && other.id & self.mask == self.id
+    }
+
+    /// Returns the smallest part that holds a hash.
+    #[must_use]
+    pub const fn of_hash(hash: u64) -> Self {
+        Self { id: hash as u32, mask: u32::MAX }
+    }
+
+    /// Returns what it shares with a segment that it overlaps.
+    #[must_use]
+    pub const fn within(self, other: Self) -> Self {
+        if other.covers(self) { self } else { other }
+    }
+
+    /// Returns all segments that cover it, from itself to the root.
+    pub fn with_ancestors(self) -> impl Iterator<Item = Self> {
+        core::iter::successors(Some(self), |part| part.merge(part.sibling()?))
+    }
+
+    /// Returns the parts that make up what it does not share with a segment that it overlaps.
+    pub fn without(self, other: Self) -> impl Iterator<Item = Self> {
+        other.with_ancestors().take_while(move |part| part.mask > self.mask).filter_map(Self::sibling)
     }
 
     /// Returns its id within the processor.

@@ -14,8 +14,9 @@ use crate::{
     access::Access,
     append::{self, Append, Appended, Refusal},
     canonical::Canonical,
-    checkpoint::Restored,
+    checkpoint::{Expected, Restored},
     command::{Announcement, Bootstrap, Command, Entry, Outcome, RefusalReason},
+    declaration::Declared,
     erasure::{Safeguards, Storage},
     event::EventContent,
     hash,
@@ -36,14 +37,16 @@ use crate::{
     time::Timestamp,
     timer::Timers,
     tracking::Tracked,
-    version::Promotion,
+    version::{Added, Promotion},
 };
 use serde::{Deserialize, Serialize};
 
 mod access;
+mod added;
 mod advance;
 mod bounds;
 mod contexts;
+mod databases;
 mod drain;
 mod edit;
 mod emit;
@@ -128,6 +131,12 @@ pub struct State {
     pub deadlines: BTreeMap<ProcessorId, u32>,
     /// The pending timers.
     pub timers: Timers,
+    /// What the databases of processors must have.
+    pub databases: BTreeMap<ProcessorId, Expected>,
+    /// What the programs of processors have declared.
+    pub declared: BTreeMap<ProcessorId, Declared>,
+    /// The events that versions add.
+    pub added: BTreeMap<ProcessorId, Added>,
 }
 
 /// An event store of its own.
@@ -201,6 +210,7 @@ impl State {
         self.continue_resets(index);
         self.continue_promotions(index);
         self.continue_resets(index);
+        self.continue_added(index);
         self.chain = chained(self.chain, index, entry, &outcomes);
         outcomes
     }

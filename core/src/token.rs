@@ -16,7 +16,10 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{id::Position, segment::Segment};
+use crate::{
+    id::Position,
+    segment::{Positions, Segment},
+};
 
 /// Items that are disjoint and together cover the segment; never empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +137,19 @@ impl Token {
     pub fn reset(&mut self, next: Position) {
         for item in &mut self.0 {
             item.reset(next);
+        }
+        self.collapse();
+    }
+
+    /// Moves the parts back that share events with those of `to`. Only the events before `replays` become replays.
+    pub fn rewind(&mut self, to: &Positions, replays: &Positions) {
+        for item in &mut self.0 {
+            let parts = to.0.iter().filter(|(part, _)| part.overlaps(item.part));
+            if let Some(next) = parts.map(|(_, next)| *next).min().filter(|next| *next < item.next) {
+                let until = replays.of(item.part.id.into()).min(item.next);
+                item.next = next;
+                item.replay_before(until);
+            }
         }
         self.collapse();
     }

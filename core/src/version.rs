@@ -14,10 +14,17 @@
 //! when the previous version is promoted again.
 
 use alloc::{format, string::String};
+use core::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{id::Position, time::Timestamp};
+use crate::{
+    criteria::Criteria,
+    event::Event,
+    id::{Generation, Position},
+    segment::Positions,
+    time::Timestamp,
+};
 
 /// The role of a processor among the versions of its name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +61,46 @@ pub struct Promote {
     pub force: bool,
     /// Whether the present version may keep events that it has set aside.
     pub leave_letters: bool,
+}
+
+/// The events that a version selects, and that the version which it replaced had passed without selecting them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Added {
+    /// The events that the replaced version selects.
+    pub others: Criteria,
+    /// Where this version was when it was created, or last replaced.
+    pub from: Positions,
+    /// Where the replaced version was at the promotion.
+    pub until: Positions,
+    /// What is being done about them.
+    pub phase: AddedPhase,
+}
+
+/// What is being done about the events that a version adds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AddedPhase {
+    /// Nothing.
+    #[default]
+    Unhandled,
+    /// They are delivered as new once the version is in place, and has neither replays nor letters.
+    Wanted,
+    /// The replay of this generation delivers them, and no other event before these positions.
+    Delivered(Generation, Positions),
+}
+
+impl Added {
+    /// Returns the part of the log that has them.
+    #[must_use]
+    pub fn range(&self) -> Range<Position> {
+        self.from.0.values().min().copied().unwrap_or_default()
+            ..self.until.0.values().max().copied().unwrap_or_default()
+    }
+
+    /// Returns whether it has an event that the version selects.
+    #[must_use]
+    pub fn contains(&self, hash: u64, position: Position, event: &Event) -> bool {
+        (self.from.of(hash)..self.until.of(hash)).contains(&position) && !self.others.matches_event(event)
+    }
 }
 
 impl Role {

@@ -8,6 +8,8 @@ mod concurrency_tests;
 mod context_tests;
 mod dead_letter_tests;
 mod emit_tests;
+#[cfg(feature = "sqlite")]
+mod failover_tests;
 mod handler_tests;
 mod lag_tests;
 #[cfg(feature = "sqlite")]

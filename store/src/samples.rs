@@ -3,6 +3,7 @@
 pub(crate) mod compaction;
 mod custody;
 mod orders;
+pub(crate) mod programs;
 mod retention;
 
 use std::sync::Arc;

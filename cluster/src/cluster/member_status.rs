@@ -14,8 +14,9 @@ use crate::{
     status::{STATUS_BYTES_MAX, too_long},
 };
 
-/// Encodes the status of this node for another member; returns `None` if the node is stopping.
-pub type StatusProvider = Box<dyn Fn() -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
+/// Encodes the status of this node for another member, or the part that it asks for; returns `None` if the node is
+/// stopping.
+pub type StatusProvider = Box<dyn Fn(Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
 
 impl Cluster {
     /// Sets the `provider` that answers other members' requests for this node's status; only the first call has an
@@ -33,8 +34,17 @@ impl Cluster {
     /// The member did not answer in time, has no provider yet, runs a build that does not know the request, or answered
     /// with more than [`STATUS_BYTES_MAX`] bytes.
     pub async fn member_status(&self, member: NodeId, within: Duration) -> Result<Bytes, Error> {
+        self.ask_member(member, Bytes::new(), within).await
+    }
+
+    /// Does the same with a question for the member's provider.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`member_status`](Self::member_status).
+    pub async fn ask_member(&self, member: NodeId, question: Bytes, within: Duration) -> Result<Bytes, Error> {
         let refused = |why: String| Error::new(Class::Refused, why);
-        let answer = self.links.ask_connected(member, Kind::STATUS, Bytes::new(), within).await;
+        let answer = self.links.ask_connected(member, Kind::STATUS, question, within).await;
         let status = answer.map_err(|error| refused(error.to_string()))?;
         match status.len() {
             0..=STATUS_BYTES_MAX => Ok(status),

@@ -150,7 +150,7 @@ impl Service for PeerService {
                     node.on_awaited();
                     Ok(Bytes::new())
                 }
-                Kind::STATUS => status(&node).await,
+                Kind::STATUS => status(&node, payload).await,
                 Kind::LEAD => {
                     let TransferLeadership { to } = read(&payload)?;
                     node.transfer(to).await.map_err(refusal)?;
@@ -230,9 +230,9 @@ fn node_info(node: &Cluster) -> NodeInfo {
 }
 
 /// Returns the status of this node, as encoded by its status provider.
-async fn status(node: &Cluster) -> Result<Bytes, Refusal> {
+async fn status(node: &Cluster, question: Bytes) -> Result<Bytes, Refusal> {
     let provider = node.status_provider.get().ok_or_else(not_ready)?;
-    let status = provider().await.ok_or_else(not_ready)?;
+    let status = provider(question).await.ok_or_else(not_ready)?;
     if status.len() > STATUS_BYTES_MAX {
         return Err(Refusal::new(Code::Failed, too_long(status.len())));
     }

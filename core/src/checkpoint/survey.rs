@@ -20,9 +20,9 @@ type Records = BTreeMap<(Position, u32), bool>;
 pub fn survey(processor: &Processor, rows: &[Row], records: &[Record]) -> Committed {
     let records: Records = records.iter().map(|record| ((record.position, record.hash), record.handled)).collect();
     let mut spans = BTreeSet::new();
-    for item in processor.segments.values().flat_map(|share| share.token.items()) {
+    for item in processor.token_items() {
         for row in rows.iter().filter(|row| item.next < row.next && row.part.overlaps(item.part)) {
-            let part = if row.part.covers(item.part) { item.part } else { row.part };
+            let part = item.part.within(row.part);
             add_handled(Span { from: item.next, until: row.next, part }, &records, &mut spans);
         }
     }
@@ -35,7 +35,7 @@ pub fn survey(processor: &Processor, rows: &[Row], records: &[Record]) -> Commit
         let new = letters.iter().filter(|letter| !letter.replaying).map(|letter| letter.position);
         let unlisted = letters.once_unlisted().flat_map(|part| records.range((*part.start(), 0)..=(*part.end(), !0)));
         let unlisted = unlisted.map(|((position, _), _)| *position).filter(|at| letters.is_unlisted(*at));
-        let part = Segment { id: hash as u32, mask: u32::MAX };
+        let part = Segment::of_hash(hash);
         spans.extend(new.chain(unlisted).filter(is_handled).map(|from| Span { from, until: from.next(), part }));
     }
     Committed(spans)

@@ -21,7 +21,7 @@ impl Command {
             Self::Emit(_) => FeatureLevel::PROCESSING,
             Self::Advance(advance) => level_of(advance.items.iter().flat_map(|item| &item.letters)),
             Self::HandOver(hand_over) => level_of(&hand_over.letters),
-            Self::Workers(_) => FeatureLevel::DEADLINES,
+            Self::Workers(change) => change.level(),
             Self::Access(change) => change.level(),
             Self::Storage(change) => change.level(),
             Self::Announce(..) => FeatureLevel::WORKERS,

@@ -1,4 +1,4 @@
-//! The commands about handlers outside the nodes: how long they may take, and which of them do not answer.
+//! The commands about the programs of processors: what they declare, which of them answer, and their databases.
 
 use alloc::{string::String, vec::Vec};
 use core::{ops::RangeInclusive, time::Duration};
@@ -6,7 +6,11 @@ use core::{ops::RangeInclusive, time::Duration};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::id::{NodeId, ProcessorId, SessionId};
+use crate::{
+    checkpoint::{Receipts, Repair},
+    declaration::{Policy, Types},
+    id::{FeatureLevel, NodeId, ProcessorId, SessionId},
+};
 
 /// The deadlines that a processor can have, and by how much a handler can extend one at a time.
 pub const DEADLINES: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(86_400);
@@ -26,6 +30,25 @@ pub enum WorkerChange {
     },
     /// A node says which workers of a processor are connected to it in its session.
     Announce(NodeId, SessionId, ProcessorId, Announcement),
+    /// The database of a processor has committed this. It precedes the progress that it covers, in the same entry.
+    Receipts(ProcessorId, Receipts),
+    /// The database of a processor is behind.
+    Repair(ProcessorId, Repair),
+    /// A worker with this instance number has declared settings and types.
+    Declare(ProcessorId, Policy, Types, u32),
+    /// The events that a version adds are to be delivered as new.
+    HandleAdded(ProcessorId),
+}
+
+impl WorkerChange {
+    /// Returns the level that all members must understand.
+    #[must_use]
+    pub const fn level(&self) -> FeatureLevel {
+        match self {
+            Self::Deadline { .. } | Self::Announce(..) => FeatureLevel::DEADLINES,
+            Self::Receipts(..) | Self::Repair(..) | Self::Declare(..) | Self::HandleAdded(_) => FeatureLevel::RECEIPTS,
+        }
+    }
 }
 
 /// What a node knows of the workers of a processor that are connected to it.

@@ -8,6 +8,8 @@ use super::{Code, Finding, Thresholds, quoted, some, span};
 /// A lagging segment is hot if it has this many waiting events, and [`HOT_FACTOR`] times as many as all others.
 const HOT_EVENTS_MIN: u64 = 100;
 const HOT_FACTOR: u64 = 2;
+/// The lag from which lock conflicts are a finding, unless the threshold for any lag is lower.
+const CONTENTION_LAG: Duration = Duration::from_secs(10);
 
 /// What is known of a processor.
 #[derive(Clone, Debug, Default)]
@@ -75,6 +77,10 @@ pub enum Wait {
     Flood,
     /// A handler that can be called.
     Callable,
+    /// An operator who decides about a database that is behind the log.
+    Database,
+    /// Locks in its database.
+    Locks,
 }
 
 /// What a segment waits for, and what to do about it.
@@ -130,6 +136,16 @@ impl ProcessorFacts {
                  the command without --dry-run",
                 run("processor reset", " --to head --tokens-beyond-head --dry-run"),
             ),
+            Wait::Database => (
+                "a decision, because the handler's database is behind the log and cannot be repaired safely. The \
+                 status says why, and how to rebuild or accept it",
+                run("processor show", ""),
+            ),
+            Wait::Locks => (
+                "locks in the handler's database, where transactions keep conflicting. More segments make that \
+                 worse: sequence the events by the rows that they change, lock rows in one order, or merge segments",
+                run("processor merge", " --dry-run"),
+            ),
             Wait::Flood => {
                 ("the end of a pause, because many sequences fail. Find the common cause", run("dead-letter why", ""))
             }
@@ -154,6 +170,8 @@ impl ProcessorFacts {
             let code = match segment.wait {
                 Wait::Owner(_) => Code::Unowned,
                 Wait::Reset => Code::TokenBeyondHead,
+                Wait::Database => Code::DatabaseBehind,
+                Wait::Locks if segment.lag > thresholds.lag_max.min(CONTENTION_LAG) => Code::Contention,
                 Wait::Worker | Wait::Event(_) | Wait::Room | Wait::Flood | Wait::Callable => Code::Stalled,
                 _ => continue,
             };

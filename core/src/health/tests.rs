@@ -53,6 +53,19 @@ fn a_measurement_is_a_finding_only_beyond_its_threshold() {
 }
 
 #[test]
+fn lag_with_lock_conflicts_advises_fewer_segments() {
+    let found = |seconds| {
+        let segment = SegmentFacts { id: 0, wait: Wait::Locks, lag_events: 900, lag: Duration::from_secs(seconds) };
+        let processor = ProcessorFacts { name: "p".into(), segments: [segment].into(), ..ProcessorFacts::default() };
+        assessed(&[], |facts| facts.processors.push(processor)).findings
+    };
+    assert_eq!(found(10), []);
+    for findings in [found(11), found(61)] {
+        assert!(matches!(&findings[..], [only] if only.code == Code::Contention && only.remedy.contains("merge p")));
+    }
+}
+
+#[test]
 fn equal_findings_are_folded_and_the_worst_comes_first() {
     let Assessment { verdict, summary, findings } = assessed(&[], |facts| {
         let dead = |nth| ProcessorFacts { name: format!("it's-$p{nth}"), dead: 1, ..ProcessorFacts::default() };

@@ -18,6 +18,7 @@ impl State {
     /// handle, so no claim changes and no event is handled again.
     pub(super) fn edit(&mut self, index: LogIndex, name: &str, edit: &DefinitionEdit) -> Outcome {
         let limits = self.limits;
+        self.id_of(name).into_iter().for_each(|id| self.keep_declared(id));
         let Some(processor) = self.id_of(name).and_then(|id| self.processors.get_mut(&id)) else {
             return processor_not_found(name);
         };

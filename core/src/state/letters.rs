@@ -12,6 +12,8 @@ use crate::{
     limits::{LimitName, Limits},
     processor::{OnError, Processor, Share, Stall},
     reason::{Invalid, LimitReached, NotFound},
+    replay::Span,
+    segment::Segment,
     time::Timestamp,
 };
 
@@ -351,7 +353,9 @@ impl State {
                 self.take_back(index, id, sequence);
             }
             let Some(processor) = self.processors.get_mut(&id) else { break };
-            let loan = processor.set_aside.get(sequence).and_then(|set_aside| set_aside.loan);
+            let Some(set_aside) = processor.set_aside.get(sequence) else { continue };
+            let (loan, from) = (set_aside.loan, set_aside.first().position);
+            let until = set_aside.letters.last().filter(|_| change == LetterChange::Drop).unwrap_or(from).next();
             match change {
                 LetterChange::Retry => {}
                 LetterChange::Skip => {
@@ -368,6 +372,9 @@ impl State {
                 set_aside.restart_schedule(now);
             } else if let Some(loan) = loan {
                 processor.recalled.insert(sequence.clone(), loan);
+            }
+            if change != LetterChange::Retry {
+                self.expect_skipped(id, Span { from, until, part: Segment::of_hash(sequence.hash()) });
             }
         }
         if let Some(processor) = self.processors.get_mut(&id) {

@@ -10,10 +10,12 @@ use crate::{
     canonical::Canonical,
     claim::{Bar, BarCause, Claim, Motion, Pin},
     command::{Change, Operate, Outcome, RefusalReason},
+    declaration::Policy,
     id::{Epoch, Generation, LogIndex, Position, ProcessorId, SegmentId},
     limits::LimitName,
     processor::{Definition, Handler, Processor, Share, Start},
     reason::{Existing, Invalid, LimitReached, NotFound},
+    replay::Span,
     scale::Scale,
     segment::Segment,
     shared_map::SharedMap,
@@ -157,17 +159,8 @@ impl State {
     fn create(&mut self, index: LogIndex, definition: &Definition) -> Outcome {
         let limits = self.limits;
         let name = &definition.name;
-        if self.names.contains_key(name) {
-            let criteria = self.criteria_with(definition);
-            let Some(known) = self.names.get(name).and_then(|id| self.processors.get_mut(id)) else {
-                return processor_not_found(name);
-            };
-            let outcome = known.redefine(&Definition { criteria, ..definition.clone() });
-            if outcome == Outcome::Changed(1) {
-                known.changed = index;
-                self.mark_changed(index);
-            }
-            return outcome;
+        if let Some(&id) = self.names.get(name) {
+            return self.create_again(index, id, definition);
         }
         let (base, version) = if self.has_versions() { split(name) } else { (name.as_str(), 1) };
         if name.is_empty() || name.contains('/') || (version == 1 && base != name) {
@@ -215,8 +208,36 @@ impl State {
             id,
             Processor { role, created_epoch: self.issued.epoch, ..fresh(id, definition, start, self.recorded, index) },
         );
+        self.begin_added(id);
         self.mark_changed(index);
         Outcome::Changed(1)
+    }
+
+    /// Returns the definition that a processor has after a node has started whose program declares this one.
+    #[must_use]
+    pub fn redefined(&self, declared: &Definition) -> Definition {
+        let wanted = Definition { criteria: self.criteria_with(declared), ..declared.clone() };
+        let is_edited =
+            |it: &&Processor| it.definition.handler == Handler::Embedded && self.declared.contains_key(&it.id);
+        let Some(Processor { id, definition: known, .. }) = self.defined(&declared.name).filter(is_edited) else {
+            return wanted;
+        };
+        let edit = self.newly_declared(*id, Policy::of(declared, None)).edit(known.backoff);
+        Definition { on_error: known.on_error, backoff: known.backoff, ..wanted }.edited(&edit)
+    }
+
+    fn create_again(&mut self, index: LogIndex, id: ProcessorId, definition: &Definition) -> Outcome {
+        let wanted = self.redefined(definition);
+        let Some(known) = self.processors.get_mut(&id) else { return processor_not_found(&definition.name) };
+        let outcome = known.redefine(&wanted);
+        if outcome == Outcome::Changed(1) {
+            known.changed = index;
+            self.mark_changed(index);
+        }
+        if definition.handler == Handler::Embedded && matches!(outcome, Outcome::Changed(_)) {
+            self.declared.entry(id).and_modify(|declared| declared.policy = Policy::of(definition, None));
+        }
+        outcome
     }
 
     fn delete(&mut self, index: LogIndex, name: &str) -> Outcome {
@@ -233,6 +254,9 @@ impl State {
         self.processors.remove(&id);
         self.resets.remove(&id);
         self.deadlines.remove(&id);
+        self.databases.remove(&id);
+        self.declared.remove(&id);
+        self.added.remove(&id);
         self.mark_changed(index);
         Outcome::Changed(1)
     }
@@ -335,7 +359,8 @@ impl State {
         share.claim.renew(self.issued.next_epoch(), index);
         processor.skipped += 1;
         processor.changed = index;
-        let id = processor.id;
+        let (id, part) = (processor.id, share.segment);
+        self.expect_skipped(id, Span { from: position, until: position.next(), part });
         self.finish_replay(index, id);
         self.mark_changed(index);
         Outcome::Changed(1)

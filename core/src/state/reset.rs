@@ -39,6 +39,7 @@ impl State {
         let Some(moved) = after.reset(&reset, &Committed::default(), self.level, head) else {
             return invalid(Invalid::NoReplay(name.into()));
         };
+        self.databases.entry(id).and_modify(|expected| expected.request_reset(to));
         // No handler has run since the reset that is being prepared.
         if self.drains() && !self.processors.get(&id).is_some_and(Processor::is_preparing) {
             self.defer_reset(index, id, reset);
@@ -52,6 +53,11 @@ impl State {
     /// events that are to be handled again.
     pub(super) fn finish_resets(&mut self, index: LogIndex, mut processor: Processor) {
         let id = processor.id;
+        self.interrupt_added(&processor);
+        if let (Some(expected), Some(before)) = (self.databases.get_mut(&id), self.processors.get(&id)) {
+            expected.reset(before, &processor);
+            expected.fence = self.issued.epoch;
+        }
         processor.renew_claims(&mut self.issued, index);
         processor.changed = index;
         self.processors.insert(id, processor);
@@ -80,6 +86,7 @@ impl State {
         };
         if replay.phase == ReplayPhase::Preparing {
             replay.phase = ReplayPhase::Running;
+            self.databases.entry(done.processor).and_modify(|it| it.prepared(self.issued.epoch, replay.from));
             // The hook's epoch fenced all earlier handlers; those of the replay need a higher one.
             processor.renew_claims(&mut self.issued, index);
         } else {
@@ -93,8 +100,9 @@ impl State {
 
     /// Ends a running replay once no segment has a replayed event left.
     pub(super) fn finish_replay(&mut self, index: LogIndex, id: ProcessorId) {
+        let hooks =
+            self.processors.get(&id).is_some_and(|it| it.has_hooks(self.level) && self.replayed_added(it).is_none());
         let Some(processor) = self.processors.get_mut(&id) else { return };
-        let hooks = processor.has_hooks(self.level);
         let running = processor.replay.iter().filter(|replay| replay.phase == ReplayPhase::Running);
         let is_left = processor.segments.values().any(|share| share.token.replay_end().is_some())
             || running.flat_map(|replay| &replay.committed.0).any(|span| processor.wants_some(span));
@@ -199,7 +207,7 @@ impl Processor {
 
     /// Moves all tokens to `next`, and drops what is set aside from there on: it is handled again. Returns the number
     /// of positions between `next` and the furthest token.
-    fn move_tokens(&mut self, next: Position, dropped: &mut Dropped) -> u64 {
+    pub(super) fn move_tokens(&mut self, next: Position, dropped: &mut Dropped) -> u64 {
         let furthest = |share: &crate::processor::Share| {
             let ends = share.token.items().iter().map(|item| item.next.0.abs_diff(next.0));
             ends.max().unwrap_or(0)
@@ -310,7 +318,7 @@ impl Processor {
     }
 
     /// Renews all claims and takes back all loans: everything begun under them is void.
-    fn renew_claims(&mut self, issued: &mut IssuedIds, index: LogIndex) {
+    pub(super) fn renew_claims(&mut self, issued: &mut IssuedIds, index: LogIndex) {
         for share in self.segments.values_mut() {
             share.claim.renew(issued.next_epoch(), index);
         }

@@ -5,6 +5,7 @@ mod appends;
 mod bounds;
 mod claims;
 mod contexts;
+mod databases;
 mod drain;
 mod edit;
 mod erasure;

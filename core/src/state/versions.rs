@@ -226,6 +226,11 @@ impl State {
     fn replace(&mut self, index: LogIndex, present: ProcessorId, id: ProcessorId) {
         let (items_max, now) = (self.limits.token_items_max, self.recorded);
         let Some(mut next) = self.processors.remove(&id) else { return };
+        if let Some(previous) = self.processors.get(&present).filter(|_| self.level >= FeatureLevel::RECEIPTS) {
+            let added = self.added_to(previous, &next);
+            self.databases.entry(id).and_modify(|expected| expected.replays = added.until.clone());
+            self.added.insert(id, added);
+        }
         if let Some(previous) = self.processors.get_mut(&present) {
             for share in next.segments.values_mut() {
                 share.token.replay_passed(&previous.passed(share.segment, next.fingerprint), items_max);
@@ -243,6 +248,7 @@ impl State {
         (next.role, next.changed) = (Role::Present, index);
         self.processors.insert(id, next);
         self.promotions.remove(&id);
+        self.begin_added(present);
         // Segments that were to be split or merged have no owner any more, which may be all that they waited for.
         if self.level >= FeatureLevel::PROGRAMS {
             self.reshape(index, present, None);
@@ -282,7 +288,7 @@ impl Processor {
 
     /// Returns the positions that it has passed in each part of `segment`, for a version with this fingerprint. Another
     /// sequencing policy puts events into other segments, so that only the lowest position holds for all of them.
-    fn passed(&self, segment: Segment, fingerprint: u64) -> Vec<(Segment, Position)> {
+    pub(super) fn passed(&self, segment: Segment, fingerprint: u64) -> Vec<(Segment, Position)> {
         if fingerprint != self.fingerprint {
             return Vec::from([(Segment::ROOT, self.low().unwrap_or_default())]);
         }

@@ -7,9 +7,10 @@ use core::time::Duration;
 use super::{State, advance::Held, not_found, processor_not_found};
 use crate::{
     command::{Announcement, LetterMove, Outcome, RefusalReason, WorkerChange},
-    id::{LogIndex, NodeId, ProcessorId, SessionId},
+    declaration::{Declared, Policy},
+    id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SessionId},
     letter::Failure,
-    processor::Stall,
+    processor::{Processor, Stall},
     reason::NotFound,
 };
 
@@ -29,8 +30,50 @@ impl State {
         self.deadlines.get(&processor).map(|ms| Duration::from_millis(u64::from(*ms)))
     }
 
+    /// Returns whether a processor's events of this type may go only to a worker that has a handler for it.
+    #[must_use]
+    pub fn needs_handler(&self, id: ProcessorId, kind: &str) -> bool {
+        let none = Declared::default();
+        self.processors
+            .get(&id)
+            .is_some_and(|it| self.declared.get(&id).unwrap_or(&none).needs(&it.definition.criteria, kind))
+    }
+
+    /// Returns the settings that a processor has now.
+    #[must_use]
+    pub fn policy(&self, id: ProcessorId) -> Policy {
+        let of = |processor: &Processor| Policy::of(&processor.definition, self.deadlines.get(&id).copied());
+        self.processors.get(&id).map(of).unwrap_or_default()
+    }
+
+    /// Returns the settings of a declaration that are to be applied.
+    #[must_use]
+    pub fn newly_declared(&self, id: ProcessorId, policy: Policy) -> Policy {
+        policy.except(self.declared.get(&id).map(|it| it.policy).unwrap_or_default()).except(self.policy(id))
+    }
+
+    /// Counts the settings of a processor as declared before an edit, unless the log knows what was declared.
+    pub(super) fn keep_declared(&mut self, id: ProcessorId) {
+        if self.level >= FeatureLevel::RECEIPTS {
+            let present = self.policy(id);
+            let declared = self.declared.entry(id).or_default();
+            declared.policy = declared.policy.or(present);
+        }
+    }
+
     pub(super) fn change_workers(&mut self, index: LogIndex, change: &WorkerChange) -> Outcome {
         match change {
+            WorkerChange::Receipts(id, receipts) => self.add_receipts(*id, receipts),
+            WorkerChange::Repair(id, repair) => self.repair(index, *id, repair),
+            WorkerChange::HandleAdded(id) => self.want_added(*id),
+            WorkerChange::Declare(id, ..) if !self.processors.contains_key(id) => {
+                not_found(NotFound::ProcessorNumber(*id))
+            }
+            WorkerChange::Declare(id, policy, types, instance) => {
+                self.declared.entry(*id).or_default().add(*policy, types, *instance);
+                self.changed = index;
+                Outcome::Done
+            }
             WorkerChange::Announce(node, session, id, announced) => {
                 self.announce(index, (*node, *session), *id, announced)
             }

@@ -36,6 +36,9 @@ mod reset;
 
 mod letters;
 mod pool;
+#[cfg(feature = "postgres")]
+#[doc(hidden)]
+pub mod pooler;
 mod run;
 #[cfg(feature = "postgres")]
 #[doc(hidden)]

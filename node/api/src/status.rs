@@ -1,12 +1,16 @@
 //! The status board: each actor of this node publishes a plain value, and the status endpoint reads it. Actors are
 //! never queried, so a stuck actor still shows its last status.
 
+mod database;
+
 use std::{collections::BTreeMap, sync::Arc};
 
-use evener_core::time::Timestamp;
+use evener_core::{id::ProcessorId, time::Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use self::database::{Checked, Found, SharedDatabase};
 use crate::event::LogEvent;
 
 /// Replaces a cause that may quote an erased event.
@@ -61,6 +65,10 @@ pub enum Blocker {
     Limit,
     /// The token in the program's database is beyond the head.
     TokenBeyondHead,
+    /// The program's database is behind the log, and is not repaired without an operator.
+    DatabaseBehind,
+    /// Transactions in the program's database keep conflicting.
+    Locks,
     /// One that only a later release knows.
     #[serde(other)]
     Other,
@@ -107,9 +115,21 @@ struct Board {
     quoted: Mutex<BTreeMap<String, Vec<LogEvent>>>,
     /// By the processor for which this node's program has handlers.
     segments_wanted: Mutex<BTreeMap<String, u32>>,
+    databases: Mutex<BTreeMap<ProcessorId, Arc<SharedDatabase>>>,
 }
 
 impl StatusBoard {
+    /// Returns what this node knows of the database of a processor.
+    #[must_use]
+    pub fn database(&self, processor: ProcessorId) -> Arc<SharedDatabase> {
+        self.0.databases.lock().entry(processor).or_default().clone()
+    }
+
+    /// Forgets the databases of processors that no longer exist.
+    pub fn retain_databases(&self, exists: impl Fn(&ProcessorId) -> bool) {
+        self.0.databases.lock().retain(|processor, _| exists(processor));
+    }
+
     /// Replaces the status of an actor.
     pub fn publish(&self, status: ActorStatus) {
         self.0.actors.lock().insert(status.name.clone(), status);

@@ -251,8 +251,7 @@ impl Node {
     /// as well, which orders them when they are handled.
     ///
     /// # Errors
-    /// The same as [`Self::decide`]. Also fails if an event of the decision has no tags, or if a tag matches
-    /// nothing and is a misspelling of one that the events of the decision have, such as `course:2` for `course=2`.
+    /// The same as [`Self::decide`]. Also fails if an event of the decision has no tags.
     pub async fn decide_by_tags<F: Decide<Shape, N>, Shape, const N: usize>(
         &self,
         tags: [impl Into<String>; N],

@@ -83,3 +83,43 @@ async fn a_version_is_promoted_by_its_program_once_it_has_caught_up() {
     let ([_, old], [all, new]) = (read(&first), read(&second));
     assert_eq!((all, old + new), (appended + 1, appended + 1), "each is new for exactly one version");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_promotion_names_the_added_events_and_delivers_only_them_as_new() {
+    #[derive(Event, Serialize, Deserialize)]
+    #[event(name = "order.refunded.v1", key = order)]
+    struct Refunded {
+        order: u64,
+    }
+    async fn refund(refunded: Refunded, State(sums): State<Sums>) {
+        sums[1].fetch_add(refunded.order, SeqCst);
+    }
+    let second = Sums::default();
+    let next = Processor::new("totals").version(2).on(add).on(refund).no_replay().with_state(second.clone());
+    let node = Node::ephemeral().processor(totals(&Sums::default())).processor(next).start().await.unwrap();
+    let append = async |order| {
+        node.append("a", [Paid { order }]).await.unwrap();
+        node.append("a", [Refunded { order }]).await.unwrap();
+        node.caught_up("totals").await.unwrap();
+    };
+    append(1).await;
+    for handle in [node.processor("totals").dry_run(), node.processor("totals")] {
+        let why = handle.promote(Promotion::default()).await.unwrap().why.unwrap();
+        assert!(why.contains("1 added event (order.refunded.v1)") && why.contains("totals@2 --handle-added"), "{why}");
+    }
+    append(10).await;
+    assert_eq!(read(&second), [11, 10]);
+    assert!(node.processor("totals").status().await.unwrap().note.unwrap().contains("--handle-added"));
+    for changed in [1, 0] {
+        let done = node.processor("totals").promote_and_handle_added(Promotion::default()).await.unwrap();
+        node.caught_up("totals").await.unwrap();
+        assert_eq!((done.changed, read(&second)), (Some(changed), [11, 11]));
+    }
+
+    // After a rollback, only the events since then are missing.
+    node.processor("totals").promote(Promotion::of(1)).await.unwrap();
+    append(100).await;
+    node.processor("totals").promote_and_handle_added(Promotion::of(2)).await.unwrap();
+    node.caught_up("totals").await.unwrap();
+    assert_eq!((read(&second), node.processor("totals").status().await.unwrap().note), ([111, 111], None));
+}

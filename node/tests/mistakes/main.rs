@@ -75,15 +75,15 @@ async fn subscribe<const TEST: u8>(node: &Node, tag: &str) -> Result<(), Decisio
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_decision_on_a_misspelled_tag_fails() {
+async fn a_decision_on_a_misspelled_tag_is_logged_and_never_refused() {
     let node = start([]).await;
-    for tag in ["course:2", "course-2", "Course=2", "course = 2", "courses=2", "cuorse=2", "course_id=2", "2"] {
-        let Err(DecisionError::Failed(error)) = subscribe::<0>(&node, tag).await else { panic!("{tag} is accepted") };
-        assert!(error.is(&codes::INVALID_APPEND) && error.hint.contains("course=2"), "{error:?}");
-    }
     for is_free in [true, true, false] {
         assert_eq!(subscribe::<0>(&node, &tag_of::<Subscribed>().course(2)).await.is_ok(), is_free);
     }
+    for tag in ["coarse=2", "course:2", "course_id=2", "2"] {
+        subscribe::<0>(&node, tag).await.unwrap();
+    }
+    assert_eq!(warnings("coarse=2"), 1);
 }
 
 #[tokio::test(start_paused = true)]

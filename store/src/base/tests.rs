@@ -75,9 +75,11 @@ fn the_formats_have_their_fixtures() {
     base.state.deadlines.insert(evener_core::id::ProcessorId(1), 45_000);
     assert_eq!(decoded(include_str!("base-2.hex")), base);
     base.state.timers = samples::timers();
-    check_fixture("base-3.hex", &base.encode().unwrap());
+    assert_eq!(decoded(include_str!("base-3.hex")), base);
+    samples::programs::add_to(&mut base.state);
+    check_fixture("base-4.hex", &base.encode().unwrap());
     check_fixture("packed-2.hex", &hollow_chunk(6).1);
-    assert!(Base::decode(b"EVNRBASE\x04\0").unwrap_err().to_string().contains("newer build"));
+    assert!(Base::decode(b"EVNRBASE\x05\0").unwrap_err().to_string().contains("newer build"));
 }
 
 #[test]

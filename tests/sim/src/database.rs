@@ -33,8 +33,9 @@ pub struct Database {
     trace: Trace,
 }
 
-#[derive(Default)]
-struct Content {
+/// All that a database has at one moment.
+#[derive(Clone, Default)]
+pub struct Content {
     rows: BTreeMap<Segment, Row>,
     /// Whether each event that was passed over is handled, by its position and hash.
     records: BTreeMap<(Position, u32), bool>,
@@ -47,6 +48,8 @@ enum Fault {
     None,
     /// It does not arrive.
     Lost,
+    /// It is rolled back because of another transaction.
+    Conflict,
     /// It is carried out, and its answer is lost.
     AnswerLost,
     /// It arrives after this time, while its sender waits.
@@ -73,6 +76,19 @@ impl Database {
         self.content.lock().commits.clone()
     }
 
+    /// Returns a copy, as a standby or a backup has it.
+    #[must_use]
+    pub fn copy(&self) -> Content {
+        self.content.lock().clone()
+    }
+
+    /// Continues from a copy. Requests that are on their way arrive there.
+    pub fn fail_over(&self, copy: Content) {
+        let kept = copy.commits.len();
+        let lost = std::mem::replace(&mut *self.content.lock(), copy).commits.len() - kept;
+        self.trace.record(format_args!("the database fails over, and loses {lost} commits"));
+    }
+
     fn next_fault(&self) -> Fault {
         let mut faults = self.faults.lock();
         let Some(rng) = faults.as_mut() else { return Fault::None };
@@ -81,7 +97,7 @@ impl Database {
         }
         let most = rng.pick(&[Duration::from_millis(20), Duration::from_millis(500), LATE_MAX]);
         let delay = rng.time(Duration::ZERO, most);
-        rng.pick(&[Fault::Lost, Fault::AnswerLost, Fault::Slow(delay), Fault::Late(delay)])
+        rng.pick(&[Fault::Lost, Fault::Conflict, Fault::AnswerLost, Fault::Slow(delay), Fault::Late(delay)])
     }
 }
 
@@ -90,7 +106,7 @@ impl Tables for Database {
         Box::pin(async move {
             let fault = self.next_fault();
             match fault {
-                Fault::Lost | Fault::Late(_) => return Err("the connection is lost".into()),
+                Fault::Lost | Fault::Conflict | Fault::Late(_) => return Err("the connection is lost".into()),
                 Fault::Slow(delay) => sleep(delay).await,
                 Fault::None | Fault::AnswerLost => sleep(Duration::from_millis(1)).await,
             }
@@ -120,7 +136,7 @@ impl Store for Database {
         // In a task of its own: a request that was sent arrives even if its sender is killed.
         let committed = tokio::spawn(async move {
             match fault {
-                Fault::Lost => return false,
+                Fault::Lost | Fault::Conflict => return false,
                 Fault::Slow(delay) | Fault::Late(delay) => sleep(delay).await,
                 Fault::None | Fault::AnswerLost => sleep(Duration::from_millis(1)).await,
             }
@@ -137,6 +153,7 @@ impl Store for Database {
             }
             match (committed.await.expect("a commit does not panic"), fault) {
                 (_, Fault::Lost | Fault::AnswerLost) => unknown(),
+                (_, Fault::Conflict) => Err(CommitError::Failed("deadlock detected".into())),
                 (true, _) => Ok(()),
                 (false, _) => Err(CommitError::Fenced),
             }
@@ -151,7 +168,7 @@ impl Store for Database {
 
 impl Content {
     /// Returns the rows that share events with a segment, and the records of its events.
-    fn of_segment(&self, segment: Segment) -> (Vec<Row>, Vec<Record>) {
+    pub(super) fn of_segment(&self, segment: Segment) -> (Vec<Row>, Vec<Record>) {
         let rows = self.rows.values().filter(|row| row.part.id & segment.mask == segment.id & row.part.mask);
         let records = self.records.iter().map(|(&(position, hash), &handled)| Record { position, hash, handled });
         (rows.copied().collect(), records.filter(|record| segment.holds(u64::from(record.hash))).collect())

@@ -112,7 +112,7 @@ impl HandlerContext {
         let recorded = PROCESSOR_NAMES.map(|name| (definition(name), runner.clone()));
         recorded
             .into_iter()
-            .chain([self.quoting.embedded(), super::managers::embedded()])
+            .chain([self.quoting.embedded(), super::managers::embedded(1), super::managers::embedded(2)])
             .chain(exactly_once::processors(self.seed, &self.database))
             .collect()
     }

@@ -38,6 +38,8 @@ pub mod turnover;
 mod verdicts;
 mod workers;
 
+mod failovers;
+
 pub mod application;
 pub mod backups;
 pub mod database;

@@ -1,4 +1,5 @@
-//! A process manager that counts the events of each sequence, and sets a timer for each.
+//! A process manager that counts the events of each sequence, and sets a timer for each. Its second version adds a
+//! type, whose earlier events it gets after its promotion.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,7 +9,13 @@ use evener::{
     handler::{Delivery, Raw},
 };
 use evener_cluster::Cluster;
-use evener_core::{append::Request, command::Change, context, processor::Definition};
+use evener_core::{
+    append::Request,
+    command::{Change, Command, Outcome, WorkerChange},
+    context,
+    processor::Definition,
+    version::Promote,
+};
 use evener_store::index::{Listed, Listing};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -16,7 +23,10 @@ use tokio::time::sleep;
 use super::{behaviour, client::read_log, operators, sim_rng::SimRng, timers::Timers};
 
 /// The name of the processor, and of its context.
-pub(super) const NAME: &str = "counting";
+const NAME: &str = "counting";
+pub(super) const VERSIONS: [&str; 2] = [NAME, "counting@2"];
+/// The type that the second version adds.
+const LEAP: &str = "leap";
 const STEP: &str = "step";
 const ECHO: &str = "echo";
 
@@ -60,8 +70,9 @@ async fn count(_: Raw, Call(delivery): Call, mut count: Process<Count>, emit: Em
     if u64::from(delivery.attempt) <= fails { Err(Error::retry("it fails at first")) } else { Ok(()) }
 }
 
-pub(super) fn embedded() -> Embedded {
-    let processor: Processor = Processor::new(NAME).on_any(count).types([STEP]).segments(2);
+pub(super) fn embedded(version: u32) -> Embedded {
+    let types = [STEP, LEAP].into_iter().take(version as usize);
+    let processor: Processor = Processor::new(NAME).on_any(count).version(version).types(types).segments(2);
     let processor = processor.retry(Duration::from_millis(200), Duration::from_secs(1), 10);
     let (request, runner) = processor.into_parts().expect("the processor is complete");
     (Definition { context: context::of(NAME), ..request.definition }, runner)
@@ -69,21 +80,30 @@ pub(super) fn embedded() -> Embedded {
 
 /// Appends runs of events of one sequence until the run stops, and waits until they are handled.
 pub(super) async fn feed(app: &Timers, mut rng: SimRng) {
-    for change in [Change::CreateContext(NAME.into()), Change::Create(Box::new(embedded().0))] {
+    for change in [Change::CreateContext(NAME.into()), Change::Create(Box::new(embedded(1).0))] {
         operators::propose(&app.run, &mut rng, change, u64::MAX).await;
     }
-    let mut steps = 0;
+    let (mut steps, mut runs_to_promotion) = (0, rng.between(1, 12));
     while !app.run.stop.is_cancelled() {
-        let stream = Some(format!("walker-{}", rng.between(0, 5)));
-        let step = |_| RawEvent { id: rng.uuid(), kind: STEP.into(), stream: stream.clone(), ..RawEvent::default() };
+        // In sequences of their own, because they are handled after later events.
+        let kind = if runs_to_promotion > 0 && rng.once_in(3) { LEAP } else { STEP };
+        let stream = Some(format!("{kind}-{}", rng.between(0, 5)));
+        let step = |_| RawEvent { id: rng.uuid(), kind: kind.into(), stream: stream.clone(), ..RawEvent::default() };
         let request = &Request { context: context::of(NAME), events: (0..3).map(step).collect(), ..Request::default() };
         app.ask(&mut rng, |node| async move { node.append(request).await }).await;
         steps += request.events.len();
+        if runs_to_promotion == 1 {
+            promote(app, &mut rng).await;
+        }
+        runs_to_promotion = runs_to_promotion.saturating_sub(1);
         if rng.once_in(15) {
             let change = rng.pick(&[Change::Split(NAME.into(), None), Change::Merge(NAME.into(), None)]);
             operators::propose(&app.run, &mut rng, change, 1).await;
         }
         sleep(rng.time(Duration::ZERO, Duration::from_millis(1_500))).await;
+    }
+    if runs_to_promotion > 0 {
+        promote(app, &mut rng).await;
     }
     let counted = |node: Cluster| async move {
         node.barrier().await?;
@@ -91,6 +111,30 @@ pub(super) async fn feed(app: &Timers, mut rng: SimRng) {
         Ok(types.iter().find(|(kind, _)| kind == "counted").map_or(0, |(_, count)| *count as usize))
     };
     while app.ask(&mut rng, counted).await < steps {
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// Promotes the second version once the first has passed all events of the added type, and has it handle them.
+async fn promote(app: &Timers, rng: &mut SimRng) {
+    let passed = |node: Cluster| async move {
+        node.barrier().await?;
+        Ok(node.with_state(|state, _| (state.processor(NAME).and_then(|it| it.low()), state.head(context::of(NAME)))))
+    };
+    let (_, head) = app.ask(rng, passed).await;
+    while app.ask(rng, passed).await.0 < Some(head) {
+        sleep(Duration::from_millis(200)).await;
+    }
+    operators::propose(&app.run, rng, Change::Create(Box::new(embedded(2).0)), u64::MAX).await;
+    let handle_added = |node: Cluster| async move {
+        node.barrier().await?;
+        let id = node.state().id_of(VERSIONS[1]).unwrap_or_default();
+        node.propose_all(&[Command::Workers(WorkerChange::HandleAdded(id))]).await
+    };
+    app.ask(rng, handle_added).await;
+    // It is refused while the first version has letters.
+    let promote = Change::Promote(VERSIONS[1].into(), Promote::default());
+    while !matches!(operators::propose(&app.run, rng, promote.clone(), u64::MAX).await, Some(Outcome::Changed(_))) {
         sleep(Duration::from_millis(200)).await;
     }
 }
@@ -109,7 +153,7 @@ pub(super) async fn check(node: &Cluster) -> std::result::Result<(), String> {
     let (mut expected, mut recorded) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<Counted>>::new());
     for it in &log {
         let (stream, cause) = (it.event.stream.clone().unwrap_or_default(), it.position.0);
-        if it.event.kind == STEP {
+        if [STEP, LEAP].contains(&it.event.kind.as_str()) {
             let counts = expected.entry(format!("{NAME}/{stream}")).or_default();
             counts.push(Counted { cause, before: counts.len() as u64 });
             let key = cause.to_string();

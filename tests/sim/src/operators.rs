@@ -61,9 +61,14 @@ async fn operate(context: &RunContext, rng: &mut SimRng) {
 }
 
 /// Makes one random change to a processor that has a single version, unless a random node does not know it yet.
-pub(super) async fn operate_on_existing(context: &RunContext, rng: &mut SimRng, name: &str) {
+pub(super) async fn operate_on_existing(context: &RunContext, rng: &mut SimRng, name: &str, resets: bool) {
     let Some(process) = rng.pick(&context.machines).process() else { return };
-    operate_by(context, rng, &process, name, |change| !matches!(change, Change::Create(_) | Change::Promote(..))).await;
+    let wanted = |change: &Change| match change {
+        Change::Create(_) | Change::Promote(..) => false,
+        Change::Reset(..) => resets,
+        _ => true,
+    };
+    operate_by(context, rng, &process, name, wanted).await;
 }
 
 /// Draws a change of a processor from the state of a process, and makes it if it is `wanted`.
@@ -72,7 +77,7 @@ async fn operate_by(
     rng: &mut SimRng,
     process: &Process,
     name: &str,
-    wanted: fn(&Change) -> bool,
+    wanted: impl Fn(&Change) -> bool,
 ) {
     let change = {
         let (state, mut history) = (process.cluster.state(), context.history.lock());

@@ -88,9 +88,12 @@ impl SimCluster {
         config.capabilities = handlers::capabilities();
         config.capabilities.extend(exactly_once::capabilities().into_iter().filter(|_| plan.application));
         config.capabilities.extend(plan.erases.then(|| (super::quoting::NAME.into(), vec![1])));
-        config
-            .capabilities
-            .extend(super::timers::Timers::are_in(plan).then(|| (super::managers::NAME.into(), vec![1])));
+        config.capabilities.extend(
+            super::managers::VERSIONS
+                .into_iter()
+                .filter(|_| super::timers::Timers::are_in(plan))
+                .map(|name| (name.into(), vec![1])),
+        );
         // Slow enough that faults interrupt the work on a chunk.
         config.storage.bytes_per_second = (4 << 20).min(plan.chunk_bytes * 128);
         if let Some(chunks) = plan.local_chunks {

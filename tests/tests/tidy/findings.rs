@@ -25,6 +25,16 @@ const CONDITIONS: &[(Code, &str, &str)] = &[
         "operate/runbook.md#a-segment-is-stalled-by-an-event",
         "Segments are blocked by a failing event, an unavailable handler or worker, or a limit.",
     ),
+    (
+        Code::DatabaseBehind,
+        "operate/runbook.md#a-database-is-behind",
+        "A handler's database has lost transactions, and delivering their events again might not make it right.",
+    ),
+    (
+        Code::Contention,
+        "reference/projections.md#lock-conflicts",
+        "Transactions in a handler's database keep conflicting, and an event has waited for more than 10 s.",
+    ),
     (Code::Unowned, "operate/runbook.md#lag-grows", "No node can own a segment."),
     (Code::Archive, "operate/archive.md#when-the-bucket-fails", "A node cannot read or write the bucket."),
     (Code::Disputed, "operate/archive.md#copies-of-a-cluster", "Two copies of the cluster use the same archive."),

@@ -12,7 +12,7 @@ const WITHIN: Duration = Duration::from_millis(500);
 impl TestCluster {
     /// Sets a provider that answers with a status of `bytes` bytes.
     fn provide(&self, nth: u64, bytes: usize) {
-        self.nodes[&nth].provide_status(Box::new(move || Box::pin(async move { Some(vec![7; bytes].into()) })));
+        self.nodes[&nth].provide_status(Box::new(move |_| Box::pin(async move { Some(vec![7; bytes].into()) })));
     }
 
     /// Requests the status of one node through another, and returns its size or the error message. Asserts that neither
@@ -47,9 +47,9 @@ async fn p10_a_status_arrives_whole_up_to_its_limit() {
 async fn a_status_request_to_an_unavailable_member_fails_in_time() {
     let mut cluster = TestCluster::bootstrapped(72, 3).await;
     refused(cluster.status_of(1, 2).await, "starting or stopping");
-    cluster.nodes[&2].provide_status(Box::new(|| Box::pin(async { None })));
+    cluster.nodes[&2].provide_status(Box::new(|_| Box::pin(async { None })));
     refused(cluster.status_of(1, 2).await, "starting or stopping");
-    cluster.nodes[&3].provide_status(Box::new(|| Box::pin(pending())));
+    cluster.nodes[&3].provide_status(Box::new(|_| Box::pin(pending())));
     refused(cluster.status_of(1, 3).await, "no answer to status");
     refused(cluster.status_of(1, 9).await, "no connection to node 9 is open");
     // A member of an older build refuses an unknown request at once.

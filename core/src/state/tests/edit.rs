@@ -161,3 +161,18 @@ fn an_edit_that_a_processor_cannot_have_is_refused() {
     let unknown = log.change(Change::Edit("y".into(), fits));
     assert_eq!(unknown, Outcome::Refused(RefusalReason::NotFound(NotFound::Processor("y".into()))));
 }
+
+#[test]
+fn an_edit_holds_until_the_program_declares_another_value() {
+    let mut log = Log::of(1);
+    log.create(OnError::Skip);
+    let edit = DefinitionEdit { on_error: Some(OnError::Stop), attempts: Some(77), ..DefinitionEdit::default() };
+    log.change(Change::Edit("p".into(), edit));
+    for (declared, expected) in
+        [(OnError::Skip, OnError::Stop), (OnError::SetAside, OnError::SetAside), (OnError::Skip, OnError::Skip)]
+    {
+        log.change(Change::Create(super::definition(declared).into()));
+        let known = &log.processor().definition;
+        assert_eq!((known.on_error, known.backoff.attempts), (expected, 77));
+    }
+}

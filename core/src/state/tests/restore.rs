@@ -85,7 +85,7 @@ fn next_event(state: &State, cluster: u128, epoch: Epoch, next: u64) -> Result<(
     let records: Vec<Record> =
         (0..next).map(|position| Record { position: Position(position), hash: 0, handled: false }).collect();
     let mut checkpoint = Checkpoint::new(Segment::ROOT, Epoch(u64::MAX));
-    let origin = Origin { cluster: state.cluster, restores: &state.restores };
+    let origin = Origin { cluster: state.cluster, restores: &state.restores, expected: None };
     let changes = checkpoint.claim(state.processor("p").unwrap(), origin, &[row], &records)?;
     Ok((changes.inserted[0].next.0, changes.settled.len()))
 }

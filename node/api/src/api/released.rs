@@ -194,7 +194,7 @@ impl From<Change> for MakeChange {
         if let What::Reset(_, request) = &mut change.what {
             reset = request.take_options(reset);
         }
-        Self { change, reset, deadline: None }
+        Self { change, reset, deadline: None, handle_added: false }
     }
 }
 

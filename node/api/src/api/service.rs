@@ -62,6 +62,8 @@ pub struct MakeChange {
     pub reset: ResetOptions,
     /// The deadline of a processor that is created or edited.
     pub deadline: Option<std::time::Duration>,
+    /// Whether a promoted version gets the earlier events that it adds as new.
+    pub handle_added: bool,
 }
 
 impl From<super::What> for MakeChange {

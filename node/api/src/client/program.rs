@@ -103,6 +103,7 @@ impl Work {
             cancels: true,
             declaration: self.identity.declaration(),
             own_streams: self.runner.has_own_streams(),
+            types: self.identity.types.clone(),
         }
     }
 }
@@ -364,7 +365,8 @@ impl Program {
                 }
                 // The processor was changed for a later program since this one has started.
                 Ok((None, progress)) => {
-                    (Verdict::retry("the program that is connected has no handler for this event"), progress)
+                    let cause = "the program that is connected has no handler for this event".to_owned();
+                    (Verdict::Unable { cause, after: Some(RECONNECT_DELAY_MAX) }, progress)
                 }
                 // The others are handled on.
                 Err(error) => (Verdict::SetAside { cause: cause(error.to_string()) }, Arc::default()),
@@ -520,7 +522,8 @@ fn answer(delivery: u64, verdict: Verdict, progress: &SegmentCheckpoint) -> Answ
             Answer { emit, ..answer(TheirVerdict::Handled, String::new()) }
         }
         Verdict::Retry { cause, after } => {
-            Answer { retry_after_ms: after.map(millis), ..answer(TheirVerdict::Retry, cause) }
+            let conflict = progress.take_conflict().is_some();
+            Answer { retry_after_ms: after.map(millis), conflict, ..answer(TheirVerdict::Retry, cause) }
         }
         // The handler has returned `Error::unavailable`.
         Verdict::Unable { cause, after: Some(after) } => {

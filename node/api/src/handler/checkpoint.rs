@@ -4,6 +4,8 @@
 //! and commits it together with the progress of the segment, by the rules of [`evener_core::checkpoint`]. A [`Store`]
 //! is a database with the tables that these rules need; `sql` has those that `sqlx` supports.
 
+mod failure;
+mod log_view;
 mod segment;
 mod store;
 mod transaction;
@@ -14,7 +16,12 @@ mod connection;
 mod sql;
 
 #[doc(hidden)]
-pub use segment::{Failure, SegmentCheckpoint};
+pub use self::{
+    failure::{Failure, unusable},
+    log_view::LogView,
+    segment::SegmentCheckpoint,
+};
+pub(super) use failure::is_conflict;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use sql::{Checkpoint, CheckpointDatabase, HasPool};
 pub use store::{Cause, ClaimRule, CommitError, Store, Tables};

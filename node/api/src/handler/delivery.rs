@@ -7,7 +7,7 @@ use evener_core::{
     id::{Epoch, Generation, SegmentId},
     replay::ReplayPhase,
 };
-use futures::{FutureExt, future::BoxFuture};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{EmittedEvents, OpenTransaction, Reset, Result, SegmentCheckpoint, SequenceGuard, Store, Tables, Timing};
@@ -250,16 +250,16 @@ pub trait Runner: Send + Sync + 'static {
         None
     }
 
-    /// Returns the tables of checkpoints in that database, once they can be read; `None` if there are none.
+    /// Returns the tables of checkpoints that the handlers of a segment use now; `None` if there are none.
     #[doc(hidden)]
-    fn tables(&self) -> BoxFuture<'static, Option<Arc<dyn Tables>>> {
-        Box::pin(std::future::ready(self.store().map(|store| store as Arc<dyn Tables>)))
+    fn tables(&self, _segment: SegmentId) -> Option<Arc<dyn Tables>> {
+        self.store().map(|store| store as Arc<dyn Tables>)
     }
 
-    /// Returns these tables without waiting for long; an error if it is not known now whether there are any.
+    /// Returns these tables after a short wait for a program; an error if it is not known now whether there are any.
     #[doc(hidden)]
     fn present_tables(&self) -> BoxFuture<'static, Result<Option<Arc<dyn Tables>>>> {
-        Box::pin(self.tables().map(Ok))
+        Box::pin(std::future::ready(Ok(self.tables(SegmentId(0)))))
     }
 
     /// Returns a future that completes whenever the runner becomes able to handle events again, or `None` if the runner

@@ -79,6 +79,11 @@ impl Error {
         matches!(self.kind, FaultKind::Retry(_))
     }
 
+    /// Returns whether it is a lock conflict that the handler has only passed on.
+    pub(super) fn is_conflict(&self) -> bool {
+        matches!(self.kind, FaultKind::Retry(None)) && super::checkpoint::is_conflict(&*self.cause)
+    }
+
     /// Returns the underlying error.
     #[must_use]
     pub fn cause(&self) -> &(dyn StdError + Send + Sync + 'static) {

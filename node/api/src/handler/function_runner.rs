@@ -133,7 +133,15 @@ impl FunctionRunner {
 
     /// Sets the function that decides about events that fail.
     pub(super) fn deciding(self, decide: Option<FailurePolicy>) -> Self {
-        Self { decide, ..self }
+        let has_store = self.store.is_some();
+        let except_conflicts = |decide: FailurePolicy| -> FailurePolicy {
+            Arc::new(
+                move |error, attempt, event| {
+                    if has_store && error.is_conflict() { error } else { decide(error, attempt, event) }
+                },
+            )
+        };
+        Self { decide: decide.map(except_conflicts), ..self }
     }
 
     /// Sets how many events of a segment are handled at the same time.

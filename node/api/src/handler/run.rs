@@ -11,13 +11,19 @@ use std::{
 };
 
 use evener_core::{
+    checkpoint::conflict_wait,
     processor::OnError,
     worker::{Fault, FaultKind, Work},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
-use tokio::{task::coop::consume_budget, time::Instant};
+use tokio::{
+    task::coop::consume_budget,
+    time::{Instant, sleep},
+};
 
-use super::{Delivery, HandlerTimer, Row, Runner, SequenceGuard, SequenceLocks, Timing, Verdict, stubs};
+use super::{
+    Delivery, HandlerTimer, Row, Runner, SegmentCheckpoint, SequenceGuard, SequenceLocks, Timing, Verdict, stubs,
+};
 use crate::event::LogEvent;
 
 /// How long a run lasts before its results are reported, unless a single event takes longer: if the process is killed,
@@ -126,6 +132,8 @@ pub struct Run<H, D> {
     pub stop: Arc<AtomicBool>,
     /// That of its deliveries. Nothing is begun after one of them was abandoned.
     pub timing: Timing,
+    /// That of its deliveries, which knows of their lock conflicts.
+    pub checkpoint: Arc<SegmentCheckpoint>,
     /// Makes the delivery of an event from its attempt and whether it is a replay.
     pub deliver: D,
 }
@@ -173,6 +181,9 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
             let ended = Instant::now();
             self.host.observe(ended - now);
             now = ended;
+            if self.backs_off(&verdict).await {
+                break;
+            }
             if let Some(fault) = self.host.accept(&work.event, work.replaying, verdict, emitted) {
                 return Ran::until(handled, Some(fault));
             }
@@ -182,6 +193,14 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
             consume_budget().await;
         }
         Ran::until(handled, None)
+    }
+
+    /// Waits briefly after a lock conflict, and returns whether there was one. The next run repeats its events.
+    async fn backs_off(&self, verdict: &Verdict) -> bool {
+        let Verdict::Unable { .. } = verdict else { return false };
+        let Some(conflicts) = self.checkpoint.take_conflict() else { return false };
+        sleep(conflict_wait(conflicts, self.host.random())).await;
+        true
     }
 
     fn is_over(&self) -> bool {
@@ -322,13 +341,16 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         let halved = self.row_length.load(Relaxed);
         let (mut handled, mut size) = (0, if halved > 0 { halved.min(events_max) } else { events_max });
         while handled < works.len() && !self.is_over() && (handled == 0 || begun.elapsed() <= RUN_MAX) {
-            let next = &works[handled..works.len().min(handled + size)];
+            let next = &works[handled..works.len().min(handled + size.min(self.checkpoint.batch_events_max()))];
             // A request says once for all of its events whether they are replays.
             let batch = next.chunk_by(|a, b| a.replaying == b.replaying).next().unwrap_or(next);
             // An event that the program has no handler for is alone in its batch.
             let known = batch.iter().position(|work| !self.runner.knows(&work.event)).unwrap_or(batch.len());
             let batch = &batch[..known.max(1)];
             let (count, verdict) = self.handle_batch(timer, batch, attempt).await;
+            if self.backs_off(&verdict).await {
+                break;
+            }
             let batch = &batch[..count];
             let verdict = unless_unwanted(&self.host, &batch[0].event, verdict);
             let mut accept =

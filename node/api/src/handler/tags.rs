@@ -38,16 +38,3 @@ pub trait Tagged {
 pub fn is_declared(tag: &str, names: &[&str]) -> bool {
     tag.split_once('=').is_some_and(|(name, _)| names.contains(&name))
 }
-
-/// Returns whether `given` has the value of `tag` and nearly its name: it differs in punctuation, case, one letter or
-/// the suffix `id`, or has no name.
-#[doc(hidden)]
-pub fn is_misspelling(given: &str, tag: &str) -> bool {
-    let Some((name, value)) = tag.split_once('=').filter(|(_, value)| !value.is_empty()) else { return false };
-    let Some(prefix) = given.strip_suffix(value).filter(|prefix| !prefix.ends_with(char::is_alphanumeric)) else {
-        return false;
-    };
-    let [given, name] = [prefix, name].map(|text| text.replace(|c: char| !c.is_alphanumeric(), "").to_lowercase());
-    let [given, name] = [&given, &name].map(|text| text.strip_suffix("id").unwrap_or(text));
-    prefix.is_empty() || strsim::osa_distance(given, name) <= 1
-}

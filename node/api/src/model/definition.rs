@@ -254,6 +254,10 @@ pub fn differs_for_programs(known: &serde_json::Value, own: &Definition) -> Opti
     }
 }
 
+/// The reason with which Rust workers of all releases send their failure policy. A node recognizes it by this.
+#[doc(hidden)]
+pub const DECLARED_REASON: &str = "a program that handles its events has started";
+
 /// Returns the edit that gives an existing processor, whose definition is in JSON, the `retry` and `on_error` of `own`;
 /// `None` if it has them.
 #[doc(hidden)]

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::{
     Call, definition, definition_edit,
-    fields::{Common, plain, rest, value},
+    fields::{Common, plain, rest, take_flag, value},
     letter_edit::{self, take_data, with_data},
     promotion,
     query::Query,
@@ -86,10 +86,11 @@ pub(super) fn parse_request(verb: Verb, call: &Call) -> Result<MakeChange, ApiEr
     let reset = if verb == Verb::Reset { reset::take_options(&mut fields)? } else { ResetOptions::default() };
     let defines = matches!(verb, Verb::Create | Verb::EditProcessor);
     let deadline = if defines { deadline::take(&mut fields)? } else { None };
+    let handle_added = verb == Verb::Promote && take_flag(&mut fields, promotion::HANDLE_ADDED)?;
     let what = read(verb, call, fields)?;
     let operation = common.operation.unwrap_or_else(Uuid::new_v4);
     let change = Change { operation, principal: None, reason: common.reason, dry_run: common.dry_run, what };
-    Ok(MakeChange { change, reset, deadline })
+    Ok(MakeChange { change, reset, deadline, handle_added })
 }
 
 /// Encodes a change.
@@ -98,23 +99,29 @@ pub fn write(change: &Change) -> Call {
     write_request(&change.clone().into())
 }
 
-pub(super) fn write_request(MakeChange { change, reset, deadline }: &MakeChange) -> Call {
+pub(super) fn write_request(MakeChange { change, reset, deadline, handle_added }: &MakeChange) -> Call {
     let common = Common { operation: Some(change.operation), reason: change.reason.clone(), dry_run: change.dry_run };
     let (name, fields) = fields_of(&change.what);
     let mut body = value(common);
-    body.extend(fields.into_iter().chain(reset::options(*reset)).chain(deadline::field(*deadline)));
+    body.extend(
+        fields
+            .into_iter()
+            .chain(reset::options(*reset))
+            .chain(deadline::field(*deadline))
+            .chain(promotion::option(*handle_added)),
+    );
     Call { path: name.into_iter().cloned().collect(), body: with_data(body), ..Call::default() }
 }
 
 /// Returns all fields of a change as an object, with its path parameter as `name`.
-pub(super) fn all_fields(MakeChange { change, reset, deadline }: &MakeChange) -> Value {
+pub(super) fn all_fields(MakeChange { change, reset, deadline, handle_added }: &MakeChange) -> Value {
     let (name, mut fields) = fields_of(&change.what);
     fields.extend(value(Common {
         operation: Some(change.operation),
         reason: change.reason.clone(),
         dry_run: change.dry_run,
     }));
-    fields.extend(reset::options(*reset).chain(deadline::field(*deadline)));
+    fields.extend(reset::options(*reset).chain(deadline::field(*deadline)).chain(promotion::option(*handle_added)));
     fields.extend(name.map(|name| ("name".to_owned(), plain(name))));
     fields.into()
 }

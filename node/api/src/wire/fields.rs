@@ -40,3 +40,12 @@ pub(super) struct Common {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }
+
+/// Removes a field that is true or false, and by default false.
+pub(super) fn take_flag(fields: &mut Map<String, Value>, name: &str) -> Result<bool, ApiError> {
+    match fields.remove(name) {
+        None | Some(Value::Null) => Ok(false),
+        Some(Value::Bool(flag)) => Ok(flag),
+        Some(_) => Err(wrong(&format!("`{name}` must be true or false"))),
+    }
+}

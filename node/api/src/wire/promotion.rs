@@ -5,7 +5,23 @@ use serde_json::{Map, Value};
 use super::fields::{rest, value};
 use crate::{error::ApiError, model::promotion::Promotion};
 
-pub(super) type Fields = Promotion;
+pub(super) const HANDLE_ADDED: &str = "handle_added";
+
+/// The request to promote a version of a processor; by default the latest one, once it has caught up.
+#[derive(schemars::JsonSchema)]
+#[schemars(deny_unknown_fields)]
+#[allow(dead_code, reason = "serde cannot refuse unknown fields beside flattened ones, so this is only a schema")]
+pub(super) struct Fields {
+    #[schemars(flatten)]
+    promotion: Promotion,
+    /// Whether the earlier events that only this version selects are delivered to it as new, once it is in place.
+    handle_added: Option<bool>,
+}
+
+/// Returns the field of the option if it is set. Older nodes refuse it.
+pub(super) fn option(handle_added: bool) -> Option<(String, Value)> {
+    handle_added.then(|| (HANDLE_ADDED.to_owned(), Value::Bool(true)))
+}
 
 /// Reads a promotion.
 ///
@@ -13,7 +29,7 @@ pub(super) type Fields = Promotion;
 ///
 /// A field is unknown, or has a value that it cannot have.
 pub(super) fn read(fields: Map<String, Value>) -> Result<Promotion, ApiError> {
-    rest::<Fields>(fields)
+    rest(fields)
 }
 
 /// Writes a promotion.

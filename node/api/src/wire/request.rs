@@ -144,7 +144,12 @@ mod tests {
     };
 
     fn reset(request: ResetRequest, reset: ResetOptions) -> AnyRequest {
-        AnyRequest::Change(MakeChange { change: Change::new(What::Reset("p".into(), request)), reset, deadline: None })
+        AnyRequest::Change(MakeChange {
+            change: Change::new(What::Reset("p".into(), request)),
+            reset,
+            deadline: None,
+            handle_added: false,
+        })
     }
 
     #[test]

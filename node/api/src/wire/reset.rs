@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use super::fields::{rest, value, wrong};
+use super::fields::{rest, take_flag, value};
 use crate::{
     error::ApiError,
     model::reset::{ResetOptions, ResetRequest},
@@ -22,12 +22,7 @@ pub(super) struct Fields {
 
 /// Removes the options from the fields of a reset.
 pub(super) fn take_options(fields: &mut Map<String, Value>) -> Result<ResetOptions, ApiError> {
-    let mut flag = |name: &str| match fields.remove(name) {
-        None | Some(Value::Null) => Ok(false),
-        Some(Value::Bool(flag)) => Ok(flag),
-        Some(_) => Err(wrong(&format!("`{name}` must be true or false"))),
-    };
-    Ok(ResetOptions { as_new: flag("as_new")?, producer_time: flag("producer_time")? })
+    Ok(ResetOptions { as_new: take_flag(fields, "as_new")?, producer_time: take_flag(fields, "producer_time")? })
 }
 
 /// Returns the fields of the options. Older nodes refuse them, so only those that are set are sent.

@@ -135,6 +135,8 @@ pub(super) struct ChangeArgs {
     pub reset: ResetOptions,
     #[arg(skip)]
     pub new_deadline: Option<std::time::Duration>,
+    #[arg(skip)]
+    pub handles_added: bool,
     #[command(flatten)]
     pub server: Server,
 }
@@ -154,7 +156,8 @@ impl ChangeArgs {
     ) -> Result<(), ApiError> {
         let operation = self.operation.unwrap_or_else(Uuid::new_v4);
         let change = Change { operation, principal: None, reason: self.reason, dry_run: self.dry_run, what };
-        let change = MakeChange { change, reset: self.reset, deadline: self.new_deadline };
+        let change =
+            MakeChange { change, reset: self.reset, deadline: self.new_deadline, handle_added: self.handles_added };
         let operation =
             self.server.get(action, change).map_err(|error| with_repeat_hint(error, "--operation", &operation))?;
         let format = self.server.format();
@@ -218,7 +221,7 @@ impl DestructiveArgs {
             return Ok(());
         }
         let trial = Change { dry_run: true, ..Change::new(what.clone()) };
-        let trial = server.get(action, MakeChange { change: trial, reset: self.changing.reset, deadline: None })?;
+        let trial = server.get(action, MakeChange { reset: self.changing.reset, ..trial.into() })?;
         if trial.changed == Some(0) {
             return Ok(());
         }

@@ -118,13 +118,17 @@ impl ProcessorHandle {
     /// If the change is refused, or the cluster does not answer.
     pub async fn reset_with(&self, mut request: ResetRequest, options: ResetOptions) -> Result<Operation, ApiError> {
         let reset = request.take_options(options);
-        self.node
-            .get(MakeChange {
-                change: self.manner.change(What::Reset(self.name.clone(), request)),
-                reset,
-                deadline: None,
-            })
-            .await
+        self.node.get(MakeChange { reset, ..self.manner.change(What::Reset(self.name.clone(), request)).into() }).await
+    }
+
+    /// Does what [`promote`](Self::promote) does, and then delivers the earlier events that only the promoted version
+    /// selects as new. It also works after the promotion.
+    ///
+    /// # Errors
+    /// If the change is refused, or the cluster does not answer.
+    pub async fn promote_and_handle_added(&self, promotion: Promotion) -> Result<Operation, ApiError> {
+        let change = self.manner.change(What::Promote(self.name.clone(), promotion));
+        self.node.get(MakeChange { handle_added: true, ..change.into() }).await
     }
 
     /// Returns its status by segment.

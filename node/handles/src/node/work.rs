@@ -30,7 +30,8 @@ const SERVER_WAIT: Duration = Duration::from_secs(1);
 impl Node {
     /// Handles the events of a processor in this program, which is a client of the cluster and not one of its nodes:
     /// the same code as in a node, with the same guarantees. Returns on Ctrl-C or SIGTERM, once running handlers have
-    /// ended.
+    /// ended. These signals then no longer end the process, so a program that does anything beside this, such as
+    /// serving requests, calls [`work_with_shutdown`](Self::work_with_shutdown).
     ///
     /// The processor is created if it does not exist. If no node can be reached, this waits for one. One address is
     /// enough, such as a load balancer's: the segments move to the nodes that have programs, and each connection gets
@@ -39,8 +40,8 @@ impl Node {
     ///
     /// If its token comes from a file and is revoked or expires, it waits for a new token in that file.
     ///
-    /// As in a node, the [`retry`](Processor::retry) and [`on_error`](Processor::on_error) of the program that has
-    /// started last replace those of an existing processor, and so does its deadline.
+    /// As in a node, a changed [`retry`](Processor::retry), [`on_error`](Processor::on_error) or deadline replaces
+    /// that of an existing processor. Otherwise an operator's edit holds.
     ///
     /// What handlers write through a `Checkpoint` takes effect exactly once here, too: even if the program is killed
     /// after it has committed and before a node learns of it, or is cut off and commits later. A replay hook runs in
@@ -65,12 +66,33 @@ impl Node {
     /// # Errors
     /// If this is a node of the cluster, which takes its processors when it is built, or if the cluster refuses it.
     pub async fn work(&self, processor: impl Ready) -> handler::Result {
+        self.work_before(processor.ready(), stop_signal()).await
+    }
+
+    /// Handles events as [`work`](Self::work) does, until `shutdown` completes and running handlers have ended. It
+    /// leaves signals to the program.
+    ///
+    /// # Errors
+    /// The same as [`work`](Self::work).
+    pub async fn work_with_shutdown(
+        &self,
+        processor: impl Ready,
+        shutdown: impl Future<Output = ()>,
+    ) -> handler::Result {
+        self.work_before(processor.ready(), futures::FutureExt::map(shutdown, Ok)).await
+    }
+
+    async fn work_before(
+        &self,
+        processor: Processor,
+        end: impl Future<Output = std::io::Result<()>>,
+    ) -> handler::Result {
         let stop = CancellationToken::new();
-        let working = self.work_until(processor.ready(), stop.clone());
+        let working = self.work_until(processor, stop.clone());
         tokio::pin!(working);
         tokio::select! {
             ended = &mut working => return Ok(ended?),
-            signal = stop_signal() => signal?,
+            signal = end => signal?,
         }
         stop.cancel();
         Ok(working.await?)
@@ -135,9 +157,11 @@ impl Node {
         let is_own = known.version == version::split(&own.name).1;
         let Some(edit) = failure_policy_edit(&known.definition, own).filter(|_| is_own) else { return Ok(()) };
         let processor = own.name.as_str();
-        let handle = self.processor(processor).because("a program that handles its events has started");
+        let handle = self.processor(processor).because(crate::model::definition::DECLARED_REASON);
         loop {
             match handle.edit(edit.clone()).await {
+                // An operator's edit holds, and the node says so once the program is connected.
+                Ok(done) if done.changed == Some(0) => return Ok(()),
                 Ok(done) => {
                     crate::log::warn!(
                         processor,
@@ -182,7 +206,7 @@ impl Node {
 /// Checks that a program with the definition `own` can handle the events of an existing processor.
 fn check_compatible(known: &api::Processor, own: &Definition) -> Result<(), ApiError> {
     let Some(differs) = differs_for_programs(&known.definition, own) else { return Ok(()) };
-    let hint = "change the handlers, or the processor with `evener processor edit` once no earlier program is \
-                connected; or give the processor of this program another version";
+    let hint = "change the handlers, or the processor with `evener processor edit`; or give the processor of this \
+                program another version";
     Err(ApiError::new(&codes::EXISTS, format!("processor {} {differs}", own.name)).hint(hint))
 }

@@ -258,7 +258,7 @@ impl State {
             }
             self.reset = LatestReset::from(&table);
             self.tick = TICK.max(TICK_PER_SEQUENCE.mul_f64(table.set_aside.len() as f64));
-            self.database.update(&services, (id, &table), &*self.arguments.runner, me);
+            self.database.update(&services, (id, &table), &self.arguments.runner, me);
             self.step(me, Input::ProcessorView(table)).await;
         }
         for owner in lost {
@@ -502,21 +502,18 @@ impl State {
 
     fn publish(&mut self) {
         let (mut busy, mut open, mut count, mut reason, mut still) = (false, 0, 0, None, Vec::new());
-        let mut blockers = Vec::new();
+        let (mut blockers, locks) = (Vec::new(), self.database.has_contention().then_some(Blocker::Locks));
         for segment in self.machine.segments() {
             count += 1;
             open += segment.unfinished as u64;
             busy |= segment.unfinished > 0;
             let why = segment.reason.as_ref().map(describe::halt);
-            let beyond_head = self.database.reason(segment.epoch);
-            if beyond_head.is_some() {
-                blockers.push((segment.epoch.0, Blocker::TokenBeyondHead));
-            } else if matches!(segment.reason, Some(Halt::Limit(_))) {
-                blockers.push((segment.epoch.0, Blocker::Limit));
-            }
+            let (blocker, of_database) = self.database.problem(segment.segment).unzip();
+            let limit = matches!(segment.reason, Some(Halt::Limit(_))).then_some(Blocker::Limit);
+            blockers.extend(blocker.or(limit).or(locks).map(|blocker| (segment.epoch.0, blocker)));
             if [STALLED, PREPARING].contains(&segment.phase) {
                 still.push(self.standstill(&segment, why.clone().unwrap_or_default(), segment.until));
-            } else if let Some(reason) = beyond_head {
+            } else if let Some(reason) = of_database {
                 still.push(self.standstill(&segment, reason, None));
             } else if let Some((cause, _)) = &self.refusal {
                 still.push(self.standstill(&segment, format!("the log refuses its progress: {cause}"), None));

@@ -1,98 +1,161 @@
-//! Compares the checkpoints in a program's database with the log as soon as this node owns segments. Handlers do so
-//! with their first event, but after a restore there may be none for long, and a token beyond the head would go
-//! unreported.
+//! Compares a program's database with the log: when this node gets a claim, at intervals, and before the status says
+//! that the processor has caught up. Handlers do so too, but there may be no event for long.
 //!
-//! The result is only shown. It is not recorded in the log, since no event is blocked yet, and no other node could do
-//! better.
+//! A database that is behind is repaired. Any other result is only shown, since no other node could do better.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+mod expiry;
+mod inspection;
+
+use std::{collections::VecDeque, future::pending, sync::Arc, time::Duration};
 
 use evener_core::{
     coordinator::{Input, ProcessorView},
-    id::{Epoch, ProcessorId},
+    id::{Epoch, ProcessorId, SegmentId},
+    processor::Handler,
     segment::Segment,
 };
 use parking_lot::Mutex;
 use ractor::ActorRef;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
+use self::inspection::{Inspection, Problem};
 use super::{NodeServices, coordinator_message::CoordinatorMessage};
-use crate::handler::Runner;
+use crate::{
+    handler::Runner,
+    status::{Blocker, Checked, Found, SharedDatabase},
+};
 
-/// The time between two checks of a database that is ahead: an operator may replace it.
-const CHECK_AGAIN: Duration = Duration::from_secs(10);
+/// The time between two checks that nobody has requested.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The time for a check, and how far it doubles. A frozen worker must not keep the others from being asked.
+const CHECK_WAIT: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(64));
+/// The least time after a check that has failed.
+const FAILED_REST: Duration = Duration::from_millis(100);
+/// The number of checks of which the fastest counts as their cost.
+const COSTS_KEPT: usize = 3;
 
-/// The check of one processor on this node.
+/// The checks of one processor on this node.
 #[derive(Default)]
 pub(super) struct DatabaseCheck {
-    /// The latest claim of this node when the check began, and its task.
-    latest: Option<(Epoch, AbortOnDropHandle<()>)>,
-    found: Arc<Mutex<Found>>,
+    /// The task, with the runner that it asks.
+    running: Option<(Arc<dyn Runner>, AbortOnDropHandle<()>)>,
+    shared: Arc<Mutex<Shared>>,
 }
 
-/// The result of a check.
 #[derive(Default)]
-enum Found {
-    /// There is none yet.
-    #[default]
-    Nothing,
-    /// The database matches the log, which it then does as long as the log exists.
-    Matches,
-    /// Some tokens are beyond the head. These are the affected claims of this node, each with the reason to show.
-    BeyondHead(BTreeMap<Epoch, String>),
+struct Shared {
+    /// The claims of this node, in the order of their segments' numbers.
+    claims: Vec<(Segment, Epoch)>,
+    problems: Vec<Problem>,
+    has_contention: bool,
 }
 
 impl DatabaseCheck {
-    /// Starts a check if the view has a new claim, as after a reset. The coordinator is woken when it has ended.
+    /// Takes the claims of this node. The coordinator is woken whenever there is something else to show.
     pub(super) fn update(
         &mut self,
         services: &Arc<NodeServices>,
         (id, view): (ProcessorId, &ProcessorView),
-        runner: &dyn Runner,
+        runner: &Arc<dyn Runner>,
         coordinator: &ActorRef<CoordinatorMessage>,
     ) {
-        if matches!(*self.found.lock(), Found::Matches) {
-            return;
+        if view.definition.handler != Handler::Remote && runner.store().is_none() {
+            services.board.database(id).checked.send_replace(Checked::without_database(u64::MAX));
+            return *self = Self::default();
         }
-        let is_new = |epoch: &Epoch| self.latest.as_ref().is_none_or(|(checked, _)| checked < epoch);
-        let Some(epoch) = view.segments.values().map(|claim| claim.epoch).max().filter(is_new) else { return };
-        let claims: Vec<_> = view.segments.values().map(|claim| (claim.segment, claim.epoch)).collect();
-        let checkpoint = services.checkpoint(view.definition.name.as_str().into(), id, Segment::ROOT, epoch);
-        let (tables, found, coordinator) = (runner.tables(), self.found.clone(), coordinator.clone());
-        let check = async move {
-            let Some(tables) = tables.await else { return *found.lock() = Found::Matches };
-            // If the database cannot be used, the next handler reports that.
-            while let Some(parts) = checkpoint.beyond_head(&*tables).await {
-                *found.lock() = Found::of(&claims, &parts);
-                let _ = coordinator.cast(CoordinatorMessage::Input(Input::Woken));
-                if parts.is_empty() {
-                    return;
-                }
-                sleep(CHECK_AGAIN).await;
-            }
-        };
-        self.latest = Some((epoch, AbortOnDropHandle::new(tokio::spawn(check))));
+        let (database, claims) = (services.board.database(id), view.segments.values().map(|it| (it.segment, it.epoch)));
+        let before = std::mem::replace(&mut self.shared.lock().claims, claims.clone().collect());
+        if claims.map(|(_, epoch)| epoch).max() > before.iter().map(|(_, epoch)| *epoch).max() {
+            database.requests.send_modify(|(requests, _)| *requests += 1);
+        }
+        if self.running.as_ref().is_none_or(|(known, _)| !Arc::ptr_eq(known, runner)) {
+            let checks = Checks {
+                inspection: Inspection::new(services.clone(), id),
+                database,
+                runner: runner.clone(),
+                shared: self.shared.clone(),
+                coordinator: coordinator.clone(),
+            };
+            self.running = Some((runner.clone(), AbortOnDropHandle::new(tokio::spawn(checks.run()))));
+        }
     }
 
-    /// Returns why nothing can be handled under the claim with this epoch, if its token is beyond the head.
-    pub(super) fn reason(&self, epoch: Epoch) -> Option<String> {
-        match &*self.found.lock() {
-            Found::Nothing | Found::Matches => None,
-            Found::BeyondHead(claims) => claims.get(&epoch).cloned(),
-        }
+    /// Returns why nothing can be handled in a segment, if its database is at fault.
+    pub(super) fn problem(&self, segment: SegmentId) -> Option<(Blocker, String)> {
+        let shared = self.shared.lock();
+        let (segment, _) = shared.claims[shared.claims.binary_search_by_key(&segment, |(it, _)| it.name()).ok()?];
+        shared.problems.iter().find(|it| it.part.overlaps(segment)).map(|it| (it.blocker, it.reason.clone()))
+    }
+
+    /// Returns whether transactions keep conflicting.
+    pub(super) fn has_contention(&self) -> bool {
+        self.shared.lock().has_contention
     }
 }
 
-impl Found {
-    fn of(claims: &[(Segment, Epoch)], parts: &[(Segment, String)]) -> Self {
-        if parts.is_empty() {
-            return Self::Matches;
+/// The task.
+struct Checks {
+    inspection: Inspection,
+    database: Arc<SharedDatabase>,
+    runner: Arc<dyn Runner>,
+    shared: Arc<Mutex<Shared>>,
+    coordinator: ActorRef<CoordinatorMessage>,
+}
+
+impl Checks {
+    async fn run(mut self) {
+        let (mut wanted, mut wait) = (self.database.requests.subscribe(), CHECK_WAIT.0);
+        let mut costs = VecDeque::from([Duration::ZERO; COSTS_KEPT]);
+        for turn in 0.. {
+            let connects = self.runner.available().unwrap_or_else(|| Box::pin(pending()));
+            let (requests, suspect) = *wanted.borrow_and_update();
+            self.database.requests.send_if_modified(|(_, segment)| {
+                *segment = None;
+                false
+            });
+            let tables = self.runner.tables(suspect.unwrap_or_else(|| self.segment_in_turn(turn)));
+            if let Some(tables) = &tables {
+                let begun = Instant::now();
+                let result = timeout(wait, self.inspection.run(&**tables)).await;
+                wait = (2 * begun.elapsed()).clamp(CHECK_WAIT.0, CHECK_WAIT.1);
+                let (found, problems) = result.unwrap_or_else(|_| self.inspection.failed("it does not answer".into()));
+                let has_failed = matches!(found, Found::Unconfirmed(_));
+                if !has_failed {
+                    costs.pop_front();
+                    costs.push_back(begun.elapsed());
+                }
+                let cost = costs.iter().min().copied().unwrap_or_default();
+                let checked = Checked { requests, ended: Instant::now(), cost, found: Some(found) };
+                let rest = if has_failed { FAILED_REST } else { checked.rest() };
+                self.show(checked, problems);
+                sleep(rest).await;
+            } else {
+                self.show(Checked::without_database(requests), Vec::new());
+            }
+            let repeats = tables.is_some() && !self.shared.lock().claims.is_empty();
+            tokio::select! {
+                biased;
+                _ = wanted.changed() => {}
+                () = connects => {}
+                () = sleep(CHECK_INTERVAL), if repeats => {}
+            }
         }
-        let affected = claims.iter().filter_map(|(segment, epoch)| {
-            let (_, reason) = parts.iter().find(|(part, _)| part.overlaps(*segment))?;
-            Some((*epoch, reason.clone()))
-        });
-        Self::BeyondHead(affected.collect())
+    }
+
+    /// Returns another segment each time, so that all workers are asked.
+    fn segment_in_turn(&self, turn: usize) -> SegmentId {
+        let claims = &self.shared.lock().claims;
+        claims.get(turn % claims.len().max(1)).map_or(SegmentId(turn as u32), |(segment, _)| segment.name())
+    }
+
+    fn show(&self, checked: Checked, problems: Vec<Problem>) {
+        self.database.checked.send_replace(checked);
+        let has_contention = self.database.with_contention(|contention, now| contention.lasts(now));
+        let mut shared = self.shared.lock();
+        if (&shared.problems, shared.has_contention) != (&problems, has_contention) {
+            (shared.problems, shared.has_contention) = (problems, has_contention);
+            let _ = self.coordinator.cast(CoordinatorMessage::Input(Input::Woken));
+        }
     }
 }

@@ -138,6 +138,7 @@ impl Handling {
             on_error: self.settings.on_error,
             row_length: self.row_length.clone(),
             stop: self.stop.clone(),
+            checkpoint: self.checkpoint.clone(),
             deliver,
             timing,
         };

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use evener_cluster::{Class, Error, ErrorReason};
 use evener_core::{
     append::Append,
-    command::{Advance, Command, Emission, Emit, Outcome, Progress, RefusalReason, Stale, commands_of},
+    command::{Advance, Command, Emission, Emit, Outcome, Progress, RefusalReason, Stale, WorkerChange, commands_of},
     id::{ContextId, LogIndex, ProcessorId, SegmentId, SessionId},
 };
 use futures::{
@@ -133,7 +133,7 @@ async fn send(services: Arc<NodeServices>, waiting: Vec<PendingProgress>, me: Ac
         let services = services.clone();
         let propose = move |items| -> BoxFuture<'static, ProposeResult> {
             let services = services.clone();
-            async move { services.propose(Command::Advance(Advance { node, session, as_of, items })).await }.boxed()
+            async move { with_receipts(&services, Advance { node, session, as_of, items }).await }.boxed()
         };
         let (items, from): (Vec<_>, Vec<_>) = group.into_iter().unzip();
         let from = items.iter().map(|item| item.processor).zip(from).collect::<Vec<_>>();
@@ -153,6 +153,20 @@ async fn send(services: Arc<NodeServices>, waiting: Vec<PendingProgress>, me: Ac
         None => (from, result),
     });
     answer(results, &me);
+}
+
+/// Proposes progress in one entry with the receipts of its databases, so that no token passes an event without one.
+async fn with_receipts(services: &NodeServices, advance: Advance) -> ProposeResult {
+    let unsent = |item: &Progress| (item.processor, services.board.database(item.processor).receipts.lock().clone());
+    let all: Vec<_> = advance.items.iter().map(unsent).filter(|(_, receipts)| !receipts.is_empty()).collect();
+    let takes_receipts = services.look(|state, _| state.takes_receipts());
+    let receipts = all.iter().filter(|_| takes_receipts).map(|(id, it)| WorkerChange::Receipts(*id, it.clone()));
+    let commands: Vec<_> = receipts.map(Command::Workers).chain([Command::Advance(advance)]).collect();
+    let outcome = services.propose_together(&commands).await?;
+    for (id, stored) in &all {
+        services.board.database(*id).receipts.lock().remove(stored);
+    }
+    Ok(outcome)
 }
 
 /// Returns the result of what was sent in two parts: only if both were processed, nothing is sent again.

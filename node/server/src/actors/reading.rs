@@ -45,8 +45,10 @@ pub(super) async fn list(
     let is_merged =
         services.look(|state, _| state.contexts.get(&definition.context).is_some_and(|known| !known.merges.is_empty()));
     let policy = definition.sequencing.of_component(sequence.component);
-    // A merged context has no index.
-    let lookup = Lookup::of(policy, &sequence.name, &definition.criteria).filter(|_| !is_merged);
+    let is_filtered =
+        services.look(|state, _| state.processors.get(&processor).is_some_and(|it| state.replayed_added(it).is_some()));
+    // A merged context has no index, and the index does not know what a replay of added events passes over.
+    let lookup = Lookup::of(policy, &sequence.name, &definition.criteria).filter(|_| !is_merged && !is_filtered);
     let search = Search { services, definition: &definition, runner, sequence, policy, last };
     let (mut next, begun) = (from, Instant::now());
     while next <= last && begun.elapsed() < LIST_TIME_MAX {

@@ -99,5 +99,12 @@ pub(super) async fn route(
     if definition.sequencing.needs_program() {
         works.retain(|work| segments.find(work.hash).is_some());
     }
+    let added = services.look(|state, _| {
+        let (added, passed) = state.replayed_added(state.defined(&definition.name)?)?;
+        passed.0.values().any(|passed| from < *passed).then(|| (added.clone(), passed.clone()))
+    });
+    if let Some((added, passed)) = added {
+        works.retain(|it| it.position >= passed.of(it.hash) || added.contains(it.hash, it.position, &it.event.event));
+    }
     Ok(works)
 }

@@ -61,7 +61,9 @@ impl Runners {
             }
             Handler::Remote => {
                 let Settings { remote, programs, .. } = &self.settings;
-                Arc::new(remote.runner(name, services.name(), programs.answer_wait))
+                let node = services.clone();
+                let needed = move |kind: &str| node.look(|state, _| state.needs_handler(id, kind));
+                Arc::new(remote.runner(name, services.name(), programs.answer_wait, Box::new(needed)))
             }
         })
     }

@@ -4,11 +4,9 @@ use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use evener_cluster::{Applied, Cluster, Leadership, SearchPhase, transport::Clock};
 use evener_core::{
-    checkpoint::Origin,
     command::{Command, Emit, Outcome},
     id::{ContextId, Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SessionId},
     letter::{Payload, SequenceKey},
-    processor::Processor,
     segment::Segment,
     state::State,
     time::{Moment, Timestamp},
@@ -210,14 +208,8 @@ impl NodeServices {
         epoch: Epoch,
     ) -> Arc<SegmentCheckpoint> {
         let services = self.clone();
-        let state = move |look: &mut dyn FnMut(&Processor, Origin<'_>)| {
-            services.look(|state, _| {
-                if let Some(processor) = state.processors.get(&processor) {
-                    look(processor, Origin { cluster: state.cluster, restores: &state.restores });
-                }
-            });
-        };
-        Arc::new(SegmentCheckpoint::new(name, Arc::new(state), segment, epoch))
+        let state = move |look: &mut dyn FnMut(&State, ProcessorId)| services.look(|state, _| look(state, processor));
+        Arc::new(SegmentCheckpoint::new(name, Arc::new(state), segment, epoch).sharing(self.board.database(processor)))
     }
 
     /// Proposes a command and waits until it is applied on this node.
@@ -226,10 +218,15 @@ impl NodeServices {
     ///
     /// If the command was refused or its outcome is unknown.
     pub async fn propose(&self, command: Command) -> Result<Outcome, evener_cluster::Error> {
-        let (index, outcomes) = self.cluster.propose_all(&[command]).await?;
+        self.propose_together(&[command]).await
+    }
+
+    /// Does the same with several commands in one entry, and returns the outcome of the last one.
+    pub(super) async fn propose_together(&self, commands: &[Command]) -> Result<Outcome, evener_cluster::Error> {
+        let (index, mut outcomes) = self.cluster.propose_all(commands).await?;
         // The channel cannot close while the cluster exists.
         let _ = self.cluster.applied().wait_for(|applied| applied.index >= index).await;
-        outcomes.into_iter().next().ok_or_else(|| evener_cluster::Error::unknown("a command was not answered"))
+        outcomes.pop().ok_or_else(|| evener_cluster::Error::unknown("a command was not answered"))
     }
 
     /// Stores events that handlers emitted, and waits until that is applied on this node.

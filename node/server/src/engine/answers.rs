@@ -9,7 +9,7 @@ use futures::future::join_all;
 use tokio::{runtime::Handle, time::timeout};
 
 use super::{
-    applications, backup, busiest, change, lag, letters,
+    applications, backup, busiest, change, database, lag, letters,
     local::{ANSWER_WAIT, Engine, OfProcessors},
     node_status, operations, peers, read, snapshots,
 };
@@ -28,9 +28,16 @@ impl Engine {
     /// cluster, which must renew sessions and leadership in time.
     pub fn answer_members(&self, threads: Handle) {
         let engine = self.downgrade();
-        self.cluster().provide_status(Box::new(move || {
+        self.cluster().provide_status(Box::new(move |question| {
             let engine = engine.clone();
-            let written = threads.spawn(async move { Some(peers::write(node_status::report(&engine.upgrade()?))) });
+            let written = threads.spawn(async move {
+                let engine = engine.upgrade()?;
+                if question.is_empty() {
+                    Some(peers::write(node_status::report(&engine)))
+                } else {
+                    database::answer(&engine, &question).await
+                }
+            });
             Box::pin(async move { written.await.ok().flatten() })
         }));
         let engine = self.downgrade();
@@ -168,7 +175,9 @@ impl Answer<ask::Processor> for Engine {
         self.cluster().await_progress();
         let reported = self.reported_by_owners(Some(name)).await;
         self.found(|| lag::find(self, name)).await?;
+        let fence = database::fence(self, name);
         let mut found = lag::processor(self, name, &reported).await?;
+        database::confirm(self, &mut found, fence).await;
         found.history = operations::history(self, name);
         Ok(found)
     }

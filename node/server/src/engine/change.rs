@@ -1,6 +1,7 @@
 //! Changes. Each is one command with an operation id, and is answered within two seconds with its outcome or with what
 //! it is waiting for.
 
+mod added;
 mod attached;
 mod change_log;
 mod dead_letters;
@@ -37,7 +38,7 @@ use crate::{
     codes,
     error::ApiError,
     model::start::CreateRequest,
-    model::webhook_target,
+    model::{definition::DECLARED_REASON, webhook_target},
 };
 
 #[cfg(test)]
@@ -96,12 +97,20 @@ impl Done {
 }
 
 /// Converts a change to its command and performs it.
-async fn make(engine: &Engine, MakeChange { change, reset, deadline }: &MakeChange) -> Result<Done, ApiError> {
+async fn make(
+    engine: &Engine,
+    MakeChange { change, reset, deadline, handle_added }: &MakeChange,
+) -> Result<Done, ApiError> {
     use command::Change as To;
     let command = match change.what.clone() {
         What::Create(request) => return create(engine, *request, *deadline, change).await,
+        What::EditProcessor(name, edit) if change.reason.as_deref() == Some(DECLARED_REASON) => {
+            return edit::declared(engine, name, &edit, change).await;
+        }
         What::EditProcessor(name, edit) => return edit::edit_processor(engine, name, edit, *deadline, change).await,
-        What::Promote(name, promotion) => return promote::promote(engine, name, promotion, change).await,
+        What::Promote(name, promotion) => {
+            return promote::promote(engine, name, promotion, *handle_added, change).await;
+        }
         What::Delete(name) => To::Delete(name),
         What::Pause(name) => To::Pause(name, true),
         What::Resume(name) => To::Pause(name, false),

@@ -89,6 +89,8 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
             ("flooded", _) => Wait::Flood,
             ("stalled" | "preparing", _) if lacks_worker => Wait::Worker,
             ("stalled", _) if is_tagged || blocker == Some(&Blocker::TokenBeyondHead) => Wait::Reset,
+            ("stalled" | "preparing", _) if blocker == Some(&Blocker::DatabaseBehind) => Wait::Database,
+            ("running" | "replaying", _) if blocker == Some(&Blocker::Locks) && known.rate.is_none() => Wait::Locks,
             ("stalled", None) if blocker == Some(&Blocker::Limit) => Wait::Room,
             ("stalled", Some(position)) if blames_event => Wait::Event(position),
             ("stalled", _) => Wait::Callable,

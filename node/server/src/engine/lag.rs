@@ -40,6 +40,7 @@ pub async fn measure_paces(engine: Engine) {
         engine.paces().measure(tokio::time::Instant::now(), &engine.cluster().state());
         engine.monitor().standstills.measure(tokio::time::Instant::now(), &engine.cluster().state());
         engine.lag_counter().forget_unused();
+        engine.cluster().with_state(|state, _| engine.board().retain_databases(|id| state.processors.contains_key(id)));
     }
 }
 
@@ -201,7 +202,7 @@ pub(super) fn overall(segments: &[Segment], paused: bool) -> &'static str {
 }
 
 /// Returns the displayed state: events that are set aside were passed, but not handled.
-fn display_state(state: &str, sequences: u64) -> String {
+pub(super) fn display_state(state: &str, sequences: u64) -> String {
     match (state, sequences) {
         ("caught-up" | "running", 1..) => format!("{sequences} set aside"),
         _ => state.to_owned(),

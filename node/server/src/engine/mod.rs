@@ -19,6 +19,8 @@ mod busiest;
 mod caller;
 
 mod change;
+mod database;
+pub(crate) mod declarations;
 mod drop_stubs;
 mod erasures;
 mod facts;

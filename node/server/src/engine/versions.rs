@@ -4,15 +4,22 @@ use evener_core::{
     id::ProcessorId,
     processor::Processor,
     state::State,
-    version::{Role, split},
+    version::{AddedPhase, Role, split},
 };
 
-/// Describes what other versions of a processor mean for this one, and what can be done; `None` if it is in place.
+/// Describes what other versions of a processor mean for this one, and what can be done.
 pub(super) fn note(state: &State, processor: &Processor) -> Option<String> {
     let (name, (base, version)) = (state.address(processor), split(&processor.definition.name));
     let promote = format!("`evener processor promote {base} --version {version}`");
     match processor.role {
-        Role::Present => None,
+        Role::Present => {
+            let added = state.unhandled_added(processor.id)?;
+            let is_wanted = added.phase == AddedPhase::Wanted;
+            let events = format!("any added events before position {}", added.range().end);
+            // An operator who deletes the previous version is done with the change.
+            (is_wanted || state.all_versions(base).nth(1).is_some())
+                .then(|| describe_added(&processor.definition.name, &events, is_wanted))
+        }
         Role::Leaving => Some("another version replaces it once its running handlers end".into()),
         Role::Previous => Some(format!(
             "another version has replaced it: {promote} brings it back, `evener processor delete {name}` deletes it"
@@ -22,6 +29,20 @@ pub(super) fn note(state: &State, processor: &Processor) -> Option<String> {
         }
         Role::Next => Some(format!("it follows {base} and does not pass it: {promote} makes it the current version")),
     }
+}
+
+/// Describes what becomes of events that only this version selects, and that precede its promotion.
+pub(super) fn describe_added(name: &str, events: &str, is_wanted: bool) -> String {
+    let (base, version) = split(name);
+    if is_wanted {
+        return format!(
+            "version {version} gets {events} as new, once it is in place with no replay and nothing set aside"
+        );
+    }
+    format!(
+        "version {version} gets {events} only as replays, so nothing is emitted for them and a process manager \
+         misses them; to deliver them as new, run `evener processor promote {base}@{version} --handle-added`"
+    )
 }
 
 /// Describes what a promotion is waiting for.

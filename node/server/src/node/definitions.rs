@@ -106,6 +106,8 @@ async fn create(engine: &Engine, name: &str, what: What, random_id: Uuid) -> Res
 /// Logs how the definition of an existing processor differs from that in the code, which applies from now on.
 fn warn_of_differences(cluster: &Cluster, node: &str, wanted: &Definition) {
     let known = cluster.state().defined(&wanted.name).map(|processor| processor.definition.clone());
+    let Definition { on_error, backoff, .. } = cluster.state().redefined(wanted);
+    let wanted = &Definition { on_error, backoff, ..wanted.clone() };
     let differences = known.map(|known| differences(&known, wanted)).unwrap_or_default();
     if !differences.is_empty() {
         let hint = "a new handler gets the events from now on: for earlier ones, give the processor another version or \

@@ -39,7 +39,7 @@ use self::{
     answers::Late,
     placement::Pool,
     program::{Program, Waiting},
-    task::Needed,
+    task::{Needed, NeededTypes},
 };
 pub(crate) use self::{
     placement::Placement,
@@ -88,6 +88,8 @@ struct Guard {
 enum NoAnswer {
     /// None could be asked.
     Unable(String),
+    /// None has a handler for the type of an event.
+    NoHandler(String),
     /// It was disconnected.
     Lost(String),
     /// It has missed the deadline.
@@ -96,7 +98,7 @@ enum NoAnswer {
 
 impl NoAnswer {
     fn into_cause(self) -> String {
-        let (Self::Unable(cause) | Self::Lost(cause) | Self::Late(cause)) = self;
+        let (Self::Unable(cause) | Self::NoHandler(cause) | Self::Lost(cause) | Self::Late(cause)) = self;
         cause
     }
 }
@@ -113,9 +115,15 @@ impl RemotePrograms {
     }
 
     /// Returns the runner of a processor.
-    pub(crate) fn runner(&self, processor: &str, node: &str, answer_wait: Duration) -> RemoteRunner {
+    pub(crate) fn runner(
+        &self,
+        processor: &str,
+        node: &str,
+        answer_wait: Duration,
+        needed: Box<NeededTypes>,
+    ) -> RemoteRunner {
         let (pool, processor, node) = (self.pool(processor), processor.to_owned(), node.to_owned());
-        RemoteRunner { remote: Arc::new(Remote { pool, processor, node, answer_wait }), component: "".into() }
+        RemoteRunner { remote: Arc::new(Remote { pool, processor, node, answer_wait, needed }), component: "".into() }
     }
 }
 
@@ -132,6 +140,7 @@ struct Remote {
     processor: String,
     node: String,
     answer_wait: Duration,
+    needed: Box<NeededTypes>,
 }
 
 impl Remote {
@@ -140,6 +149,9 @@ impl Remote {
             Ok(program) => program,
             Err(no_answer) => return verdict(Err(no_answer)),
         };
+        if let Err(no_handler) = self.check_handled(delivery.stored.kind()) {
+            return verdict(Err(no_handler));
+        }
         if program.abilities.checkpoint {
             let guard = self.guards(&[&delivery], &program).await.pop().flatten();
             return self.run_with_checkpoint(vec![delivery], component, guard).await;
@@ -213,6 +225,9 @@ impl Remote {
             }
         }
         loop {
+            if let [Task::Handle(only, ..)] = &tasks[..] {
+                self.check_handled(only.stored.kind())?;
+            }
             let program = self.connected(tasks[0].needed(), &tasks).await?;
             program.abilities.check(&tasks[0]).map_err(|cause| NoAnswer::Unable(cause.to_owned()))?;
             let mut credits = None;
@@ -284,7 +299,9 @@ fn abandon(waiting: &Waiting, timing: Option<&Timing>) -> NoAnswer {
 fn verdict(answer: Result<Reply, NoAnswer>) -> Verdict {
     match answer {
         Ok(Reply::Verdict(verdict)) => verdict,
+        Ok(Reply::Conflict(cause)) => Verdict::retry(cause),
         Ok(_) => Verdict::retry("the program gave no verdict on the event"),
+        Err(NoAnswer::NoHandler(cause)) => Verdict::NoHandler { cause },
         Err(NoAnswer::Unable(cause)) => Verdict::unable(cause),
         Err(NoAnswer::Lost(cause) | NoAnswer::Late(cause)) => Verdict::retry(cause),
     }
@@ -348,8 +365,19 @@ impl Runner for RemoteRunner {
         Box::pin(async move { remote.run_hook(phase, reset).await })
     }
 
-    fn tables(&self) -> BoxFuture<'static, Option<Arc<dyn Tables>>> {
-        Box::pin(self.remote.clone().tables())
+    /// An event that only some programs handle is delivered alone.
+    fn knows(&self, event: &LogEvent) -> bool {
+        self.remote
+            .pool
+            .programs
+            .borrow()
+            .clone()
+            .iter()
+            .all(|it| it.abilities.takes(event.kind(), &*self.remote.needed))
+    }
+
+    fn tables(&self, segment: SegmentId) -> Option<Arc<dyn Tables>> {
+        self.remote.tables(segment)
     }
 
     fn present_tables(&self) -> BoxFuture<'static, Handled<Option<Arc<dyn Tables>>>> {

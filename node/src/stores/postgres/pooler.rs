@@ -1,33 +1,14 @@
-//! Detects a pooler that shares server sessions among its clients, such as PgBouncer in transaction mode.
+//! Adapts the connections of a store to a pooler that shares server sessions among its clients.
 
-use std::collections::BTreeSet;
-
-use sqlx::{Error, Executor, FromRow, PgConnection};
+use sqlx::Error;
 
 use super::pool::Pool;
-
-/// How often two connections take turns to ask for their server process. A pooler goes unnoticed only if it gives each
-/// connection the same process every time, and the two different ones.
-const ROUNDS: usize = 4;
+use crate::handler::pooler::Pooler;
 
 /// Returns the connections for a store in the database of the program's pool. `is_pooled` skips the detection.
 pub(super) async fn adapt(pool: Pool, is_pooled: bool) -> Result<Pool, Error> {
     let given = pool.connections().clone();
-    let mut first = given.acquire().await?;
-    if Session::of(&mut first).await?.is_direct && !is_pooled {
-        return Ok(pool);
-    }
-    let other = pool.additional(1);
-    let mut connections = [first, other.connections().acquire().await?];
-    connections[1].close_on_drop();
-    let (mut processes, mut has_set_path) = ([BTreeSet::new(), BTreeSet::new()], false);
-    // Twice in a row, for poolers that use their sessions in turn.
-    for nth in [1, 1, 0, 0].repeat(ROUNDS) {
-        let session = Session::of(&mut connections[nth]).await?;
-        processes[nth].insert(session.process);
-        has_set_path |= session.has_set_path;
-    }
-    let is_shared = is_pooled || processes[0] == processes[1] || processes.iter().any(|seen| seen.len() > 1);
+    let Some(Pooler { is_shared, has_set_path }) = Pooler::of(&given, is_pooled).await? else { return Ok(pool) };
     let pool = if is_shared { pool.behind_pooler() } else { pool };
     match given.connect_options().get_options().and_then(path_option) {
         // A pooler may have dropped this option without an error.
@@ -39,24 +20,6 @@ pub(super) async fn adapt(pool: Pool, is_pooled: bool) -> Result<Pool, Error> {
                 .into(),
         )),
         _ => Ok(pool),
-    }
-}
-
-/// The server session that has answered a query.
-struct Session {
-    process: i32,
-    /// Whether it got a startup parameter of sqlx that poolers do not pass on.
-    is_direct: bool,
-    has_set_path: bool,
-}
-
-impl Session {
-    /// Asks with the simple protocol, which prepares nothing.
-    async fn of(connection: &mut PgConnection) -> Result<Self, Error> {
-        let query = "SELECT pg_backend_pid(), bool_or(name = 'extra_float_digits' AND source = 'client'),
-            bool_or(name = 'search_path' AND source = 'session') FROM pg_settings";
-        let (process, is_direct, has_set_path) = FromRow::from_row(&connection.fetch_one(query).await?)?;
-        Ok(Self { process, is_direct, has_set_path })
     }
 }
 

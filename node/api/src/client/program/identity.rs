@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
+use evener_core::declaration::types_of;
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
@@ -19,6 +20,8 @@ use crate::{
 pub struct Identity {
     pub(super) name: String,
     pub(super) instance: u32,
+    /// The types that it handles; none if it handles all.
+    pub(super) types: Vec<String>,
     pub(super) locks: SequenceLocks,
     /// Empty once a node has accepted it.
     declaration: Mutex<String>,
@@ -27,11 +30,11 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Returns a new worker of this processor. The order of its events and its failure policy are not declared, since
-    /// the caller compares them for nodes of every version; nor are defaults, which the program has not chosen.
+    /// Returns a new worker of this processor. The order of its events is not declared, since the caller compares it
+    /// for nodes of every version; nor are defaults, except for those of the failure policy.
     #[must_use]
     pub fn new(request: &CreateRequest, deadline: Option<Duration>) -> Self {
-        let Fields { context, segments, start, stubs, promote, .. } = Fields::from(request);
+        let Fields { context, segments, start, stubs, promote, retry, on_error, .. } = Fields::from(request);
         let mut declaration: Map<String, Value> = deadline::field(deadline).into_iter().collect();
         declaration.extend([
             ("context".into(), json!(context)),
@@ -40,11 +43,14 @@ impl Identity {
             ("stubs".into(), json!(stubs.then_some(true))),
             ("criteria".into(), json!(request.definition.criteria)),
             ("promote".into(), json!(promote)),
+            ("retry".into(), json!(retry)),
+            ("on_error".into(), json!(on_error)),
         ]);
         let name = std::env::var("EVENER_WORKER").ok().filter(|name| !name.is_empty());
         Self {
             name: name.unwrap_or_else(|| format!("{}:{}", host(), std::process::id())),
             instance: rand::random_range(1..=u32::MAX),
+            types: types_of(&request.definition.criteria).into_iter().collect(),
             locks: SequenceLocks::default(),
             declaration: Mutex::new(Value::from(declaration).to_string()),
             has_deadline: deadline.is_some(),

@@ -10,11 +10,11 @@ use std::{
 };
 
 use evener_core::{
-    checkpoint::{Changes, Checkpoint, ClaimError, Origin, Save, beyond_head, survey},
-    id::{Epoch, Position},
-    processor::Processor,
+    checkpoint::{CONFLICTS_TIME_MAX, Changes, Checkpoint, ClaimError, Doubt, Save, compare, lacks_rows, survey},
+    id::{Epoch, Position, ProcessorId},
     replay::Committed,
     segment::Segment,
+    state::State,
     worker::Report,
 };
 use futures::future::BoxFuture;
@@ -22,19 +22,27 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    OpenTransaction, Store,
+    Failure, LogView, OpenTransaction, Store,
+    failure::{describe, is_conflict, unusable},
     store::{Cause, ClaimRule, CommitError, Tables},
 };
-use crate::handler::{Delivery, Error, Result, Verdict};
+use crate::{
+    handler::{Delivery, Error, Result, Verdict, cause},
+    status::{Found, SharedDatabase},
+};
 
 /// How long a handler waits for a database that does not answer, before another node is asked to handle the event. Most
 /// databases restart or fail over faster than this.
 const DATABASE_WAIT: Duration = Duration::from_secs(10);
 /// The wait between two requests to such a database.
 const DATABASE_RETRY: Duration = Duration::from_millis(250);
+/// How long a handler waits for the repair of a database that is behind, which gives its segment a new claim.
+const REPAIR_WAIT: Duration = Duration::from_secs(2);
+/// A pause between two transactions in which the database may have failed over.
+const PAUSE: Duration = Duration::from_millis(250);
 
-/// Passes the processor and its log, as this node has applied it, to a function; does nothing if it was deleted.
-pub(crate) type ProcessorState = Arc<dyn Fn(&mut dyn FnMut(&Processor, Origin<'_>)) + Send + Sync>;
+/// Passes the log's state, as this node has applied it, and the number of the processor to a function.
+pub(crate) type ProcessorState = Arc<dyn Fn(&mut dyn FnMut(&State, ProcessorId)) + Send + Sync>;
 
 /// See the [module](self).
 #[doc(hidden)]
@@ -42,6 +50,7 @@ pub struct SegmentCheckpoint {
     processor: Arc<str>,
     state: ProcessorState,
     known: Mutex<Known>,
+    database: Arc<SharedDatabase>,
     /// What a program that is not a node writes in the transaction. The node that owns the segment does all else.
     given: Option<Given>,
 }
@@ -60,29 +69,43 @@ struct Known {
     is_committing: bool,
     /// Why its outcome was unknown, until the database has told it.
     lost: Option<String>,
+    /// When the latest transaction was committed.
+    committed: Option<Instant>,
+    /// The number of lock conflicts in a row, and when the first one occurred.
+    conflicts: Option<(u32, Instant)>,
+    has_new_conflict: bool,
 }
 
-/// Why handlers had no effect, or perhaps none.
-#[doc(hidden)]
-pub enum Failure {
-    /// A handler failed.
-    Handler(Error),
-    /// The database could not be used; no handler is at fault.
-    Unable(Cause),
-    /// The database may not have the rows on which the transaction is based. Nothing was committed.
-    Fenced(Cause),
-    /// It is not known whether the database has committed.
-    Unknown(Cause),
-    /// The handler has missed its deadline, and may still commit.
-    Late(Cause),
+/// What a claim is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// Handling events, which a database that is behind must not get.
+    Events,
+    /// A reset, after which the database is repaired.
+    Reset,
 }
 
 impl SegmentCheckpoint {
     #[doc(hidden)]
     pub fn new(processor: Arc<str>, state: ProcessorState, segment: Segment, epoch: Epoch) -> Self {
         let checkpoint = Checkpoint::new(segment, epoch);
-        let known = Known { checkpoint, events: Vec::new(), is_committing: false, lost: None };
-        Self { processor, state, known: Mutex::new(known), given: None }
+        let known = Known {
+            checkpoint,
+            events: Vec::new(),
+            is_committing: false,
+            lost: None,
+            committed: None,
+            conflicts: None,
+            has_new_conflict: false,
+        };
+        Self { processor, state, known: Mutex::new(known), database: Arc::default(), given: None }
+    }
+
+    /// Shares its receipts and conflicts with the other segments of its processor on this node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sharing(self, database: Arc<SharedDatabase>) -> Self {
+        Self { database, ..self }
     }
 
     /// Makes the checkpoint of a program that is not a node, which writes this with the event or the hook.
@@ -111,7 +134,9 @@ impl SegmentCheckpoint {
         checkpoint.report(report);
         // Without a database there is no claim that does it.
         if checkpoint.is_crowded() && !checkpoint.is_claimed() {
-            (self.state)(&mut |processor, _| checkpoint.forget_passed(processor));
+            (self.state)(&mut |state, id| {
+                state.processors.get(&id).into_iter().for_each(|it| checkpoint.forget_passed(it))
+            });
         }
     }
 
@@ -132,7 +157,11 @@ impl SegmentCheckpoint {
             })
         };
         match &self.given {
-            Some(given) => given.verdict(transact(deliveries, given.save.clone()).await),
+            Some(given) => {
+                let result = transact(deliveries, given.save.clone()).await;
+                self.end(&given.save, &result);
+                given.verdict(result)
+            }
             None => self.handle_by(store, deliveries, transact).await,
         }
     }
@@ -156,11 +185,18 @@ impl SegmentCheckpoint {
             [(hash, position)] if is_letter => self.begin(&[], |checkpoint| checkpoint.save_letter(*hash, *position)),
             events => self.begin(events, |checkpoint| checkpoint.save(events)),
         };
-        let timing = deliveries[0].timing.clone();
+        let (timing, begun) = (deliveries[0].timing.clone(), Instant::now());
         let result = transact(deliveries, save.clone()).await;
         self.end(&save, &result);
         match result {
-            Ok(()) => Verdict::Handled,
+            Ok(()) => {
+                self.add_receipts(&events);
+                Verdict::Handled
+            }
+            Err(Failure::Conflict(why)) => {
+                self.database.with_contention(|contention, now| contention.add(now, events.len(), begun.elapsed()));
+                Verdict::Unable { cause: cause(describe("has a lock conflict", &*why)), after: Some(DATABASE_RETRY) }
+            }
             Err(Failure::Handler(error)) => error.into(),
             Err(Failure::Unable(cause) | Failure::Fenced(cause)) => {
                 Verdict::unable(describe("cannot be used", &*cause))
@@ -204,7 +240,7 @@ impl SegmentCheckpoint {
         from: Position,
         transact: impl FnOnce(Save) -> BoxFuture<'a, Result<(), Failure>> + Send,
     ) -> Result {
-        self.claim(store).await.map_err(|cause| Error::retry(self.unusable(&*cause)))?;
+        self.claim(store, Purpose::Reset).await.map_err(|cause| Error::retry(self.unusable(&*cause)))?;
         let save = self.begin(&[], |checkpoint| checkpoint.save_replay(from));
         let result = transact(save.clone()).await;
         self.end(&save, &result);
@@ -215,53 +251,56 @@ impl SegmentCheckpoint {
     /// all events of the processor.
     pub(crate) async fn survey(&self, store: &dyn Tables) -> Result<Committed> {
         let failed = |cause: Cause| Error::retry(self.unusable(&*cause));
-        self.claim(store).await.map_err(failed)?;
+        self.claim(store, Purpose::Reset).await.map_err(failed)?;
         let found = Mutex::new(Committed::default());
         let rule: ClaimRule<'_> = &|rows, records| {
-            // Copied, so that nothing is applied late because many letters are compared.
-            let mut seen = None;
-            (self.state)(&mut |processor, _| seen = Some(processor.clone()));
-            *found.lock() = survey(&seen.ok_or("the processor was deleted")?, rows, records);
+            *found.lock() = survey(&self.log_view()?.processor, rows, records);
             Ok(Changes::default())
         };
         patiently(|| store.claim(&self.processor, Segment::ROOT, rule)).await.map_err(failed)?;
         Ok(found.into_inner())
     }
 
-    /// Returns the parts of the segment whose tokens in the database are beyond the head, each with the reason to show;
-    /// `None` if the database cannot be used. Claims nothing.
+    /// Prepares a replay for a program without a hook: only the progress in its database moves back.
     #[doc(hidden)]
-    pub async fn beyond_head(&self, store: &dyn Tables) -> Option<Vec<(Segment, String)>> {
-        let (segment, found) = (self.known.lock().checkpoint.segment(), Mutex::new(Vec::new()));
-        let rule: ClaimRule<'_> = &|rows, _| {
-            (self.state)(&mut |processor, log| *found.lock() = beyond_head(processor, log, rows));
-            Ok(Changes::default())
-        };
-        patiently(|| store.claim(&self.processor, segment, rule)).await.ok()?;
-        Some(found.into_inner().into_iter().map(|(part, error)| (part, self.unusable(&error))).collect())
+    pub async fn rewind(&self, store: &dyn Tables, from: Position) -> Result {
+        let failed = |cause: Cause| Error::retry(self.unusable(&*cause));
+        self.claim(store, Purpose::Reset).await.map_err(failed)?;
+        let rule: ClaimRule<'_> = &|rows, records| Ok(self.known.lock().checkpoint.rewind(from, rows, records)?);
+        patiently(|| store.claim(&self.processor, Segment::ROOT, rule)).await.map_err(failed)
+    }
+
+    /// Returns how many events a transaction may have now.
+    pub(in super::super) fn batch_events_max(&self) -> usize {
+        self.database.with_contention(|contention, now| contention.batch_events_max(now))
+    }
+
+    /// Returns the number of conflicts in a row, once, if the last transaction had one and is to be repeated soon.
+    pub(crate) fn take_conflict(&self) -> Option<u32> {
+        let mut known = self.known.lock();
+        let (conflicts, since) = known.conflicts?;
+        (std::mem::take(&mut known.has_new_conflict) && since.elapsed() < CONFLICTS_TIME_MAX).then_some(conflicts)
     }
 
     fn replay_result(&self, result: Result<(), Failure>) -> Result {
-        let failed = |cause: Cause| Error::retry(self.unusable(&*cause));
-        result.map_err(|failure| match failure {
-            Failure::Handler(error) => error,
-            Failure::Unable(cause) | Failure::Fenced(cause) | Failure::Unknown(cause) | Failure::Late(cause) => {
-                failed(cause)
-            }
-        })
+        result.map_err(|failure| failure.into_error(|cause| self.unusable(&*cause)))
     }
 
-    /// Describes why nothing can be handled.
     fn unusable(&self, cause: &(dyn std::error::Error + Send + Sync + 'static)) -> String {
-        match cause.downcast_ref::<ClaimError>() {
-            Some(error @ ClaimError::BeyondHead { .. }) => {
-                format!(
-                    "{error}; to continue, run `evener processor reset {} --to head --tokens-beyond-head`",
-                    self.processor
-                )
-            }
-            _ => describe("cannot be used", cause),
-        }
+        let mut address = None;
+        (self.state)(&mut |state, id| address = state.processors.get(&id).map(|it| state.address(it)));
+        unusable(address.as_deref().unwrap_or(&self.processor), cause)
+    }
+
+    fn log_view(&self) -> Result<LogView, Cause> {
+        // First, because receipts are removed here once the log has them.
+        let (unsent, mut view) = (self.database.receipts.lock().clone(), None);
+        (self.state)(&mut |state, id| view = LogView::of(state, id, &unsent));
+        Ok(view.ok_or("the processor was deleted")?)
+    }
+
+    fn add_receipts(&self, events: &[(u64, Position)]) {
+        self.known.lock().checkpoint.add_receipts(events, &mut self.database.receipts.lock());
     }
 
     fn has_handled(&self, (hash, position): (u64, Position)) -> bool {
@@ -273,7 +312,15 @@ impl SegmentCheckpoint {
     /// # Errors
     /// If the database cannot be asked, or does not have the effects of an earlier transaction with an unknown outcome.
     async fn retain_unhandled(&self, store: &dyn Tables, events: &mut Vec<(u64, Position)>) -> Result<(), Verdict> {
-        self.claim(store).await.map_err(|cause| Verdict::unable(self.unusable(&*cause)))?;
+        if let Err(cause) = self.claim(store, Purpose::Events).await {
+            let segment = self.known.lock().checkpoint.segment().name();
+            let is_behind = matches!(cause.downcast_ref(), Some(ClaimError::Behind(_)));
+            if is_behind && let Some(Found::Behind(_, why)) = self.database.check(Some(segment), REPAIR_WAIT).await {
+                return Err(Verdict::unable(why));
+            }
+            return Err(Verdict::unable(self.unusable(&*cause)));
+        }
+        self.add_receipts(events);
         let mut known = self.known.lock();
         events.retain(|(hash, position)| !known.checkpoint.has_handled(*hash, *position));
         match known.lost.take() {
@@ -283,13 +330,20 @@ impl SegmentCheckpoint {
     }
 
     /// Asks the database about the segment, unless the answer is known. Waits a while if there is none.
-    async fn claim(&self, store: &dyn Tables) -> Result<(), Cause> {
+    async fn claim(&self, store: &dyn Tables, purpose: Purpose) -> Result<(), Cause> {
         let segment = {
             let mut known = self.known.lock();
-            let Known { checkpoint, events, is_committing, .. } = &mut *known;
+            let Known { checkpoint, events, is_committing, committed, .. } = &mut *known;
+            let mut may_lack_retry = false;
+            if committed.is_none_or(|committed| committed.elapsed() > PAUSE) {
+                (self.state)(&mut |state, id| {
+                    may_lack_retry =
+                        state.databases.get(&id).is_some_and(|expected| checkpoint.follows_retry(expected));
+                });
+            }
             if *is_committing {
                 checkpoint.forget(events);
-            } else if checkpoint.is_crowded() {
+            } else if checkpoint.is_crowded() || may_lack_retry {
                 checkpoint.forget(&[]);
             }
             if checkpoint.is_claimed() {
@@ -297,18 +351,7 @@ impl SegmentCheckpoint {
             }
             checkpoint.segment()
         };
-        let rule: ClaimRule<'_> = &|rows, records| {
-            let mut known = self.known.lock();
-            // Copied, so that nothing is applied late because many letters are compared.
-            let mut seen = None;
-            (self.state)(&mut |processor, log| {
-                seen = Some((processor.clone(), log.cluster, log.restores.to_vec()));
-            });
-            let Some((processor, cluster, restores)) = seen else { return Err("the processor was deleted".into()) };
-            let log = Origin { cluster, restores: &restores };
-            known.checkpoint.claim(&processor, log, rows, records).map_err(Cause::from)
-        };
-        let claimed = patiently(|| store.claim(&self.processor, segment, rule)).await;
+        let claimed = patiently(|| Box::pin(self.try_claim(store, segment, purpose))).await;
         let mut known = self.known.lock();
         let Known { checkpoint, events, is_committing, .. } = &mut *known;
         match claimed {
@@ -317,6 +360,34 @@ impl SegmentCheckpoint {
             Err(_) => checkpoint.forget(if *is_committing { events } else { &[] }),
         }
         claimed
+    }
+
+    async fn try_claim(&self, store: &dyn Tables, segment: Segment, purpose: Purpose) -> Result<(), Cause> {
+        let view = self.log_view()?;
+        let (processor, log, has_other_rows) = (&view.processor, view.origin(), AtomicBool::new(false));
+        let no_rows = ClaimError::Behind(Some(Doubt::NoRows));
+        let rule: ClaimRule<'_> = &|rows, records| {
+            if lacks_rows(processor, log, rows) && !has_other_rows.load(Relaxed) {
+                return Err(no_rows.into());
+            }
+            // The new epoch of any claim would hide that a reset is missing.
+            if let Some(shortfall) = compare(processor, log, segment, rows, records)?
+                && (purpose == Purpose::Events || matches!(shortfall.doubt, Some(Doubt::Reset(_))))
+            {
+                return Err(ClaimError::Behind(shortfall.doubt).into());
+            }
+            Ok(self.known.lock().checkpoint.claim(processor, log, rows, records)?)
+        };
+        match store.claim(&self.processor, segment, rule).await {
+            Err(cause) if cause.downcast_ref() == Some(&no_rows) => {}
+            claimed => return claimed,
+        }
+        // The first row in a database without any would hide that.
+        let any_rows: ClaimRule<'_> =
+            &|rows, _| if lacks_rows(processor, log, rows) { Err(no_rows.into()) } else { Ok(Changes::default()) };
+        store.claim(&self.processor, Segment::ROOT, any_rows).await?;
+        has_other_rows.store(true, Relaxed);
+        store.claim(&self.processor, segment, rule).await
     }
 
     /// Returns what the transaction of these events writes.
@@ -335,8 +406,12 @@ impl SegmentCheckpoint {
     fn end(&self, save: &Save, result: &Result<(), Failure>) {
         let mut known = self.known.lock();
         known.is_committing = matches!(result, Err(Failure::Fenced(_) | Failure::Unknown(_) | Failure::Late(_)));
+        known.has_new_conflict = matches!(result, Err(Failure::Conflict(_)));
+        let (conflicts, since) = known.conflicts.unwrap_or((0, Instant::now()));
+        known.conflicts = known.has_new_conflict.then_some((conflicts + 1, since));
         if result.is_ok() {
             known.checkpoint.saved(save);
+            known.committed = Some(Instant::now());
         }
     }
 
@@ -354,7 +429,7 @@ impl SegmentCheckpoint {
             if let Some(transaction) = transaction {
                 store.roll_back(transaction).await;
             }
-            return Err(Failure::Handler(error));
+            return Err(Failure::Handler(error).or_conflict());
         }
         let Some(transaction) = transaction else {
             let kept = "the handler has returned, but its `Checkpoint` is still in use: drop it before returning";
@@ -363,6 +438,9 @@ impl SegmentCheckpoint {
         self.commits();
         store.commit(transaction, &self.processor, save).await.map_err(|error| match error {
             CommitError::Fenced => Failure::Fenced("another node has claimed the segment".into()),
+            CommitError::Failed(cause) | CommitError::Unknown(cause) if is_conflict(&*cause) => {
+                Failure::Conflict(cause)
+            }
             // No handler is at fault. The next attempt claims again, and a claim does not queue for a lock for long.
             CommitError::Failed(cause) if is_timeout(&cause) => Failure::Fenced(cause),
             CommitError::Failed(cause) => Failure::Handler(Error::retry(describe("failed to save", &*cause))),
@@ -377,6 +455,7 @@ impl Given {
         match result {
             Ok(()) => Verdict::Handled,
             Err(Failure::Handler(error)) => error.into(),
+            Err(Failure::Conflict(cause)) => Verdict::retry(cause.to_string()),
             Err(Failure::Unable(cause) | Failure::Fenced(cause)) => Verdict::unable(cause.to_string()),
             Err(Failure::Unknown(cause) | Failure::Late(cause)) => {
                 self.is_unknown.store(true, Relaxed);
@@ -393,10 +472,6 @@ fn event_of(delivery: &Delivery) -> (u64, Position) {
 
 fn is_timeout(cause: &Cause) -> bool {
     cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::TimedOut)
-}
-
-fn describe(what: &str, cause: &(dyn std::error::Error + Send + Sync)) -> String {
-    format!("the checkpoint database {what}: {cause}")
 }
 
 /// Repeats a request to the database that fails, for a while.

@@ -13,6 +13,7 @@ use evener_core::{
 };
 use futures::future::BoxFuture;
 use sqlx::{Database, Pool, QueryBuilder};
+use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 use super::{
@@ -75,6 +76,8 @@ use crate::handler::{Delivery, Error, FromDelivery, FromState, Result, State};
 ///   or its data directory was deleted, the processor stalls with the reason "token beyond head". Repair the program's
 ///   tables if necessary, and continue with `evener processor reset NAME --to head --tokens-beyond-head`, or replay
 ///   everything with `--to beginning`.
+/// - If the database loses transactions, as in a failover, a cluster delivers the missing events again.
+/// - A deadlock, a serialization failure or a lock timeout uses no attempt, and makes batches smaller.
 /// - PostgreSQL aborts a transaction that is idle for 10 s, unless `idle_in_transaction_session_timeout` is set:
 ///   otherwise the locks of a frozen node would block the others. SQLite allows one writing transaction at a time.
 /// - On PostgreSQL, each of Evener's own statements and the commit may take 30 s. Those of handlers have no deadline.
@@ -222,6 +225,12 @@ const VERSION: i64 = 1;
 /// that writes the row must also fence the programs that hold claims.
 const READ_VERSION: &str = "SELECT next FROM evener_checkpoints WHERE processor = 'evener/version'";
 
+/// Moves `next`, and returns its new value if the row was as expected. Under `SERIALIZABLE`, an `UPDATE` would scan the
+/// small table, and so conflict with those of all other segments.
+const MOVE_ROW: &str = "INSERT INTO evener_checkpoints AS known (processor, segment, mask, epoch, next, cluster)
+    VALUES ($1, $2, $3, $4, -1, $5) ON CONFLICT (processor, segment, mask) DO UPDATE SET next = $6
+    WHERE known.epoch = $4 AND known.cluster = $5 AND known.next = $7 RETURNING next";
+
 /// Refuses tables that a later release has migrated.
 fn check_version(stored: Option<i64>) -> Result<(), String> {
     match stored {
@@ -244,7 +253,34 @@ fn not_created(error: sqlx::Error) -> String {
 const RECORDS_MAX: usize = 4_096;
 
 /// A pool as a [`Store`].
-struct SqlStore<DB: Database>(Pool<DB>);
+struct SqlStore<DB: Database> {
+    given: Pool<DB>,
+    /// The pool that replaces it behind a pooler, once that is known.
+    #[cfg_attr(not(feature = "postgres"), expect(dead_code, reason = "SQLite has no pooler"))]
+    replacement: OnceCell<Option<Pool<DB>>>,
+}
+
+#[cfg(feature = "sqlite")]
+impl SqlStore<sqlx::Sqlite> {
+    fn pool(&self) -> impl Future<Output = Result<&sqlx::SqlitePool, Cause>> {
+        std::future::ready(Ok(&self.given))
+    }
+}
+
+#[cfg(feature = "postgres")]
+impl SqlStore<sqlx::Postgres> {
+    /// A statement may wait for the locks of a frozen node, which the database releases well before this.
+    const STATEMENT_WAIT: std::time::Duration = std::time::Duration::from_secs(30);
+
+    async fn pool(&self) -> Result<&sqlx::PgPool, Cause> {
+        use crate::handler::pooler;
+        let detect = || -> BoxFuture<'_, Result<_, Cause>> {
+            Box::pin(async { Ok(tokio::time::timeout(Self::STATEMENT_WAIT, pooler::replacement(&self.given)).await??) })
+        };
+        let replacement = self.replacement.get_or_try_init(detect).await?.as_ref();
+        Ok(replacement.inspect(|own| pooler::follow(own, &self.given)).unwrap_or(&self.given))
+    }
+}
 
 /// A row or a record as its columns.
 type Columns = (i64, i64, i64, i64, String);
@@ -289,13 +325,13 @@ macro_rules! database {
             }
 
             fn store(pool: &Pool<Self>) -> Arc<dyn Store> {
-                Arc::new(SqlStore(pool.clone()))
+                Arc::new(SqlStore { given: pool.clone(), replacement: OnceCell::new() })
             }
         }
 
         impl SqlStore<$database> {
             async fn try_claim(&self, processor: &str, segment: Segment, rule: ClaimRule<'_>) -> Result<(), Cause> {
-                let mut transaction = Transaction::begin(&self.0, $begin_claim, $statement_wait).await?;
+                let mut transaction = Transaction::begin(self.pool().await?, $begin_claim, $statement_wait).await?;
                 let Transaction { connection, deadline, .. } = &mut transaction;
                 let lock: Option<&'static str> = $lock_claims;
                 if let Some(lock) = lock {
@@ -397,13 +433,10 @@ macro_rules! database {
                     let (id, mask, epoch) = (i64::from(part.id), i64::from(part.mask), column(save.epoch.0));
                     let is_own = match change {
                         Some(change) => {
-                            let moved = sqlx::query(
-                                "UPDATE evener_checkpoints SET next = $6 WHERE processor = $1 AND segment = $2
-                                    AND mask = $3 AND epoch = $4 AND cluster = $5 AND next = $7",
-                            );
+                            let moved = sqlx::query_scalar::<_, i64>(MOVE_ROW);
                             let moved = moved.bind(processor).bind(id).bind(mask).bind(epoch).bind(&cluster);
                             let moved = moved.bind(column(change.to.0)).bind(column(change.from.0));
-                            deadline.run(moved.execute(&mut **connection)).await?.rows_affected() == 1
+                            deadline.run(moved.fetch_all(&mut **connection)).await? == [column(change.to.0)]
                         }
                         None => {
                             let found = sqlx::query(concat!(
@@ -454,7 +487,7 @@ macro_rules! database {
                     let lacks_table: fn(&dyn sqlx::error::DatabaseError) -> bool = $lacks_table;
                     match claimed.as_ref().err().and_then(|cause| cause.downcast_ref()) {
                         Some(sqlx::Error::Database(error)) if lacks_table(&**error) => {
-                            let created = <$database>::create_tables(&self.0).await;
+                            let created = <$database>::create_tables(&self.given).await;
                             created.map_err(not_created)?;
                             self.try_claim(processor, segment, rule).await
                         }
@@ -467,7 +500,7 @@ macro_rules! database {
         impl Store for SqlStore<$database> {
             fn begin(&self) -> BoxFuture<'_, Result<AnyTransaction, Cause>> {
                 Box::pin(async move {
-                    let transaction = Transaction::begin(&self.0, $begin, $statement_wait).await?;
+                    let transaction = Transaction::begin(self.pool().await?, $begin, $statement_wait).await?;
                     Ok(Box::new(transaction) as AnyTransaction)
                 })
             }
@@ -522,8 +555,7 @@ database! {
 #[cfg(feature = "postgres")]
 database! {
     sqlx::Postgres,
-    // A statement may wait for the locks of a frozen node, which the timeouts below release well before this.
-    statement_wait: Some(std::time::Duration::from_secs(30)),
+    statement_wait: Some(Self::STATEMENT_WAIT),
     begin: "BEGIN; SELECT set_config('idle_in_transaction_session_timeout', '10s', true) \
             WHERE current_setting('idle_in_transaction_session_timeout') = '0'",
     // Each statement sees what was committed before it. If a frozen node holds a lock, other segments do not wait for

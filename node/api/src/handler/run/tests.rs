@@ -65,6 +65,7 @@ async fn run_after(row_length: Arc<AtomicUsize>, runner: Arc<dyn Runner>, sequen
     };
     let (handlers, timing) = (Handlers::current(), Timing::new(None));
     let run = Run {
+        checkpoint: Arc::default(),
         host: Nowhere,
         runner,
         locks: handlers.sequence_locks().clone(),

@@ -20,13 +20,17 @@ pub(in crate::commands) struct Promote {
     /// Leave set-aside events with the version that is being replaced
     #[arg(long)]
     leave_letters: bool,
+    /// Deliver the earlier events that only this version selects as new; also works after the promotion
+    #[arg(long)]
+    handle_added: bool,
     #[command(flatten)]
     changing: ChangeArgs,
 }
 
 impl Promote {
     pub(super) fn run(self) -> Result<(), ApiError> {
-        let Self { name, version, force, leave_letters, changing } = self;
+        let Self { name, version, force, leave_letters, handle_added, mut changing } = self;
+        changing.handles_added = handle_added;
         let of = version.map(|version| format!(" to version {version}")).unwrap_or_default();
         let promotion = Promotion { version, force, leave_letters };
         changing.change(&format!("promote {name}{of}"), What::Promote(name, promotion))

@@ -25,8 +25,8 @@ pub(crate) struct Reset {
     /// Deliver the events as new instead of as replays, and store what handlers emit for them
     #[arg(long)]
     as_new: bool,
-    /// Reset only the tokens in your own database that are beyond the head, as after restoring a backup
-    #[arg(long)]
+    /// Skip nothing, and only accept a database that is ahead of the log or that cannot be repaired safely
+    #[arg(long, visible_alias = "accept-database")]
     tokens_beyond_head: bool,
     /// Any JSON, passed to the handlers of replayed events and to replay hooks
     #[arg(long = "replay-context", value_name = "JSON")]
@@ -40,7 +40,9 @@ impl Reset {
         let Self { name, to, producer_time, as_new, tokens_beyond_head, context, mut resetting } = self;
         let to = match (ResetAt::of_word(&to)?, tokens_beyond_head) {
             (ResetAt::Head, true) => ResetAt::TokensBeyondHead,
-            (_, true) => return Err(ApiError::new(&codes::USAGE, "--tokens-beyond-head needs --to head")),
+            (_, true) => {
+                return Err(ApiError::new(&codes::USAGE, "--accept-database or --tokens-beyond-head needs --to head"));
+            }
             (to, false) => to,
         };
         let options = match (&to, producer_time) {

@@ -1,7 +1,7 @@
 //! Aggregates that are derived from the events with one tag each.
 //!
 //! A tag that the aggregate's event type does not declare may be a mistake, or may be added to events by hand. If no
-//! stored event has it, it is logged. The decision fails only if its own events show that the tag is misspelled.
+//! stored event has it, it is logged.
 
 use evener_core::{
     criteria::{Criteria, Criterion},
@@ -11,14 +11,10 @@ use uuid::Uuid;
 
 use super::Basis;
 use crate::{
-    RawEvent,
     aggregate::States,
     codes,
     error::ApiError,
-    handler::{
-        Event, encode,
-        tags::{is_declared, is_misspelling},
-    },
+    handler::{Event, encode, tags::is_declared},
     node::{Append, Node},
     process::once::OnceEach,
 };
@@ -65,21 +61,6 @@ impl<S: States<N>, const N: usize> OfTags<S, N> {
             );
         }
     }
-
-    /// Fails if an unknown tag is a misspelling of a tag of these events that the decision is not based on.
-    fn check_spelling(&self, events: &[RawEvent]) -> Result<(), ApiError> {
-        for (_, given, declared) in self.unknown_tags() {
-            let tags = events.iter().flat_map(|event| &event.tags);
-            let mut unused = tags.filter(|tag| !self.criteria.iter().any(|item| item.tags.contains(tag)));
-            if let Some(meant) = unused.find(|tag| is_declared(tag, declared) && is_misspelling(given, tag)) {
-                let why =
-                    format!("the tag {given:?} matches no event: the events of the decision are tagged {meant:?}");
-                let hint = format!("use {meant:?}; `evener::tag_of::<YourEvent>()` has a constructor for each tag");
-                return Err(ApiError::new(&codes::INVALID_APPEND, why).hint(hint));
-            }
-        }
-        Ok(())
-    }
 }
 
 impl<S: States<N>, const N: usize> Basis for OfTags<S, N> {
@@ -118,7 +99,6 @@ impl<S: States<N>, const N: usize> Basis for OfTags<S, N> {
             Ok(raw)
         };
         let events = events.into_iter().map(raw).collect::<Result<Vec<_>, _>>()?;
-        self.check_spelling(&events)?;
         let append = node.append_raw(events).in_context(self.context);
         let condition = |append: Append, item: &Criterion| append.unless(Criteria(vec![item.clone()]), self.marker);
         Ok(self.criteria.iter().fold(append, condition))

@@ -4,21 +4,43 @@ use std::time::Duration;
 
 use evener_core::{
     command,
+    declaration::{Policy, Types},
     event::{DataKind, Event},
     letter::{LetterEdit, Payload},
     processor::{Definition, DefinitionEdit},
 };
 use serde_json::value::RawValue;
 
-use super::{Done, attached, may_run, perform_with};
+use super::{Done, added, attached, may_run, perform_with};
 use crate::{
     api::Change,
     cloudevent, codes,
-    engine::local::Engine,
+    engine::{declarations::Declarations, local::Engine},
     error::ApiError,
     model::definition::{check_waits, differences},
     settings::Value as _,
 };
+
+/// Applies the failure policy that a Rust worker sends as an edit when it starts.
+pub(super) async fn declared(
+    engine: &Engine,
+    name: String,
+    edit: &DefinitionEdit,
+    change: &Change,
+) -> Result<Done, ApiError> {
+    let DefinitionEdit { on_error, first_ms, max_ms, attempts, .. } = *edit;
+    let policy = Policy { on_error, first_ms, max_ms, attempts, deadline_ms: None };
+    let edit = Declarations(engine).policy_change(&name, policy).await?.edit;
+    let done = if edit == DefinitionEdit::default() {
+        Done { changed: Some(0), ..Done::complete(Some("no change: an operator's edit holds".into())) }
+    } else {
+        edit_processor(engine, name.clone(), edit, None, change).await?
+    };
+    if !change.dry_run {
+        Declarations(engine).declare(&name, policy, Types::new(), 0).await?;
+    }
+    Ok(done)
+}
 
 /// Edits the definition of a processor, and says what is different then.
 pub(super) async fn edit_processor(
@@ -42,6 +64,7 @@ pub(super) async fn edit_processor(
         check_waits(wanted.backoff)?;
     }
     let mut differences = known.zip(wanted).map(|(known, wanted)| differences(&known, &wanted)).unwrap_or_default();
+    differences.extend(added::by_edit(engine, &name, &edit).await);
     let command = command::Change::Edit(name, edit);
     let attached = attached::deadline(engine, &command, change, deadline).await?;
     let is_new = attached.is_some() && engine.cluster().state().repeated(change.operation, &command).is_none();

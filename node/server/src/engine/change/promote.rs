@@ -1,29 +1,65 @@
 //! Promotions of versions, with what the previous version keeps.
 
 use evener_core::{
-    command,
-    id::ProcessorId,
+    command::{self, Command, WorkerChange},
+    id::{FeatureLevel, ProcessorId},
+    processor::Definition,
     state::State,
-    version::{Role, split},
+    version::{AddedPhase, Role, full_name, split},
 };
 
 use uuid::Uuid;
 
-use super::{Done, decide, perform};
+use super::{Done, added, decide, perform, propose};
 use crate::{
     api::{Change, OperationState, What},
-    engine::local::Engine,
+    engine::{local::Engine, versions::describe_added},
     error::ApiError,
     model::promotion::Promotion,
 };
 
-/// Promotes a version of a processor, and says what the previous one keeps.
+/// Promotes a version of a processor, and says what becomes of the events that it adds.
 pub(super) async fn promote(
     engine: &Engine,
     name: String,
-    promotion: Promotion,
+    mut promotion: Promotion,
+    handle_added: bool,
     change: &Change,
 ) -> Result<Done, ApiError> {
+    if handle_added {
+        engine.wait_for_level(FeatureLevel::RECEIPTS, "cannot deliver the added events").await?;
+        engine.cluster().barrier().await.map_err(|error| engine.api_error(error))?;
+    }
+    let (base, number) = split(&name);
+    let meant = engine.cluster().with_state(|state, _| {
+        let latest = state.all_versions(base).map(|it| split(&it.definition.name).1).max();
+        let version = promotion.version.or((base != name).then_some(number)).or(latest)?;
+        Some((version, state.defined(&full_name(base, version))?.id))
+    });
+    let Some((version, id)) = meant else { return replace(engine, name, promotion, change).await };
+    // Without a number, the latest version would be refused if it is in place.
+    promotion.version = promotion.version.or(handle_added.then_some(version));
+    let mut done = replace(engine, name.clone(), promotion, change).await?;
+    let note = added_note(engine, id, handle_added).await;
+    if handle_added && !change.dry_run && done.state != OperationState::Refused {
+        propose(engine, Command::Workers(WorkerChange::HandleAdded(id))).await?;
+    }
+    if handle_added && note.is_some() && done.changed == Some(0) {
+        (done.changed, done.why) = (Some(1), change.dry_run.then(|| "nothing was changed".into()));
+    }
+    Ok(done.noting(note.as_deref()))
+}
+
+/// Describes the events that a version adds and that no version has handled as new, if there are any.
+async fn added_note(engine: &Engine, id: ProcessorId, handle_added: bool) -> Option<String> {
+    let of = |state: &State, _| Some((state.unhandled_added(id)?, state.processors.get(&id)?.definition.clone()));
+    let (added, Definition { name, context, criteria, .. }) = engine.cluster().with_state(of)?;
+    let count = added::count(engine, context, (&criteria, &added.others), added.range()).await?;
+    Some(describe_added(&name, &count.to_string(), handle_added || added.phase == AddedPhase::Wanted))
+}
+
+/// Promotes a version of a processor, and says what the previous one keeps.
+async fn replace(engine: &Engine, name: String, promotion: Promotion, change: &Change) -> Result<Done, ApiError> {
     let previous = engine.cluster().state().processor(split(&name).0).map(|processor| processor.id);
     let done = perform(engine, command::Change::Promote(name, promotion.into()), change).await?;
     if change.dry_run || done.state != OperationState::Done || done.changed != Some(1) {
@@ -57,7 +93,8 @@ pub(super) async fn after_creation(
         Err(error) if error.may_repeat() => return Err(error),
         Err(error) => format!("it was created, but not promoted: {error}"),
     };
-    Ok(Done { why: Some(why), ..created })
+    let Some(id) = engine.cluster().state().defined(name).map(|version| version.id) else { return Ok(created) };
+    Ok(Done { why: Some(why), ..created }.noting(added_note(engine, id, false).await.as_deref()))
 }
 
 /// Describes what a replaced version keeps.

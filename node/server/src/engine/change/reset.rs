@@ -41,6 +41,8 @@ const AS_REPLAYS: &str = "every event that the processor had passed counts as a 
     evener_emits_dropped_total; --as-new delivers the events as new";
 const AS_NEW: &str = "the events count as new, not as replays, even if they were handled before; their emits are \
     stored unless they already are";
+const EFFECTS: &str =
+    "the events take effect in its database again, and only a replay hook clears their earlier effects";
 const IN_FLIGHT: &str = "no later progress was recorded, so only events that were in flight are delivered again";
 const SKIPPED: &str =
     "after a reset back, skipped events count as replays and their emits are dropped, unless that reset has --as-new";
@@ -69,6 +71,7 @@ pub(super) async fn reset(
     let role = engine.cluster().state().processor(&name).map(|processor| processor.role).unwrap_or_default();
     let command = request.clone().change(options, name.clone(), role, to)?;
     let marks = if matches!(command, command::Change::ResetAsNew(..)) { AS_NEW } else { AS_REPLAYS };
+    let lost = if change.dry_run { None } else { lost(engine, &name, to).await };
     let mut done = perform(engine, command, change).await?;
     if !change.dry_run {
         if done.changed == Some(0) && matches!(to, ResetTo::Beginning | ResetTo::At(_)) {
@@ -83,7 +86,8 @@ pub(super) async fn reset(
             ResetTo::At(_) if processor(engine, &name).is_ok_and(|it| it.replay.is_some_and(is_replay)) => Some(marks),
             ResetTo::At(_) | ResetTo::Head => Some(SKIPPED),
         };
-        return Ok(done.noting(note));
+        let effects = effects(engine, &name).filter(|_| note == Some(marks));
+        return Ok(done.noting(lost.as_deref()).noting(effects).noting(note));
     }
     if to == ResetTo::TokensBeyondHead {
         let reported = engine.reported_by_owners(Some(&name)).await.standstills;
@@ -97,10 +101,33 @@ pub(super) async fn reset(
     let touched = touched(engine, &name, to).await?;
     let skips = touched.skipped > 0 && to != ResetTo::ReplayEnd;
     let note = if touched.again > 0 { Some(marks) } else { skips.then_some(SKIPPED) };
+    let effects = effects(engine, &name).filter(|_| touched.again > 0);
     let state = engine.cluster().state();
     let expires = skips && state.processor(&name).is_some_and(|processor| is_retained(&state, processor));
     let done = Done { changed: Some(touched.again + touched.skipped), why: Some(touched.describe()), ..done };
-    Ok(done.noting(expires.then_some(EXPIRY)).noting(note))
+    Ok(done.noting(expires.then_some(EXPIRY)).noting(effects).noting(note))
+}
+
+/// Describes the erased and expired events that a reset cannot deliver, if there are any.
+async fn lost(engine: &Engine, name: &str, to: ResetTo) -> Option<String> {
+    let context = processor(engine, name).ok()?.definition.context;
+    if !matches!(to, ResetTo::Beginning | ResetTo::At(_)) || !engine.cluster().state().may_have_erased(context) {
+        return None;
+    }
+    let Ok(Touched { erased, dropped_before, more, .. }) = touched(engine, name, to).await else {
+        return Some("the replay misses any erased or expired events".into());
+    };
+    let least = if more { "at least " } else { "" };
+    let erased = (erased > 0).then(|| format!("the payload of {least}{}", some(erased, "erased or expired event")));
+    let dropped = dropped_before.map(|first| format!("the expired events before position {first}"));
+    let all: Vec<String> = erased.into_iter().chain(dropped).collect();
+    (!all.is_empty()).then(|| format!("the replay misses {}", all.join(", and ")))
+}
+
+/// Returns the warning for a processor with a database.
+fn effects(engine: &Engine, name: &str) -> Option<&'static str> {
+    let state = engine.cluster().state();
+    state.databases.contains_key(&state.id_of(name)?).then_some(EFFECTS)
 }
 
 /// Describes what the pending resets of a processor wait for; `None` if it has none.

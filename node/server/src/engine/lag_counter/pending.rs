@@ -32,10 +32,12 @@ const MERGED_POSITIONS_MAX: u64 = 8;
 /// See the [module](self).
 #[derive(Default)]
 pub(super) struct Pending {
-    /// What the events were selected for. Within a generation, tokens only grow.
+    /// What the events were selected for.
     basis: Option<(Generation, Definition)>,
     /// The parts of all tokens.
     parts: SegmentSet,
+    /// Where these parts were. The repair of a database moves them back.
+    tokens: Vec<Position>,
     /// The events of each of these parts, in order.
     events: Vec<VecDeque<(Position, Timestamp)>>,
     /// The position before which the log was read.
@@ -62,9 +64,11 @@ impl Pending {
         }
         let (items, parts) = token_items(processor);
         let basis = Some((processor.generation, processor.definition.clone()));
-        if self.basis != basis || self.parts != parts {
-            *self = Self { basis, parts, events: vec![VecDeque::new(); items.len()], end: low };
+        let has_rewound = items.iter().zip(&self.tokens).any(|(item, before)| item.next < *before);
+        if self.basis != basis || self.parts != parts || has_rewound {
+            *self = Self { basis, parts, tokens: Vec::new(), events: vec![VecDeque::new(); items.len()], end: low };
         }
+        self.tokens = items.iter().map(|item| item.next).collect();
         for (events, item) in self.events.iter_mut().zip(&items) {
             events.drain(..events.partition_point(|(position, _)| *position < item.next));
             if events.len() < events.capacity() / 4 {

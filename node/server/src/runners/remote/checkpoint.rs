@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use evener_core::{
     checkpoint::{Changes, Save},
+    id::SegmentId,
     segment::Segment,
 };
 use futures::future::BoxFuture;
 
-use super::{Guard, Needed, NoAnswer, Remote, Reply, Task};
+use super::{Guard, Needed, NoAnswer, Program, Remote, Reply, Task};
 use crate::handler::{Cause, ClaimRule, Delivery, Error, Failure, Tables, Verdict};
 
 /// How often a claim is tried while others change the tables.
@@ -40,20 +41,22 @@ impl Remote {
     /// Gives a program a task with a transaction.
     pub(super) async fn transact(&self, task: Task, guard: Option<Guard>) -> Result<(), Failure> {
         match self.ask(task, guard).await {
-            Ok(Reply::Verdict(verdict)) => failure_of(verdict).map_or(Ok(()), Err),
-            Ok(Reply::Unknown(cause)) | Err(NoAnswer::Lost(cause)) => Err(Failure::Unknown(cause.into())),
+            Ok(Reply::Conflict(cause)) => Err(Failure::Conflict(cause.into())),
+            // Earlier clients do not mark conflicts.
+            Ok(Reply::Verdict(verdict)) => failure_of(verdict).map(Failure::or_conflict).map_or(Ok(()), Err),
+            Ok(Reply::Unknown(cause)) => Err(Failure::Unknown(cause.into()).or_conflict()),
+            Err(NoAnswer::Lost(cause)) => Err(Failure::Unknown(cause.into())),
             Ok(_) => Err(Failure::Unknown("the program gave no verdict".into())),
             Err(NoAnswer::Late(cause)) => Err(Failure::Late(cause.into())),
             // A hung program may have the task, so the tables are read again.
-            Err(NoAnswer::Unable(cause)) => Err(Failure::Fenced(cause.into())),
+            Err(NoAnswer::Unable(cause) | NoAnswer::NoHandler(cause)) => Err(Failure::Fenced(cause.into())),
         }
     }
 
-    /// Waits until a program with a database is connected, and returns its tables.
-    pub(super) async fn tables(self: Arc<Self>) -> Option<Arc<dyn Tables>> {
-        let mut programs = self.pool.programs.subscribe();
-        programs.wait_for(|programs| programs.iter().any(|program| program.abilities.checkpoint)).await.ok()?;
-        Some(self)
+    /// Returns the tables of the program that has a segment, for a check.
+    pub(super) fn tables(&self, segment: SegmentId) -> Option<Arc<dyn Tables>> {
+        let program = self.pool.find(Needed::OfSegment(segment), &[], &*self.needed)?;
+        program.abilities.checkpoint.then(|| Arc::new(OfProgram(program)) as Arc<dyn Tables>)
     }
 
     /// Waits briefly until any program is connected, and returns its tables if it has a database.
@@ -62,32 +65,52 @@ impl Remote {
         let program = program.map_err(|no_answer| Error::retry(no_answer.into_cause()))?;
         Ok(program.abilities.checkpoint.then_some(self as Arc<dyn Tables>))
     }
+}
 
-    async fn claim_tables(&self, segment: Segment, rule: ClaimRule<'_>) -> Result<(), Cause> {
-        let mut changes = None;
-        for _ in 0..CLAIM_TRIES {
-            let tables = match self.ask(Task::Claim(segment, changes.take()), None).await {
-                Ok(Reply::Tables(tables)) => tables,
-                Ok(Reply::Changed) => return Ok(()),
-                Ok(Reply::Unusable(cause)) => return Err(cause.into()),
-                Err(no_answer) => return Err(no_answer.into_cause().into()),
-                Ok(Reply::Verdict(_) | Reply::Emitted(_) | Reply::Unknown(_) | Reply::Names(_)) => {
-                    return Err("the program sent no tables".into());
-                }
-            };
-            let wanted = rule(&tables.rows, &tables.records)?;
-            if wanted == Changes::default() {
-                return Ok(());
+/// Applies a rule to the tables of the program that answers.
+async fn claim<F: Future<Output = Result<Reply, NoAnswer>>>(
+    ask: impl Fn(Task) -> F,
+    segment: Segment,
+    rule: ClaimRule<'_>,
+) -> Result<(), Cause> {
+    let mut changes = None;
+    for _ in 0..CLAIM_TRIES {
+        let tables = match ask(Task::Claim(segment, changes.take())).await {
+            Ok(Reply::Tables(tables)) => tables,
+            Ok(Reply::Changed) => return Ok(()),
+            Ok(Reply::Unusable(cause)) => return Err(cause.into()),
+            Err(no_answer) => return Err(no_answer.into_cause().into()),
+            Ok(Reply::Verdict(_) | Reply::Emitted(_) | Reply::Unknown(_) | Reply::Conflict(_) | Reply::Names(_)) => {
+                return Err("the program sent no tables".into());
             }
-            changes = Some((wanted, tables.digest));
+        };
+        let wanted = rule(&tables.rows, &tables.records)?;
+        if wanted == Changes::default() {
+            return Ok(());
         }
-        Err("other claims keep changing the tables of checkpoints".into())
+        changes = Some((wanted, tables.digest));
+    }
+    Err("other claims keep changing the tables of checkpoints".into())
+}
+
+/// The tables of one program. It has no deadline for them, because a long handler may keep it from answering.
+struct OfProgram(Arc<Program>);
+
+impl Tables for OfProgram {
+    fn claim<'a>(&'a self, _: &'a str, segment: Segment, rule: ClaimRule<'a>) -> BoxFuture<'a, Result<(), Cause>> {
+        let ask = move |task| async move {
+            let gone = || NoAnswer::Lost(format!("worker {} was disconnected", self.0.name));
+            let waiting = self.0.clone().give(vec![task], None, Vec::new(), None).map_err(|_| gone())?;
+            waiting.answers.complete().await;
+            waiting.answers.take().pop().flatten().ok_or_else(gone)
+        };
+        Box::pin(claim(ask, segment, rule))
     }
 }
 
 impl Tables for Remote {
     fn claim<'a>(&'a self, _: &'a str, segment: Segment, rule: ClaimRule<'a>) -> BoxFuture<'a, Result<(), Cause>> {
-        Box::pin(self.claim_tables(segment, rule))
+        Box::pin(claim(|task| self.ask(task, None), segment, rule))
     }
 }
 

@@ -12,8 +12,9 @@ impl Remote {
         let hook = reset.hook(phase);
         let program = self.connected(Needed::WithHooks(hook.segment), &[]).await;
         let program = program.map_err(|no_answer| Error::retry(no_answer.into_cause()))?;
+        let moves_rows = program.abilities.checkpoint && phase == ReplayPhase::Preparing;
         if !program.abilities.hooks {
-            return Ok(());
+            return if moves_rows { reset.checkpoint().rewind(self, hook.from).await } else { Ok(()) };
         }
         // One whose node has lost the segment meanwhile may still run.
         let permits = self.pool.hook.clone().acquire_owned().await.ok();
@@ -22,14 +23,9 @@ impl Remote {
         let transact = |save: Option<Save>| -> BoxFuture<'_, Result<(), Failure>> {
             Box::pin(self.transact(Task::Hook(hook, save), guard))
         };
-        if program.abilities.checkpoint && phase == ReplayPhase::Preparing {
+        if moves_rows {
             return reset.checkpoint().prepare_replay_by(self, from, |save| transact(Some(save))).await;
         }
-        transact(None).await.map_err(|failure| match failure {
-            Failure::Handler(error) => error,
-            Failure::Unable(cause) | Failure::Fenced(cause) | Failure::Unknown(cause) | Failure::Late(cause) => {
-                Error::retry(cause)
-            }
-        })
+        transact(None).await.map_err(|failure| failure.into_error(|cause| cause.to_string()))
     }
 }

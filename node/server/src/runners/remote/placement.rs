@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use super::{
-    Abilities, CONNECT_WAIT, Connection, Needed, NoAnswer, PROGRAMS_MAX, Program, Remote, RemotePrograms,
+    Abilities, CONNECT_WAIT, Connection, Needed, NeededTypes, NoAnswer, PROGRAMS_MAX, Program, Remote, RemotePrograms,
     SEGMENT_PERMITS, Task,
 };
 use crate::{
@@ -224,16 +224,18 @@ impl Pool {
 
     /// Returns the program that is needed, unless it is stuck at one of these tasks. A segment keeps its program while
     /// this node keeps its programs and segments.
-    fn find(&self, needed: Needed<'_>, tasks: &[Task]) -> Option<Arc<Program>> {
+    pub(super) fn find(&self, needed: Needed<'_>, tasks: &[Task], types: &NeededTypes) -> Option<Arc<Program>> {
         let turn = match needed {
             Needed::OfSegment(segment) | Needed::WithHooks(segment) => {
                 self.placement.lock().owned.binary_search(&segment).unwrap_or(segment.0 as usize)
             }
             Needed::WithFunction(..) => 0,
         };
-        let programs = self.programs.borrow();
+        // Copied, because `types` locks the state, under which the announcer updates the programs.
+        let programs = self.programs.borrow().clone();
+        let takes = |it: &&Arc<Program>| tasks.iter().flat_map(Task::types).all(|kind| it.abilities.takes(kind, types));
         let (before, from) = programs.split_at(turn % programs.len().max(1));
-        let mut in_turn = from.iter().chain(before);
+        let mut in_turn = from.iter().chain(before).filter(takes);
         let found = match needed {
             Needed::OfSegment(_) => in_turn.find(|it| !it.is_stuck_at(tasks)),
             Needed::WithHooks(_) => programs.iter().find(|it| it.abilities.hooks).or_else(|| in_turn.next()),
@@ -253,17 +255,20 @@ impl Pool {
 impl Remote {
     /// Waits until a program can take these tasks, unless the segments are moving to other nodes.
     pub(super) async fn connected(&self, needed: Needed<'_>, tasks: &[Task]) -> Result<Arc<Program>, NoAnswer> {
-        if let Some(program) = self.pool.find(needed, tasks) {
+        if let Some(program) = self.pool.find(needed, tasks, &*self.needed) {
             return Ok(program);
         }
         let mut programs = self.pool.programs.subscribe();
-        let waits = || self.pool.find(needed, tasks).is_none() && !self.pool.is_served_elsewhere();
+        let waits = || self.pool.find(needed, tasks, &*self.needed).is_none() && !self.pool.is_served_elsewhere();
         tokio::select! {
             biased;
             () = async { while waits() && programs.changed().await.is_ok() {} } => {}
             () = sleep(CONNECT_WAIT) => {}
         }
-        self.pool.find(needed, tasks).ok_or_else(|| {
+        self.pool.find(needed, tasks, &*self.needed).ok_or_else(|| {
+            if let Err(no_handler) = tasks.iter().flat_map(Task::types).try_for_each(|kind| self.check_handled(kind)) {
+                return NoAnswer::Unable(no_handler.into_cause());
+            }
             let hung = self.pool.connected.lock().iter().find(|it| it.1 != Standing::Responsive).map(|it| it.0.clone());
             match (needed, hung) {
                 (_, Some(hung)) => self.lacks(&format!("only a hung worker, {},", hung.name)),
@@ -273,6 +278,19 @@ impl Remote {
                 _ => self.lacks("no program"),
             }
         })
+    }
+
+    /// Checks that one of the programs takes a type, if any are connected.
+    pub(super) fn check_handled(&self, kind: &str) -> Result<(), NoAnswer> {
+        let programs = self.pool.programs.borrow().clone();
+        if programs.is_empty() || programs.iter().any(|program| program.abilities.takes(kind, &*self.needed)) {
+            return Ok(());
+        }
+        let (node, processor) = (&self.node, &self.processor);
+        Err(NoAnswer::NoHandler(format!(
+            "no worker on node {node} has a handler for {kind}: start one that has, or remove the type with `evener \
+             processor edit {processor}`"
+        )))
     }
 
     /// Shortens the back-off of a segment that lacks a program only on this node.

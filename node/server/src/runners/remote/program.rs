@@ -319,7 +319,10 @@ impl Connection {
         let mut ledger = program.ledger.lock();
         let before = ledger.responsiveness.standing(now);
         let (next, is_late) = if let Some(task) = ledger.unanswered.remove(&number) {
-            ledger.responsiveness.answered(is_success);
+            // A worker whose handlers hang still answers the checks of its database.
+            if task.place.until().is_some() || matches!(reply, Reply::Verdict(_)) {
+                ledger.responsiveness.answered(is_success);
+            }
             let reply = match (reply, task.timers) {
                 (Reply::Emitted(output), (timers, position)) => Reply::Verdict(timers.verdict(position, output)),
                 (reply, _) => reply.after(task.tables),

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use evener_core::{
     checkpoint::{Changes, Record, Row, Save},
     coordinator::Hook,
+    declaration::Types,
     id::SegmentId,
     segment::Segment,
 };
@@ -25,6 +26,9 @@ const NAME_BYTES_MAX: u32 = 128;
 pub(crate) fn worker_name(given: &str) -> String {
     evener_core::letter::truncate(&given.replace(char::is_control, " "), NAME_BYTES_MAX)
 }
+
+/// Tells whether the events of a type need a handler, as the log says now.
+pub(crate) type NeededTypes = dyn Fn(&str) -> bool + Send + Sync;
 
 /// What a program does beside handling events.
 #[derive(Clone, Debug, Default)]
@@ -49,6 +53,8 @@ pub(crate) struct Abilities {
     pub own_streams: bool,
     /// It repeats a failing event itself, and reports only successes.
     pub hides_failures: bool,
+    /// The types that it handles; none if it handles all.
+    pub types: Types,
     /// Its own name, if it has one.
     pub name: String,
     /// The number by which all nodes know it; 0 if it has none.
@@ -58,6 +64,11 @@ pub(crate) struct Abilities {
 }
 
 impl Abilities {
+    /// Returns whether it may get an event of this type: it has a handler, or none is needed.
+    pub(super) fn takes(&self, kind: &str, needed: &NeededTypes) -> bool {
+        self.types.is_empty() || self.types.contains(kind) || !needed(kind)
+    }
+
     /// Returns how many events a component of the program handles together.
     pub(super) fn batch_events_max(&self, component: &str) -> usize {
         self.batches.get(component).map_or(1, |events| (*events as usize).clamp(1, BATCH_EVENTS_MAX))
@@ -133,6 +144,8 @@ pub(crate) enum Reply {
     Emitted(evener_core::command::Output),
     /// It is not known whether the transaction was committed.
     Unknown(String),
+    /// The transaction was rolled back because of another one.
+    Conflict(String),
     /// What a claim has read.
     Tables(CheckpointTables),
     /// A claim has changed the tables.
@@ -179,6 +192,14 @@ impl Task {
     pub(crate) fn sequences(&self) -> impl Iterator<Item = u64> {
         let following = if let Self::Batch { following, .. } = self { &following[..] } else { &[] };
         self.delivery().map(|first| first.guard.sequence()).into_iter().chain(following.iter().map(|(hash, _)| *hash))
+    }
+
+    /// Returns the types of its events.
+    pub(super) fn types(&self) -> impl Iterator<Item = &str> {
+        let following = if let Self::Batch { following, .. } = self { &following[..] } else { &[] };
+        let named = if let Self::Name { events, .. } = self { &events[..] } else { &[] };
+        let handled = self.delivery().map(|first| &first.stored).into_iter().chain(following.iter().map(|(_, it)| it));
+        handled.chain(named).map(|event| event.kind())
     }
 
     /// Returns the segment that waits for it. None waits for an event that is set aside.

@@ -22,7 +22,11 @@ struct Node {
 impl Node {
     fn new() -> Self {
         let programs = RemotePrograms::default();
-        Self { runner: programs.runner("p", "n1", ANSWER_WAIT), programs, locks: SequenceLocks::default() }
+        Self {
+            runner: programs.runner("p", "n1", ANSWER_WAIT, Box::new(|_| true)),
+            programs,
+            locks: SequenceLocks::default(),
+        }
     }
 
     fn connect(&self, credits: u32) -> Connection {
@@ -184,7 +188,7 @@ async fn a_program_that_stops_answers_what_it_has_and_others_take_the_rest() {
 async fn the_rows_that_a_program_sends_are_limited() {
     let programs = RemotePrograms::default();
     let mut connection = programs.connect("p", 1, Abilities { checkpoint: true, ..Abilities::default() }).unwrap();
-    let remote = programs.runner("p", "n1", Duration::from_secs(60)).remote;
+    let remote = programs.runner("p", "n1", Duration::from_secs(60), Box::new(|_| true)).remote;
     let segment = evener_core::segment::Segment { id: 0, mask: 0 };
     let asking = tokio::spawn(async move { remote.ask(Task::Claim(segment, None), None).await.ok() });
     let (number, _) = connection.next().await.unwrap();

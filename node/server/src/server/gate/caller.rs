@@ -32,7 +32,7 @@ use crate::{
         Verb, ask, mismatch,
     },
     codes,
-    engine::Engine,
+    engine::{Engine, declarations::Declarations},
     error::ApiError,
     metrics::Metrics,
     process::health::Check,
@@ -189,6 +189,12 @@ impl Caller {
     /// Checks that it may still get a processor's events: the name may belong to another processor by now.
     pub(crate) fn may_work(&self, processor: &str) -> Answer<()> {
         self.check(Role::Process, |rights| rights.need(&[Role::Process], Scope::Processor(processor)))
+    }
+
+    /// Returns what records the declarations of a processor's workers, if it may be one.
+    pub(crate) fn declaring(&self, processor: &str) -> Answer<Declarations<'_>> {
+        self.may_work(processor)?;
+        self.engine().map(Declarations).ok_or_else(|| ApiError::not_yet("work"))
     }
 
     /// Checks that it may emit events for a processor.

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use evener_core::{
+    declaration::{Policy, Types, types_of},
     processor::{Definition, DefinitionEdit, Start},
     version::split,
 };
@@ -15,38 +16,62 @@ use crate::{
     error::ApiError,
     model::{deadline, definition::Fields, start::CreateRequest},
     server::Caller,
+    wire::protobuf::generated::evener::Offer,
 };
 
 /// What follows from a declaration.
 #[derive(Debug, Default, PartialEq)]
 struct Differences {
-    edit: DefinitionEdit,
-    deadline: Option<Duration>,
+    policy: Policy,
+    types: Types,
     notes: Vec<String>,
 }
 
-/// Gives a processor what a worker declares, as far as it may change, and returns the notes for the worker.
-pub(super) async fn apply(caller: &Caller, known: &api::Processor, declaration: &str) -> Result<Vec<String>, ApiError> {
+/// Gives a processor what a worker declares, as far as it may change. Returns the worker's types, and notes for it.
+pub(super) async fn apply(
+    caller: &Caller,
+    known: &api::Processor,
+    offer: &Offer,
+) -> Result<(Types, Vec<String>), ApiError> {
+    let (name, offered) = (&known.name, Types::from_iter(offer.types.iter().cloned()));
+    if offer.declaration.is_empty() {
+        let is_known = !offered.is_empty() || offer.instance == 0;
+        let types =
+            if is_known { offered } else { caller.declaring(name)?.declared_types(name, offer.instance).await? };
+        return Ok((types, compare(known, Map::new())?.notes));
+    }
     let wrong = |error| ApiError::new(&codes::BAD_BODY, format!("the `declaration` is not a JSON object: {error}"));
-    let declared =
-        if declaration.is_empty() { Map::new() } else { serde_json::from_str(declaration).map_err(wrong)? };
-    let Differences { edit, deadline, mut notes } = compare(known, declared)?;
-    if edit != DefinitionEdit::default() || deadline.is_some() {
+    let Differences { policy, types, mut notes } =
+        compare(known, serde_json::from_str(&offer.declaration).map_err(wrong)?)?;
+    let log = caller.declaring(name)?;
+    let wanted = log.policy_change(name, policy).await?;
+    let deadline = wanted.deadline_ms.map(|ms| Duration::from_millis(ms.into()));
+    if wanted.edit != DefinitionEdit::default() || deadline.is_some() {
         let reason = Some("a worker that declares this has started".to_owned());
-        let change = Change { reason, ..Change::new(What::EditProcessor(known.name.clone(), edit)) };
+        let change = Change { reason, ..Change::new(What::EditProcessor(name.clone(), wanted.edit)) };
         let done = caller.get(MakeChange { deadline, ..change.into() }).await?;
         // The worker's other connections do the same.
         let why = done.why.filter(|_| done.changed != Some(0));
-        notes.extend(why.map(|why| format!("this worker has changed processor {}: {why}", known.name)));
+        notes.extend(why.map(|why| format!("this worker has changed processor {name}: {why}")));
     }
-    Ok(notes)
+    let Policy { on_error, first_ms, max_ms, attempts, deadline_ms } = wanted.overridden;
+    let kept = [
+        on_error.and(Some("on_error")),
+        first_ms.or(max_ms).or(attempts).and(Some("retry")),
+        deadline_ms.and(Some("deadline")),
+    ];
+    let keeps = |field| format!("processor {name} keeps an operator's `{field}` until a worker declares another one");
+    notes.extend(kept.into_iter().flatten().map(keeps));
+    // A worker that sends its types with every offer need not be remembered.
+    log.declare(name, policy, types.clone(), if offered.is_empty() { offer.instance } else { 0 }).await?;
+    Ok((if offered.is_empty() { types } else { offered }, notes))
 }
 
 fn compare(known: &api::Processor, mut declared: Map<String, Value>) -> Result<Differences, ApiError> {
     let name = &known.name;
     let is_declared = !declared.is_empty();
     let mut stored = known.definition.as_object().cloned().unwrap_or_default();
-    let (has_deadline, deadline) = (deadline::take(&mut stored)?, deadline::take(&mut declared)?);
+    let (_, deadline) = (deadline::take(&mut stored)?, deadline::take(&mut declared)?);
     declared.retain(|field, value| !value.is_null() && field != "name" && field != "remote");
     let has = |fields: &[&str]| fields.iter().any(|field| declared.contains_key(*field));
     let mut merged = stored.clone();
@@ -59,7 +84,7 @@ fn compare(known: &api::Processor, mut declared: Map<String, Value>) -> Result<D
         retry.entry("first").or_insert_with(|| stored["first"].clone());
     }
     let (is, wanted) = (request(stored.clone())?, request(merged)?);
-    let (Definition { criteria, backoff, .. }, own) = (&is.definition, &wanted.definition);
+    let (Definition { criteria, .. }, own) = (&is.definition, &wanted.definition);
     let differs = |field: &str| {
         let show = |value: Option<&Value>| value.map_or_else(|| "none".to_owned(), Value::to_string);
         format!("has `{field}` {}, and this worker declares {}", show(stored.get(field)), show(declared.get(field)))
@@ -106,19 +131,17 @@ fn compare(known: &api::Processor, mut declared: Map<String, Value>) -> Result<D
         is_unpromoted.then(|| format!("is not promoted yet; if it stays so, run `evener processor promote {name}`")),
         is_replaced.then(|| "was replaced by another version, and gets no events unless it is promoted again".into()),
     ];
-    let retry = |part: &str, own: u32, stored: u32| {
-        (declared.get("retry").is_some_and(|retry| !retry[part].is_null()) && own != stored).then_some(own)
+    let retry = |part: &str, own: u32| declared.get("retry").is_some_and(|retry| !retry[part].is_null()).then_some(own);
+    let policy = Policy {
+        on_error: has(&["on_error"]).then_some(own.on_error),
+        first_ms: retry("first", own.backoff.first_ms),
+        max_ms: retry("max", own.backoff.max_ms),
+        attempts: retry("attempts", own.backoff.attempts),
+        deadline_ms: deadline.map(|deadline| u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX)),
     };
-    let mut edit = DefinitionEdit {
-        on_error: Some(own.on_error).filter(|on_error| *on_error != is.definition.on_error),
-        first_ms: retry("first", own.backoff.first_ms, backoff.first_ms),
-        max_ms: retry("max", own.backoff.max_ms, backoff.max_ms),
-        attempts: retry("attempts", own.backoff.attempts, backoff.attempts),
-        ..DefinitionEdit::default()
-    };
-    edit.max_ms = edit.max_ms.or(edit.first_ms.filter(|first| *first > backoff.max_ms));
+    let types = if has(&["types", "criteria"]) { types_of(&own.criteria) } else { Types::new() };
     let notes = notes.into_iter().flatten().map(|note| format!("processor {name} {note}")).collect();
-    Ok(Differences { edit, deadline: deadline.filter(|_| deadline != has_deadline), notes })
+    Ok(Differences { policy, types, notes })
 }
 
 fn request(fields: Map<String, Value>) -> Result<CreateRequest, ApiError> {
@@ -145,15 +168,15 @@ mod tests {
         let same = json!({"version": 1, "criteria": [{"types": ["b", "a"]}], "deadline": "5000ms", "context": "default",
             "retry": {"attempts": 3}, "sequencing": "key-else-stream", "stubs": false, "tags": null});
         for declared in [json!({}), same] {
-            assert_eq!(of(declared).unwrap(), Differences::default());
+            assert_eq!(of(declared).unwrap().notes, [""; 0]);
         }
     }
 
     #[test]
     fn only_the_declared_parts_of_the_failure_policy_are_applied() {
         let found = of(json!({"types": ["a", "b"], "deadline": "1m", "retry": {"max": "500ms"}})).unwrap();
-        let edit = DefinitionEdit { max_ms: Some(500), ..DefinitionEdit::default() };
-        assert_eq!(found, Differences { edit, deadline: Some(Duration::from_secs(60)), notes: Vec::new() });
+        let policy = Policy { max_ms: Some(500), deadline_ms: Some(60_000), ..Policy::default() };
+        assert_eq!(found, Differences { policy, types: ["a".into(), "b".into()].into(), notes: Vec::new() });
     }
 
     #[test]

@@ -95,6 +95,8 @@ async fn connect(
     let Some(work_request::Request::Offer(offer)) = first else {
         return Err(ApiError::new(&codes::BAD_BODY, "the first message of `Work` must be an offer"));
     };
+    let (processor, known) = caller.offered(&offer.processor).await?;
+    let (types, notes) = declaration::apply(caller, &known, &offer).await?;
     let Offer { checkpoint, hooks, concurrency, functions, in_order, checks_after, batches, instance, cancels, .. } =
         offer;
     let name = remote::worker_name(&offer.worker);
@@ -109,12 +111,11 @@ async fn connect(
         cancels,
         own_streams: offer.own_streams,
         hides_failures: false,
+        types,
         name,
         instance,
         address: None,
     };
-    let (processor, known) = caller.offered(&offer.processor).await?;
-    let notes = declaration::apply(caller, &known, &offer.declaration).await?;
     let connection = caller.work(&processor, offer.credits, abilities)?;
     Ok((processor, notes, connection))
 }
@@ -220,6 +221,7 @@ impl Working {
 
 fn reply(answer: evener::Answer) -> Result<remote::Reply, ApiError> {
     match answer.verdict() {
+        TheirVerdict::Retry if answer.conflict => Ok(remote::Reply::Conflict(cause(answer.cause))),
         TheirVerdict::Unknown => Ok(remote::Reply::Unknown(cause(answer.cause))),
         TheirVerdict::Handled if answer.emit.is_empty() && answer.timers.is_empty() => {
             Ok(remote::Reply::Verdict(Verdict::Handled))

@@ -86,8 +86,10 @@ export function processorVerbs(overview, { name, segments, version, definition: 
       fields: () => [
         checkbox('Do not wait; both versions may handle some events', 'force'),
         checkbox('Leave dead letters with the current version', 'leave'),
+        checkbox('Deliver the earlier events that only this version selects as new', 'added'),
       ],
-      bodies: ({ force, leave }) => [{ version, force: Boolean(force), leave_letters: Boolean(leave) }],
+      bodies: ({ force, leave, added }) =>
+        [{ version, force: Boolean(force), leave_letters: Boolean(leave), ...added ? { handle_added: true } : {} }],
     }),
     verb('Reset', 'Moves the processor back to replay events, or forward to skip them.', RESET),
     verb('Delete', 'Deletes the processor with its progress and dead letters.',

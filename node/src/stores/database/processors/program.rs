@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_core::{
-    checkpoint::Origin,
     command::Right,
     criteria::Criteria,
     id::{Epoch, NodeId, Position, ProcessorId},
@@ -154,11 +153,9 @@ impl Program {
     /// Makes the checkpoint of a claim, for handlers that take a `Checkpoint`.
     pub(super) fn checkpoint(&self, segment: Segment, epoch: Epoch) -> Arc<SegmentCheckpoint> {
         let (known, id) = (self.known.clone(), self.id);
-        let state = move |look: &mut dyn FnMut(&evener_core::processor::Processor, Origin<'_>)| {
+        let state = move |look: &mut dyn FnMut(&evener_core::state::State, ProcessorId)| {
             let state = known.borrow().state.clone();
-            if let Some(processor) = state.processors.get(&id) {
-                look(processor, Origin { cluster: state.cluster, restores: &state.restores });
-            }
+            look(&state, id);
         };
         Arc::new(SegmentCheckpoint::new(self.name.clone(), Arc::new(state), segment, epoch))
     }

@@ -754,6 +754,8 @@ pub struct Offer {
     /// The program has a process manager, so its deliveries need an `own_stream`.
     #[prost(bool, tag = "15")]
     pub own_streams: bool,
+    #[prost(string, repeated, tag = "16")]
+    pub types: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
@@ -775,6 +777,8 @@ pub struct Answer {
     /// `VERDICT_HANDLED_WITH_TIMERS`, which also allows `emit`.
     #[prost(message, repeated, tag = "6")]
     pub timers: ::prost::alloc::vec::Vec<TimerChange>,
+    #[prost(bool, tag = "7")]
+    pub conflict: bool,
 }
 /// Nested message and enum types in `Answer`.
 pub mod answer {

@@ -1,0 +1,73 @@
+//! The databases of processors: their receipts, and the repair of those that are behind.
+
+use super::State;
+use crate::{
+    checkpoint::{Expected, Receipts, Repair},
+    command::{Outcome, RefusalReason},
+    id::{FeatureLevel, LogIndex, ProcessorId},
+    replay::{ReplayPhase, Span},
+};
+
+const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
+
+impl State {
+    /// Returns whether the log takes receipts.
+    #[must_use]
+    pub fn takes_receipts(&self) -> bool {
+        self.level >= FeatureLevel::RECEIPTS
+    }
+
+    pub(super) fn add_receipts(&mut self, id: ProcessorId, receipts: &Receipts) -> Outcome {
+        // The hook is about to move the rows back.
+        let Some(processor) = self.processors.get(&id).filter(|it| !it.is_preparing()) else { return OUTDATED };
+        self.databases.entry(id).or_default().add(processor, receipts);
+        Outcome::Done
+    }
+
+    /// Records that an operator has skipped events, so that no repair delivers them.
+    pub(super) fn expect_skipped(&mut self, id: ProcessorId, span: Span) {
+        self.databases.get_mut(&id).into_iter().for_each(|expected| expected.skip(span));
+    }
+
+    /// Moves the tokens back to the events that the database lacks. As in a reset, all claims are renewed, and the
+    /// letters from there on are dropped: their events must follow the missing ones.
+    pub(super) fn repair(&mut self, index: LogIndex, id: ProcessorId, repair: &Repair) -> Outcome {
+        let (Some(processor), Some(expected)) = (self.processors.get_mut(&id), self.databases.get_mut(&id)) else {
+            return OUTDATED;
+        };
+        // A reset cannot continue until a database without rows is accepted.
+        let is_resetting = processor.is_preparing() || self.resets.contains_key(&id);
+        if expected.fence != repair.fence || (is_resetting && !repair.forgets) {
+            return OUTDATED;
+        }
+        if repair.forgets {
+            *expected = Expected::default();
+        }
+        expected.is_accepted = false;
+        for (part, next) in &repair.rows.0 {
+            expected.rows.lower(*part, *next);
+            expected.known_from.lower(*part, *next);
+        }
+        expected.retried.retain(|retried| !repair.retried.contains(&(retried.position, retried.hash)));
+        for share in processor.segments.values_mut() {
+            share.token.rewind(&repair.tokens, &expected.replays);
+            share.stalled = None;
+        }
+        let tokens = processor.positions();
+        let mut replay = processor.replay.as_mut().filter(|replay| replay.phase == ReplayPhase::Running);
+        processor.set_aside.retain(|sequence, set_aside| {
+            let letters = set_aside.letters.split_off(tokens.of(sequence.hash()));
+            if let Some(replay) = replay.as_mut().filter(|_| !letters.is_empty()) {
+                replay.dropped.entry(sequence.clone()).or_default().merge(&letters);
+            }
+            !set_aside.letters.is_empty()
+        });
+        debug_assert!(repair.tokens.0.iter().all(|(part, next)| tokens.overlapping(*part) <= Some(*next)));
+        processor.count_letters();
+        expected.fence = self.issued.epoch;
+        processor.renew_claims(&mut self.issued, index);
+        processor.changed = index;
+        self.mark_changed(index);
+        Outcome::Done
+    }
+}

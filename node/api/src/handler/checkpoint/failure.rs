@@ -1,0 +1,91 @@
+//! Why a transaction or a claim has failed, and what the status says about it.
+
+use std::error::Error as StdError;
+
+use evener_core::checkpoint::{ClaimError, Doubt};
+
+use super::Cause;
+use crate::handler::Error;
+
+/// Why handlers had no effect, or perhaps none.
+#[doc(hidden)]
+pub enum Failure {
+    /// A handler failed.
+    Handler(Error),
+    /// The database has rolled the transaction back because of another one.
+    Conflict(Cause),
+    /// The database could not be used; no handler is at fault.
+    Unable(Cause),
+    /// The database may not have the rows on which the transaction is based. Nothing was committed.
+    Fenced(Cause),
+    /// It is not known whether the database has committed.
+    Unknown(Cause),
+    /// The handler has missed its deadline, and may still commit.
+    Late(Cause),
+}
+
+impl Failure {
+    /// Returns the error of a hook, which is repeated whatever has failed.
+    pub fn into_error(self, describe: impl FnOnce(Cause) -> String) -> Error {
+        match self {
+            Self::Handler(error) => error,
+            Self::Conflict(cause)
+            | Self::Unable(cause)
+            | Self::Fenced(cause)
+            | Self::Unknown(cause)
+            | Self::Late(cause) => Error::retry(describe(cause)),
+        }
+    }
+
+    /// Turns it into a conflict if its cause is one.
+    #[must_use]
+    pub fn or_conflict(self) -> Self {
+        match self {
+            Self::Handler(error) if error.is_conflict() => Self::Conflict(error.into()),
+            Self::Unknown(cause) if is_conflict(&*cause) => Self::Conflict(cause),
+            other => other,
+        }
+    }
+}
+
+/// Returns whether an error or one of its sources is a lock conflict.
+pub(in super::super) fn is_conflict(error: &(dyn StdError + 'static)) -> bool {
+    std::iter::successors(Some(error), |error| (*error).source()).any(|error| {
+        #[cfg(feature = "postgres")]
+        if let Some(sqlx::Error::Database(error)) = error.downcast_ref()
+            && error.code().is_some_and(|code| ["40001", "40P01", "55P03"].contains(&&*code))
+        {
+            return true;
+        }
+        evener_core::checkpoint::is_conflict(&error.to_string())
+    })
+}
+
+/// Describes why a processor can handle nothing, and what to do.
+#[doc(hidden)]
+pub fn unusable(processor: &str, cause: &(dyn StdError + Send + Sync + 'static)) -> String {
+    let reset = format!("evener processor reset {processor} --to");
+    match cause.downcast_ref::<ClaimError>() {
+        Some(error @ ClaimError::BeyondHead { .. }) => {
+            format!("{error}; to continue, run `{reset} head --tokens-beyond-head`")
+        }
+        Some(error @ ClaimError::Behind(Some(doubt))) => {
+            let rebuild = |to: &str| {
+                format!(", or rebuild its tables with `{reset} {to}` (clear them first unless a replay hook does)")
+            };
+            let (rebuild, accept) = match doubt {
+                Doubt::NoRows => (rebuild("beginning"), "continues without the earlier events"),
+                Doubt::Reset(from) => (rebuild(&from.to_string()), "continues from it without that reset"),
+                Doubt::Skips | Doubt::Order(_) => (rebuild("beginning"), "delivers what is missing anyway"),
+                Doubt::Expired(_) => (String::new(), "delivers the events that remain"),
+            };
+            format!("{error}; use a later copy of the database{rebuild}; `{reset} head --accept-database` {accept}")
+        }
+        Some(error @ ClaimError::Behind(None)) => error.to_string(),
+        _ => describe("cannot be used", cause),
+    }
+}
+
+pub(super) fn describe(what: &str, cause: &(dyn StdError + Send + Sync)) -> String {
+    format!("the checkpoint database {what}: {cause}")
+}

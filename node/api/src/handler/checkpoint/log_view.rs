@@ -1,0 +1,47 @@
+//! A copy of what the log says about a processor. It is taken before the tables are read, so that they must have all
+//! that it expects, and so that no entry is applied late because many letters are compared.
+
+use evener_core::{
+    checkpoint::{Expected, Origin, Receipts, Restored},
+    id::{ClusterId, ProcessorId},
+    processor::Processor,
+    state::State,
+};
+
+/// See the [module](self).
+#[doc(hidden)]
+pub struct LogView {
+    pub processor: Processor,
+    pub expected: Option<Expected>,
+    /// Whether the log takes receipts.
+    pub takes_receipts: bool,
+    /// Whether a reset may be changing the tables.
+    pub is_resetting: bool,
+    cluster: ClusterId,
+    restores: Vec<Restored>,
+}
+
+impl LogView {
+    /// Returns the view with the receipts that the log may lack; `None` if the processor was deleted.
+    #[must_use]
+    pub fn of(state: &State, id: ProcessorId, unsent: &Receipts) -> Option<Self> {
+        let (processor, mut expected) = (state.processors.get(&id)?.clone(), state.databases.get(&id).cloned());
+        if state.takes_receipts() && !unsent.is_empty() {
+            expected.get_or_insert_default().add(&processor, unsent);
+        }
+        Some(Self {
+            is_resetting: processor.is_preparing() || state.resets.contains_key(&id),
+            processor,
+            expected,
+            takes_receipts: state.takes_receipts(),
+            cluster: state.cluster,
+            restores: state.restores.clone(),
+        })
+    }
+
+    /// Returns the log with which rows are compared.
+    #[must_use]
+    pub fn origin(&self) -> Origin<'_> {
+        Origin { cluster: self.cluster, restores: &self.restores, expected: self.expected.as_ref() }
+    }
+}

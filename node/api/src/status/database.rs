@@ -1,0 +1,112 @@
+//! What the handlers, the actors and the engine of a node share about the database of one processor.
+
+use std::time::Duration;
+
+use evener_core::{
+    checkpoint::{Contention, Receipts},
+    id::{Epoch, Position, SegmentId},
+    time::Moment,
+};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
+
+/// A check rests this many times as long as it takes, because it locks the rows of all segments.
+const REST_FACTOR: u32 = 4;
+
+/// See the [module](self).
+#[derive(Debug)]
+pub struct SharedDatabase {
+    /// What the database has committed, and the log has not learned yet.
+    pub receipts: Mutex<Receipts>,
+    contention: Mutex<Contention>,
+    /// The number of requests for a check, and the segment whose worker is to be asked.
+    pub requests: watch::Sender<(u64, Option<SegmentId>)>,
+    /// The latest check.
+    pub checked: watch::Sender<Checked>,
+    created: Instant,
+}
+
+/// A check of the database.
+#[derive(Clone, Debug)]
+pub struct Checked {
+    /// The number of requests that preceded it.
+    pub requests: u64,
+    /// When it ended.
+    pub ended: Instant,
+    /// The least time that recent checks took.
+    pub cost: Duration,
+    /// Its result; `None` if no program with a database was at hand.
+    pub found: Option<Found>,
+}
+
+/// The result of a check. Members send it to each other as JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Found {
+    /// The database has all that the log expected with this fence.
+    Matches(Epoch),
+    /// It has not confirmed that, for this reason.
+    Unconfirmed(String),
+    /// It lacks events from this position on, and is being repaired.
+    Repairing(Position),
+    /// It lacks events from this position on, and needs an operator for this reason.
+    Behind(Position, String),
+}
+
+impl Found {
+    /// Returns the result of a check that has not ended.
+    #[must_use]
+    pub fn pending() -> Self {
+        Self::Unconfirmed("its database has not confirmed its progress yet".into())
+    }
+}
+
+impl Checked {
+    /// Returns the answer to so many requests if there is no database.
+    #[must_use]
+    pub fn without_database(requests: u64) -> Self {
+        Self { requests, ended: Instant::now(), cost: Duration::ZERO, found: None }
+    }
+
+    /// Returns the least time until the next check.
+    #[must_use]
+    pub fn rest(&self) -> Duration {
+        self.cost * REST_FACTOR
+    }
+}
+
+impl Default for SharedDatabase {
+    fn default() -> Self {
+        let (receipts, contention, requests) = Default::default();
+        let checked = watch::Sender::new(Checked::without_database(0));
+        Self { receipts, contention, requests, checked, created: Instant::now() }
+    }
+}
+
+impl SharedDatabase {
+    /// Requests a check, and waits so long for it. Returns `None` if this node has no access to a database.
+    pub async fn check(&self, through: Option<SegmentId>, wait: Duration) -> Option<Found> {
+        let (mut checked, mut number) = (self.checked.subscribe(), 0);
+        self.requests.send_modify(|(requests, segment)| {
+            number = *requests + 1;
+            (*requests, *segment) = (number, through.or(*segment));
+        });
+        let _ = timeout(wait, checked.wait_for(|it| it.requests >= number)).await;
+        let latest = checked.borrow().clone();
+        // A database that never answers within the wait could otherwise never be caught up.
+        let is_recent = latest.requests >= number || latest.ended.elapsed() < latest.rest() + 2 * latest.cost;
+        match latest.found {
+            None | Some(Found::Matches(_)) if !is_recent => Some(Found::pending()),
+            found => found,
+        }
+    }
+
+    /// Passes the lock conflicts and the time of their clock to a function.
+    pub fn with_contention<R>(&self, call: impl FnOnce(&mut Contention, Moment) -> R) -> R {
+        call(&mut self.contention.lock(), Moment(0).after(self.created.elapsed()))
+    }
+}

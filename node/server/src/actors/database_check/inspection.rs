@@ -1,0 +1,162 @@
+//! One check of a database, and its repair.
+
+use std::{sync::Arc, time::Duration};
+
+use evener_core::{
+    checkpoint::{Changes, ClaimError, Doubt, Receipts, Repair, Row, Shortfall, beyond_head, compare},
+    command::{Command, Outcome, WorkerChange},
+    id::{Position, ProcessorId},
+    segment::{Positions, Segment},
+};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{NodeServices, expiry::first_expired};
+use crate::{
+    handler::{
+        Cause, ClaimRule, Tables,
+        checkpoint::{LogView, unusable},
+    },
+    status::{Blocker, Found},
+};
+
+/// The wait before the same repair is made again. Workers with different databases would repeat it without end.
+const REPAIR_AGAIN: Duration = Duration::from_secs(10);
+/// How long the checks of an idle processor may fail before it shows as stalled.
+const FAILING_MAX: Duration = Duration::from_secs(10);
+
+/// Why a part of the processor is stalled.
+#[derive(PartialEq)]
+pub(super) struct Problem {
+    pub part: Segment,
+    pub blocker: Blocker,
+    pub reason: String,
+}
+
+type Inspected = (Found, Vec<Problem>);
+
+/// What is kept from one check to the next.
+pub(super) struct Inspection {
+    services: Arc<NodeServices>,
+    id: ProcessorId,
+    last_repair: Option<(Positions, Instant)>,
+    failing_since: Option<Instant>,
+}
+
+impl Inspection {
+    pub(super) const fn new(services: Arc<NodeServices>, id: ProcessorId) -> Self {
+        Self { services, id, last_repair: None, failing_since: None }
+    }
+
+    pub(super) async fn run(&mut self, tables: &dyn Tables) -> Inspected {
+        let inspected = self.inspect(tables).await;
+        self.failing_since.take_if(|_| inspected.is_ok());
+        inspected.unwrap_or_else(|cause| self.failed(cause))
+    }
+
+    /// Returns the result of a check that has failed. A running handler may be the cause, and reports its own failure.
+    pub(super) fn failed(&mut self, cause: Cause) -> Inspected {
+        let reason = unusable(&self.address(), &*cause);
+        let is_idle = self.services.look(|state, _| {
+            state.processors.get(&self.id).is_some_and(|it| it.low() >= Some(state.readable_until(it)))
+        });
+        self.failing_since.take_if(|_| !is_idle);
+        let lasts = self.failing_since.get_or_insert_with(Instant::now).elapsed() >= FAILING_MAX;
+        let problem = lasts.then(|| Problem { part: Segment::ROOT, blocker: Blocker::Other, reason: reason.clone() });
+        (Found::Unconfirmed(reason), problem.into_iter().collect())
+    }
+
+    fn address(&self) -> String {
+        self.services.look(|state, _| state.processors.get(&self.id).map(|it| state.address(it)).unwrap_or_default())
+    }
+
+    async fn inspect(&mut self, tables: &dyn Tables) -> Result<Inspected, Cause> {
+        let unsent = self.services.board.database(self.id).receipts.lock().clone();
+        let view = self.services.look(|state, _| LogView::of(state, self.id, &unsent));
+        let view = view.ok_or("the processor was deleted")?;
+        let (processor, log, read) = (&view.processor, view.origin(), Mutex::new((Vec::new(), Ok(None))));
+        let expected = view.expected.clone().unwrap_or_default();
+        let rule: ClaimRule<'_> = &|rows, records| {
+            // With this row, a copy from before the first event differs from a database that has lost its rows.
+            let (part, epoch) = (Segment::ROOT, processor.created_epoch.next());
+            let first = Row { part, epoch, next: Position(0), cluster: log.cluster };
+            let is_new = rows.is_empty() && view.takes_receipts && !expected.has_progress();
+            let inserted = Vec::from_iter(is_new.then_some(first));
+            *read.lock() = ([rows, &inserted].concat(), compare(processor, log, part, rows, records));
+            Ok(Changes { inserted, ..Changes::default() })
+        };
+        tables.claim(&processor.definition.name, Segment::ROOT, rule).await?;
+        let (rows, compared) = read.into_inner();
+        match compared {
+            Err(error) => {
+                let (name, blocker) = (self.address(), Blocker::TokenBeyondHead);
+                let problem = |(part, error)| Problem { part, blocker, reason: unusable(&name, &error) };
+                let problems = beyond_head(processor, log, &rows).into_iter().map(problem).collect();
+                Ok((Found::Unconfirmed(unusable(&name, &error)), problems))
+            }
+            Ok(Some(shortfall)) if !view.is_resetting || shortfall.repair.forgets => {
+                self.repair(tables, &view, shortfall).await
+            }
+            Ok(_) if view.is_resetting => Ok((Found::pending(), Vec::new())),
+            // The acceptance must not apply to a later loss.
+            Ok(_) if expected.is_accepted => {
+                self.propose(WorkerChange::Repair(self.id, Repair { fence: expected.fence, ..Repair::default() }))
+                    .await;
+                Ok((Found::pending(), Vec::new()))
+            }
+            Ok(_) => {
+                let receipts = Receipts::of_unknown(processor, log, &rows);
+                if view.takes_receipts && !receipts.is_empty() {
+                    self.propose(WorkerChange::Receipts(self.id, receipts)).await;
+                }
+                Ok((Found::Matches(expected.fence), Vec::new()))
+            }
+        }
+    }
+
+    async fn repair(&mut self, tables: &dyn Tables, view: &LogView, shortfall: Shortfall) -> Result<Inspected, Cause> {
+        let Shortfall { repair, mut doubt, skipped } = shortfall;
+        let (processor, from) = (self.address(), repair.first().unwrap_or_default());
+        let stalled = |from, reason: String| {
+            let problem = Problem { part: Segment::ROOT, blocker: Blocker::DatabaseBehind, reason: reason.clone() };
+            Ok((Found::Behind(from, reason), vec![problem]))
+        };
+        if view.expected.as_ref().is_none_or(|expected| !expected.is_accepted) {
+            if doubt.is_none() {
+                doubt = first_expired(&self.services, view, &repair).await?.map(Doubt::Expired);
+            }
+            if doubt.is_some() {
+                let from = if let Some(Doubt::Reset(reset)) = doubt { reset.min(from) } else { from };
+                return stalled(from, unusable(&processor, &ClaimError::Behind(doubt)));
+            }
+            if self
+                .last_repair
+                .as_ref()
+                .is_some_and(|(tokens, at)| *tokens == repair.tokens && at.elapsed() < REPAIR_AGAIN)
+            {
+                let why =
+                    "the database is behind the log again after a repair; check that all workers use the same one";
+                return stalled(from, why.into());
+            }
+        }
+        if !skipped.is_empty() {
+            // Only if nothing has changed: after another repair, these events may be wanted again.
+            let rule: ClaimRule<'_> = &|rows, records| {
+                let now = compare(&view.processor, view.origin(), Segment::ROOT, rows, records)?;
+                let now = now.filter(|now| now.repair == repair).ok_or("it has changed during its repair")?;
+                Ok(Changes { settled: now.skipped, ..Changes::default() })
+            };
+            tables.claim(&view.processor.definition.name, Segment::ROOT, rule).await?;
+        }
+        if self.propose(WorkerChange::Repair(self.id, repair.clone())).await && repair.first().is_some() {
+            crate::log::warn!(processor, %from, "the database is behind the log; delivering the missing events again");
+            self.last_repair = Some((repair.tokens, Instant::now()));
+        }
+        Ok((Found::Repairing(from), Vec::new()))
+    }
+
+    /// Returns whether the log has made a change. If not, the next check decides again.
+    async fn propose(&self, change: WorkerChange) -> bool {
+        matches!(self.services.propose(Command::Workers(change)).await, Ok(Outcome::Done))
+    }
+}

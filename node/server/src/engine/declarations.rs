@@ -1,0 +1,59 @@
+//! Applies and records what workers [declare](evener_core::declaration).
+
+use evener_core::{
+    command::{Command, WorkerChange},
+    declaration::{Policy, Types},
+    processor::DefinitionEdit,
+};
+
+use super::{change::propose, lag::unknown, local::Engine};
+use crate::error::ApiError;
+
+/// What a declared policy means for a processor.
+pub(crate) struct PolicyChange {
+    pub edit: DefinitionEdit,
+    pub deadline_ms: Option<u32>,
+    /// The declared settings that an operator's edit overrides.
+    pub overridden: Policy,
+}
+
+/// The declarations in the log of an engine.
+pub(crate) struct Declarations<'e>(pub &'e Engine);
+
+impl Declarations<'_> {
+    /// Returns what to change for a declared policy.
+    pub(crate) async fn policy_change(&self, name: &str, policy: Policy) -> Result<PolicyChange, ApiError> {
+        self.0.cluster().barrier().await.map_err(|error| self.0.api_error(error))?;
+        let state = self.0.cluster().state();
+        let processor = state.processor(name).ok_or_else(|| unknown(name))?;
+        let new = state.newly_declared(processor.id, policy);
+        let overridden = policy.except(new).except(state.policy(processor.id));
+        Ok(PolicyChange { edit: new.edit(processor.definition.backoff), deadline_ms: new.deadline_ms, overridden })
+    }
+
+    /// Records a declaration that was applied, unless the log has it.
+    pub(crate) async fn declare(
+        &self,
+        name: &str,
+        policy: Policy,
+        types: Types,
+        instance: u32,
+    ) -> Result<(), ApiError> {
+        let id = self.0.cluster().with_state(|state, _| {
+            let id = state.id_of(name).filter(|_| state.takes_receipts())?;
+            let known = state.declared.get(&id).cloned().unwrap_or_default();
+            let mut wanted = known.clone();
+            wanted.add(policy, &types, instance);
+            (wanted != known).then_some(id)
+        });
+        let Some(id) = id else { return Ok(()) };
+        propose(self.0, Command::Workers(WorkerChange::Declare(id, policy, types, instance))).await.map(drop)
+    }
+
+    /// Returns the types that a worker has declared to any node; none if it takes all.
+    pub(crate) async fn declared_types(&self, name: &str, instance: u32) -> Result<Types, ApiError> {
+        self.0.cluster().barrier().await.map_err(|error| self.0.api_error(error))?;
+        let state = self.0.cluster().state();
+        Ok(state.id_of(name).and_then(|id| state.declared.get(&id)?.types_of(instance)).cloned().unwrap_or_default())
+    }
+}
