@@ -8,6 +8,10 @@ import { Client, RetryAfter } from "evener";
 const { env } = process;
 const worker = env.EVENER_WORKER || String(process.pid);
 const size = Math.min(Number(env.WORKER_BATCH || 1), 256);
+const table = env.WORKER_TABLE || "steps";
+const create = { types: ["step"], ...JSON.parse(env.WORKER_CREATE || "{}") };
+/** The handlers ignore other types, as a `switch` on the type does. */
+const isKnown = (event) => create.types.includes(event.type);
 
 /** Returns the option `database`, and the functions that write with its transactions. */
 async function connect(url) {
@@ -17,17 +21,17 @@ async function connect(url) {
     const columns = "SELECT * FROM unnest($1::bigint[], $2::text[], $3::bigint[], $4::text[])";
     const insert = (transaction, rows) => {
       const values = [0, 1, 2, 3].map((nth) => rows.map((row) => row[nth]));
-      return transaction.query(`INSERT INTO steps (position, key, n, worker) ${columns}`, values);
+      return transaction.query(`INSERT INTO ${table} (position, key, n, worker) ${columns}`, values);
     };
-    const clear = (transaction, from) => transaction.query("DELETE FROM steps WHERE position >= $1", [from]);
+    const clear = (transaction, from) => transaction.query(`DELETE FROM ${table} WHERE position >= $1`, [from]);
     return { database: new pg.Pool({ connectionString: url, max: 17 }), insert, clear };
   }
   const { DatabaseSync, default: Database } = await import("node:sqlite").catch(() => import("better-sqlite3"));
   const insert = (transaction, rows) => {
     const values = rows.map(() => "(?, ?, ?, ?)").join();
-    transaction.prepare(`INSERT INTO steps (position, key, n, worker) VALUES ${values}`).run(...rows.flat());
+    transaction.prepare(`INSERT INTO ${table} (position, key, n, worker) VALUES ${values}`).run(...rows.flat());
   };
-  const clear = (transaction, from) => transaction.prepare("DELETE FROM steps WHERE position >= ?").run(from);
+  const clear = (transaction, from) => transaction.prepare(`DELETE FROM ${table} WHERE position >= ?`).run(from);
   return { database: () => new (DatabaseSync ?? Database)(url.slice("sqlite:".length)), insert, clear };
 }
 
@@ -66,6 +70,7 @@ function write({ transaction }, events) {
 
 function handle(delivery) {
   const { event, attempt, signal } = delivery;
+  if (!isKnown(event)) return;
   const { extend_ms, sleep_ms, block_ms, fail = 0, retry_after_ms, emit_bytes } = event.data;
   return journalled(delivery, [event], async () => {
     if (extend_ms) await delivery.extend(extend_ms);
@@ -79,7 +84,9 @@ function handle(delivery) {
 }
 
 function batch(delivery) {
-  const { events, signal } = delivery;
+  const { signal } = delivery;
+  const events = delivery.events.filter(isKnown);
+  if (events.length === 0) return;
   return journalled(delivery, events, async () => {
     const wait = events.reduce((sum, { data }) => sum + (data.sleep_ms ?? 0), 0);
     if (wait > 0) await sleep(wait, undefined, { signal });
@@ -89,10 +96,10 @@ function batch(delivery) {
 
 const client = new Client({ strict: true });
 await client.work(env.WORKER_PROCESSOR, size > 1 ? { batch, size } : handle, {
-  create: { ...JSON.parse(env.WORKER_CREATE || "{}"), types: ["step"] },
+  create,
   concurrency: Number(env.WORKER_CONCURRENCY || 1),
   database,
-  beforeReplay: clear && (({ transaction, from }) => clear(transaction, from)),
+  beforeReplay: clear && !env.WORKER_NO_HOOK ? ({ transaction, from }) => clear(transaction, from) : undefined,
 });
 client.close();
 await database?.end?.();

@@ -15,6 +15,7 @@ from evener import AsyncClient, Batch, Cancelled, Client, Delivery, Event, Reset
 NAME = os.environ.get("EVENER_WORKER") or str(os.getpid())
 DATABASE = os.environ.get("WORKER_DATABASE") or None
 IS_SQLITE = DATABASE is not None and DATABASE.startswith("sqlite:")
+TABLE = os.environ.get("WORKER_TABLE") or "steps"
 MARK = "?" if IS_SQLITE else "%s"
 HANG = os.environ.get("WORKER_HANG")
 HANG_INTERVAL = 0.02
@@ -56,7 +57,7 @@ async def handle_async(call: Call) -> None:
 
 def before_replay(reset: Reset) -> Any:
     """Returns an awaitable with asyncio."""
-    return reset.transaction.execute(f"DELETE FROM steps WHERE position >= {MARK}", [reset.start])
+    return reset.transaction.execute(f"DELETE FROM {TABLE} WHERE position >= {MARK}", [reset.start])
 
 
 def events_of(call: Call) -> list[Event]:
@@ -81,10 +82,10 @@ def insert(call: Call) -> Statement:
         # psycopg converts each parameter in Python, so one parameter is faster than a thousand.
         rows = json.dumps([{"position": it.position, "key": it.subject, "n": it.data["n"]} for it in events])
         source = "json_to_recordset(%s::json) AS rows (position bigint, key text, n bigint)"
-        return f"INSERT INTO steps (position, key, n, worker) SELECT position, key, n, %s FROM {source}", [NAME, rows]
+        return f"INSERT INTO {TABLE} (position, key, n, worker) SELECT position, key, n, %s FROM {source}", [NAME, rows]
     marks = ", ".join([f"({MARK}, {MARK}, {MARK}, {MARK})"] * len(events))
     values = [value for event in events for value in (event.position, event.subject, event.data["n"], NAME)]
-    return f"INSERT INTO steps (position, key, n, worker) VALUES {marks}", values
+    return f"INSERT INTO {TABLE} (position, key, n, worker) VALUES {marks}", values
 
 
 def finish(call: Call) -> None:
@@ -134,10 +135,12 @@ def journal(what: str, call: Call) -> None:
 def main() -> None:
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
     processor, batch = os.environ["WORKER_PROCESSOR"], int(os.environ.get("WORKER_BATCH") or 1)
+    create = {"types": ["step"], **json.loads(os.environ.get("WORKER_CREATE") or "{}")}
     options = {
-        "create": {**json.loads(os.environ.get("WORKER_CREATE") or "{}"), "types": ["step"]},
+        "create": create,
+        "types": create["types"],
         "database": Sqlite(DATABASE.removeprefix("sqlite:")) if IS_SQLITE else DATABASE,
-        "before_replay": before_replay if DATABASE else None,
+        "before_replay": before_replay if DATABASE and "WORKER_NO_HOOK" not in os.environ else None,
         "batch": batch if batch > 1 else None,
         "concurrency": int(os.environ.get("WORKER_CONCURRENCY") or 1),
     }

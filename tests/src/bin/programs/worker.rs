@@ -5,7 +5,7 @@ use std::{env, fs::OpenOptions, io::Write, path::Path, thread, time::Duration};
 use evener::{Deadline, handler::Delivery, prelude::*};
 use evener_tests::test_cluster::now_us;
 use serde_json::{Value, json};
-use sqlx::{PgPool, Postgres, QueryBuilder, Sqlite, SqlitePool};
+use sqlx::{AssertSqlSafe, PgPool, Postgres, QueryBuilder, Sqlite, SqlitePool, postgres::PgConnectOptions};
 use tokio::{task::block_in_place, time::sleep};
 
 #[derive(Clone, Default, Event, Serialize, Deserialize)]
@@ -21,12 +21,41 @@ struct Step {
     emit_bytes: usize,
 }
 
+/// The events of the second release, which adds a type with the same data.
+#[derive(Event, Serialize, Deserialize)]
+enum StepOrLeap {
+    #[event(name = "step")]
+    Step(Step),
+    #[event(name = "leap")]
+    Leap(Step),
+}
+
+/// The events that a release handles.
+trait Handled: Event {
+    fn step(&self) -> &Step;
+}
+
+impl Handled for Step {
+    fn step(&self) -> &Step {
+        self
+    }
+}
+
+impl Handled for StepOrLeap {
+    fn step(&self) -> &Step {
+        let (Self::Step(step) | Self::Leap(step)) = self;
+        step
+    }
+}
+
 #[derive(Event, Serialize, Deserialize)]
 #[event(name = "big")]
 #[serde(transparent)]
 struct Big(String);
 
-const INSERT: &str = "INSERT INTO steps (position, key, n, worker) ";
+fn table() -> String {
+    env::var("WORKER_TABLE").unwrap_or_else(|_| "steps".into())
+}
 
 fn name() -> String {
     env::var("EVENER_WORKER").unwrap_or_else(|_| std::process::id().to_string())
@@ -87,11 +116,11 @@ impl Call {
         self.begin(block_ms, sleep_ms).await;
     }
 
-    async fn begin_batch(batch: &Batch<Step>) -> Self {
-        let of = |it: &evener::handler::Delivered<Step>| line(it.position, &it.meta, batch.claim(), None, it.replaying);
+    async fn begin_batch<E: Handled>(batch: &Batch<E>) -> Self {
+        let of = |it: &evener::handler::Delivered<E>| line(it.position, &it.meta, batch.claim(), None, it.replaying);
         let lines = if env::var_os("WORKER_JOURNAL").is_some() { batch.iter().map(of).collect() } else { Vec::new() };
         let mut call = Self { lines, deadline: batch.deadline().clone() };
-        call.begin(0, batch.iter().map(|it| it.event.sleep_ms).sum()).await;
+        call.begin(0, batch.iter().map(|it| it.event.step().sleep_ms).sum()).await;
         call
     }
 
@@ -120,24 +149,26 @@ impl Step {
     }
 }
 
-async fn plain(step: Step, Attempt(attempt): Attempt, mut call: Call, emit: Emit) -> Result {
-    call.begin_step(&step, attempt).await;
+async fn plain<E: Handled>(event: E, Attempt(attempt): Attempt, mut call: Call, emit: Emit) -> Result {
+    let step = event.step();
+    call.begin_step(step, attempt).await;
     if step.emit_bytes > 0 {
         emit.append("big", [Big("x".repeat(step.emit_bytes))])?;
     }
     call.end(step.result(attempt))
 }
 
-async fn plain_batch(batch: Batch<Step>) -> Result {
+async fn plain_batch<E: Handled>(batch: Batch<E>) -> Result {
     Call::begin_batch(&batch).await.end(Ok(()))
 }
 
 /// Makes the handlers for one database: the statements are the same for both.
 macro_rules! projection {
     ($name:ident, $database:ty) => {
-        fn $name(processor: &str, pool: sqlx::Pool<$database>, has_batches: bool) -> Processor {
+        fn $name<E: Handled>(processor: &str, pool: sqlx::Pool<$database>, has_batches: bool) -> Processor {
             async fn insert(database: &mut Checkpoint<$database>, rows: Vec<(Position, &Meta, i64)>) -> Result {
-                let (mut insert, worker) = (QueryBuilder::<$database>::new(INSERT), name());
+                let into = format!("INSERT INTO {} (position, key, n, worker) ", table());
+                let (mut insert, worker) = (QueryBuilder::<$database>::new(into), name());
                 insert.push_values(rows, |mut row, (position, meta, n)| {
                     row.push_bind(position.0.cast_signed()).push_bind(meta.stream().map(str::to_owned));
                     row.push_bind(n).push_bind(worker.clone());
@@ -146,33 +177,37 @@ macro_rules! projection {
                 Ok(())
             }
 
-            async fn one(
-                step: Step,
+            async fn one<E: Handled>(
+                event: E,
                 position: Position,
                 meta: Meta,
                 Attempt(attempt): Attempt,
                 mut call: Call,
                 mut database: Checkpoint<$database>,
             ) -> Result {
-                call.begin_step(&step, attempt).await;
+                let step = event.step();
+                call.begin_step(step, attempt).await;
                 let inserted = insert(&mut database, vec![(position, &meta, step.n)]).await;
                 call.end(inserted.and_then(|()| step.result(attempt)))
             }
 
-            async fn all(batch: Batch<Step>, mut database: Checkpoint<$database>) -> Result {
+            async fn all<E: Handled>(batch: Batch<E>, mut database: Checkpoint<$database>) -> Result {
                 let call = Call::begin_batch(&batch).await;
-                let rows = batch.iter().map(|it| (it.position, &it.meta, it.event.n)).collect();
+                let rows = batch.iter().map(|it| (it.position, &it.meta, it.event.step().n)).collect();
                 call.end(insert(&mut database, rows).await)
             }
 
             async fn clear(reset: Reset, mut database: Checkpoint<$database>) -> Result {
-                let delete = sqlx::query("DELETE FROM steps WHERE position >= $1").bind(reset.from().cast_signed());
-                delete.execute(&mut *database).await?;
+                let delete = AssertSqlSafe(format!("DELETE FROM {} WHERE position >= $1", table()));
+                sqlx::query(delete).bind(reset.from().cast_signed()).execute(&mut *database).await?;
                 Ok(())
             }
 
-            let processor = Processor::new(processor).before_replay(clear);
-            if has_batches { processor.on_batch(all) } else { processor.on(one) }.with_state(pool)
+            let mut processor = Processor::new(processor);
+            if env::var_os("WORKER_NO_HOOK").is_none() {
+                processor = processor.before_replay(clear);
+            }
+            if has_batches { processor.on_batch(all::<E>) } else { processor.on(one::<E>) }.with_state(pool)
         }
     };
 }
@@ -192,22 +227,41 @@ fn declared(mut processor: Processor, create: &Value) -> Processor {
     if let Some(deadline) = time(&create["deadline"]) {
         processor = processor.deadline(deadline);
     }
+    if let Ok(on_error) = OnError::deserialize(&create["on_error"]) {
+        processor = processor.on_error(on_error);
+    }
+    if create["start"] == "head" {
+        processor = processor.start(Start::Head);
+    }
     let [first, max, attempts] = ["first", "max", "attempts"].map(|part| &create["retry"][part]);
     let (first, max) = (time(first).unwrap_or(1.secs()), time(max).unwrap_or(60.secs()));
     processor.version(number(&create["version"]).unwrap_or(1)).retry(first, max, number(attempts).unwrap_or(10))
 }
 
+async fn postgres(url: &str) -> Result<PgPool> {
+    let mut options: PgConnectOptions = url.parse()?;
+    if env::var_os("WORKER_POOLER").is_some() {
+        options = options.statement_cache_capacity(0);
+    }
+    Ok(PgPool::connect_with(options).await?)
+}
+
+async fn handlers<E: Handled>() -> Result<Processor> {
+    let (name, has_batches) = (env::var("WORKER_PROCESSOR")?, number("WORKER_BATCH") > 1);
+    Ok(match env::var("WORKER_DATABASE") {
+        Ok(url) if url.starts_with("sqlite:") => in_sqlite::<E>(&name, SqlitePool::connect(&url).await?, has_batches),
+        Ok(url) => in_postgres::<E>(&name, postgres(&url).await?, has_batches),
+        Err(_) if has_batches => Processor::new(name).on_batch(plain_batch::<E>),
+        Err(_) => Processor::new(name).on(plain::<E>),
+    })
+}
+
 #[tokio::main]
 pub(crate) async fn main() -> Result {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
-    let (name, has_batches) = (env::var("WORKER_PROCESSOR")?, number("WORKER_BATCH") > 1);
-    let processor = match env::var("WORKER_DATABASE") {
-        Ok(url) if url.starts_with("sqlite:") => in_sqlite(&name, SqlitePool::connect(&url).await?, has_batches),
-        Ok(url) => in_postgres(&name, PgPool::connect(&url).await?, has_batches),
-        Err(_) if has_batches => Processor::new(name).on_batch(plain_batch),
-        Err(_) => Processor::new(name).on(plain),
-    };
-    let create = serde_json::from_str(&env::var("WORKER_CREATE").unwrap_or_else(|_| "{}".into()))?;
+    let create: Value = serde_json::from_str(&env::var("WORKER_CREATE").unwrap_or_else(|_| "{}".into()))?;
+    let has_leaps = create["types"] == json!(StepOrLeap::NAMES);
+    let processor = if has_leaps { handlers::<StepOrLeap>().await? } else { handlers::<Step>().await? };
     let processor = declared(processor, &create).concurrency(number("WORKER_CONCURRENCY"));
     Node::connect(&env::var("EVENER_SERVER")?)?.work(processor).await
 }
