@@ -26,7 +26,7 @@ integration mongodb "mongodb" mongodb
 integration otlp "" traces
 integration s3 "minio" storage
 
-suite workers "postgres nodejs cpp" accept 'test(/^workers::.*_conforms$/)'
+suite workers "postgres pgbouncer nodejs cpp" accept 'test(/^workers::.*_conforms$/)'
 suite console "nodejs chromium npm_tools" accept 'test(/^(page|history::browser|findings)::|^erasure::.*_console$/)'
 suite proxies "nodejs chromium npm_tools nginx" accept 'test(/^proxies::/)'
 suite openapi "python_tools" accept 'test(/^openapi::schemathesis/)'

@@ -8,12 +8,13 @@ import random
 import shlex
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import fields, replace
 
 import pytest
 
 pytest.register_assert_rewrite("suite")
 
-from suite import processes  # noqa: E402
+from suite import changes, processes  # noqa: E402
 from suite.scenario import Options, Scenario  # noqa: E402
 
 OUTCOME = pytest.StashKey[Future]()
@@ -27,12 +28,20 @@ def pytest_addoption(parser):
     add("--postgres", metavar="URL", help="Create temporary databases on this PostgreSQL server")
     add("--other-worker", metavar="COMMAND", type=shlex.split, help="Also move a processor to this worker program")
     add("--seed", metavar="N", type=int, default=random.randrange(2**32), help="Draw the faults with this seed")
+    add("--seeds", metavar="N", type=int, default=1, help="Draw the changes with this many seeds, from --seed on")
+    add("--without", action="append", choices=changes.KINDS, default=[], help="Leave out this kind of change")
     add("--seconds", metavar="S", type=float, default=0, help="Draw further faults until this time has passed")
     add("--jobs", metavar="N", type=int, default=4, help="Run this many scenarios at the same time")
 
 
 def pytest_report_header(config):
     return f"seed: {config.option.seed}"
+
+
+def pytest_generate_tests(metafunc):
+    if "seed" in metafunc.fixturenames:
+        given = metafunc.config.option
+        metafunc.parametrize("seed", range(given.seed, given.seed + given.seeds))
 
 
 def pytest_collection_modifyitems(config, items):
@@ -55,7 +64,7 @@ def pytest_runtestloop(session):
         return (yield)
     if not (given.evener and given.worker and given.postgres):
         raise pytest.UsageError("the scenarios need --evener, --worker and --postgres; see tests/workers/README.md")
-    options = Options(given.evener, given.worker, given.postgres, given.other_worker, given.seed, given.seconds)
+    options = Options(**{field.name: getattr(given, field.name) for field in fields(Options)})
     threads = ThreadPoolExecutor(given.jobs)
     for item in sorted(items, key=lambda item: not item.get_closest_marker("long")):
         item.stash[OUTCOME] = threads.submit(run, item, options)
@@ -70,7 +79,7 @@ def run(item, options):
     parameters = item.callspec.params if hasattr(item, "callspec") else {}
     began = time.monotonic()
     try:
-        with Scenario(options) as scenario:
+        with Scenario(replace(options, seed=parameters.get("seed", options.seed))) as scenario:
             item.obj(scenario=scenario, **parameters)
     finally:
         item.stash[DURATION] = time.monotonic() - began

@@ -53,6 +53,14 @@ def test_projection(positions, expected):
 
 
 @pytest.mark.parametrize(
+    ("positions", "expected"),
+    [([0, 2], None), ([0, 2, 1], None), ([0, 1, 1, 2], "2 times"), ([0, 1], "lacks"), ([2, 0], "before")],
+)
+def test_projection_with_an_optional_event(positions, expected):
+    check(oracles.projection(EVENTS, [EVENTS[position] for position in positions], optional={1}), expected)
+
+
+@pytest.mark.parametrize(
     ("steps", "is_batched", "expected"),
     [
         ("+w0@1 -w0@1 +w1@1 !w1@1 +w1@1 -w1@1 +w2@1 -w2@1", False, None),

@@ -1,7 +1,8 @@
-"""Random faults of workers and of the cluster, under a steady load."""
+"""Random faults of workers and of the cluster, and random changes of the database and of the application."""
 
 import pytest
 from suite import faults
+from suite.changes import Changes
 
 
 @pytest.mark.long
@@ -17,3 +18,13 @@ def test_a_projection_is_exact_under_random_faults(scenario, batch):
     scenario.append("last")
     scenario.check()
     assert {fault.kind for fault in scenario.journal.faults()} == faults.KINDS
+
+
+@pytest.mark.long
+def test_caught_up_means_exact_under_random_changes(scenario, seed):
+    changes = Changes(scenario, seed)
+    try:
+        changes.run()
+    except Exception as error:
+        error.add_note(f"after: {', '.join(changes.history)}")
+        raise

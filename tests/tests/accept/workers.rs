@@ -48,25 +48,25 @@ fn python_worker(kind: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs Python and PostgreSQL"]
+#[ignore = "needs Python, PostgreSQL and PgBouncer"]
 fn p5_the_rust_worker_conforms() {
     conforms(&format!("'{WORKER}'"));
 }
 
 #[test]
-#[ignore = "needs Python and PostgreSQL"]
+#[ignore = "needs Python, PostgreSQL and PgBouncer"]
 fn p5_the_blocking_python_worker_conforms() {
     conforms(&python_worker("sync"));
 }
 
 #[test]
-#[ignore = "needs Python and PostgreSQL"]
+#[ignore = "needs Python, PostgreSQL and PgBouncer"]
 fn p5_the_asyncio_worker_conforms() {
     conforms(&python_worker("asyncio"));
 }
 
 #[test]
-#[ignore = "needs Node.js, Python and PostgreSQL"]
+#[ignore = "needs Node.js, Python, PostgreSQL and PgBouncer"]
 fn p5_the_typescript_worker_conforms() {
     conforms(&typescript_worker());
 }
@@ -93,6 +93,12 @@ fn p5_the_asyncio_worker_survives_one_seed() {
 #[ignore = "needs Node.js, Python and PostgreSQL"]
 fn p5_the_typescript_worker_survives_one_seed() {
     survives_one_seed(&typescript_worker(), "single");
+}
+
+#[test]
+#[ignore = "needs Python, PostgreSQL and PgBouncer"]
+fn p5_the_rust_worker_is_exact_through_one_seed_of_changes() {
+    passes("tests/workers/test_random.py::test_caught_up_means_exact_under_random_changes", &format!("'{WORKER}'"));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 import http.client
 import json
 import socket
+import subprocess
 import sys
 import uuid
 
@@ -28,6 +29,7 @@ class Node:
         self.name = name
         self._sockets = []
         self.address, self.peer = self._reserve_port(), self._reserve_port()
+        self.url = f"http://{self.address}"
         self._output, self._log = folder / f"{name}.out", folder / f"{name}.log"
         self._command = [
             *(evener, "serve", "--data", folder / name, "--name", name),
@@ -72,10 +74,10 @@ class Node:
 
 class Cluster:
     def __init__(self, evener, folder, settings=SETTINGS):
-        self.nodes = []
+        self.nodes, self._evener = [], evener
         for name in ("n1", "n2", "n3"):
             self.nodes.append(Node(evener, folder, name, self.nodes[0] if self.nodes else None, settings))
-        self.urls = ",".join(f"http://{node.address}" for node in self.nodes)
+        self.urls = ",".join(node.url for node in self.nodes)
 
     def start(self):
         for node in self.nodes:
@@ -88,6 +90,20 @@ class Cluster:
     def close(self):
         for node in self.nodes:
             node.close()
+
+    def restart(self, node):
+        node.kill()
+        node.start()
+        self.wait_whole()
+
+    def run(self, *arguments, check=True):
+        """Runs a command, and returns the completed process. Its `stdout` includes stderr."""
+        command = [self._evener, *map(str, arguments), "--server", self.urls]
+        streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        done = subprocess.run(command, text=True, timeout=TIMEOUT, **streams)
+        if check and done.returncode != 0:
+            raise AssertionError(f"{arguments} exited with {done.returncode}:\n{done.stdout}")
+        return done
 
     def get(self, path):
         return json.loads(self._request("GET", path))

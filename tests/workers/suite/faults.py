@@ -26,6 +26,13 @@ def inject(scenario):
         of_workers.result()
 
 
+def mergeable(segments):
+    """Returns the segments whose sibling is among them."""
+    present = {(segment["id"], segment["mask"]) for segment in segments}
+    # Siblings differ only in the highest bit of their mask.
+    return [it for it in segments if (it["id"] ^ (it["mask"] + 1) // 2, it["mask"]) in present]
+
+
 def _rounds(source, is_over):
     """Injects one whole round of faults in a random order, and then further ones until the run is over."""
     is_first = True
@@ -120,10 +127,7 @@ class ClusterFaults:
         self._change("split", self._segments())
 
     def merge(self):
-        segments = self._segments()
-        present = {(segment["id"], segment["mask"]) for segment in segments}
-        # Siblings differ only in the highest bit of their mask.
-        self._change("merge", [it for it in segments if (it["id"] ^ (it["mask"] + 1) // 2, it["mask"]) in present])
+        self._change("merge", mergeable(self._segments()))
 
     def reset(self):
         # A position beyond a token would skip events. A state that has a new event also has the previous reset.

@@ -7,8 +7,14 @@ from collections import Counter, defaultdict
 from itertools import pairwise
 
 
-def projection(events, rows):
-    """The table has one row for each event, and the rows of a key were inserted in the order of its events."""
+def projection(events, rows, optional=()):
+    """The table has one row for each event, and the rows of a key were inserted in the order of its events.
+
+    The events at the `optional` positions have at most one row, at any place.
+    """
+    extra = Counter(row for row in rows if row[0] in optional)
+    yield from (f"the table has {row} {count} times" for row, count in extra.items() if count > 1)
+    events, rows = ([it for it in items if it[0] not in optional] for items in (events, rows))
     expected, found = Counter(events), Counter(rows)
     yield from (f"the table lacks {event}" for event in expected - found)
     yield from (f"the table has {row} {found[row]} times, not {expected[row]}" for row in found - expected)

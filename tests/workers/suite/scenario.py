@@ -15,11 +15,14 @@ from pathlib import Path
 
 from . import oracles, processes
 from .cluster import Cluster
+from .database import Database
 from .journal import Journal
 from .program import Worker
 from .projection import Postgres, Sqlite
 
 PROCESSOR = "steps"
+#: The type that the second release of the worker program handles besides `step`.
+ADDED = "leap"
 #: Fewer than the 20 failing sequences at which a segment counts as flooded, and pauses.
 KEYS = [f"key-{number}" for number in range(18)]
 #: No handler misses this deadline by accident, and no sequence runs out of attempts.
@@ -38,6 +41,7 @@ class Options:
     other_worker: list[str] | None
     seed: int
     seconds: float
+    without: list[str]
 
 
 class Scenario:
@@ -53,6 +57,7 @@ class Scenario:
         self.events = []
         #: What the workers that start from now on declare and do.
         self.declaration, self.projection, self.batch, self.concurrency = dict(DECLARATION), None, None, None
+        self.has_hook = True
         self._workers, self._counts, self._failing, self._appending = [], Counter(), set(), threading.Lock()
         self._head, self._cleanup = 0, ExitStack()
         self._cleanup.callback(self.cluster.close)
@@ -86,6 +91,10 @@ class Scenario:
         self.projection = Postgres(self.options.postgres)
         self._cleanup.callback(self.projection.close)
 
+    def use_own_postgres(self):
+        self.projection = Database(self.folder / "postgres.log")
+        self._cleanup.callback(self.projection.close)
+
     def use_sqlite(self):
         self.projection = Sqlite(self.folder / "steps.db")
 
@@ -96,6 +105,8 @@ class Scenario:
             "WORKER_PROCESSOR": PROCESSOR,
             "WORKER_CREATE": json.dumps(self.declaration),
             "WORKER_DATABASE": self.projection and self.projection.url,
+            "WORKER_POOLER": 1 if isinstance(self.projection, Database) and self.projection.is_pooled else None,
+            "WORKER_NO_HOOK": None if self.has_hook else 1,
             "WORKER_BATCH": self.batch,
             "WORKER_CONCURRENCY": self.concurrency,
             "WORKER_JOURNAL": self.journal.path,
@@ -106,9 +117,9 @@ class Scenario:
         self._workers.append(worker)
         return worker
 
-    def start_worker(self, command=None):
+    def start_worker(self, command=None, **variables):
         """Starts a worker, and waits until it is connected to a node."""
-        worker = self.launch_worker(command)
+        worker = self.launch_worker(command, **variables)
         self.wait(f"{worker.name} is connected", lambda: self.connections(worker))
         return worker
 
@@ -127,9 +138,9 @@ class Scenario:
 
         return processes.wait("the node has all events", current)
 
-    def dead_letters(self):
+    def dead_letters(self, name=PROCESSOR):
         """Returns the sequences that are set aside, by name."""
-        return {entry["sequence"]: entry for entry in self.cluster.get(f"/processors/{PROCESSOR}/dead-letters")}
+        return {entry["sequence"]: entry for entry in self.cluster.get(f"/processors/{name}/dead-letters")}
 
     def append(self, *keys, **data):
         """Appends the next event of each key, and returns the position of the first."""
@@ -241,6 +252,6 @@ class Scenario:
         assert self.cluster.read("context=system&types=evener.sequence-set-aside.v1") == []
 
 
-def step(key, n, **data):
+def step(key, n, kind="step", **data):
     """Returns an event for the worker program."""
-    return {"id": f"{key}/{n}", "source": "/suite", "type": "step", "subject": key, "data": {"n": n, **data}}
+    return {"id": f"{key}/{n}", "source": "/suite", "type": kind, "subject": key, "data": {"n": n, **data}}

@@ -1,0 +1,114 @@
+"""A database that falls behind the log."""
+
+import pytest
+from suite.database import LOSSES
+from suite.operator import Operator
+from suite.scenario import KEYS, PROCESSOR
+
+
+def running(scenario):
+    """Returns the operator of a projection that has some rows."""
+    operator = Operator(scenario)
+    scenario.start_worker()
+    operator.advance()
+    return operator
+
+
+def check_repair(operator, lose):
+    """Checks the table before a loss, after it without any traffic, and after further events."""
+    operator.advance()
+    operator.check()
+    lose()
+    operator.check()
+    operator.advance()
+    operator.check()
+
+
+@pytest.mark.parametrize("loss", LOSSES)
+def test_an_idle_projection_is_repaired(scenario, loss):
+    operator = running(scenario)
+    check_repair(operator, operator.database.prepare(loss))
+
+
+def test_an_idle_projection_is_repaired_although_nobody_asks(scenario):
+    operator = running(scenario)
+    lose = operator.database.prepare("restore in place")
+    operator.advance()
+    lose()
+    scenario.wait("the rows are back", lambda: len(operator.database.rows()) >= len(scenario.events))
+    operator.check()
+
+
+@pytest.mark.parametrize(("loss", "batch"), [("failover", None), ("restore in place", 256)])
+def test_a_projection_is_repaired_under_load(scenario, loss, batch):
+    scenario.batch = batch
+    operator = running(scenario)
+    with scenario.load(sleep_ms=2):
+        check_repair(operator, operator.database.prepare(loss))
+    operator.check()
+
+
+@pytest.mark.parametrize("change", ["split", "merge"])
+def test_a_copy_with_other_segments_is_repaired(scenario, change):
+    scenario.declaration["segments"] = 2
+    operator = running(scenario)
+    lose = operator.database.prepare("restore")
+    operator.advance()
+    scenario.cluster.change(f"/processors/{PROCESSOR}/{change}", segment=0)
+    check_repair(operator, lose)
+
+
+@pytest.mark.parametrize("has_hook", [True, False], ids=["hook", "no hook"])
+def test_a_copy_from_before_a_reset_is_repaired(scenario, has_hook):
+    scenario.has_hook = has_hook
+    operator = running(scenario)
+    lose = operator.database.prepare("restore")
+    operator.advance()
+    operator.reset(5)
+    check_repair(operator, lose)
+
+
+@pytest.mark.parametrize("decision", ["retry", "skip"])
+@pytest.mark.parametrize("steps", ["copy fail decide lose", "fail copy decide lose", "copy fail lose decide"])
+def test_a_projection_with_a_dead_letter_is_repaired(scenario, steps, decision):
+    scenario.declaration["retry"] = {"first": "50ms", "max": "50ms", "attempts": 3}
+    operator = running(scenario)
+    # No event follows the letter, so a copy may lack nothing but the effects of the decision.
+    for step in steps.split():
+        if step == "copy":
+            lose = operator.database.prepare("restore")
+        elif step == "fail":
+            position = operator.set_aside("letter")
+            scenario.wait("the sequence is dead", lambda: scenario.processor()["set_aside"]["dead"])
+            operator.wait_caught_up()
+        elif step == "lose":
+            lose()
+        elif decision == "retry":
+            operator.retry("letter")
+            operator.check()
+        else:
+            operator.skip("letter", position)
+            operator.check()
+    operator.check()
+
+
+@pytest.mark.parametrize("loss", ["restore", "empty database"])
+def test_a_repair_leaves_out_the_events_before_the_start(scenario, loss):
+    scenario.append(*KEYS)
+    scenario.declaration["start"] = "head"
+    operator = running(scenario)
+    operator.excluded = range(len(KEYS))
+    check_repair(operator, operator.database.prepare(loss))
+
+
+@pytest.mark.parametrize("loss", ["restore", "empty database"])
+def test_a_repair_leaves_out_the_events_that_a_reset_has_skipped(scenario, loss):
+    operator = running(scenario)
+    lose = operator.database.prepare(loss)
+    operator.advance()
+    operator.pause()
+    first = scenario.append(*KEYS)
+    operator.excluded = range(first, first + len(KEYS))
+    operator.run("processor", "reset", PROCESSOR, "--to", "head", "--yes")
+    operator.run("processor", "resume", PROCESSOR)
+    check_repair(operator, lose)
