@@ -1,7 +1,7 @@
 """A database that falls behind the log."""
 
 import pytest
-from suite.database import LOSSES
+from suite.database import PARTIAL_LOSSES, TOTAL_LOSSES
 from suite.operator import Operator
 from suite.scenario import KEYS, PROCESSOR
 
@@ -24,7 +24,18 @@ def check_repair(operator, lose):
     operator.check()
 
 
-@pytest.mark.parametrize("loss", LOSSES)
+def check_remedy(operator, lose):
+    """Checks that a loss stalls the processor, also after further events, and that a reset makes the table exact."""
+    operator.check()
+    lose()
+    operator.check_stalled()
+    operator.scenario.append(*KEYS)
+    operator.check_stalled()
+    operator.reset(0)
+    operator.check()
+
+
+@pytest.mark.parametrize("loss", PARTIAL_LOSSES)
 def test_an_idle_projection_is_repaired(scenario, loss):
     operator = running(scenario)
     check_repair(operator, operator.database.prepare(loss))
@@ -59,13 +70,29 @@ def test_a_copy_with_other_segments_is_repaired(scenario, change):
 
 
 @pytest.mark.parametrize("has_hook", [True, False], ids=["hook", "no hook"])
-def test_a_copy_from_before_a_reset_is_repaired(scenario, has_hook):
+def test_a_copy_from_before_a_reset_stalls_until_the_next_reset(scenario, has_hook):
     scenario.has_hook = has_hook
     operator = running(scenario)
     lose = operator.database.prepare("restore")
     operator.advance()
     operator.reset(5)
-    check_repair(operator, lose)
+    check_remedy(operator, lose)
+
+
+@pytest.mark.parametrize("loss", TOTAL_LOSSES)
+def test_a_database_without_checkpoints_stalls_until_a_reset(scenario, loss):
+    operator = running(scenario)
+    check_remedy(operator, operator.database.prepare(loss))
+
+
+def test_an_operator_may_accept_an_empty_database(scenario):
+    operator = running(scenario)
+    operator.database.prepare("empty database")()
+    operator.check_stalled()
+    operator.run("processor", "reset", PROCESSOR, "--to", "head", "--accept-database", "--yes")
+    operator.excluded = range(len(scenario.events))
+    operator.advance()
+    operator.check()
 
 
 @pytest.mark.parametrize("decision", ["retry", "skip"])
@@ -92,19 +119,17 @@ def test_a_projection_with_a_dead_letter_is_repaired(scenario, steps, decision):
     operator.check()
 
 
-@pytest.mark.parametrize("loss", ["restore", "empty database"])
-def test_a_repair_leaves_out_the_events_before_the_start(scenario, loss):
+def test_a_repair_leaves_out_the_events_before_the_start(scenario):
     scenario.append(*KEYS)
     scenario.declaration["start"] = "head"
     operator = running(scenario)
     operator.excluded = range(len(KEYS))
-    check_repair(operator, operator.database.prepare(loss))
+    check_repair(operator, operator.database.prepare("restore"))
 
 
-@pytest.mark.parametrize("loss", ["restore", "empty database"])
-def test_a_repair_leaves_out_the_events_that_a_reset_has_skipped(scenario, loss):
+def test_a_repair_leaves_out_the_events_that_a_reset_has_skipped(scenario):
     operator = running(scenario)
-    lose = operator.database.prepare(loss)
+    lose = operator.database.prepare("restore")
     operator.advance()
     operator.pause()
     first = scenario.append(*KEYS)

@@ -1,9 +1,11 @@
 """The changes of a random run. It consists of episodes, in each of which the database loses some commits."""
 
 import random
+from collections.abc import Callable
 from contextlib import nullcontext
+from dataclasses import dataclass
 
-from .database import LOSSES, TABLES
+from .database import PARTIAL_LOSSES, TABLES, TOTAL_LOSSES
 from .faults import mergeable
 from .operator import Operator
 from .scenario import ADDED, KEYS, PROCESSOR
@@ -11,7 +13,17 @@ from .scenario import ADDED, KEYS, PROCESSOR
 EPISODES = 4
 FAULTS = ["kill", "kill node", "split", "merge"]
 CHANGES = ["pooler", "serializable", "reset", "edit", "promote"]
-KINDS = [*FAULTS, *CHANGES, *LOSSES, "retry", "skip", "no hook"]
+KINDS = [*FAULTS, *CHANGES, *PARTIAL_LOSSES, *TOTAL_LOSSES, "retry", "skip", "no hook"]
+
+
+@dataclass(frozen=True)
+class Copy:
+    """A state of the database, with that of the processor at the time."""
+
+    restore: Callable[[], object]
+    processor: str
+    resets: int
+    has_letter: bool
 
 
 class Changes:
@@ -24,16 +36,17 @@ class Changes:
         scenario.declaration["segments"] = 4
         #: What has happened so far, for the report of a failure.
         self.history = [f"batch={scenario.batch}", f"hook={scenario.has_hook}"]
-        self.workers, self.dumps, self.letter, self.lose = [], [], None, None
+        self.workers, self.dumps, self.letter, self.copy = [], [], None, None
 
     def run(self):
         self.workers = self._start_workers()
         self.operator.advance()
         changes = self.draws.sample([*FAULTS, *CHANGES, "reset"], 2 * EPISODES)
-        for number, loss in enumerate(self.draws.sample(LOSSES, EPISODES)):
+        losses = [*PARTIAL_LOSSES, self.draws.choice(TOTAL_LOSSES)]
+        for number, loss in enumerate(self.draws.sample(losses, EPISODES)):
             is_loaded = self.draws.random() < 0.5
             self.history.append("UNDER LOAD" if is_loaded else "IDLE")
-            with self.scenario.load() if is_loaded else nullcontext():
+            with self.scenario.load(rate=10) if is_loaded else nullcontext():
                 self._episode(loss, changes[number::EPISODES])
         self._append()
         self.operator.check()
@@ -60,17 +73,27 @@ class Changes:
 
     def _perform(self, step, loss):
         if step == "copy":
-            self.lose = self.database.prepare(loss)
-            if loss.startswith("restore"):
-                self.dumps.append(self.lose)
-                self.lose = self.draws.choice(self.dumps)
-            self._append()
+            self._make_copy(loss)
         elif step == loss:
-            self._append()
-            self.operator.wait_caught_up()
-            self.lose()
+            self._lose(loss)
         else:
             getattr(self, step.replace(" ", "_"))()
+
+    def _make_copy(self, loss):
+        self.copy = Copy(self.database.prepare(loss), self.operator.name, self.operator.resets, bool(self.letter))
+        if loss.startswith("restore"):
+            self.dumps.append(self.copy)
+            self.copy = self.draws.choice(self.dumps)
+        self._append()
+
+    def _lose(self, loss):
+        operator, copy = self.operator, self.copy
+        self._append()
+        operator.wait_caught_up()
+        copy.restore()
+        is_obsolete = (copy.processor, copy.resets) != (operator.name, operator.resets)
+        # Later events may overtake a lost retry of the copy's dead letter.
+        operator.may_stall = loss in TOTAL_LOSSES or is_obsolete or copy.has_letter
 
     def kill(self):
         self.workers.pop(self.draws.randrange(len(self.workers))).kill()

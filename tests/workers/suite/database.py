@@ -13,8 +13,8 @@ from .projection import COLUMNS
 
 NAME = "application"
 TABLES = ["steps", "other_steps"]
-#: The ways to lose commits. See `Database.prepare`.
-LOSSES = ["failover", "restore", "restore in place", "empty database", "truncate"]
+#: The ways to lose the latest commits, and all of them. See `Database.prepare`.
+PARTIAL_LOSSES, TOTAL_LOSSES = ["failover", "restore", "restore in place"], ["empty database", "truncate"]
 REJECTION = "planned rejection"
 #: A file decides whether a row is rejected, so that a restore does not change the decision.
 REJECT = """CREATE FUNCTION reject() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
@@ -42,22 +42,19 @@ class Database:
         self._cleanup.close()
 
     def execute(self, statement):
-        """Runs statements in one transaction, and repeats them after a conflict with a worker."""
+        """Runs statements in one transaction, and repeats them after a deadlock with a worker."""
 
         def attempt():
             try:
                 return [self._primary.execute(statement, NAME)]
-            except (psycopg.errors.DeadlockDetected, psycopg.errors.SerializationFailure):
+            except psycopg.errors.DeadlockDetected:
                 return None
 
         return wait("a transaction of the suite commits", attempt)[0]
 
     def rows(self, table=TABLES[0]):
         """Returns the position, the key and the number of each row, in the order of their insertion."""
-        # A serializable read could make the transactions of workers fail.
-        with psycopg.connect(servers.url(self._address, NAME)) as connection:
-            connection.isolation_level = psycopg.IsolationLevel.READ_COMMITTED
-            return connection.execute(f"SELECT position, key, n FROM {table} ORDER BY id").fetchall()
+        return self.execute(f"SELECT position, key, n FROM {table} ORDER BY id")
 
     def reject(self, key, n):
         """Makes the insertion of an event's row fail until `accept`."""
@@ -91,7 +88,7 @@ class Database:
                 return partial(self._replace, self._schema)
             case "truncate":
                 return self._truncate
-        raise ValueError(f"{loss} is none of {LOSSES}")
+        raise ValueError(f"unknown kind of loss: {loss}")
 
     def _lagging_standby(self):
         standby = self._start(partial(servers.standby, self._primary))

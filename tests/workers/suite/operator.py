@@ -6,6 +6,8 @@ from .scenario import ADDED, KEYS, PROCESSOR
 
 #: The exit status of a strict wait that has caught up, but with events that are set aside or were ever skipped.
 NOT_ALL_HANDLED = 9
+NO_SUCH_LETTER = "EV0304"
+FINDING = "database-behind"
 
 
 class Operator:
@@ -18,18 +20,34 @@ class Operator:
         self.excluded = ()
         #: The positions of skipped dead letters. A replay or a repair may deliver them again.
         self.skipped = set()
+        #: Whether the processor may ask for a reset instead of repairing itself: once, and until the next `check`.
+        self.may_stall = False
+        self.resets = 0
 
     def check(self):
         """Waits until the processor claims to have caught up, and compares the table with the log at once."""
         events = list(self.scenario.events)
         self.wait_caught_up("--strict")
         rows = self.database.rows(self.table)
+        self.may_stall = False
         # A load may have appended further events in the meantime.
         optional = self.skipped | {position for position, _, _ in rows if position > events[-1][0]}
         selected = [event for event in events if event[0] not in self.excluded]
         if violations := list(oracles.projection(selected, rows, optional)):
             summary = f"{self.name} is caught up with {len(rows)} rows for {len(selected)} events:"
             raise AssertionError("\n".join([summary, *violations[:5]]))
+
+    def check_stalled(self):
+        """Checks that the processor does not claim to have caught up, and names the cause and the remedy."""
+
+        def is_stalled():
+            was_stalled = any(map(_asks_for_reset, self.segments()))
+            done = self.run("wait", "caught-up", self.name, "--strict", "--timeout=2s", check=False)
+            assert done.returncode != 0, f"{self.name} is caught up with {len(self.database.rows(self.table))} rows"
+            return was_stalled
+
+        self.scenario.wait("a segment asks for a reset", is_stalled)
+        self.scenario.wait("doctor reports it", lambda: FINDING in self.run("doctor", "-ojson", check=False).stdout)
 
     def advance(self):
         """Has an event of each key handled or set aside."""
@@ -40,7 +58,9 @@ class Operator:
         answers, most_rows, last = [], 0, self.scenario.events[-1][0]
 
         def is_caught_up():
-            done = self.run("wait", "caught-up", self.name, "--timeout=20s", *options, check=False)
+            self._apply_remedy()
+            # The first waits are short, so that a stall is noticed soon.
+            done = self.run("wait", "caught-up", self.name, f"--timeout={2 + len(answers)}s", *options, check=False)
             answers.append(done.stdout)
             is_only_skipped = done.returncode == NOT_ALL_HANDLED and "evener dead-letter list" not in done.stdout
             assert self.skipped or not is_only_skipped, f"nobody has decided to skip events: {done.stdout}"
@@ -69,8 +89,14 @@ class Operator:
         return position
 
     def skip(self, key, position):
-        self._wait_rejected(key)
-        self.run("dead-letter", "skip", self.name, "--sequence", key, "--yes")
+        def is_skipped():
+            self._wait_rejected(key)
+            done = self.run("dead-letter", "skip", self.name, "--sequence", key, "--yes", check=False)
+            # A replay or a repair removes the letter until its event has failed again.
+            assert done.returncode == 0 or NO_SUCH_LETTER in done.stdout, done.stdout
+            return done.returncode == 0
+
+        self.scenario.wait(f"the event of {key} is skipped", is_skipped)
         self.skipped.add(position)
         self.database.accept(key, 2)
 
@@ -78,7 +104,7 @@ class Operator:
         self.database.accept(key, 2)
         done = self.run("dead-letter", "retry", self.name, "--sequence", key, check=False)
         # A scheduled retry may have been faster.
-        assert done.returncode == 0 or key not in self.scenario.dead_letters(self.name), done.stdout
+        assert done.returncode == 0 or NO_SUCH_LETTER in done.stdout, done.stdout
 
     def pause(self):
         self.run("processor", "pause", self.name)
@@ -86,6 +112,7 @@ class Operator:
 
     def reset(self, to):
         """Rebuilds the table from a position on."""
+        self.resets += 1
         if self.scenario.has_hook:
             self.run("processor", "reset", self.name, "--to", to, "--yes")
             return
@@ -99,9 +126,20 @@ class Operator:
         self.run("processor", "edit", self.name, "--type", "step", "--type", ADDED)
         self.scenario.declaration["types"] = ["step", ADDED]
 
+    def _apply_remedy(self):
+        if self.may_stall and any(map(_asks_for_reset, self.segments())):
+            self.may_stall = False
+            with self.scenario.journal.fault("remedy"):
+                self.reset(0)
+
     def _wait_rejected(self, key):
         def is_rejected():
+            self._apply_remedy()
             letter = self.scenario.dead_letters(self.name).get(key)
             return letter and REJECTION in (letter.get("cause") or "")
 
         self.scenario.wait(f"{key} is set aside", is_rejected)
+
+
+def _asks_for_reset(segment):
+    return "evener processor reset" in (segment.get("reason") or "")

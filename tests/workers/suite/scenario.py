@@ -157,15 +157,15 @@ class Scenario:
         return first
 
     @contextmanager
-    def load(self, **data):
-        """Appends about 30 events per second while this block runs, and fewer if the machine is too busy for that."""
+    def load(self, rate=30, **data):
+        """Appends about `rate` events per second while this block runs, and fewer if the machine is too busy."""
         draws, done = random.Random(self.options.seed), threading.Event()
 
         def append():
             took = 0
             while not done.wait(max(0.2, 4 * took)):
                 began = time.monotonic()
-                self.append(*draws.choices(KEYS, k=6), **data)
+                self.append(*draws.choices(KEYS, k=rate // 5), **data)
                 took = min(time.monotonic() - began, 0.5)
 
         with ThreadPoolExecutor(1) as thread:

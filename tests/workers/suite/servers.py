@@ -46,7 +46,7 @@ _initializing = threading.Lock()
 
 class Server:
     def __init__(self, command, folder, log):
-        self.folder = folder
+        self.folder, self._is_postgres = folder, Path(command[0]).name == "postgres"
         with log.open("a") as output:
             self._process = spawn(command, cwd=folder, stdout=output, stderr=output, **OWNER)
 
@@ -61,6 +61,9 @@ class Server:
 
     def execute(self, statement, database="postgres"):
         with psycopg.connect(url(self.folder, database), autocommit=True) as connection:
+            # A standby refuses serializable transactions, and on a primary they could make those of workers fail.
+            if self._is_postgres:
+                connection.execute("SET default_transaction_isolation = 'read committed'")
             cursor = connection.execute(statement)
             return cursor.fetchall() if cursor.description else None
 
