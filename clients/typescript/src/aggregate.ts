@@ -3,10 +3,11 @@
 import { isDeepStrictEqual } from "node:util";
 
 import type { Appended, Client } from "./client.js";
+import type { Codec } from "./codec.js";
 import { type Criteria, items } from "./criteria.js";
 import { type Basis, decide, type Decided } from "./decide.js";
 import type { NewEvent, StoredEvent, Untyped } from "./event.js";
-import { type Parse, parseExactly, stringify } from "./json.js";
+import { parseExactly, stringify } from "./json.js";
 import { handlerOf, type Manager } from "./manager.js";
 import { refuseUnknown, warnOnce } from "./options.js";
 import type { Snapshot } from "./reading.js";
@@ -71,7 +72,7 @@ export interface Managers<State, Recorded = NewEvent, Known = StoredEvent> {
 /** A client and its settings. */
 interface Owner {
   client: Client;
-  parse: Parse;
+  codec: Codec;
   isStrict: boolean;
 }
 
@@ -162,7 +163,7 @@ export class Fold<State> {
     this.unsaved = 0;
     try {
       const text = stringify(encode(this.loaded.state));
-      if (!isEqual(decode(owner.parse(text)), this.loaded.state)) {
+      if (!isEqual(decode(owner.codec.parse(text)), this.loaded.state)) {
         const hint = "give them `encode` and `decode`";
         return warnOnce(`the snapshots ${name} are not saved: JSON would change the state; ${hint}`);
       }

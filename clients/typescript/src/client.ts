@@ -8,15 +8,16 @@ import { aggregateOn, type Aggregate, type Aggregates, type Managers } from "./a
 import { Admin, type Processor } from "./api.js";
 import { caughtUp, type CaughtUpOptions } from "./caught-up.js";
 import type { Database } from "./checkpoint/database.js";
+import { Codec } from "./codec.js";
 import { CONDITION_OPTIONS, conditionFields } from "./conditions.js";
 import { Creation } from "./creation.js";
 import { type Credentials } from "./credentials.js";
-import { items, type Criteria, type Selection } from "./criteria.js";
+import type { Criteria, Selection } from "./criteria.js";
 import type { Basis, Decide } from "./decide.js";
 import { EvenerError } from "./error.js";
 import { identified, message, payload, timeText, type NewEvent, type StoredEvent } from "./event.js";
 import { sender } from "./http.js";
-import { parseExactly, type Parse } from "./json.js";
+import { parseExactly } from "./json.js";
 import { listed, type ListedStream, type ListedType, type ListOptions } from "./listing.js";
 import type * as pb from "./messages.js";
 import { refuseUnknown, warnOfUnknown, type Check } from "./options.js";
@@ -26,11 +27,13 @@ import { EMPTY_HISTORY, Reading } from "./reading.js";
 import { ANSWER_TIMEOUT, Attempts, Servers } from "./servers.js";
 import { isEvent, isTimer, lacksTimers, type Timer, timerMessage } from "./timer.js";
 import type { EventType, TypedClient } from "./typed.js";
+import { type Upcaster, Upcasters } from "./upcast.js";
 import { work, type Handlers, type WorkerOptions } from "./work.js";
 
 /** The slowest upload that an append waits for, in bytes per millisecond: half of what the server accepts. */
 const BYTES_PER_MS_MIN = 32;
 
+const CLIENT_OPTIONS = ["ca", "token", "tokenFile", "timeout", "strict", "exactNumbers", "upcasters"];
 const CALL_OPTIONS = ["context", "timeout"];
 const APPEND_OPTIONS = [...CONDITION_OPTIONS, "tracking", ...CALL_OPTIONS];
 const RANGE_OPTIONS = ["from", "to", "since", "limit", "history", "erased"];
@@ -49,6 +52,8 @@ export interface ClientOptions extends Credentials {
   strict?: boolean;
   /** Reads large integers as `bigint`, and long decimals as `ExactNumber`, instead of rounding them to a `number`. */
   exactNumbers?: boolean;
+  /** Convert earlier forms of events wherever they are read. Filters and conditions include the earlier types. */
+  upcasters?: readonly Upcaster[];
 }
 
 export interface CallOptions {
@@ -119,7 +124,7 @@ export class Client {
   private readonly servers: Servers;
   private readonly isStrict: boolean;
   private readonly checkKnown: Check;
-  private readonly parse: Parse;
+  private readonly codec: Codec;
 
   /** A string may list several addresses with commas; the default is EVENER_SERVER. Options follow the addresses. */
   constructor(...args: (string | ClientOptions)[]) {
@@ -128,9 +133,9 @@ export class Client {
     const addresses = args.filter((arg) => typeof arg === "string");
     const options = args.find((arg) => typeof arg !== "string") ?? {};
     if (Array.isArray(options) || options instanceof URL) throw new TypeError("name each server as a string");
-    refuseUnknown("an option of Client", options, ["ca", "token", "tokenFile", "timeout", "strict", "exactNumbers"]);
+    refuseUnknown("an option of Client", options, CLIENT_OPTIONS);
     this.isStrict = Boolean(options.strict);
-    this.parse = options.exactNumbers ? parseExactly : JSON.parse;
+    this.codec = new Codec(options.exactNumbers ? parseExactly : JSON.parse, new Upcasters(options.upcasters));
     this.checkKnown = options.strict ? refuseUnknown : warnOfUnknown;
     this.servers = new Servers(addresses, options, options.timeout);
     this.admin = new Admin(sender(this.servers));
@@ -146,12 +151,13 @@ export class Client {
     const { context, tracking, timeout } = options;
     refuseUnknown("a field of `tracking`", tracking ?? {}, ["source", "position"]);
     // Repeating it with the same ids stores the events once, and revives no timer.
-    const all = [appended].flat();
+    const all = [appended].flat().map(this.codec.outgoing);
     const [given, timers] = [all.filter(isEvent).map(identified), all.filter(isTimer)];
     const requestId = given.length === 0 ? (options.requestId ?? randomUUID()) : undefined;
     this.checkKnown("an option of append", options, [...APPEND_OPTIONS, ...(given.length === 0 ? ["requestId"] : [])]);
     const events = given.map((event) => message(event, this.checkKnown));
-    const request: pb.AppendRequest = { events, ...conditionFields(options, this.checkKnown), tracking, context };
+    const conditions = conditionFields(this.codec.upcasters.conditions(options), this.checkKnown);
+    const request: pb.AppendRequest = { events, ...conditions, tracking, context };
     const changes = timers.map(timerMessage);
     const append: Call<pb.AppendResponse> = (service, ...rest) => {
       if (timers.length === 0) service.append(request, ...rest);
@@ -190,7 +196,7 @@ export class Client {
 
   /** Returns the calls that load an aggregate, decide on it, and make it the state of a process manager. */
   aggregate<State>(aggregate: Aggregate<State>): Aggregates<State, NewEvent | Timer> & Managers<State> {
-    return aggregateOn({ client: this, parse: this.parse, isStrict: this.isStrict }, aggregate);
+    return aggregateOn({ client: this, codec: this.codec, isStrict: this.isStrict }, aggregate);
   }
 
   /** Saves what was derived from a stream up to its event at `position`, and returns that event's revision. */
@@ -252,8 +258,8 @@ export class Client {
     options: WorkerOptions<Db, StoredEvent<Data>> = {},
   ): Promise<void> {
     this.checkKnown("an option of work", options, WORK_OPTIONS);
-    const creation = new Creation(this.admin, processor, options.create, this.checkKnown);
-    await work(this.servers, creation, handler, options, this.parse);
+    const creation = new Creation(this.admin, processor, options.create, this.codec.upcasters, this.checkKnown);
+    await work(this.servers, creation, handler, options, this.codec);
   }
 
   /** Closes the connections. */
@@ -269,10 +275,11 @@ export class Client {
     const request: pb.ReadRequest = {
       ...Object.fromEntries(given.map(([name, value]) => [name, timeText(value)])),
       ...(options.local && { consistency: "CONSISTENCY_LOCAL" }),
-      criteria: items(options),
+      criteria: this.codec.upcasters.criteria(options),
       history,
     };
-    return new Reading(() => pages(this.servers, method, request, options), method === "tail", history, this.parse);
+    const read = () => pages(this.servers, method, request, options);
+    return new Reading(read, method === "tail", history, this.codec.parse, this.codec.decoder(options));
   }
 
   private call<Answer>(call: Call<Answer>, timeout?: number, payloads: pb.Event[] = []): Promise<Answer> {

@@ -1,10 +1,12 @@
 /** Declaring and creating the processor that a program works for. */
 
 import { Admin, type ProcessorCreateOptions } from "./api.js";
+import { namedTypes } from "./criteria.js";
 import { hasCode } from "./error.js";
 import type * as pb from "./messages.js";
 import type { Check } from "./options.js";
 import type { Server } from "./proto.js";
+import type { Upcasters } from "./upcast.js";
 
 const [UNKNOWN_PROCESSOR, EXISTS] = ["EV0300", "EV0301"];
 /** The options that describe the request instead of the processor. */
@@ -14,6 +16,8 @@ const OF_REQUEST = ["dry_run", "operation", "reason", "timeout"];
 export class Creation {
   /** The name of the declared version. */
   readonly offered: string;
+  /** The stored types that the program handles, or none if it takes all. */
+  readonly types: string[];
   /** What offers declare, until one is accepted: a later one must not undo the change of an operator. */
   declaration?: string;
   hasExisted = false;
@@ -27,9 +31,11 @@ export class Creation {
     private readonly admin: Admin,
     name: string,
     create: ProcessorCreateOptions | boolean = true,
+    upcasters: Upcasters,
     checkKnown: Check,
   ) {
-    this.options = create === true ? {} : create || undefined;
+    this.options = create ? upcasters.widened(create === true ? {} : create) : undefined;
+    this.types = namedTypes(this.options ?? {});
     const { version } = this.options ?? {};
     const [plain = name, named] = String(name).split("@");
     if (version != null && named !== undefined && Number(named) !== version) {

@@ -25,3 +25,9 @@ export function items({ types, tags, criteria = [{ types, tags }] }: Selection):
   }
   return all.every(({ types, tags }) => types.length + tags.length > 0) ? all : [];
 }
+
+/** Returns the types that a selection is limited to, or none if an event of any type can match. */
+export function namedTypes({ types, criteria }: Selection): string[] {
+  const lists = (criteria?.length ? criteria : [{ types }]).map((item) => item.types ?? []);
+  return lists.every((list) => list.length > 0) ? [...new Set(lists.flat())] : [];
+}

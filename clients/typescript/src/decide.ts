@@ -33,7 +33,8 @@ export async function decide<State>(
   fold: Fold<State>,
   decision: (state: State) => Decided<NewEvent | Timer>,
 ): Promise<Appended> {
-  const { basis, criteria, owner } = fold;
+  const { basis, owner } = fold;
+  const criteria = owner.codec.upcasters.criteria(basis);
   const { stream, context, attempts = DECISION_ATTEMPTS_MAX } = basis;
   const inStream = (event: NewEvent) => ({ ...event, subject: event.subject ?? stream });
   for (let attempt = 1; ; attempt++) {

@@ -8,10 +8,11 @@
 import type { Fold } from "./aggregate.js";
 import type { Basis } from "./decide.js";
 import { hasCode } from "./error.js";
-import { identified, message, type NewEvent, stored, type StoredEvent } from "./event.js";
+import { identified, message, type NewEvent, type StoredEvent } from "./event.js";
 import type * as pb from "./messages.js";
 import { refuseUnknown } from "./options.js";
 import { isEvent, isTimer, type Timer } from "./timer.js";
+import { UpcastError } from "./upcast.js";
 import { within } from "./waiting.js";
 import type { EventHandler } from "./work.js";
 import { causeOf, shown } from "./worker/cause.js";
@@ -80,7 +81,7 @@ async function load<State>(fold: Fold<State>, signal: AbortSignal): Promise<void
     signal.throwIfAborted();
     const why = `failed to load the state in the stream ${fold.basis.stream}: ${causeOf(cause)}`;
     // These concern only one sequence, so its segment must not wait.
-    const isOfSequence = ["EV0111", "EV0408", "EV0411"].some((code) => hasCode(cause, code));
+    const isOfSequence = cause instanceof UpcastError || hasCode(cause, "EV0111", "EV0408", "EV0411");
     if (fold.hasEvolveFailed || isOfSequence) throw new Error(why, { cause });
     console.error(why);
     throw new Unavailable(READ_WAIT, why);
@@ -89,11 +90,12 @@ async function load<State>(fold: Fold<State>, signal: AbortSignal): Promise<void
 
 /** Returns an `emit` that also applies the events of the own stream, in the form in which the next load reads them. */
 function applying<State>(fold: Fold<State>, { emit, event: { recordedMs } }: Delivered): Delivered["emit"] {
+  const decode = fold.owner.codec.decoder();
   return (...items) => {
     for (const own of items.filter(isEvent).filter(({ subject }) => subject === fold.basis.stream)) {
       const event = { tags: [], ...message(identified(own), refuseUnknown) };
       const revision = (fold.loaded.revision ?? -1) + 1;
-      fold.apply(stored({ event, revision, recordedMs } as pb.StoredEvent, fold.owner.parse));
+      fold.apply(decode({ event, revision, recordedMs } as pb.StoredEvent));
     }
     emit(...items);
   };

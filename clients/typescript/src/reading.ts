@@ -1,5 +1,6 @@
 /** The events of a read. */
 
+import type { Decode } from "./codec.js";
 import { dataOf, stored, type StoredEvent } from "./event.js";
 import type { Parse } from "./json.js";
 import type * as pb from "./messages.js";
@@ -30,6 +31,7 @@ export class Reading<Data = any, Item = StoredEvent<Data>> implements AsyncItera
     /** Identifies the events that the positions refer to. To resume, pass it together with `from`. */
     public history: string = EMPTY_HISTORY,
     private readonly parse: Parse = JSON.parse,
+    private readonly decode: Decode = (message) => stored(message, parse),
   ) {}
 
   async *[Symbol.asyncIterator](): AsyncGenerator<Item> {
@@ -40,7 +42,7 @@ export class Reading<Data = any, Item = StoredEvent<Data>> implements AsyncItera
         const { name = "", position = 0, revision = 0, json, binary } = page.snapshot;
         this.snapshot = { name, position, revision, data: json ? dataOf(json.toString(), this.parse) : binary };
       }
-      yield* page.events.map((event) => stored(event, this.parse) as Item);
+      for (const event of page.events) yield this.decode(event) as Item;
       if (page.marker !== undefined || this.isTail) this.marker = page.marker ?? 0;
     }
   }

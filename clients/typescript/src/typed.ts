@@ -30,6 +30,30 @@ export type StubOf<Events extends EventType> = Omit<StoredEvent, "type" | "data"
   erased: true;
 };
 
+/** An upcaster from one of the `Earlier` events to a current one, or to another earlier one. */
+export type UpcasterOf<Earlier extends EventType, Events extends EventType> = {
+  [From in Earlier["type"]]: {
+    [To in (Earlier | Events)["type"]]: Step<From, To, DataOf<Earlier | Events, From>, Next<Earlier, Events, From, To>>;
+  }[(Earlier | Events)["type"]];
+}[Earlier["type"]];
+
+type DataOf<Events, Type> = Events extends { type: Type }
+  ? "data" extends keyof Events
+    ? Events["data"]
+    : undefined
+  : never;
+
+/** The data after a step. A step that keeps a current type must return its current form. */
+type Next<Earlier, Events extends EventType, From, To> = DataOf<
+  To extends From & Events["type"] ? Events : Earlier | Events,
+  To
+>;
+
+type Step<From, To, Old, New> = (To extends From ? { from: From; to?: To } : { from: From; to: To }) &
+  ([Old] extends [New] ? Partial<Conversion<Old, New>> : Conversion<Old, New>);
+
+type Conversion<Old, New> = { data: (data: Old, event: StoredEvent<Old>) => New };
+
 /** One of these events, to append now or with a timer. */
 type Change<Events extends EventType> = NewOf<Events> | Timer<NewOf<Events>>;
 

@@ -5,9 +5,9 @@ import { hostname } from "node:os";
 
 import type { ProcessorCreateOptions } from "./api.js";
 import type { TransactionOf } from "./checkpoint/database.js";
+import type { Codec } from "./codec.js";
 import type { Creation } from "./creation.js";
 import type { NewEvent, StoredEvent } from "./event.js";
-import type { Parse } from "./json.js";
 import type { Servers } from "./servers.js";
 import type { Timer } from "./timer.js";
 import { wellFormed } from "./worker/cause.js";
@@ -124,12 +124,12 @@ export async function work(
   creation: Creation,
   handlers: Handlers<StoredEvent, NewEvent | Timer>,
   options: WorkerOptions,
-  parse: Parse,
+  codec: Codec,
 ): Promise<void> {
   const { credits = 16, concurrency = 1, signal } = options;
-  const program = new Program(handlers, options, parse);
+  const program = new Program(handlers, options, codec);
   const worker = wellFormed(options.worker || process.env.EVENER_WORKER || `${hostname()}:${process.pid}`);
-  const identity = { processor: creation.offered, worker, instance: randomInt(1, 2 ** 32) };
+  const identity = { processor: creation.offered, types: creation.types, worker, instance: randomInt(1, 2 ** 32) };
   const offer = { ...identity, ...program.abilities, credits, concurrency, heartbeats: true, cancels: true };
   const stop = new AbortController();
   // Without these listeners, a second signal ends the process.

@@ -110,3 +110,15 @@ test("mistakes in the arguments of work are named", async ({ name }) => {
   }
   await assert.rejects(client.work(`${name}@2`, handler, { create: { version: 3 } }), /declares version 3/);
 });
+
+test("the events of a component without a handler wait for a worker that has one", async ({ t, name, logged }) => {
+  const create = { segments: 2, components: { a: "stream", b: "stream" }, on_error: "skip", retry: { attempts: 1 } };
+  await append(name, 1);
+  const stop = work(t, client, name, { components: { a() {} } }, { create });
+  await until(() => logged.some((line) => line.includes("no handler for b")));
+  await stop();
+  const attempts = [];
+  work(t, client, name, { components: { a() {}, b: ({ attempt }) => attempts.push(attempt) } }, { create });
+  await caughtUp(client, name);
+  assert.deepEqual(attempts, [1]);
+});

@@ -104,11 +104,11 @@ export async function proxy(t, url, opened) {
 }
 
 /** Returns a client of a gRPC server that has only these methods. */
-export async function mockNode(t, { service }, methods) {
+export async function mockNode(t, { service }, methods, options = {}) {
   const server = new grpc.Server();
   server.addService(service, methods);
   const port = await promisify(server.bindAsync).call(server, "127.0.0.1:0", grpc.ServerCredentials.createInsecure());
-  const mocked = new Client(`127.0.0.1:${port}`);
+  const mocked = new Client(`127.0.0.1:${port}`, options);
   t.after(() => (mocked.close(), server.forceShutdown()));
   return mocked;
 }

@@ -3,7 +3,7 @@
 import Database from "better-sqlite3";
 import { Client, Timer } from "evener";
 import type { Aggregates, Decide, Delivery, EmittingHandler, EventHandler, Handler, Hook, WorkOptions } from "evener";
-import type { NewEvent, Reading, StoredEvent, StoredOf, StubOf } from "evener";
+import type { NewEvent, Reading, StoredEvent, StoredOf, StubOf, UpcasterOf } from "evener";
 import { startNode } from "evener/testing";
 import pg from "pg";
 
@@ -166,3 +166,25 @@ await client.decide({ stream: "s" }, decision);
 is<Aggregates<number>>(client.aggregate({ initial: () => 0, evolve: (count) => count + 1 }));
 is<Reading<number>>(client.read<number>());
 await client.decide<number>({ stream: "s" }, (events) => ({ type: "t", data: events[0].data }));
+
+type Earlier =
+  | { type: "charged"; data: { euros: number } }
+  | { type: "settled"; data: { cents: number } }
+  | { type: "placed"; data: { item: string } }
+  | { type: "ended" };
+
+const upcasters: UpcasterOf<Earlier, Order>[] = [
+  { from: "charged", to: "settled", data: ({ euros }) => ({ cents: Math.round(euros * 100) }) },
+  { from: "settled", to: "paid" },
+  { from: "ended", to: "closed" },
+  { from: "placed", data: (data) => ("item" in data ? { items: [data.item] } : data) },
+  // @ts-expect-error The data must be converted.
+  { from: "charged", to: "paid" },
+  // @ts-expect-error The result is the data of another type.
+  { from: "charged", to: "paid", data: () => ({ items: [] }) },
+  // @ts-expect-error The event may have the new form already.
+  { from: "placed", data: (data) => ({ items: [data.item] }) },
+  // @ts-expect-error There is no such type.
+  { from: "settled", to: "payed" },
+];
+is<Client[]>([new Client({ upcasters }), new Client({ upcasters: [{ from: "a", data: ({ n }) => n }] })]);

@@ -1,5 +1,6 @@
 /** What a handler emits. An answer that a node cannot read would end the call, and fail other events. */
 
+import type { Codec } from "../codec.js";
 import { identified, message, type NewEvent } from "../event.js";
 import type * as pb from "../messages.js";
 import { refuseUnknown, warnOnce } from "../options.js";
@@ -18,8 +19,11 @@ export class Emission {
   private readonly emitted: Emitted = { emit: [], timers: [] };
   private isClosed = false;
 
-  readonly emit = (...items: (NewEvent | Timer)[]): void => {
+  constructor(private readonly codec: Codec) {}
+
+  readonly emit = (...given: (NewEvent | Timer)[]): void => {
     if (this.isClosed) return warnOnce("`emit` was called after its handler had ended, and has no effect: await it");
+    const items = given.map(this.codec.outgoing);
     const events = items.filter(isEvent).map((event) => message(identified(event), refuseUnknown));
     const timers = items.filter(isTimer).map(timerMessage);
     // The node chooses the source, as for the events that a process manager records.

@@ -4,8 +4,8 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 
 import { Checkpoints } from "../checkpoint/checkpoints.js";
 import type { Database } from "../checkpoint/database.js";
-import { dataOf, type NewEvent, stored, type StoredEvent } from "../event.js";
-import type { Parse } from "../json.js";
+import type { Codec, Decode } from "../codec.js";
+import { dataOf, type NewEvent, type StoredEvent } from "../event.js";
 import { isManager, setOwnStream } from "../manager.js";
 import type * as pb from "../messages.js";
 import { refuseUnknown } from "../options.js";
@@ -15,7 +15,7 @@ import { causeOf, shown, wellFormed } from "./cause.js";
 import { Emission, type Emitted } from "./emission.js";
 import { Running } from "./running.js";
 import type { Task } from "./task.js";
-import { SetAside, UnknownOutcome, verdictOf } from "./verdict.js";
+import { SetAside, Unable, UnknownOutcome, verdictOf } from "./verdict.js";
 
 const BATCH_EVENTS_MAX = 256;
 
@@ -28,6 +28,7 @@ export class Program {
   /** By component. The one for "" takes the events of all components. */
   private readonly handlers: Map<string, Handler>;
   private readonly checkpoints?: Checkpoints;
+  private readonly decode: Decode;
   private readonly running = new Running();
   private readonly unfinished = new Set<Promise<unknown>>();
   /** Why the latest claim has failed. The node repeats it several times a second. */
@@ -36,8 +37,9 @@ export class Program {
   constructor(
     handlers: AllHandlers,
     private readonly options: WorkerOptions<Database>,
-    private readonly parse: Parse,
+    private readonly codec: Codec,
   ) {
+    this.decode = codec.decoder(options.create === true ? {} : options.create || {});
     this.handlers = byComponent(handlers);
     const batches = [...this.handlers].flatMap(([component, handler]) => {
       return typeof handler === "function" ? [] : [[component, handler.size ?? BATCH_EVENTS_MAX] as const];
@@ -102,7 +104,7 @@ export class Program {
   nameSequences({ number, function: name = "", events }: pb.NameSequences): pb.SequenceNames {
     try {
       const names = events.map((event) => {
-        const named = this.options.functions![name]!(stored(event, this.parse)) ?? "";
+        const named = this.options.functions![name]!(this.decode(event)) ?? "";
         if (typeof named === "string") return wellFormed(named);
         throw new TypeError(`it must return a string, not ${shown(named)}`);
       });
@@ -146,17 +148,17 @@ export class Program {
   private async callHandler(task: Task, message: pb.Delivery, transaction: unknown): Promise<Emitted | undefined> {
     const { segment = 0, mask = 0, epoch = 0, attempt = 1, replaying = false, component } = message;
     const handler = this.handlers.get(component ?? "") ?? this.handlers.get("");
-    if (!handler) throw new Error(`this worker has no handler for ${component ?? "a processor without components"}`);
+    if (!handler) throw new Unable(`this worker has no handler for ${component ?? "a processor without components"}`);
     const common = { segment, mask, epoch, attempt, replaying, ...this.contextOf(message) };
     if (component) Object.assign(common, { component });
     const hidden = { signal: task.signal, timeLeft: task.timeLeft, extend: task.extend, transaction };
-    const event = stored(message.event, this.parse);
+    const event = this.decode(message.event);
     if (typeof handler !== "function") {
-      const events: StoredEvent[] = [event, ...message.following.map((next) => stored(next, this.parse))];
+      const events: StoredEvent[] = [event, ...message.following.map(this.decode)];
       await handler.batch(withHidden({ events, ...common }, hidden));
       return undefined;
     }
-    const emission = new Emission();
+    const emission = new Emission(this.codec);
     const delivery = withHidden({ event, ...common }, { ...hidden, emit: emission.emit });
     if (isManager(handler)) setOwnStream(delivery, message);
     await handler(delivery);
@@ -167,7 +169,7 @@ export class Program {
 
   /** Returns an object with the context of the reset, if one was given. */
   private contextOf({ context }: pb.Delivery | pb.Hook): { context?: unknown } {
-    return context === undefined ? {} : { context: dataOf(context, this.parse) };
+    return context === undefined ? {} : { context: dataOf(context, this.codec.parse) };
   }
 }
 

@@ -1,0 +1,29 @@
+/** How a client converts between a program's events and the stored ones. */
+
+import type { Selection } from "./criteria.js";
+import { type NewEvent, stored, type StoredEvent } from "./event.js";
+import type { Parse } from "./json.js";
+import type * as pb from "./messages.js";
+import { isEvent, type Timer } from "./timer.js";
+import type { Upcasters } from "./upcast.js";
+
+/** Returns the event of a message, in its current form. */
+export type Decode = (message?: pb.StoredEvent) => StoredEvent;
+
+export class Codec {
+  constructor(
+    readonly parse: Parse,
+    readonly upcasters: Upcasters,
+  ) {}
+
+  decoder(selection?: Selection): Decode {
+    const upcast = this.upcasters.converter(selection);
+    return (message) => upcast(stored(message, this.parse));
+  }
+
+  /** Returns an event or a timer as it is appended or emitted. */
+  readonly outgoing = (item: NewEvent | Timer): NewEvent | Timer => {
+    if (isEvent(item) || !item.conditions?.unless) return item;
+    return { ...item, conditions: this.upcasters.conditions(item.conditions) };
+  };
+}
