@@ -73,7 +73,6 @@ export interface Managers<State, Recorded = NewEvent, Known = StoredEvent> {
 interface Owner {
   client: Client;
   codec: Codec;
-  isStrict: boolean;
 }
 
 export function aggregateOn<State>(

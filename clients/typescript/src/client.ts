@@ -45,10 +45,7 @@ const WORK_OPTIONS = ["create", "credits", "concurrency", "signal", ...HOOKS, "d
 export interface ClientOptions extends Credentials {
   /** How long a call may take with all its attempts, in milliseconds, unless the call has its own timeout. */
   timeout?: number;
-  /**
-   * Makes `append`, `read`, `tail` and `work` refuse an unknown option, as all other calls do, and a decision by tags
-   * refuse an event without tags. Otherwise they warn.
-   */
+  /** Makes `append`, `read`, `tail` and `work` refuse an unknown option, as other calls do. Otherwise they warn. */
   strict?: boolean;
   /** Reads large integers as `bigint`, and long decimals as `ExactNumber`, instead of rounding them to a `number`. */
   exactNumbers?: boolean;
@@ -122,7 +119,6 @@ export class Client {
   /** The operator verbs. */
   readonly admin: Admin;
   private readonly servers: Servers;
-  private readonly isStrict: boolean;
   private readonly checkKnown: Check;
   private readonly codec: Codec;
 
@@ -134,16 +130,16 @@ export class Client {
     const options = args.find((arg) => typeof arg !== "string") ?? {};
     if (Array.isArray(options) || options instanceof URL) throw new TypeError("name each server as a string");
     refuseUnknown("an option of Client", options, CLIENT_OPTIONS);
-    this.isStrict = Boolean(options.strict);
     this.codec = new Codec(options.exactNumbers ? parseExactly : JSON.parse, new Upcasters(options.upcasters));
     this.checkKnown = options.strict ? refuseUnknown : warnOfUnknown;
     this.servers = new Servers(addresses, options, options.timeout);
     this.admin = new Admin(sender(this.servers));
   }
 
-  /** Returns this client with the types of a union of events. They are checked at compile time only. */
+  /** Returns this client with the types of a union of events. It refuses data that JSON would lose. */
   typed<Events extends EventType>(): TypedClient<Events> {
-    return this as unknown as TypedClient<Events>;
+    const codec = new Codec(this.codec.parse, this.codec.upcasters, true);
+    return Object.create(this, { codec: { value: codec } });
   }
 
   /** Appends events, and sets and cancels timers: all or none. */
@@ -196,7 +192,7 @@ export class Client {
 
   /** Returns the calls that load an aggregate, decide on it, and make it the state of a process manager. */
   aggregate<State>(aggregate: Aggregate<State>): Aggregates<State, NewEvent | Timer> & Managers<State> {
-    return aggregateOn({ client: this, codec: this.codec, isStrict: this.isStrict }, aggregate);
+    return aggregateOn({ client: this, codec: this.codec }, aggregate);
   }
 
   /** Saves what was derived from a stream up to its event at `position`, and returns that event's revision. */
@@ -258,7 +254,7 @@ export class Client {
     options: WorkerOptions<Db, StoredEvent<Data>> = {},
   ): Promise<void> {
     this.checkKnown("an option of work", options, WORK_OPTIONS);
-    const creation = new Creation(this.admin, processor, options.create, this.codec.upcasters, this.checkKnown);
+    const creation = new Creation(this.admin, processor, options.create, this.codec.upcasters);
     await work(this.servers, creation, handler, options, this.codec);
   }
 

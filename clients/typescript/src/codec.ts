@@ -4,6 +4,7 @@ import type { Selection } from "./criteria.js";
 import { type NewEvent, stored, type StoredEvent } from "./event.js";
 import type { Parse } from "./json.js";
 import type * as pb from "./messages.js";
+import { checkRoundTrip } from "./roundtrip.js";
 import { isEvent, type Timer } from "./timer.js";
 import type { Upcasters } from "./upcast.js";
 
@@ -14,6 +15,7 @@ export class Codec {
   constructor(
     readonly parse: Parse,
     readonly upcasters: Upcasters,
+    private readonly isTyped = false,
   ) {}
 
   decoder(selection?: Selection): Decode {
@@ -23,6 +25,8 @@ export class Codec {
 
   /** Returns an event or a timer as it is appended or emitted. */
   readonly outgoing = (item: NewEvent | Timer): NewEvent | Timer => {
+    const event = isEvent(item) ? item : item.event;
+    if (this.isTyped && event) checkRoundTrip(event, this.parse);
     if (isEvent(item) || !item.conditions?.unless) return item;
     return { ...item, conditions: this.upcasters.conditions(item.conditions) };
   };

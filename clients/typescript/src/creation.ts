@@ -4,7 +4,7 @@ import { Admin, type ProcessorCreateOptions } from "./api.js";
 import { namedTypes } from "./criteria.js";
 import { hasCode } from "./error.js";
 import type * as pb from "./messages.js";
-import type { Check } from "./options.js";
+import { warnOfUnknown } from "./options.js";
 import type { Server } from "./proto.js";
 import type { Upcasters } from "./upcast.js";
 
@@ -32,7 +32,6 @@ export class Creation {
     name: string,
     create: ProcessorCreateOptions | boolean = true,
     upcasters: Upcasters,
-    checkKnown: Check,
   ) {
     this.options = create ? upcasters.widened(create === true ? {} : create) : undefined;
     this.types = namedTypes(this.options ?? {});
@@ -44,7 +43,8 @@ export class Creation {
     this.name = version == null ? name : plain;
     this.offered = version != null && version > 1 ? `${plain}@${version}` : this.name;
     const known = createOptions();
-    checkKnown("a field of `create`", this.options ?? {}, [...known, "timeout"]);
+    // Only the creation refuses an unknown field, so a program whose processor exists keeps working.
+    warnOfUnknown("a field of `create`", this.options ?? {}, [...known, "timeout"]);
     const declared = Object.entries(this.options ?? {}).filter(([field, value]) => {
       return value != null && known.includes(field) && !OF_REQUEST.includes(field);
     });

@@ -45,7 +45,7 @@ export async function decide<State>(
       if (decided.length === 0) return { first: marker, next: marker, alreadyStored: false };
       const events = decided.filter(isEvent).map(inStream);
       const timers = decided.filter(isTimer).map((it) => ({ ...it, event: it.event && inStream(it.event) }));
-      if (stream === undefined && events.length > 0) checkDecided(events, criteria, fold.unseenTags, owner.isStrict);
+      if (stream === undefined && events.length > 0) checkDecided(events, criteria, fold.unseenTags);
       const condition = stream === undefined ? { unless: criteria, marker } : { expect: { [stream]: revision } };
       const appended = await owner.client.append([...events, ...timers], { ...condition, context }).catch((error) => {
         if (!hasCode(error, "EV0200", "EV0201") || attempt >= attempts) throw error;

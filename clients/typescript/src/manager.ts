@@ -93,7 +93,7 @@ function applying<State>(fold: Fold<State>, { emit, event: { recordedMs } }: Del
   const decode = fold.owner.codec.decoder();
   return (...items) => {
     for (const own of items.filter(isEvent).filter(({ subject }) => subject === fold.basis.stream)) {
-      const event = { tags: [], ...message(identified(own), refuseUnknown) };
+      const event = { tags: [], ...message(identified(fold.owner.codec.outgoing(own) as NewEvent), refuseUnknown) };
       const revision = (fold.loaded.revision ?? -1) + 1;
       fold.apply(decode({ event, revision, recordedMs } as pb.StoredEvent));
     }

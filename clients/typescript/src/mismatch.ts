@@ -1,37 +1,31 @@
 /**
  * The check that a decision by criteria will see its own events. Otherwise its condition protects nothing. A decision
- * may append other events on purpose, so it fails only if a tag is evidently wrong.
+ * may append other events on purpose, and similar tags may be unrelated, so it only warns.
  */
 
 import { type Criteria, matches } from "./criteria.js";
-import { EvenerError } from "./error.js";
 import type { NewEvent } from "./event.js";
 import { warnOnce } from "./options.js";
 
-/** Throws or warns about decided events. `unseen` has the tags of the criteria that are on no event that was read. */
-export function checkDecided(events: NewEvent[], criteria: Criteria[], unseen: Set<string>, isStrict: boolean): void {
+/** Warns about decided events. `unseen` has the tags of the criteria that are on no event that was read. */
+export function checkDecided(events: NewEvent[], criteria: Criteria[], unseen: Set<string>): void {
   const tags = events.flatMap((event) => event.tags ?? []);
   const unused = tags.filter((tag) => !criteria.some((item) => item.tags?.includes(tag)));
   for (const given of [...unseen].filter((tag) => !tags.includes(tag))) {
     const meant = unused.find((tag) => isMisspelling(given, tag) || isMisspelling(tag, given));
     if (meant === undefined) continue;
     const why = `the tag "${given}" matches no event: the events of the decision are tagged "${meant}"`;
-    throw invalid(why, "spell both tags the same way");
+    const withoutValues = [given, meant].map((tag) => tag.replace(/[^=:]*$/, ""));
+    return warnOnce(`${why}; if they mean the same, spell them the same way`, `misspelled ${withoutValues}`);
   }
   const untagged = criteria.every((item) => item.tags?.length) && events.find((event) => !event.tags?.length);
   if (untagged) {
-    const why = `the event ${untagged.type} has no tags, so no later decision by tags would be based on it`;
-    if (isStrict) throw invalid(why, "give it the tags of the decision");
-    warnOnce(why);
+    warnOnce(`the event ${untagged.type} has no tags, so no later decision by tags would be based on it`);
   } else if (!events.some((event) => criteria.some((item) => matches(item, event)))) {
     const types = [...new Set(events.map(({ type }) => type))].join(", ");
     const why = `a decision appends ${types}, which its criteria ${JSON.stringify(criteria)} do not match`;
     warnOnce(`${why}, so the same decision can be made again`, `unmatched ${types}`);
   }
-}
-
-function invalid(message: string, hint: string): EvenerError {
-  return new EvenerError({ code: "EV0205", class: "CLASS_INVALID", message, hint });
 }
 
 /**

@@ -25,15 +25,19 @@ test("a decision goes on after an erasure if it is told how", async ({ name }) =
   assert.equal((await client.aggregate(sum).load({ stream: name, erased: "stubs" })).state, 1005);
 });
 
-test("a decision with a misspelled tag appends nothing", async () => {
-  const head = await client.head();
+test("a strict decision only warns about a similar or a missing tag", async ({ logged }) => {
+  const pairs = ["seat:1", "Seat=1", "seats=1", "saet=1", "seat_id=1", "1"].map((given) => [given, "seat=1"]);
   const sell = (given, tag) => client.decide({ tags: [given] }, () => ({ type: "sold", tags: [tag] }));
-  for (const given of ["seat:1", "Seat=1", "seats=1", "saet=1", "seat_id=1", "1"]) {
-    await assert.rejects(sell(given, "seat=1"), { code: "EV0205", message: /matches no event.*"seat=1"/ });
+  const head = await client.head();
+  for (const [given, tag] of [...pairs, ["seat=2", "seat:2"], ["term=2", "team=2"]]) {
+    await sell(given, tag);
+    assert.match(logged.pop(), new RegExp(`"${given}" matches no event.*"${tag}"`));
   }
-  await assert.rejects(sell("seat=1", "seat:1"), { code: "EV0205" });
-  await assert.rejects(client.decide({ tags: ["seat=1"] }, () => ({ type: "sold" })), /has no tags/);
-  assert.equal(await client.head(), head);
+  await sell("term=3", "team=3");
+  assert.deepEqual(logged, []);
+  await client.decide({ tags: ["seat=1"] }, () => [{ type: "sold", tags: ["seat=1"] }, { type: "audited" }]);
+  assert.match(logged.pop(), /audited has no tags/);
+  assert.equal(await client.head(), head + 11);
 });
 
 test("a decision that will not see its own events is logged once", async ({ t, logged }) => {

@@ -1,0 +1,54 @@
+/** The check that the data of a typed event reads back as it was given. */
+
+import { types } from "node:util";
+
+import { identified, message, type NewEvent } from "./event.js";
+import { ExactNumber, type Parse } from "./json.js";
+import { warnOnce } from "./options.js";
+
+/** Throws if JSON would lose a value. Warns if one changes only its form, as a `Date` does: programs rely on that. */
+export function checkRoundTrip(event: NewEvent, parse: Parse): void {
+  const { json } = message(identified(event), () => {});
+  if (!json?.length) return;
+  compare(event.data, parse(json.toString()), "data", (path, given, read) => {
+    const what = `${path} of the event ${event.type} is ${kindOf(given)}`;
+    const hint = "convert it to plain JSON";
+    if (isLost(given, read)) throw new TypeError(`${what}, which would be stored as ${JSON.stringify(read)}: ${hint}`);
+    const remedy = typeof given === "bigint" || given instanceof ExactNumber ? "see the option `exactNumbers`" : hint;
+    warnOnce(`${what}, and is read back as ${kindOf(read)}: ${remedy}`, `${kindOf(given)} in ${event.type}`);
+  });
+}
+
+type Report = (path: string, given: unknown, read: unknown) => void;
+
+/** Reports each value that differs. A property that is undefined counts as absent. */
+function compare(given: unknown, read: unknown, path: string, report: Report): void {
+  if (given === read || (given instanceof ExactNumber && read instanceof ExactNumber)) return;
+  if (!isObject(given) || !isObject(read) || hasToJson(given) || ArrayBuffer.isView(given)) {
+    return report(path, given, read);
+  }
+  if (kindOf(given) !== kindOf(read)) report(path, given, read);
+  for (const key of Array.isArray(given) ? given.keys() : Object.keys(given)) {
+    compare(given[key], read[key], `${path}.${key}`, report);
+  }
+}
+
+function isLost(given: unknown, read: unknown): boolean {
+  if (typeof given === "number" || types.isDate(given)) return read === null;
+  const opaque = [types.isMap, types.isSet, types.isRegExp, types.isPromise, types.isAnyArrayBuffer, types.isDataView];
+  return isObject(given) && !hasToJson(given) && opaque.some((is) => is(given));
+}
+
+function isObject(value: unknown): value is Record<string | number, unknown> {
+  return typeof value === "object" && value !== null;
+}
+
+function hasToJson(value: Record<string, unknown>): boolean {
+  return typeof value.toJSON === "function";
+}
+
+/** Describes a value without its content, which may be personal data. */
+function kindOf(value: unknown): string {
+  if (isObject(value)) return `an instance of ${Object.getPrototypeOf(value)?.constructor?.name ?? "Object"}`;
+  return value == null || (typeof value === "number" && !Number.isFinite(value)) ? String(value) : `a ${typeof value}`;
+}
