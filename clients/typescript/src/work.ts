@@ -2,6 +2,7 @@
 
 import { randomInt } from "node:crypto";
 import { hostname } from "node:os";
+import { setImmediate as nextTurn } from "node:timers/promises";
 
 import type { ProcessorCreateOptions } from "./api.js";
 import type { TransactionOf } from "./checkpoint/database.js";
@@ -10,11 +11,10 @@ import type { Creation } from "./creation.js";
 import type { NewEvent, StoredEvent } from "./event.js";
 import type { Servers } from "./servers.js";
 import type { Timer } from "./timer.js";
-import { wellFormed } from "./worker/cause.js";
+import { deepenTraces, wellFormed } from "./worker/cause.js";
 import { stayConnected } from "./worker/connection.js";
 import { Program } from "./worker/program.js";
-
-const SIGNALS = ["SIGINT", "SIGTERM"] as const;
+import { stopAtSignal } from "./worker/signals.js";
 
 /** An event to handle. Segment, mask and epoch are the fence to pass to a database. */
 export interface Delivery<Data = any> {
@@ -132,15 +132,10 @@ export async function work(
   const identity = { processor: creation.offered, types: creation.types, worker, instance: randomInt(1, 2 ** 32) };
   const offer = { ...identity, ...program.abilities, credits, concurrency, heartbeats: true, cancels: true };
   const stop = new AbortController();
-  // Without these listeners, a second signal ends the process.
-  const abort = () => {
-    SIGNALS.forEach((name) => process.off(name, abort));
-    signal?.removeEventListener("abort", abort);
-    stop.abort();
-  };
-  if (!signal) SIGNALS.forEach((name) => process.on(name, abort));
+  const abort = () => stop.abort();
   signal?.addEventListener("abort", abort);
   if (signal?.aborted) abort();
+  const cleanups = [signal ? () => signal.removeEventListener("abort", abort) : stopAtSignal(abort), deepenTraces()];
   // After a permanent error of one server, the other connections end in order before it is thrown.
   const errors: unknown[] = [];
   const fail = (error: unknown) => {
@@ -150,6 +145,8 @@ export async function work(
   const shared = { servers, creation, program, offer, stop: stop.signal };
   await Promise.all(servers.all.map((server) => stayConnected(server, shared).catch(fail)));
   await program.close();
-  abort();
+  // Otherwise a loop around a worker that stops at once would starve the event loop.
+  await nextTurn();
+  for (const cleanup of cleanups) cleanup();
   if (errors.length > 0) throw errors[0];
 }

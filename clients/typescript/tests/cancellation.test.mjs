@@ -1,12 +1,9 @@
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { createInterface } from "node:readline";
-import { fileURLToPath } from "node:url";
 
 import * as evener from "evener";
 
-import { caughtUp, gate, proxy, sharedNode, test, until, withDeadline, work } from "./support.mjs";
+import { caughtUp, gate, proxy, sharedNode, startProgram, test, until, withDeadline, work } from "./support.mjs";
 
 const { client, url } = await sharedNode();
 
@@ -64,11 +61,7 @@ test("a handler whose connection is lost is told, and its sequence waits for it"
 /** Starts stopping.mjs, and returns once its handler runs. */
 async function startWorker(t, name) {
   await client.append({ type: name });
-  const program = fileURLToPath(new URL("stopping.mjs", import.meta.url));
-  const child = spawn(process.execPath, [program, url, name], { stdio: ["pipe", "pipe", "ignore"] });
-  t.after(() => child.kill("SIGKILL"));
-  const [lines, exit] = [[], once(child, "close")];
-  createInterface(child.stdout).on("line", (line) => lines.push(line));
+  const { child, lines, exit } = startProgram(t, "stopping.mjs", url, name);
   await until(() => lines.includes("begin"));
   child.kill("SIGTERM");
   await until(() => lines.includes("own listener"));

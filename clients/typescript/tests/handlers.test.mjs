@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { runInThisContext } from "node:vm";
 
 import * as evener from "evener";
 
@@ -121,4 +122,38 @@ test("the events of a component without a handler wait for a worker that has one
   work(t, client, name, { components: { a() {}, b: ({ attempt }) => attempts.push(attempt) } }, { create });
   await caughtUp(client, name);
   assert.deepEqual(attempts, [1]);
+});
+
+test("a cause has the program's frames if the error arises deep in a library", async ({ t, name }) => {
+  const layers = Array.from({ length: 60 }, (_, nth) => `function layer${nth}() { layer${nth + 1}(); }`);
+  const source = `{ ${layers.join("\n")} function layer60() { throw new Error("x".repeat(2000)); } layer0; }`;
+  const library = runInThisContext(source, { filename: "/app/node_modules/library/index.js" });
+  const chargeCard = () => library();
+  function handleOrder({ event }) {
+    try {
+      chargeCard();
+    } catch (cause) {
+      // A chain of causes may have no end.
+      cause.cause = cause;
+      throw event.data === 1 ? cause : new Error("wrapped", { cause });
+    }
+  }
+  await append(name, 1, 2);
+  const stop = work(t, client, name, handleOrder);
+  await caughtUp(client, name);
+  const letters = await client.admin.deadLetterList(name);
+  assert.equal(letters.length, 2);
+  for (const { cause } of letters) assert.match(cause, /at layer60 .*at chargeCard .*at handleOrder .*\)$/s);
+  await stop();
+  assert.equal(Error.stackTraceLimit, 10);
+});
+
+test("an unknown field of create is refused only if the processor is missing", async ({ t, name, logged }) => {
+  const create = { types: [name], owner: "sales" };
+  await assert.rejects(client.work(name, () => {}, { create }), /`owner` is not/);
+  await client.admin.processorCreate(name, { remote: true, types: [name] });
+  await append(name, 1);
+  work(t, client, name, () => {}, { create });
+  await caughtUp(client, name);
+  assert.match(logged.join(), /`owner` is not a field of `create`, and is ignored/);
 });

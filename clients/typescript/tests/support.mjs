@@ -1,8 +1,10 @@
 // What the tests share.
 
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { connect, createServer } from "node:net";
+import { createInterface } from "node:readline";
 import { after, test as nodeTest } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
@@ -103,14 +105,24 @@ export async function proxy(t, url, opened) {
   return { address: `127.0.0.1:${server.address().port}`, cut: () => sockets.forEach((socket) => socket.destroy()) };
 }
 
-/** Returns a client of a gRPC server that has only these methods. */
+/** Returns a client of a gRPC server that has only these methods, with its `address`. */
 export async function mockNode(t, { service }, methods, options = {}) {
   const server = new grpc.Server();
   server.addService(service, methods);
   const port = await promisify(server.bindAsync).call(server, "127.0.0.1:0", grpc.ServerCredentials.createInsecure());
   const mocked = new Client(`127.0.0.1:${port}`, options);
   t.after(() => (mocked.close(), server.forceShutdown()));
-  return mocked;
+  return Object.assign(mocked, { address: `127.0.0.1:${port}` });
+}
+
+/** Runs Node.js in this folder until the end of the test. `lines` collects its stdout, and `errors` its stderr. */
+export function startProgram(t, ...args) {
+  const child = spawn(process.execPath, args, { cwd: new URL(".", import.meta.url) });
+  t.after(() => child.kill("SIGKILL"));
+  const [lines, errors] = [[], []];
+  createInterface(child.stdout).on("line", (line) => lines.push(line));
+  createInterface(child.stderr).on("line", (line) => errors.push(line));
+  return { child, lines, errors, exit: once(child, "close") };
 }
 
 /** Returns a variable of the environment that the tests need. */

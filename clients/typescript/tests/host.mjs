@@ -1,0 +1,47 @@
+// Programs around a worker. Its handler blocks the event loop for the milliseconds in the event's data.
+
+import { createServer } from "node:http";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Worker } from "node:worker_threads";
+
+import { Client } from "evener";
+import { onExit } from "signal-exit";
+
+const [url, name, host, deadline = "5m"] = process.argv.slice(2);
+const client = new Client(url);
+
+function handleOrder({ event, attempt }) {
+  console.log(`attempt ${attempt}`);
+  if (event.data === "fail") throw new Error("planned");
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, event.data ?? 0);
+}
+
+async function work(processor = name) {
+  await client.work(processor, handleOrder, { create: { types: [processor], deadline, retry: { attempts: 1 } } });
+  console.log("returned");
+}
+
+const serve = () => createServer().listen(0, "127.0.0.1");
+
+await {
+  alone: work,
+  server: () => (serve(), work()),
+  exitHook: () => (onExit(() => console.log("hook")), serve(), work()),
+  thread: () => new Worker(new URL(import.meta.url), { argv: [url, name, "alone"] }),
+  many: () => Promise.all([work(), ...Array.from({ length: 11 }, (_, nth) => work(`${name}-${nth}`))]),
+  async loop() {
+    for (;;) await work();
+  },
+  async cleanup() {
+    await work();
+    console.log(await sleep(500, "clean"));
+  },
+  async listener() {
+    const server = serve();
+    process.once("SIGTERM", () => console.log("listener"));
+    await work();
+    // This is longer than a program without a listener may take.
+    await sleep(6000);
+    server.close();
+  },
+}[host]();
