@@ -31,6 +31,9 @@ const CAUSE_TIMEOUT = 500;
 const definition = loadSync(FILE, { longs: Number, enums: String, arrays: true });
 const { v1 } = (grpc.loadPackageDefinition(definition) as unknown as ProtoGrpcType).evener;
 
+/** The path and the encoding of the call of workers. */
+export const WORK = v1.Processing.service.Work;
+
 interface Services {
   events: EventsClient;
   processing: ProcessingClient;

@@ -1,5 +1,8 @@
 /** Waiting with a limit. */
 
+/** A timer that is this late shows that the event loop was blocked, in milliseconds. */
+const LATENESS_MAX = 1000;
+
 /** The error of a wait that has reached its limit. */
 export class TimedOut extends Error {}
 
@@ -11,8 +14,14 @@ export function within<Value>(promise: Promise<Value>, wait: number, signal?: Ab
       reject(error);
     };
     const abort = () => fail(signal?.reason);
-    const expire = () => fail(new TimedOut(`no answer within ${Math.round(wait)} ms`));
-    const timer = wait === Infinity ? undefined : setTimeout(expire, Math.max(wait, 1));
+    let due = performance.now() + wait;
+    const expire = () => {
+      if (performance.now() < due + LATENESS_MAX) return fail(new TimedOut(`no answer within ${Math.round(wait)} ms`));
+      // Timers run before I/O, so the answer may have arrived long ago.
+      due = performance.now() + LATENESS_MAX;
+      timer = setTimeout(expire, LATENESS_MAX);
+    };
+    let timer = wait === Infinity ? undefined : setTimeout(expire, Math.max(wait, 1));
     const clear = () => {
       clearTimeout(timer);
       signal?.removeEventListener("abort", abort);

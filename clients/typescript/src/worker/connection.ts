@@ -5,11 +5,14 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { ServiceError } from "@grpc/grpc-js";
 
 import type { Creation } from "../creation.js";
-import { converted, EvenerError, hasCode, isMisconfigured, isRepeatable, isReplaced, unanswered } from "../error.js";
+import type { Access } from "../credentials.js";
+import { converted, EvenerError, hasCode, isMisconfigured, isRepeatable, isReplaced } from "../error.js";
+import { PORT_HINT, unanswered } from "../error.js";
 import type * as pb from "../messages.js";
-import { reachable, received, type Server } from "../proto.js";
+import { reachable, type Server } from "../proto.js";
 import type { Servers } from "../servers.js";
 import type { Program } from "./program.js";
+import { type Arrival, openWork, type WorkCall } from "./relay.js";
 import { type Send, Task } from "./task.js";
 import { Unable, verdictOf } from "./verdict.js";
 
@@ -17,6 +20,7 @@ import { Unable, verdictOf } from "./verdict.js";
 const RECONNECT_WAIT = 1000;
 /** How long a node may be silent, in seconds. It sends a heartbeat every five. */
 const SILENCE_MAX = 15;
+const LOSS_HINT = "check the node and the network, and that nothing blocks the event loop beyond a handler's deadline";
 
 /** What the connections of a worker share. */
 export interface Worker {
@@ -38,9 +42,14 @@ export async function stayConnected(server: Server, worker: Worker): Promise<voi
   const logged = new Set<string>();
   while (!stop.aborted && !servers.isClosed) {
     const access = server.tls?.current();
+    let wasAccepted = false;
+    const onAccepted = () => {
+      wasAccepted = true;
+      logged.clear();
+    };
     try {
       await reachable(server);
-      if (!stop.aborted) await new Connection(server, worker).serve(() => logged.clear());
+      if (!stop.aborted) await new Connection(server, worker, await openWork(server)).serve(access, onAccepted);
     } catch (failed) {
       const error = await creation.resolve(server, converted(failed as ServiceError, server));
       if (!error || isReplaced(server, access, error)) continue;
@@ -50,7 +59,8 @@ export async function stayConnected(server: Server, worker: Worker): Promise<voi
       const state = waitsForToken
         ? `is refused by ${server.address}, and waits for a new token in its token file`
         : `is not connected to ${server.address}, and tries again`;
-      if (!logged.has(state)) console.warn(`${offer.processor} ${state}: ${error.message}`);
+      const why = wasAccepted ? error.message.replace(PORT_HINT, LOSS_HINT) : error.message;
+      if (!logged.has(state)) console.warn(`${offer.processor} ${state}: ${why}`);
       logged.add(state);
       await sleep(RECONNECT_WAIT, undefined, { signal: stop }).catch(() => {});
     }
@@ -59,7 +69,6 @@ export async function stayConnected(server: Server, worker: Worker): Promise<voi
 
 /** One call of `Work`. */
 class Connection {
-  private readonly call;
   /** The unanswered deliveries and hooks, by their numbers. */
   private readonly tasks = new Map<number, Task>();
   /** The key of the processor's rows in the tables of checkpoints. */
@@ -70,15 +79,15 @@ class Connection {
   constructor(
     private readonly server: Server,
     private readonly worker: Worker,
+    private readonly call: WorkCall,
   ) {
-    this.call = server.processing.work();
     this.processor = worker.creation.offered;
   }
 
   /** Returns when the node has ended the call. After `Stop` it does so once it has all answers. */
-  async serve(onAccepted: () => void): Promise<void> {
+  async serve(access: Access | undefined, onAccepted: () => void): Promise<void> {
     const [{ server, call }, { offer, creation, stop }] = [this, this.worker];
-    const access = server.tls?.current();
+    if (stop.aborted) return call.on("error", () => {}).cancel();
     this.send({ offer: { ...offer, declaration: creation.declaration } });
     stop.addEventListener("abort", this.stop);
     // Silence is measured in checks instead of time: while a handler blocks the event loop, nothing is received.
@@ -89,7 +98,7 @@ class Connection {
       if (--checksLeft === 0) call.cancel();
     }, 1000);
     try {
-      for await (const response of received(call)) {
+      for await (const response of call) {
         if (response.accepted) onAccepted();
         // A node of an earlier version sends no heartbeats, and may be silent for any time after its first message.
         hasHeartbeats ||= Object.keys(response).length === 0;
@@ -109,12 +118,12 @@ class Connection {
     }
   }
 
-  private receive({ accepted, delivery, hook, cancel, claim, name }: pb.WorkResponse): void {
+  private receive({ accepted, delivery, hook, cancel, claim, name, waited }: Arrival): void {
     const { processor, worker: { program } } = this;
     if (accepted) {
       this.accept(accepted);
     } else if (delivery) {
-      const task = new Task(delivery.delivery ?? 0, this.send, delivery.deadlineMs);
+      const task = new Task(delivery.delivery ?? 0, this.send, delivery.deadlineMs, waited);
       this.start(task, program.handle(task, delivery, processor));
     } else if (hook) {
       const task = new Task(hook.number ?? 0, this.send);

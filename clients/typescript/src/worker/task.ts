@@ -1,7 +1,10 @@
 /** A delivery or a hook from its arrival to its answer: its deadline, and its cancellation. */
 
+import { setImmediate as nextTurn } from "node:timers/promises";
+
 import type * as pb from "../messages.js";
 import { within } from "../waiting.js";
+import { setBusyUntil } from "./relay.js";
 import { Cancelled, checkMilliseconds } from "./verdict.js";
 
 /** The most that a node extends a deadline by, in milliseconds. */
@@ -9,8 +12,13 @@ const EXTENSION_MAX = 24 * 3600 * 1000;
 /** How long after the deadline a task cancels itself, in milliseconds: the node's `Cancel` may be stuck on its way. */
 const CANCEL_WAIT = 500;
 
-/** Sends a message, and calls the function when it has left the process. */
+/** Sends a message, and calls the function when it has left this thread. */
 export type Send = (request: pb.WorkRequest, sent?: () => void) => void;
+
+/** The tasks of all workers that have neither ended nor been cancelled. Any of them may block the event loop. */
+const live = new Set<Task>();
+/** How many handlers have begun. */
+let begun = 0;
 
 export class Task {
   /** Whether its connection was lost. */
@@ -23,14 +31,18 @@ export class Task {
   private hasEnded = false;
   private resolveEnded!: () => void;
 
-  /** `allowed` is the time until the deadline in milliseconds, if there is one. */
+  /** `allowed` is the time until the deadline in milliseconds, if there is one, and `waited` the part that is over. */
   constructor(
     readonly number: number,
     private readonly send: Send,
-    private readonly allowed?: number,
+    readonly allowed?: number,
+    waited = 0,
   ) {
     this.ended = new Promise((resolve) => (this.resolveEnded = resolve));
-    if (allowed) this.expireIn(allowed);
+    live.add(this);
+    if (allowed) this.expireIn(Math.max(allowed - waited, 0));
+    else Task.publishDeadline();
+    if (this.isDelayed()) void this.extend(allowed!);
   }
 
   get signal(): AbortSignal {
@@ -54,12 +66,17 @@ export class Task {
     return Math.min(limit, this.timeLeft() / 2);
   }
 
-  /** Gives the handler its whole time if the worker has used a tenth of it for waiting. */
+  /** Gives the handler its whole time. The other tasks get a turn to do the same before this handler can block them. */
   async renew(): Promise<void> {
-    if (this.allowed && this.timeLeft() < 0.9 * this.allowed) await this.extend(this.allowed);
+    for (let seen; seen !== begun && this.isDelayed(); await nextTurn()) {
+      seen = begun;
+      await this.extend(this.allowed!);
+    }
+    begun++;
   }
 
   cancel(reason: string): void {
+    if (live.delete(this)) Task.publishDeadline();
     if (!this.signal.aborted) this.controller.abort(new Cancelled(reason));
   }
 
@@ -71,12 +88,25 @@ export class Task {
 
   end(): void {
     this.hasEnded = true;
+    if (live.delete(this)) Task.publishDeadline();
     clearTimeout(this.timer);
     this.resolveEnded();
   }
 
+  private static publishDeadline(): void {
+    let latest = 0;
+    for (const { deadline } of live) latest = Math.max(latest, deadline);
+    setBusyUntil(latest);
+  }
+
+  /** Returns whether the worker has used a tenth of the handler's time for waiting, but not all of it. */
+  private isDelayed(): boolean {
+    return this.timeLeft() > 0 && this.timeLeft() < 0.9 * (this.allowed ?? 0);
+  }
+
   private expireIn(milliseconds: number): void {
     this.deadline = performance.now() + milliseconds;
+    Task.publishDeadline();
     clearTimeout(this.timer);
     this.timer = setTimeout(() => this.cancel("the handler missed its deadline"), milliseconds + CANCEL_WAIT);
   }
