@@ -20,10 +20,10 @@ after(async () => {
 });
 
 /** Returns a database in a schema of its own. `path` is the rest of its search path. */
-export async function postgres({ path = [], max = 3 } = {}) {
+export async function postgres({ path = [], max = 3, options = "" } = {}) {
   const connectionString = required("EVENER_TEST_POSTGRES", "the URL of a PostgreSQL database");
   const schema = `test_${randomUUID().replaceAll("-", "")}`;
-  const settings = { connectionString, options: `-c search_path=${[schema, ...path]}` };
+  const settings = { connectionString, options: `-c search_path=${[schema, ...path]} ${options}` };
   const [database, other] = [new pg.Pool({ ...settings, max, application_name: schema }), new pg.Pool(settings)];
   await other.query(`CREATE SCHEMA ${schema}; ${TABLE}`);
   cleanups.push(async () => {

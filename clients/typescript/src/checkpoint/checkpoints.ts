@@ -6,7 +6,8 @@ import type * as pb from "../messages.js";
 import { TimedOut, within } from "../waiting.js";
 import { causeOf } from "../worker/cause.js";
 import type { Task } from "../worker/task.js";
-import { SetAside, Unable, UnknownOutcome } from "../worker/verdict.js";
+import { LockConflict, SetAside, Unable, Unavailable, UnknownOutcome } from "../worker/verdict.js";
+import { conflictIn } from "./conflict.js";
 import { type Database, type Driver, SAVEPOINT, type Transaction } from "./database.js";
 import { Postgres } from "./postgres.js";
 import { Sqlite } from "./sqlite.js";
@@ -43,8 +44,11 @@ export class Checkpoints {
       });
       await this.save(transaction, processor, save);
       task.throwIfCancelled();
-      await transaction.commit().catch((error) => Promise.reject(new UnknownOutcome(causeOf(error))));
+      await transaction.commit().catch((cause) => Promise.reject(new UnknownOutcome(causeOf(cause), { cause })));
       return result;
+    } catch (error) {
+      const conflict = conflictIn(error) ?? conflictIn(transaction.abortedBy);
+      throw conflict && !(error instanceof Unavailable) ? new LockConflict(causeOf(conflict)) : error;
     } finally {
       await transaction.rollBack();
     }
@@ -77,7 +81,7 @@ export class Checkpoints {
     const end = performance.now() + task.patience(DATABASE_WAIT);
     for (;;) {
       try {
-        return await this.driver.begin(end - performance.now(), task.signal);
+        return await this.driver.begin(end - performance.now(), task.signal, task.allowed);
       } catch (error) {
         if (task.signal.aborted || performance.now() + DATABASE_RETRY > end) throw new Unable(causeOf(error));
       }

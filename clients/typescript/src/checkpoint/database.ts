@@ -29,8 +29,11 @@ export interface Driver {
   /** The clauses that lock rows for a claim, and against one. */
   readonly forUpdate: string;
   readonly forKeyShare: string;
-  /** Begins a handler's transaction, with the savepoint `SAVEPOINT`. Waits for a connection as `within` does. */
-  begin(wait: number, signal: AbortSignal): Promise<Transaction>;
+  /**
+   * Begins a handler's transaction, with the savepoint `SAVEPOINT`. Waits for a connection as `within` does. `allowed`
+   * is the time that the handler has, in milliseconds.
+   */
+  begin(wait: number, signal: AbortSignal, allowed?: number): Promise<Transaction>;
   /** Begins the transaction of a claim, in which the tables exist and no other claim of the processor runs. */
   beginClaim(processor: string, wait: number): Promise<Transaction>;
   /** Returns whether an error says that there is no such savepoint. */
@@ -40,6 +43,8 @@ export interface Driver {
 
 /** An open transaction. It ends with one of its last three methods, and `rollBack` may follow any of them. */
 export interface Transaction {
+  /** The error after which the database refuses its statements, even if the handler has caught that. */
+  readonly abortedBy?: unknown;
   /** Calls a handler with what it writes with. */
   lend<Result>(handler: (transaction: unknown) => Promise<Result>): Promise<Result>;
   /** Runs a statement with parameters such as `$1`. `count` is the number of rows that it returns or changes. */

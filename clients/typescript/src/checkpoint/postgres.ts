@@ -9,8 +9,11 @@ import { ensureTables } from "./search-path.js";
 
 /** How long each of the client's own statements may take, in milliseconds. Those of handlers have the deadline. */
 const STATEMENT_WAIT = 30_000;
+/** The least time for which a handler's transaction may be idle, in milliseconds. */
+const IDLE_WAIT_MIN = 10_000;
 /** Without the timeout, the locks of a frozen worker would block the others. */
-const BEGIN = `BEGIN; SELECT set_config('idle_in_transaction_session_timeout', '10s', true)
+const beginHandler = (idleWait: number) => `BEGIN;
+  SELECT set_config('idle_in_transaction_session_timeout', '${idleWait}', true)
   WHERE current_setting('idle_in_transaction_session_timeout') = '0'; ${SAVEPOINT}`;
 /** Each statement sees what was committed before it, and none queues for long behind a frozen worker. */
 const BEGIN_CLAIM = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '1s';
@@ -25,9 +28,13 @@ interface Pool extends EventEmitter {
 }
 
 interface Connection extends EventEmitter {
-  query(...args: unknown[]): Promise<{ rows: Row[]; rowCount: number | null }>;
+  /** Emits the messages of the server. `pg-native` lacks it. */
+  connection?: EventEmitter;
+  query(...args: unknown[]): Promise<Rows | Rows[]>;
   release(destroy?: boolean): void;
 }
+
+type Rows = { rows: Row[]; rowCount: number | null };
 
 /** The handlers of all workers of a pool leave one connection for claims, and for queries beside a transaction. */
 const permits = new WeakMap<Pool, Semaphore>();
@@ -47,7 +54,7 @@ export class Postgres implements Driver {
     if (this.pool.listenerCount("error") === 0) this.pool.on("error", logIdleError);
   }
 
-  async begin(wait: number, signal: AbortSignal): Promise<Transaction> {
+  async begin(wait: number, signal: AbortSignal, allowed = 0): Promise<Transaction> {
     const end = performance.now() + wait;
     await this.permits.acquire(wait, signal).catch(noConnection);
     const connection = await this.connect(end - performance.now(), signal).catch((error) => {
@@ -57,13 +64,14 @@ export class Postgres implements Driver {
     const transaction = new PostgresTransaction(connection, () => this.permits.release());
     // A connection may neither answer nor close after a failover. A healthy one needs a moment even after a long wait.
     const left = Math.max(end - performance.now(), wait / 2);
-    return transaction.open(() => within(transaction.query(BEGIN), left, signal));
+    const statements = beginHandler(Math.max(allowed, IDLE_WAIT_MIN));
+    return transaction.open(() => within(transaction.begin(statements), left, signal));
   }
 
   async beginClaim(processor: string, wait: number): Promise<Transaction> {
     const transaction = new PostgresTransaction(await this.connect(wait));
     return transaction.open(async () => {
-      await transaction.query(BEGIN_CLAIM);
+      await within(transaction.begin(BEGIN_CLAIM), wait);
       await transaction.query(LOCK_CLAIMS, [processor]);
       await ensureTables(transaction);
     });
@@ -86,6 +94,7 @@ export class Postgres implements Driver {
 }
 
 class PostgresTransaction implements Transaction {
+  abortedBy?: unknown;
   private isReleased = false;
   /** Why the connection has ended. Later statements only say that it has. */
   private failure?: Error;
@@ -95,6 +104,13 @@ class PostgresTransaction implements Transaction {
     private readonly released?: () => void,
   ) {
     connection.on("error", this.fail);
+    connection.connection?.on("errorMessage", this.noteError).on("readyForQuery", this.noteStatus);
+  }
+
+  /** Runs the statements that begin it. After a failover, the pool may have connections to a demoted server. */
+  async begin(statements: string): Promise<void> {
+    const { rows } = await this.query(`${statements}; SHOW transaction_read_only`);
+    if (rows[0]?.transaction_read_only === "on") throw new Error("the database is read-only; connect to the primary");
   }
 
   /** Runs the first statements, and closes the connection if they fail. */
@@ -125,7 +141,7 @@ class PostgresTransaction implements Transaction {
   async query(sql: string, values?: Value[]) {
     if (this.failure) throw this.failure;
     try {
-      const { rows, rowCount } = await within(this.connection.query(sql, values), STATEMENT_WAIT);
+      const { rows, rowCount } = [await within(this.connection.query(sql, values), STATEMENT_WAIT)].flat().at(-1)!;
       return { rows, count: rowCount ?? 0 };
     } catch (error) {
       if (error instanceof TimedOut) this.abandon();
@@ -154,10 +170,20 @@ class PostgresTransaction implements Transaction {
   private release(destroy: boolean): void {
     if (this.isReleased) return;
     this.isReleased = true;
+    this.connection.connection?.off("errorMessage", this.noteError).off("readyForQuery", this.noteStatus);
     this.connection.release(destroy);
     if (!destroy) this.connection.off("error", this.fail);
     this.released?.();
   }
+
+  private readonly noteError = (error: unknown): void => {
+    this.abortedBy ??= error;
+  };
+
+  /** A handler can recover with a savepoint. */
+  private readonly noteStatus = ({ status }: { status: string }): void => {
+    if (status !== "E") this.abortedBy = undefined;
+  };
 
   private readonly fail = (error: Error): void => {
     this.failure ??= error;

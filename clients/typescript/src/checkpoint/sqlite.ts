@@ -132,7 +132,7 @@ function query(connection: Connection, sql: string, values: Value[] = []) {
     return "?";
   });
   const statement = connection.prepare(text);
-  if (!sql.startsWith("SELECT")) return { rows: [], count: Number(statement.run(...ordered).changes) };
+  if (!/^SELECT|RETURNING/.test(sql)) return { rows: [], count: Number(statement.run(...ordered).changes) };
   const rows = statement.all(...ordered);
   return { rows, count: rows.length };
 }

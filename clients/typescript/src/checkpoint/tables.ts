@@ -34,6 +34,13 @@ const VERSION = 1;
 const RECORDS_MAX = 4096;
 const PART = "processor = $1 AND segment = $2 AND mask = $3";
 const INSERT_RECORDS = "INSERT INTO evener_letters (processor, position, hash, handled) VALUES";
+const INSERT_PART = "INSERT INTO evener_checkpoints AS c (processor, segment, mask, epoch, next, cluster) VALUES";
+/**
+ * Under SERIALIZABLE, an UPDATE would take a predicate lock on the rows of all segments, and an upsert takes none. If
+ * the row is missing, this returns -1, and the transaction is rolled back.
+ */
+const ADVANCE = `${INSERT_PART} ($1, $2, $3, $4, -1, $5) ON CONFLICT (processor, segment, mask)
+  DO UPDATE SET next = $6 WHERE c.epoch = $4 AND c.cluster = $5 AND c.next = $7 RETURNING next`;
 
 /** The rows of one processor, in a transaction. */
 export class Tables {
@@ -78,8 +85,7 @@ export class Tables {
       await this.query(`DELETE FROM evener_checkpoints WHERE ${PART}`, segment, mask);
     }
     for (const { segment = 0, mask = 0, epoch = 0, next = 0, cluster } of inserted) {
-      const insert = "INSERT INTO evener_checkpoints (processor, segment, mask, epoch, next, cluster)";
-      await this.query(`${insert} VALUES ($1, $2, $3, $4, $5, $6)`, segment, mask, epoch, next, uuidText(cluster));
+      await this.query(`${INSERT_PART} ($1, $2, $3, $4, $5, $6)`, segment, mask, epoch, next, uuidText(cluster));
     }
     for (const records of chunks(settled, RECORDS_MAX)) {
       const keys = records.map(({ position = 0, hash = 0 }) => `(${position}, ${hash})`).join();
@@ -90,14 +96,14 @@ export class Tables {
 
   /** Writes the progress, and returns whether the fence allows it. */
   async save({ cluster, epoch = 0, parts, records, replayedFrom }: pb.CheckpointSave): Promise<boolean> {
-    const own = `${PART} AND epoch = $4 AND cluster = $5`;
+    const hold = `SELECT 1 FROM evener_checkpoints WHERE ${PART} AND epoch = $4 AND cluster = $5`;
     for (const { segment = 0, mask = 0, from, to } of parts) {
       const key = [segment, mask, epoch, uuidText(cluster)];
-      const { count } =
+      const isOwn =
         from === undefined || to === undefined
-          ? await this.query(`SELECT 1 FROM evener_checkpoints WHERE ${own}${this.driver.forKeyShare}`, ...key)
-          : await this.query(`UPDATE evener_checkpoints SET next = $6 WHERE ${own} AND next = $7`, ...key, to, from);
-      if (count !== 1) return false;
+          ? (await this.query(hold + this.driver.forKeyShare, ...key)).count === 1
+          : Number((await this.query(ADVANCE, ...key, to, from)).rows[0]?.next) === to;
+      if (!isOwn) return false;
     }
     if (replayedFrom !== undefined) {
       await this.query("DELETE FROM evener_letters WHERE processor = $1 AND position >= $2", replayedFrom);

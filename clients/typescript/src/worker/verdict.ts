@@ -43,6 +43,9 @@ export class Cancelled extends Error {
 /** The event was not handled, and is not at fault. */
 export class Unable extends Error {}
 
+/** The transaction was rolled back because of another one. The node repeats it. */
+export class LockConflict extends Error {}
+
 /** It is not known whether the transaction was committed. */
 export class UnknownOutcome extends Error {}
 
@@ -56,6 +59,7 @@ export function checkMilliseconds(what: string, value: number): void {
 export function verdictOf(error: unknown, failure: string, obstacle = failure): pb.Answer {
   const cause = causeOf(error);
   const after = (milliseconds: number) => ({ cause, retryAfterMs: Math.min(Math.ceil(milliseconds), UINT32_MAX) });
+  if (error instanceof LockConflict) return { verdict: "VERDICT_RETRY", cause, conflict: true };
   if (error instanceof SetAside) return { verdict: "VERDICT_SET_ASIDE", cause };
   if (error instanceof Skip) return { verdict: "VERDICT_SKIP", cause };
   if (error instanceof RetryAfter) return { verdict: "VERDICT_RETRY", ...after(error.milliseconds) };
