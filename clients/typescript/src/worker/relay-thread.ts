@@ -1,6 +1,6 @@
 /**
- * The program of the relay's thread, which carries gRPC calls without decoding their messages. It is a string that needs
- * only Node.js, so a bundler can neither omit nor rewrite it. `relay.ts` has the types of what it receives and posts.
+ * The program of the relay's thread, which carries gRPC calls without decoding their messages. It is a string without
+ * dependencies, so a bundler can neither omit nor rewrite it. `relay.ts` has the types of what it posts.
  */
 export const RELAY_THREAD = `
 const { connect } = require("node:http2");
