@@ -33,7 +33,8 @@ export async function decide<State>(
   fold: Fold<State>,
   decision: (state: State) => Decided<NewEvent | Timer>,
 ): Promise<Appended> {
-  const { basis, criteria, owner } = fold;
+  const { basis, owner } = fold;
+  const criteria = owner.codec.upcasters.criteria(basis);
   const { stream, context, attempts = DECISION_ATTEMPTS_MAX } = basis;
   const inStream = (event: NewEvent) => ({ ...event, subject: event.subject ?? stream });
   for (let attempt = 1; ; attempt++) {
@@ -44,7 +45,7 @@ export async function decide<State>(
       if (decided.length === 0) return { first: marker, next: marker, alreadyStored: false };
       const events = decided.filter(isEvent).map(inStream);
       const timers = decided.filter(isTimer).map((it) => ({ ...it, event: it.event && inStream(it.event) }));
-      if (stream === undefined && events.length > 0) checkDecided(events, criteria, fold.unseenTags, owner.isStrict);
+      if (stream === undefined && events.length > 0) checkDecided(events, criteria, fold.unseenTags);
       const condition = stream === undefined ? { unless: criteria, marker } : { expect: { [stream]: revision } };
       const appended = await owner.client.append([...events, ...timers], { ...condition, context }).catch((error) => {
         if (!hasCode(error, "EV0200", "EV0201") || attempt >= attempts) throw error;
