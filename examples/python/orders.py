@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Literal
 
-from evener import Client, Delivery, EvenerError, Event, Process, SetAside, Sqlite, Timer, aggregate, event_type
+from evener import Client, Delivery, EvenerError, Event, Process, Reset, SetAside, Sqlite, Timer, aggregate, event_type
 
 USAGE = "usage: orders place SECONDS ITEM ORDER... | pay ORDER... | work DATABASE"
 
@@ -128,12 +128,18 @@ def project(delivery: Delivery) -> None:
     delivery.transaction.execute(WRITE, (data.order, item, STATUS_AFTER[type(data)]))
 
 
+def clear(reset: Reset) -> None:
+    if reset.start > 0:
+        raise ValueError("cannot undo single events: reset with --to beginning")
+    reset.transaction.execute("DELETE FROM orders")
+
+
 def work(client: Client, path: str) -> None:
     database = Sqlite(path, setup=lambda connection: connection.execute(TABLE))
     # The worker in the main thread receives the signals. With one `stop`, both end if either does.
     run = partial(client.work, types=ORDER_EVENTS, create={"segments": 4}, stop=threading.Event())
     with ThreadPoolExecutor() as threads:
-        table = threads.submit(run, "order-table", project, database=database)
+        table = threads.submit(run, "order-table", project, database=database, before_replay=clear)
         run("fulfilment", fulfil, aggregate=Fulfilment)
     table.result()
 

@@ -89,7 +89,14 @@ function project(path: string) {
     ({ event, transaction }) => {
       transaction.prepare(WRITE).run({ item: null, ...event.data, status: STATUS[event.type] });
     },
-    { create: { types, segments: 4 }, database: () => new Database(path).exec(TABLE) },
+    {
+      create: { types, segments: 4 },
+      database: () => new Database(path).exec(TABLE),
+      beforeReplay: ({ from, transaction }) => {
+        if (from > 0) throw new Error("cannot undo single events: reset with --to beginning");
+        transaction.prepare("DELETE FROM orders").run();
+      },
+    },
   );
 }
 

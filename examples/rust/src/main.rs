@@ -115,11 +115,19 @@ async fn project(event: OrderEvent, mut db: Checkpoint<Sqlite>) -> Result {
     Ok(())
 }
 
+async fn clear(reset: Reset, mut db: Checkpoint<Sqlite>) -> Result {
+    if reset.from() > 0 {
+        return Err(Error::retry("cannot undo single events: reset with --to beginning"));
+    }
+    sqlx::query("DELETE FROM orders").execute(&mut *db).await?;
+    Ok(())
+}
+
 async fn work(node: &Node, database: &str) -> Result {
     let pool = SqlitePool::connect_with(SqliteConnectOptions::new().filename(database).create_if_missing(true)).await?;
     sqlx::query(TABLE).execute(&pool).await?;
     let fulfilment: Processor = Processor::new("fulfilment").on(fulfil).segments(4);
-    let table = Processor::new("order-table").on(project).segments(4).with_state(pool);
+    let table = Processor::new("order-table").on(project).before_replay(clear).segments(4).with_state(pool);
     tokio::try_join!(node.work(fulfilment), node.work(table)).map(drop)
 }
 
