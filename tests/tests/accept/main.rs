@@ -8,6 +8,7 @@ mod bad_changes;
 mod bad_input;
 mod benchmarks;
 mod build_version;
+mod changing;
 mod checkpoint;
 mod client_packages;
 mod commands;
