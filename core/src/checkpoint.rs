@@ -358,9 +358,10 @@ impl Checkpoint {
     /// Adds receipts for what the database has of these events.
     pub fn add_receipts(&self, events: &[(u64, Position)], receipts: &mut Receipts) {
         for &(hash, position) in events {
-            self.row_of(hash).into_iter().for_each(|row| receipts.add_row(self.epoch, row.part, row.next));
+            let Some(row) = self.row_of(hash) else { continue };
+            receipts.add_row(self.epoch, row.part, row.next);
             if self.records.get(&position) == Some(&true) {
-                receipts.add_record(self.epoch, position, hash as u32);
+                receipts.add_record(self.epoch, position, hash as u32, row.next);
             }
         }
     }

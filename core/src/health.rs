@@ -35,6 +35,8 @@ pub struct Facts {
     pub members: Vec<MemberFacts>,
     /// The processors.
     pub processors: Vec<ProcessorFacts>,
+    /// The promoted versions with earlier events that no version has handled as new.
+    pub undecided: Vec<String>,
     /// The bridges to brokers.
     pub bridges: Vec<BridgeFacts>,
     /// The archive and the unfinished erasures.
@@ -159,6 +161,7 @@ codes! {
     CallRefused "call-refused" Warning;
     DatabaseBehind "database-behind" Critical;
     Contention "lock-contention" Warning;
+    AddedEvents "added-events" Warning;
 }
 
 /// Something that needs attention.
@@ -232,6 +235,7 @@ pub fn assess(facts: &Facts, thresholds: &Thresholds) -> Assessment {
         all.extend(processor.findings(thresholds));
     }
     all.extend(facts.bridges.iter().filter(|_| facts.trouble.is_none()).filter_map(|it| it.finding(thresholds)));
+    all.extend(facts.undecided.iter().map(|name| processors::added_events(name)));
     all.extend(facts.storage.findings());
     all.extend(backup(facts, thresholds));
     all.extend(erasures(facts));

@@ -11,7 +11,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClaimError, Expected, Origin, Record, Retried, Row, cut, is_passed, once_unlisted, valid_next};
+use super::{Changes, ClaimError, Expected, Origin, Record, Retried, Row, cut, is_passed, once_unlisted, valid_next};
 use crate::{
     id::{Epoch, Position},
     processor::Processor,
@@ -25,7 +25,7 @@ pub struct Shortfall {
     pub repair: Repair,
     /// Why that may not make the tables right.
     pub doubt: Option<Doubt>,
-    /// The records of skipped events. They must be deleted before the repair, so that these are not delivered again.
+    /// The records of skipped events.
     pub skipped: Vec<Record>,
 }
 
@@ -53,7 +53,7 @@ pub enum Doubt {
     Reset(Position),
     /// The log does not know which of the missing events were skipped.
     Skips,
-    /// Later events of its sequence may have overtaken the missing one at this position.
+    /// The sequence of the event at this position may be out of order.
     Order(Position),
     /// The missing event at this position has expired.
     Expired(Position),
@@ -108,8 +108,9 @@ pub fn compare(
         || repair.rows.0.iter().any(|(part, next)| expected.known_from.overlapping(*part) > Some(*next))
         || lost.iter().any(|retried| tables.has_passed_without_record(retried))
         || tables.hides_letters(processor, &repair);
-    let overtaken = lost.iter().find(|retried| tables.may_have_overtaken(retried));
-    let doubt = reset.or(is_unknown.then_some(Doubt::Skips)).or(overtaken.map(|it| Doubt::Order(it.position)));
+    let overtaken = lost.iter().find(|retried| tables.may_have_overtaken(retried)).map(|retried| retried.position);
+    let overtaken = overtaken.or_else(|| repair.early_letter(processor, expected, records));
+    let doubt = reset.or(is_unknown.then_some(Doubt::Skips)).or(overtaken.map(Doubt::Order));
     Ok(Some(Shortfall { repair, doubt, skipped }))
 }
 
@@ -174,6 +175,18 @@ impl Tables {
     }
 }
 
+impl Shortfall {
+    /// Returns what to change in the tables before the repair. The rows get an epoch that was not issued yet, so that
+    /// the comparison remains true, and skipped events lose their records, so that they are not delivered again.
+    #[must_use]
+    pub fn changes(self, processor: &Processor, log: Origin<'_>, rows: &[Row], epoch: Epoch) -> Changes {
+        let in_use = rows.iter().filter(|row| row.cluster == log.cluster && row.epoch > processor.created_epoch);
+        let affected = in_use.filter(|row| row.epoch < epoch && self.repair.tokens.overlapping(row.part).is_some());
+        let (removed, inserted) = affected.map(|row| (row.part, Row { epoch, ..*row })).unzip();
+        Changes { removed, inserted, settled: self.skipped, passed_over: Vec::new() }
+    }
+}
+
 impl Repair {
     /// Returns the first position that it delivers again.
     #[must_use]
@@ -199,6 +212,19 @@ impl Repair {
         processor.token_items().filter_map(|item| Some((item.part, first_missing(item.part)?))).collect()
     }
 
+    /// Returns a letter that may have been handled since the database lost earlier events of its sequence.
+    fn early_letter(&self, processor: &Processor, expected: &Expected, records: &[Record]) -> Option<Position> {
+        let known: BTreeMap<_, _> =
+            expected.retried.iter().rev().map(|it| ((it.position, it.hash), it.after)).collect();
+        let has_letter = super::letter_finder(processor, Segment::ROOT);
+        let is_early = |record: &&Record| {
+            let next = self.rows.covering(Segment::of_hash(record.hash.into())).filter(|next| *next < record.position);
+            let after = known.get(&(record.position, record.hash));
+            next.is_some_and(|next| after.map_or_else(|| has_letter(record), |after| next < *after))
+        };
+        records.iter().filter(|record| record.handled).find(is_early).map(|record| record.position)
+    }
+
     /// Returns the records of the events that are neither handled nor set aside, and that the database has not lost.
     fn skipped(&self, processor: &Processor, records: &[Record]) -> Vec<Record> {
         let has_letter = super::letter_finder(processor, Segment::ROOT);
@@ -222,7 +248,7 @@ impl fmt::Display for Doubt {
             Self::Reset(from) => write!(f, "it is from before the processor's reset to position {from}"),
             Self::Skips => write!(f, "the log does not know which of the missing events were skipped"),
             Self::Order(at) => {
-                write!(f, "it lacks the event at position {at}, and may have later ones of its sequence")
+                write!(f, "the sequence of the retried event at position {at} may be out of order")
             }
             Self::Expired(at) => write!(f, "it lacks events from position {at} on, and some of them have expired"),
         }

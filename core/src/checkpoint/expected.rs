@@ -31,8 +31,8 @@ const RESETS_MAX: usize = 16;
 pub struct Receipts {
     /// The first and the latest `next` of rows.
     pub rows: BTreeMap<(Epoch, Segment), (Position, Position)>,
-    /// The positions and hashes of records that say that their event is handled.
-    pub records: BTreeSet<(Epoch, Position, u32)>,
+    /// The positions and hashes of records that say that their event is handled, each with the known `next` of its row.
+    pub records: BTreeSet<(Epoch, Position, u32, Position)>,
 }
 
 /// See the [module](self).
@@ -67,7 +67,9 @@ pub struct Retried {
     pub hash: u32,
     /// The epoch of the claim. Only a later one deletes the record.
     pub epoch: Epoch,
-    /// The `next` of its row at the time.
+    /// Its row had reached this position before it was handled, ...
+    pub after: Position,
+    /// ... and this one when the log learned of that.
     pub next: Position,
 }
 
@@ -94,8 +96,8 @@ impl Receipts {
         *latest = next.max(*latest);
     }
 
-    pub(super) fn add_record(&mut self, epoch: Epoch, position: Position, hash: u32) {
-        self.records.insert((epoch, position, hash));
+    pub(super) fn add_record(&mut self, epoch: Epoch, position: Position, hash: u32, next: Position) {
+        self.records.insert((epoch, position, hash, next.min(position)));
         // With one more than it keeps, the log learns that some are forgotten.
         if self.records.len() > RETRIED_MAX + 1 {
             self.records.pop_first();
@@ -125,8 +127,8 @@ impl Expected {
             }
             self.rows.raise(part, latest);
         }
-        for &(epoch, position, hash) in receipts.records.iter().filter(|(epoch, ..)| *epoch > fence) {
-            self.retried.push_back(Retried { position, hash, epoch, next: self.rows.of(hash.into()) });
+        for &(epoch, position, hash, after) in receipts.records.iter().filter(|(epoch, ..)| *epoch > fence) {
+            self.retried.push_back(Retried { position, hash, epoch, after, next: self.rows.of(hash.into()) });
             if self.retried.len() > RETRIED_MAX {
                 self.retried.pop_front();
                 self.has_forgotten = true;

@@ -150,8 +150,8 @@ impl ProcessorFacts {
                 ("the end of a pause, because many sequences fail. Find the common cause", run("dead-letter why", ""))
             }
             Wait::Callable => (
-                "the handler, its hook, or its database or broker to work again. Fix the cause; it is retried \
-                 automatically",
+                "the handler, its hook, or its database or broker to work again, or for a worker that handles the \
+                 event's type. Fix the cause; it is retried automatically",
                 run("processor show", ""),
             ),
         };
@@ -252,4 +252,14 @@ impl ProcessorFacts {
     fn share(&self, count: usize) -> String {
         format!("{count} of {} {}", some(self.segments.len() as u64, "segment"), if count == 1 { "is" } else { "are" })
     }
+}
+
+/// Returns the finding about a version whose added events were only replayed.
+pub(super) fn added_events(name: &str) -> Finding {
+    let (base, version) = crate::version::split(name);
+    let message = "Its version selects more events than the previous one, and got those from before its promotion only \
+                   as replays. If it must emit for them, repeat the command without --dry-run. Otherwise delete the \
+                   previous version.";
+    let remedy = format!("evener processor promote {}@{version} --handle-added --dry-run", quoted(base));
+    Finding::new(Code::AddedEvents, &format!("processor/{base}"), message, remedy)
 }

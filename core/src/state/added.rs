@@ -11,7 +11,7 @@ use crate::{
     reason::NotFound,
     replay::{Committed, Replay, ReplayPhase},
     segment::Positions,
-    version::{Added, AddedPhase, Role},
+    version::{Added, AddedPhase, Role, split},
 };
 
 impl State {
@@ -26,6 +26,15 @@ impl State {
         };
         let adds = added.others.joined(&processor.definition.criteria) != added.others;
         (adds && !added.range().is_empty() && !matches!(added.phase, AddedPhase::Delivered(..))).then_some(added)
+    }
+
+    /// Returns whether a promoted version may have added events that an operator has neither requested nor given up by
+    /// deleting the previous version.
+    #[must_use]
+    pub fn added_awaits_decision(&self, processor: &Processor) -> bool {
+        processor.role == Role::Present
+            && self.all_versions(split(&processor.definition.name).0).any(|it| it.role == Role::Previous)
+            && self.unhandled_added(processor.id).is_some_and(|added| added.phase == AddedPhase::Unhandled)
     }
 
     /// Returns the added events of a processor, and where its tokens were, if its latest replay is for them alone.

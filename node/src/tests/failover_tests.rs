@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use evener_core::{command::Selection, id::ComponentId};
 use sqlx::{AssertSqlSafe, Sqlite, SqlitePool, sqlite::SqlitePoolOptions};
 
 use super::Node;
-use crate::{ResetAt, ResetRequest, Selection, engine::Erase, prelude::*};
+use crate::{ResetAt, ResetRequest, engine::Erase, prelude::*};
 
 const TABLES: [&str; 3] = ["entries", "evener_checkpoints", "evener_letters"];
 const POLL: Duration = Duration::from_millis(10);
@@ -91,7 +92,7 @@ async fn p5_missing_events_take_effect_again_except_for_those_that_were_skipped(
     assert_eq!(it.entries().await, [0, 3, 5]);
     it.execute("DELETE FROM refused").await;
     for account in ["2", "4"] {
-        letters.skip(account).await.unwrap();
+        letters.skip(Selection::Sequence(ComponentId(0), account.into())).await.unwrap();
     }
     letters.retry(Selection::All).await.unwrap();
     while !letters.list().await.unwrap().is_empty() {
@@ -141,7 +142,7 @@ async fn p5_missing_events_that_have_expired_are_named_by_the_status_and_by_a_re
     let recorded = it.node.read(crate::Criteria::ANY).await.unwrap().events[1].recorded;
     tokio::time::sleep(POLL).await;
     it.node
-        .get(Erase::before(crate::text::describe::time_text(recorded.after(POLL / 2))).because("old"))
+        .get(Erase::before(evener_api::text::describe::time_text(recorded.after(POLL / 2))).because("old"))
         .await
         .unwrap();
     it.append(&[2]).await;

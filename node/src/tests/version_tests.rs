@@ -110,11 +110,14 @@ async fn a_promotion_names_the_added_events_and_delivers_only_them_as_new() {
     append(10).await;
     assert_eq!(read(&second), [11, 10]);
     assert!(node.processor("totals").status().await.unwrap().note.unwrap().contains("--handle-added"));
+    let findings = async || format!("{:?}", node.get(crate::engine::GetHealth::default()).await.unwrap());
+    assert!(findings().await.contains("added-events"));
     for changed in [1, 0] {
         let done = node.processor("totals").promote_and_handle_added(Promotion::default()).await.unwrap();
         node.caught_up("totals").await.unwrap();
         assert_eq!((done.changed, read(&second)), (Some(changed), [11, 11]));
     }
+    assert!(!findings().await.contains("added-events"));
 
     // After a rollback, only the events since then are missing.
     node.processor("totals").promote(Promotion::of(1)).await.unwrap();

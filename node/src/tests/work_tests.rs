@@ -164,7 +164,13 @@ impl Proxy {
     fn work(&self, processor: Processor) -> (JoinHandle<Result<(), ApiError>>, CancellationToken) {
         let (cluster, stop) = (Node::connect(&self.url).unwrap(), CancellationToken::new());
         let until = stop.clone();
-        (tokio::spawn(async move { cluster.work_until(processor, until).await }), stop)
+        (
+            tokio::spawn(async move {
+                let worked = cluster.work_with_shutdown(processor, until.cancelled()).await;
+                worked.map_err(|error| error.cause().downcast_ref::<ApiError>().unwrap().clone())
+            }),
+            stop,
+        )
     }
 }
 

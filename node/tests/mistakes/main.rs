@@ -7,7 +7,7 @@ mod ui;
 
 use std::{fmt::Display, sync::LazyLock};
 
-use evener::{DecisionError, codes, prelude::*, tag_of};
+use evener::{DecisionError, prelude::*, tag_of};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 

@@ -30,7 +30,8 @@ pub(crate) fn add_to(state: &mut State) {
     let expected = Expected {
         fence: Epoch(1),
         rows: at(2),
-        retried: [Retried { position: Position(3), hash: 4, epoch: Epoch(5), next: Position(6) }].into(),
+        retried: [Retried { position: Position(3), hash: 4, epoch: Epoch(5), after: Position(2), next: Position(6) }]
+            .into(),
         has_forgotten: true,
         skipped: [Span { from: Position(7), until: Position(8), part: PART }].into(),
         known_from: at(9),
@@ -52,7 +53,7 @@ pub(crate) fn changes() -> [WorkerChange; 4] {
     let (id, rows) = (ProcessorId(3), [((Epoch(1), PART), (Position(2), Position(3)))].into());
     let retried = [(Position(3), 4)].into();
     [
-        WorkerChange::Receipts(id, Receipts { rows, records: [(Epoch(4), Position(5), 6)].into() }),
+        WorkerChange::Receipts(id, Receipts { rows, records: [(Epoch(4), Position(5), 6, Position(2))].into() }),
         WorkerChange::Repair(id, Repair { fence: Epoch(1), rows: at(2), retried, tokens: at(5), forgets: true }),
         WorkerChange::Declare(id, POLICY, ["a".into()].into(), 5),
         WorkerChange::HandleAdded(id),

@@ -35,6 +35,11 @@ const CONDITIONS: &[(Code, &str, &str)] = &[
         "reference/projections.md#lock-conflicts",
         "Transactions in a handler's database keep conflicting, and an event has waited for more than 10 s.",
     ),
+    (
+        Code::AddedEvents,
+        "build/changing.md#add-a-type",
+        "A promoted version adds events that no version has handled as new, and the previous version still exists.",
+    ),
     (Code::Unowned, "operate/runbook.md#lag-grows", "No node can own a segment."),
     (Code::Archive, "operate/archive.md#when-the-bucket-fails", "A node cannot read or write the bucket."),
     (Code::Disputed, "operate/archive.md#copies-of-a-cluster", "Two copies of the cluster use the same archive."),

@@ -27,7 +27,8 @@ impl Log {
 
     fn receive(&mut self, retried: impl IntoIterator<Item = (u64, u32)>) {
         let rows = [((EPOCH, Segment::ROOT), (Position(0), Position(8)))].into();
-        let records = retried.into_iter().map(|(position, hash)| (EPOCH, Position(position), hash)).collect();
+        let records =
+            retried.into_iter().map(|(position, hash)| (EPOCH, Position(position), hash, Position(1))).collect();
         self.apply(Command::Workers(WorkerChange::Receipts(self.processor().id, Receipts { rows, records })));
     }
 
@@ -68,6 +69,7 @@ fn p5_a_lost_retry_is_repaired_unless_it_may_have_been_overtaken() {
     assert_eq!(doubt([9, 8], &[(2, 0, false)]), Some(Doubt::Order(Position(2))));
     assert_eq!(doubt([8, 8], &[(2, 0, false), (4, 0, true)]), Some(Doubt::Order(Position(2))));
     assert_eq!(doubt([8, 8], &[]), Some(Doubt::Skips), "its letter was not listed");
+    assert_eq!([[1, 8], [0, 8]].map(|nexts| doubt(nexts, &[(2, 0, true)])), [None, Some(Doubt::Order(Position(2)))]);
 }
 
 #[test]

@@ -61,7 +61,7 @@ pub(super) enum Command {
     /// Change the handler, criteria, retries or --on-error of a processor
     ///
     /// Its progress is kept, and no event is handled again: running handlers finish first. New criteria apply only to
-    /// later events. If a Rust program defines the processor, the settings in its code replace yours when it starts.
+    /// later events. Your settings hold until a program declares other ones than before.
     Edit(Box<edit::Edit>),
     /// Delete a processor with its progress and its set-aside events
     Delete {

@@ -1,7 +1,7 @@
 //! Changes. Each is one command with an operation id, and is answered within two seconds with its outcome or with what
 //! it is waiting for.
 
-mod added;
+pub(super) mod added;
 mod attached;
 mod change_log;
 mod dead_letters;

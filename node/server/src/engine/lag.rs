@@ -151,7 +151,7 @@ pub(super) async fn processor(
         skipped: known.skipped,
         replay: replay::status(&known, now, pace),
         lag_is_estimated: lags.is_estimated,
-        eta_seconds: pace.and_then(|pace| eta(&known, head, pace)),
+        eta_seconds: pace.filter(|_| overall != "stalled").and_then(|pace| eta(&known, head, pace)),
         room,
         segments_wanted: wanted_by(name, reported),
         history: Vec::new(),

@@ -93,10 +93,11 @@ async fn overview(engine: &Engine) -> Overview {
     }
     let up = members.iter().filter(|member| member.votes && member.is_up()).count() as u64;
     let ((retaining, held), unswept) = (retaining(engine).await, unswept(engine, &members));
-    let timers = engine.timer_summary();
+    let (undecided, timers) = (super::change::added::undecided(engine).await, engine.timer_summary());
     let facts = Facts {
         storage: engine.storage_facts(&nodes),
         trouble: status.trouble,
+        undecided,
         unswept,
         retaining,
         held,

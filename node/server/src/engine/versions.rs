@@ -16,8 +16,7 @@ pub(super) fn note(state: &State, processor: &Processor) -> Option<String> {
             let added = state.unhandled_added(processor.id)?;
             let is_wanted = added.phase == AddedPhase::Wanted;
             let events = format!("any added events before position {}", added.range().end);
-            // An operator who deletes the previous version is done with the change.
-            (is_wanted || state.all_versions(base).nth(1).is_some())
+            (is_wanted || state.added_awaits_decision(processor))
                 .then(|| describe_added(&processor.definition.name, &events, is_wanted))
         }
         Role::Leaving => Some("another version replaces it once its running handlers end".into()),

@@ -3,7 +3,7 @@
 
 use evener_core::{
     checkpoint::{Expected, Origin, Receipts, Restored},
-    id::{ClusterId, ProcessorId},
+    id::{ClusterId, Epoch, ProcessorId},
     processor::Processor,
     state::State,
 };
@@ -17,6 +17,8 @@ pub struct LogView {
     pub takes_receipts: bool,
     /// Whether a reset may be changing the tables.
     pub is_resetting: bool,
+    /// The next epoch that the log issues.
+    pub next_epoch: Epoch,
     cluster: ClusterId,
     restores: Vec<Restored>,
 }
@@ -34,6 +36,7 @@ impl LogView {
             processor,
             expected,
             takes_receipts: state.takes_receipts(),
+            next_epoch: state.issued.epoch.next(),
             cluster: state.cluster,
             restores: state.restores.clone(),
         })

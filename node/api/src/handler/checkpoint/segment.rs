@@ -69,8 +69,10 @@ struct Known {
     is_committing: bool,
     /// Why its outcome was unknown, until the database has told it.
     lost: Option<String>,
-    /// When the latest transaction was committed.
-    committed: Option<Instant>,
+    /// Whether it is used for letters.
+    has_letters: bool,
+    /// When the latest transaction or claim was committed.
+    confirmed: Option<Instant>,
     /// The number of lock conflicts in a row, and when the first one occurred.
     conflicts: Option<(u32, Instant)>,
     has_new_conflict: bool,
@@ -94,7 +96,8 @@ impl SegmentCheckpoint {
             events: Vec::new(),
             is_committing: false,
             lost: None,
-            committed: None,
+            has_letters: false,
+            confirmed: None,
             conflicts: None,
             has_new_conflict: false,
         };
@@ -333,17 +336,19 @@ impl SegmentCheckpoint {
     async fn claim(&self, store: &dyn Tables, purpose: Purpose) -> Result<(), Cause> {
         let segment = {
             let mut known = self.known.lock();
-            let Known { checkpoint, events, is_committing, committed, .. } = &mut *known;
-            let mut may_lack_retry = false;
-            if committed.is_none_or(|committed| committed.elapsed() > PAUSE) {
+            let Known { checkpoint, events, is_committing, confirmed, has_letters, .. } = &mut *known;
+            // A transaction notices only the loss of the last change of its row, and that of a letter not even this.
+            let has_paused = confirmed.is_none_or(|confirmed| confirmed.elapsed() > PAUSE);
+            let mut may_miss_loss = has_paused && *has_letters;
+            if has_paused {
                 (self.state)(&mut |state, id| {
-                    may_lack_retry =
+                    may_miss_loss |=
                         state.databases.get(&id).is_some_and(|expected| checkpoint.follows_retry(expected));
                 });
             }
             if *is_committing {
                 checkpoint.forget(events);
-            } else if checkpoint.is_crowded() || may_lack_retry {
+            } else if checkpoint.is_crowded() || may_miss_loss {
                 checkpoint.forget(&[]);
             }
             if checkpoint.is_claimed() {
@@ -353,9 +358,9 @@ impl SegmentCheckpoint {
         };
         let claimed = patiently(|| Box::pin(self.try_claim(store, segment, purpose))).await;
         let mut known = self.known.lock();
-        let Known { checkpoint, events, is_committing, .. } = &mut *known;
+        let Known { checkpoint, events, is_committing, confirmed, .. } = &mut *known;
         match claimed {
-            Ok(()) => *is_committing = false,
+            Ok(()) => (*is_committing, *confirmed) = (false, Some(Instant::now())),
             // The rule may have been applied, and its changes not.
             Err(_) => checkpoint.forget(if *is_committing { events } else { &[] }),
         }
@@ -393,7 +398,7 @@ impl SegmentCheckpoint {
     /// Returns what the transaction of these events writes.
     fn begin(&self, events: &[(u64, Position)], save: impl FnOnce(&Checkpoint) -> Save) -> Save {
         let mut known = self.known.lock();
-        known.events = events.to_vec();
+        (known.events, known.has_letters) = (events.to_vec(), events.is_empty());
         save(&known.checkpoint)
     }
 
@@ -411,7 +416,7 @@ impl SegmentCheckpoint {
         known.conflicts = known.has_new_conflict.then_some((conflicts + 1, since));
         if result.is_ok() {
             known.checkpoint.saved(save);
-            known.committed = Some(Instant::now());
+            known.confirmed = Some(Instant::now());
         }
     }
 

@@ -115,7 +115,7 @@ impl Inspection {
     }
 
     async fn repair(&mut self, tables: &dyn Tables, view: &LogView, shortfall: Shortfall) -> Result<Inspected, Cause> {
-        let Shortfall { repair, mut doubt, skipped } = shortfall;
+        let Shortfall { repair, mut doubt, .. } = shortfall;
         let (processor, from) = (self.address(), repair.first().unwrap_or_default());
         let stalled = |from, reason: String| {
             let problem = Problem { part: Segment::ROOT, blocker: Blocker::DatabaseBehind, reason: reason.clone() };
@@ -139,15 +139,12 @@ impl Inspection {
                 return stalled(from, why.into());
             }
         }
-        if !skipped.is_empty() {
-            // Only if nothing has changed: after another repair, these events may be wanted again.
-            let rule: ClaimRule<'_> = &|rows, records| {
-                let now = compare(&view.processor, view.origin(), Segment::ROOT, rows, records)?;
-                let now = now.filter(|now| now.repair == repair).ok_or("it has changed during its repair")?;
-                Ok(Changes { settled: now.skipped, ..Changes::default() })
-            };
-            tables.claim(&view.processor.definition.name, Segment::ROOT, rule).await?;
-        }
+        let rule: ClaimRule<'_> = &|rows, records| {
+            let now = compare(&view.processor, view.origin(), Segment::ROOT, rows, records)?;
+            let now = now.filter(|now| (&now.repair, now.doubt) == (&repair, doubt)).ok_or("it is being repaired")?;
+            Ok(now.changes(&view.processor, view.origin(), rows, view.next_epoch))
+        };
+        tables.claim(&view.processor.definition.name, Segment::ROOT, rule).await?;
         if self.propose(WorkerChange::Repair(self.id, repair.clone())).await && repair.first().is_some() {
             crate::log::warn!(processor, %from, "the database is behind the log; delivering the missing events again");
             self.last_repair = Some((repair.tokens, Instant::now()));

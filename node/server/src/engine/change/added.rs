@@ -1,12 +1,13 @@
 //! The stored events that an edit or a new version adds to those of a processor, and that it has passed already.
 
-use std::{collections::BTreeMap, fmt, ops::Range};
+use std::{collections::BTreeMap, ops::Range};
 
 use evener_cluster::SearchPhase;
 use evener_core::{
     criteria::Criteria,
-    id::{ContextId, Position},
+    id::{ContextId, Position, ProcessorId},
     processor::DefinitionEdit,
+    state::State,
 };
 use evener_store::{
     EventReader,
@@ -17,7 +18,7 @@ use super::losses::some;
 use crate::engine::local::Engine;
 
 /// The most events that are read for a count.
-const READ_EVENTS_MAX: usize = 65_536;
+pub(super) const READ_EVENTS_MAX: usize = 65_536;
 /// The events that are read at a time.
 const PAGE_EVENTS: usize = 512;
 /// The most types that are named.
@@ -30,24 +31,56 @@ pub(super) struct Count {
     is_complete: bool,
 }
 
-/// Describes the events that an edit selects too late, if there are any.
-pub(super) async fn by_edit(engine: &Engine, name: &str, edit: &DefinitionEdit) -> Option<String> {
-    let (known, passed) = engine.cluster().state().processor(name).map(|it| (it.definition.clone(), it.high()))?;
-    let count = count(engine, known.context, (edit.criteria.as_ref()?, &known.criteria), Position(0)..passed?).await?;
-    Some(format!("it has already passed {count}; a reset or a new version delivers them"))
+/// Describes the events that an edit selects too late, and the waiting ones that it no longer selects.
+pub(super) async fn by_edit(engine: &Engine, name: &str, edit: &DefinitionEdit) -> Vec<String> {
+    let known = engine.cluster().with_state(|state, _| {
+        let it = state.processor(name)?;
+        Some((it.definition.clone(), Position(0)..it.high()?, it.low()?..state.head(it.definition.context)))
+    });
+    let Some(((known, passed, waiting), new)) = known.zip(edit.criteria.as_ref()) else { return Vec::new() };
+    let added = count(engine, known.context, (new, &known.criteria), passed, READ_EVENTS_MAX).await;
+    let removed = count(engine, known.context, (&known.criteria, new), waiting, READ_EVENTS_MAX).await;
+    let added = added.map(|it| {
+        format!("it has already passed {}, which only a reset or a new version delivers", it.of("added event"))
+    });
+    added
+        .into_iter()
+        .chain(removed.map(|it| format!("it skips any of {} that it has not handled", it.of("recent event"))))
+        .collect()
+}
+
+/// Counts the events that a version adds and that no version has handled as new, reading about so many.
+pub(super) async fn of_version(engine: &Engine, id: ProcessorId, read_max: usize) -> Option<Count> {
+    let of = |state: &State, _| Some((state.unhandled_added(id)?, state.processors.get(&id)?.definition.clone()));
+    let (added, own) = engine.cluster().with_state(of)?;
+    count(engine, own.context, (&own.criteria, &added.others), added.range(), read_max).await
+}
+
+/// Returns the exact names of the promoted versions whose added events wait for an operator.
+pub(in crate::engine) async fn undecided(engine: &Engine) -> Vec<String> {
+    let candidates: Vec<_> = engine.cluster().with_state(|state, _| {
+        let all = state.processors.values().filter(|it| state.added_awaits_decision(it));
+        all.map(|it| (it.id, it.definition.name.clone())).collect()
+    });
+    let mut names = Vec::new();
+    for (id, name) in candidates {
+        names.extend(of_version(engine, id, PAGE_EVENTS).await.filter(|it| !it.by_type.is_empty()).map(|_| name));
+    }
+    names
 }
 
 /// Counts the events that match the first criteria and not the second. Returns `None` if there are none.
-pub(super) async fn count(
+async fn count(
     engine: &Engine,
     context: ContextId,
     (wanted, others): (&Criteria, &Criteria),
     Range { start: mut from, end }: Range<Position>,
+    read_max: usize,
 ) -> Option<Count> {
     let (criteria, others) = (beyond(wanted, others)?, others.clone());
     let search = move |events: &EventReader| -> Result<Count, ReadError> {
         let (mut by_type, mut read, criteria) = (BTreeMap::new(), 0, &criteria);
-        while from < end && read < READ_EVENTS_MAX {
+        while from < end && read < read_max {
             let query =
                 Query { context, from, to: Some(end), limit: PAGE_EVENTS, criteria, stream: None, backwards: false };
             let page = events.read(&query)?;
@@ -74,14 +107,15 @@ fn beyond(wanted: &Criteria, others: &Criteria) -> Option<Criteria> {
     (others.joined(wanted) != *others && (wanted.is_any() || !rest.0.is_empty())).then_some(rest)
 }
 
-impl fmt::Display for Count {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Count {
+    /// Formats it with a noun and the types.
+    pub(super) fn of(&self, noun: &str) -> String {
         if self.by_type.is_empty() {
-            return f.write_str("an unknown number of added events");
+            return format!("an unknown number of {noun}s");
         }
         let more = (self.by_type.len() > TYPES_MAX).then_some("…");
         let types: Vec<&str> = self.by_type.keys().map(String::as_str).take(TYPES_MAX).chain(more).collect();
         let least = if self.is_complete { "" } else { "at least " };
-        write!(f, "{least}{} ({})", some(self.by_type.values().sum(), "added event"), types.join(", "))
+        format!("{least}{} ({})", some(self.by_type.values().sum(), noun), types.join(", "))
     }
 }

@@ -3,7 +3,6 @@
 use evener_core::{
     command::{self, Command, WorkerChange},
     id::{FeatureLevel, ProcessorId},
-    processor::Definition,
     state::State,
     version::{AddedPhase, Role, full_name, split},
 };
@@ -52,10 +51,10 @@ pub(super) async fn promote(
 
 /// Describes the events that a version adds and that no version has handled as new, if there are any.
 async fn added_note(engine: &Engine, id: ProcessorId, handle_added: bool) -> Option<String> {
-    let of = |state: &State, _| Some((state.unhandled_added(id)?, state.processors.get(&id)?.definition.clone()));
-    let (added, Definition { name, context, criteria, .. }) = engine.cluster().with_state(of)?;
-    let count = added::count(engine, context, (&criteria, &added.others), added.range()).await?;
-    Some(describe_added(&name, &count.to_string(), handle_added || added.phase == AddedPhase::Wanted))
+    let count = added::of_version(engine, id, added::READ_EVENTS_MAX).await?;
+    let state = engine.cluster().state();
+    let is_wanted = handle_added || state.unhandled_added(id)?.phase == AddedPhase::Wanted;
+    Some(describe_added(&state.processors.get(&id)?.definition.name, &count.of("added event"), is_wanted))
 }
 
 /// Promotes a version of a processor, and says what the previous one keeps.

@@ -43,6 +43,7 @@ const AS_NEW: &str = "the events count as new, not as replays, even if they were
     stored unless they already are";
 const EFFECTS: &str =
     "the events take effect in its database again, and only a replay hook clears their earlier effects";
+const ABANDONED: &str = "the rest of the replay is skipped, so rows that were cleared for it stay missing";
 const IN_FLIGHT: &str = "no later progress was recorded, so only events that were in flight are delivered again";
 const SKIPPED: &str =
     "after a reset back, skipped events count as replays and their emits are dropped, unless that reset has --as-new";
@@ -70,7 +71,11 @@ pub(super) async fn reset(
     };
     let role = engine.cluster().state().processor(&name).map(|processor| processor.role).unwrap_or_default();
     let command = request.clone().change(options, name.clone(), role, to)?;
-    let marks = if matches!(command, command::Change::ResetAsNew(..)) { AS_NEW } else { AS_REPLAYS };
+    let marks = match command {
+        _ if has_database(engine, &name) => EFFECTS,
+        command::Change::ResetAsNew(..) => AS_NEW,
+        _ => AS_REPLAYS,
+    };
     let lost = if change.dry_run { None } else { lost(engine, &name, to).await };
     let mut done = perform(engine, command, change).await?;
     if !change.dry_run {
@@ -80,14 +85,14 @@ pub(super) async fn reset(
         let is_replay = |replay: Replay| replay.phase != ReplayPhase::Ended || ResetTo::At(replay.from) == to;
         let note = match to {
             _ if role == Role::Previous => Some("this version is replaced, and handles nothing unless it is promoted"),
+            ResetTo::ReplayEnd if marks == EFFECTS => Some(ABANDONED),
             ResetTo::ReplayEnd | ResetTo::TokensBeyondHead => None,
             _ if done.changed == Some(0) => None,
             ResetTo::Beginning => Some(marks),
             ResetTo::At(_) if processor(engine, &name).is_ok_and(|it| it.replay.is_some_and(is_replay)) => Some(marks),
             ResetTo::At(_) | ResetTo::Head => Some(SKIPPED),
         };
-        let effects = effects(engine, &name).filter(|_| note == Some(marks));
-        return Ok(done.noting(lost.as_deref()).noting(effects).noting(note));
+        return Ok(done.noting(lost.as_deref()).noting(note));
     }
     if to == ResetTo::TokensBeyondHead {
         let reported = engine.reported_by_owners(Some(&name)).await.standstills;
@@ -101,11 +106,10 @@ pub(super) async fn reset(
     let touched = touched(engine, &name, to).await?;
     let skips = touched.skipped > 0 && to != ResetTo::ReplayEnd;
     let note = if touched.again > 0 { Some(marks) } else { skips.then_some(SKIPPED) };
-    let effects = effects(engine, &name).filter(|_| touched.again > 0);
     let state = engine.cluster().state();
     let expires = skips && state.processor(&name).is_some_and(|processor| is_retained(&state, processor));
     let done = Done { changed: Some(touched.again + touched.skipped), why: Some(touched.describe()), ..done };
-    Ok(done.noting(expires.then_some(EXPIRY)).noting(effects).noting(note))
+    Ok(done.noting(expires.then_some(EXPIRY)).noting(note))
 }
 
 /// Describes the erased and expired events that a reset cannot deliver, if there are any.
@@ -124,10 +128,8 @@ async fn lost(engine: &Engine, name: &str, to: ResetTo) -> Option<String> {
     (!all.is_empty()).then(|| format!("the replay misses {}", all.join(", and ")))
 }
 
-/// Returns the warning for a processor with a database.
-fn effects(engine: &Engine, name: &str) -> Option<&'static str> {
-    let state = engine.cluster().state();
-    state.databases.contains_key(&state.id_of(name)?).then_some(EFFECTS)
+fn has_database(engine: &Engine, name: &str) -> bool {
+    engine.cluster().with_state(|state, _| state.id_of(name).is_some_and(|id| state.databases.contains_key(&id)))
 }
 
 /// Describes what the pending resets of a processor wait for; `None` if it has none.

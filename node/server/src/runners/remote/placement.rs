@@ -288,8 +288,8 @@ impl Remote {
         }
         let (node, processor) = (&self.node, &self.processor);
         Err(NoAnswer::NoHandler(format!(
-            "no worker on node {node} has a handler for {kind}: start one that has, or remove the type with `evener \
-             processor edit {processor}`"
+            "no worker on node {node} has a handler for {kind}: start one that has, or skip all such events by \
+             removing the type with `evener processor edit {processor}`"
         )))
     }
 
