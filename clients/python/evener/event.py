@@ -8,9 +8,8 @@ from datetime import datetime
 from typing import Any
 from uuid import UUID, uuid4
 
-from .decoding import decode
 from .error import failure
-from .typed import AnyEvent, Classes, EventType
+from .typed import AnyEvent, Classes, EventType, read_as
 from .v1 import evener_pb2 as pb
 from .values import from_json, payload, text, texts, to_json
 
@@ -72,7 +71,7 @@ class Event:
         event = replace(Event._of(stored), position=None, recorded_ms=None)
         if (cls := classes.get(self.type)) is not None:
             try:
-                event.data = _decoded(cls, stored.event)
+                event.type, event.data = EventType.required(cls).name, _decoded(cls, stored.event)
             except ValueError as error:
                 raise ValueError(f"the {self.type} event would not be read back as a {cls.__name__}: {error}") from None
         return event
@@ -82,8 +81,9 @@ class Event:
         # Each event of a read and of a batch passes here, so it avoids loops and calls.
         event = stored.event
         has, kind, is_erased = event.HasField, event.type, event.erased
-        if classes and kind in classes and not is_erased:
-            data = _instance(classes[kind], stored)
+        if classes and kind in classes:
+            data = None if is_erased else _instance(classes[kind], stored)
+            kind = EventType.required(classes[kind]).name
         else:
             data = from_json(event.json) if has("json") else event.binary if has("binary") else None
         extensions = event.extensions
@@ -109,7 +109,7 @@ class Event:
 def _decoded(cls: type, event: pb.Event) -> Any:
     if event.HasField("binary"):
         raise ValueError("its data is not JSON")
-    return decode(cls, event.json or b"{}")
+    return read_as(cls, event.type, event.json or b"{}")
 
 
 def _instance(cls: type, stored: pb.StoredEvent) -> Any:
@@ -117,5 +117,5 @@ def _instance(cls: type, stored: pb.StoredEvent) -> Any:
         return _decoded(cls, stored.event)
     except ValueError as error:
         message = f"the event at position {stored.position} is not a {cls.__name__}: {' '.join(str(error).split())}"
-        hint = "make the class accept it, for example with a default for a new field"
+        hint = "make the class accept it, for example with a default for a new field, or with an upcaster"
         raise failure("EV0209", "invalid", message, hint) from error

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum
 from string import Formatter
 from typing import Any, ClassVar, Protocol, TypeVar
 
-from .values import is_model, texts
+from .decoding import decode
+from .values import from_json, is_model, texts, to_json
 
 C = TypeVar("C", bound=type)
 
@@ -26,17 +27,28 @@ class _Model(Protocol):
 AnyEvent = _DataClass | _Model
 #: Event types, by their names or their classes.
 Types = Iterable[str | type]
-#: The classes that the data of events is decoded to, by the names of their types.
+#: The classes that the data of events is decoded to, by the stored names of their types.
 Classes = dict[str, type]
+#: Converts the data of an earlier form of an event. None leaves it as it is.
+Upcaster = Callable[[Any], Any] | None
 
 
 def event_type(
-    name: str, *, subject: str | None = None, key: str | None = None, tags: Iterable[str] = ()
+    name: str,
+    *,
+    subject: str | None = None,
+    key: str | None = None,
+    tags: Iterable[str] = (),
+    upcast: Mapping[Any, Upcaster] | None = None,
 ) -> Callable[[C], C]:
     """Makes a data class or a Pydantic model the data of the events with the type `name`.
 
     `subject`, `key` and each of `tags` name a field, or are a template such as "account-{number}". The tag of the field
     `course` is "course={course}". An attribute is left out if one of its fields is None.
+
+    `upcast` maps earlier forms to functions that convert them. Wherever the class is among `types`, those events are
+    selected too, and read as this type. A form is an event class, whose own upcasters apply first, or a stored name,
+    whose function gets the JSON value. A function returns an instance or a dict of its fields; None only renames.
     """
     if not isinstance(name, str):
         raise TypeError('`event_type` needs the name of the type: write @event_type("order.placed")')
@@ -47,7 +59,8 @@ def event_type(
 
         field_names(cls)
         labels = [Template(cls, tag if "{" in tag else f"{tag}={{{tag}}}") for tag in texts("tags", tags)]
-        cls.__evener_event__ = EventType(name, template(subject), template(key), labels)  # type: ignore[attr-defined]
+        declared = EventType(name, template(subject), template(key), labels, _forms(name, upcast or {}))
+        cls.__evener_event__ = declared  # type: ignore[attr-defined]
         return cls
 
     return declare
@@ -61,12 +74,21 @@ class EventType:
     subject: Template | None
     key: Template | None
     tags: list[Template]
+    #: The stored names that are read as this type, each with the class that reads it first, if any, and its upcaster.
+    forms: dict[str, tuple[type | None, Upcaster]]
 
     @staticmethod
     def of(cls: type) -> EventType | None:
         """Returns the declaration of a class. A subclass does not inherit it: it may have other fields."""
         found: EventType | None = vars(cls).get("__evener_event__")
         return found
+
+    @staticmethod
+    def required(cls: type) -> EventType:
+        """Returns the declaration of a class that must have one."""
+        if (declared := EventType.of(cls)) is None:
+            raise TypeError(f'{cls.__name__} is not an event type: declare it with @event_type("…")')
+        return declared
 
     def attributes(self, data: object) -> dict[str, Any]:
         """Returns the attributes of the event with this data."""
@@ -103,15 +125,50 @@ def field_names(cls: type) -> list[str]:
 
 
 def type_names(types: Types, classes: Classes) -> list[str]:
-    """Returns the names of types, and adds those that are classes to `classes`."""
+    """Returns the stored names of types and of their earlier forms, and adds those that are classes to `classes`."""
     if isinstance(types, (str, type)):
         raise TypeError(f"`types` must be a list: write [{getattr(types, '__name__', repr(types))}]")
-    return [_name(kind, classes) if isinstance(kind, type) else kind for kind in types]
+    return [name for kind in types for name in _stored_names(kind, classes)]
 
 
-def _name(cls: type, classes: Classes) -> str:
-    if (declared := EventType.of(cls)) is None:
-        raise TypeError(f'{cls.__name__} is not an event type: declare it with @event_type("…")')
-    if (other := classes.setdefault(declared.name, cls)) is not cls:
-        raise TypeError(f"{other.__name__} and {cls.__name__} both have the type {declared.name!r}")
-    return declared.name
+def read_as(cls: type, name: str, encoded: bytes) -> Any:
+    """Returns the data of an event with this stored name as an instance. Raises `ValueError` if it does not fit."""
+    earlier, upcaster = EventType.required(cls).forms[name]
+    if earlier is None and upcaster is None:
+        return decode(cls, encoded)
+    old = from_json(encoded) if earlier is None else read_as(earlier, name, encoded)
+    try:
+        new = old if upcaster is None else upcaster(old)
+        return new if type(new) is cls else decode(cls, to_json(new).encode())
+    except Exception as error:
+        source = name if earlier is None else EventType.required(earlier).name
+        raise ValueError(f"the upcaster from {source!r} failed: {error!r}") from error
+
+
+def _stored_names(kind: str | type, classes: Classes) -> list[str]:
+    if not isinstance(kind, type):
+        # A decision may select a type of its aggregate by name.
+        known = EventType.of(classes[kind]) if kind in classes else None
+        return list(known.forms) if known and known.name == kind else [kind]
+    names = list(EventType.required(kind).forms)
+    for name in names:
+        if (other := classes.setdefault(name, kind)) is not kind:
+            raise TypeError(f"{other.__name__} and {kind.__name__} both have the type {name!r}: list only one of them")
+    return names
+
+
+def _forms(name: str, upcast: Mapping[Any, Upcaster]) -> dict[str, tuple[type | None, Upcaster]]:
+    if not isinstance(upcast, Mapping) or not all(isinstance(form, (str, type)) for form in upcast):
+        raise TypeError('`upcast` must be a dict of classes or names: write {Earlier: function, "old-name": None}')
+    forms: dict[str, tuple[type | None, Upcaster]] = {}
+    for form, upcaster in upcast.items():
+        if upcaster is not None and not callable(upcaster):
+            raise TypeError(f"the upcaster from {form!r} must be a function, or None if only the name has changed")
+        earlier = form if isinstance(form, type) else None
+        for stored in _stored_names(form, {}):
+            if stored in forms:
+                raise TypeError(f"{name!r} has two upcasters from {stored!r}: remove one")
+            if stored == name and earlier is not None:
+                raise TypeError(f"an earlier form of {name!r} has the same name: rename the type, or upcast its JSON")
+            forms[stored] = earlier, upcaster
+    return {name: (None, None), **forms}
