@@ -4,12 +4,13 @@ import queue
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 
 import grpc
 import pytest
 from support import TIMEOUT, Working, until
 
-from evener import Event, Timer, aggregate
+from evener import Component, Event, Timer, aggregate, event_type
 from evener.v1 import evener_pb2 as pb
 from evener.v1.evener_pb2_grpc import (
     EventsServicer,
@@ -192,3 +193,36 @@ def test_a_manager_is_not_called_if_its_load_ends_after_the_deadline(node, kind)
         node.deliver(1, sequence=7, own_stream="p/a", own_context="default", deadline_ms=250)
         assert node.answer()[1] != VERDICTS.VERDICT_HANDLED
     assert not calls
+
+
+@event_type("new", upcast={"old": None})
+@dataclass
+class Renamed:
+    pass
+
+
+@pytest.mark.parametrize(
+    ("handler", "options", "types"),
+    [
+        (id, {}, []),
+        (id, {"types": [Renamed], "create": False}, ["new", "old"]),
+        (id, {"create": {"types": ["a"]}}, ["a"]),
+        (id, {"create": {"criteria": [{"types": ["a"]}, {"types": ["b"], "tags": ["x"]}]}}, ["a", "b"]),
+        (id, {"create": {"criteria": [{"types": ["a"]}, {"tags": ["x"]}]}}, []),
+        (id, {"types": ["a"], "create": {"types": ["a", "ignored"]}}, ["a", "ignored"]),
+        (id, {"types": ["a"], "create": {"criteria": [{"tags": ["x"]}]}}, ["a"]),
+        ([Component("x", id, types=["a"]), Component("y", id, types=["b"])], {}, ["a", "b"]),
+        ([Component("x", id, types=["a"]), Component("y", id)], {}, []),
+    ],
+)
+def test_every_offer_has_the_types_that_the_program_knows(node, handler, options, types):
+    with Unlisted("sync", node.url, handler, **options):
+        node.responses.put("end")
+        until(lambda: len(node.offers) == 2)
+    assert [offer.types for offer in node.offers] == [types] * 2
+
+
+def test_an_event_of_an_unknown_component_waits_without_an_attempt(node):
+    with Unlisted("sync", node.url, [Component("x", id)]):
+        node.deliver(1, sequence=7, component="y")
+        assert node.answer() == (1, VERDICTS.VERDICT_UNABLE)

@@ -31,6 +31,8 @@ class Declaration:
         self._options = _merged({key: value for key, value in options.items() if value is not None}, implied)
         self._fields = {key: value for key, value in self._options.items() if key not in REQUEST_OPTIONS}
         self._encoded = to_json(self._fields) if self._fields else ""
+        #: The stored types that the program handles or has chosen to ignore; none if it takes all.
+        self.types = _known_types(self._options, implied.get("types", []))
         #: The name in the offer.
         self.name = _versioned(name, self._options.get("version"))
         self._plain_name = name.partition("@")[0] if "version" in self._options else name
@@ -86,7 +88,7 @@ class Declaration:
 
 
 def _merged(options: dict[str, Any], implied: dict[str, Any]) -> dict[str, Any]:
-    selected = [options.get("types", ()), *(item.get("types", ()) for item in options.get("criteria", ()))]
+    selected = [options.get("types", ()), *(item.get("types") or () for item in options.get("criteria", ()))]
     if any(isinstance(kind, type) for types in selected for kind in types):
         raise TypeError("`create` takes the names of types: pass their classes as `work(…, types=[…])`")
     for key in ("sequencing", "components"):
@@ -98,6 +100,11 @@ def _merged(options: dict[str, Any], implied: dict[str, Any]) -> dict[str, Any]:
             raise ValueError(f"the handlers take the types {missing}, but `create` does not select them")
         implied = {key: value for key, value in implied.items() if key != "types"}
     return {**implied, **options}
+
+
+def _known_types(options: dict[str, Any], handled: list[str]) -> list[str]:
+    selected = [item.get("types") or () for item in options.get("criteria") or [options]]
+    return sorted(set(handled).union(*selected)) if handled or all(selected) else []
 
 
 def _selects(options: dict[str, Any], kind: str) -> bool:

@@ -8,7 +8,7 @@ from typing import Any
 from ..aggregates import AggregateType
 from ..event import Event
 from ..typed import Classes, Types, type_names
-from ..work import Component, Handler, Reset, Sequencing
+from ..work import Component, Handler, Reset, Sequencing, Unavailable
 
 #: The most events of a batch that a node allows.
 BATCH_EVENTS_MAX = 256
@@ -82,7 +82,7 @@ class Program:
             return part
         if not name and len(self.parts) == 1:
             return next(iter(self.parts.values()))
-        raise LookupError(f"the worker has no handler for the component {name!r}, but for {', '.join(self.parts)}")
+        raise Unavailable(f"the worker has no handler for the component {name!r}, but for {', '.join(self.parts)}")
 
     def declared(self) -> dict[str, Any]:
         """Returns the fields of the processor's definition that follow from the handlers."""

@@ -62,6 +62,7 @@ class Worker:
         parts = program.parts.values()
         offer = pb.Offer(
             processor=declaration.name,
+            types=declaration.types,
             credits=credits,
             concurrency=concurrency,
             checkpoint=database is not None,
