@@ -22,6 +22,7 @@ from .caught_up import CAUGHT_UP_TIMEOUT, Waiting
 from .checkpoint.database import Database
 from .decision import DECISION_ATTEMPTS_MAX, Decided, Decision, State
 from .error import EvenerError
+from .event import Event as Event  # Programs for earlier releases may import it from here.
 from .listing import Entry, ListedStream, ListedType, Listing
 from .reading import Cursor, Erased, Reader, Reading
 from .runtime import Threads

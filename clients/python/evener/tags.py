@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterator
 
 from .calls import Item
-from .error import failure
 from .event import Event
 from .once import warn_once
 from .typed import Classes, EventType
@@ -26,16 +25,19 @@ class TagCheck:
         self._unknown.difference_update(event.tags)
 
     def check(self, events: list[Event]) -> None:
-        """Fails if the events show that a tag is misspelled, and warns if they may be meant to match but do not.
+        """Warns if a tag looks misspelled, or if the events may be meant to match but do not.
 
-        Other events are allowed: a decision may be based on one thing, and append another.
+        It never refuses them: a decision may be based on one thing, and append another.
         """
         tags = {tag for event in events for tag in event.tags}
         for given in sorted(self._unknown - tags):
             for meant in sorted(tags - self._given):
                 if is_misspelling(given, meant) or is_misspelling(meant, given):
-                    message = f"the tag {given!r} matches no event: the events of the decision are tagged {meant!r}"
-                    raise failure("EV0205", "invalid", message, "use the same tag for the decision and its events")
+                    warn_once(
+                        ("misspelled", events[0].type),
+                        f"a decision's tag {given!r} matches no event, and may be a misspelling of {meant!r} on the "
+                        "events that it appends; if so, the decision enforces nothing",
+                    )
         unseen = [event for event in events if not any(_matches(item, event) for item in self._criteria)]
         for event in unseen:
             if len(unseen) == len(events) or not event.tags:

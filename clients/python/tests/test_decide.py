@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from evener import AsyncClient, ErasedError, EvenerError, Event
+from evener import AsyncClient, ErasedError, Event
 
 
 @pytest.mark.parametrize("selection", [{"tags": ["seat=1"]}, {"stream": "s"}])
@@ -28,12 +28,18 @@ def test_a_decision_can_pass_erased_events(evener_node, evener_client, selection
     assert seen == [[(0, False)], [(0, False), (1, True), (2, False)]]
 
 
-def test_a_misspelled_tag_sells_no_seat(evener_client):
-    misspelled = ["seat:1", "Seat=1", "seats=1", "saet=1", "sat=1", "seat_id=1", "seat-1", "1"]
-    for given, tag in [*((given, "seat=1") for given in misspelled), ("seat=1", "seat:1")]:
-        with pytest.raises(EvenerError, match=f"'{given}' matches no event.*'{tag}'.*EV0205"):
-            evener_client.decide(lambda _, tag=tag: Event("sold", tags=[tag]), tags=[given])
-    assert evener_client.head() == 0
+MISSPELLED = ["seat:1", "Seat=1", "seats=1", "saet=1", "sat=1", "seat_id=1", "seat-1", "1"]
+
+
+def test_a_tag_that_looks_misspelled_is_logged_and_not_refused(evener_client, caplog):
+    pairs = [*((given, "seat=1") for given in MISSPELLED), ("row=1", "row:1"), ("term=2", "team=2")]
+    for n, (given, tag) in enumerate(pairs):
+        assert evener_client.decide(lambda _, n=n, tag=tag: Event(f"sold-{n}", tags=[tag]), tags=[given]).first == n
+        assert f"{given!r} matches no event, and may be a misspelling of {tag!r}" in caplog.text
+
+
+def test_a_decision_may_also_return_untagged_events(evener_client):
+    assert evener_client.decide(lambda _: [Event("taken", tags=["seat=1"]), Event("audit")], tags=["seat=1"]).next == 2
 
 
 def test_a_decision_that_would_not_see_its_event_is_logged_once(evener_client, caplog):
