@@ -4,6 +4,7 @@ from uuid import uuid4
 
 import psycopg
 import pytest
+from databases import Database
 
 pytest_plugins = ["pytester"]
 
@@ -22,3 +23,9 @@ def postgres() -> Iterator[str]:
         connection.execute(f"CREATE SCHEMA {schema}")
         yield f"{url}{'&' if '?' in url else '?'}options=-csearch_path%3D{schema}"
         connection.execute(f"DROP SCHEMA {schema} CASCADE")
+
+
+@pytest.fixture
+def database(request, evener_node, tmp_path):
+    address = str(tmp_path / "steps.db") if "sqlite" in request.param else request.getfixturevalue("postgres")
+    return Database(request.param, address, evener_node)

@@ -1,94 +1,15 @@
 """Exactly-once projections, on each driver."""
 
 import asyncio
-import sqlite3
 import threading
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import suppress
 
-import asyncpg
-import psycopg
-import psycopg_pool
-import pytest
-from support import Working, causes, resolved, until, with_deadline
+from databases import DRIVERS, drivers, execute, insert
+from support import causes, resolved, until, with_deadline
 
-from evener import CHECKPOINT_TABLES, Event, Sqlite
+from evener import CHECKPOINT_TABLES, Event
 from evener.checkpoint import checkpoints, driver, tables
 from evener.checkpoint.search_path import first_schema
-
-#: Each pool has one connection, so that a leak or a hanging handler would stop everything.
-ONE = {"min_size": 1, "max_size": 1}
-DRIVERS = {
-    "psycopg": "sync",
-    "psycopg-pool": "sync",
-    "psycopg-async": "asyncio",
-    "psycopg-async-pool": "asyncio",
-    "asyncpg": "asyncio",
-    "sqlite3": "sync",
-    "aiosqlite": "asyncio",
-}
-
-
-def drivers(*names):
-    return pytest.mark.parametrize("database", names or DRIVERS, indirect=True)
-
-
-class Database:
-    """A database with the table `steps`."""
-
-    def __init__(self, name, address, node):
-        self.driver, self.address, self.is_sqlite, self._node = name, address, "sqlite" in name, node
-        self.query("CREATE TABLE steps (position BIGINT)")
-
-    def query(self, sql):
-        if self.is_sqlite:
-            connection = sqlite3.connect(self.address, isolation_level=None)
-        else:
-            connection = psycopg.connect(self.address, autocommit=True)
-        with closing(connection):
-            cursor = connection.execute(sql)
-            return [row[0] for row in cursor.fetchall()] if cursor.description else None
-
-    def steps(self):
-        return self.query("SELECT position FROM steps ORDER BY position")
-
-    def working(self, handler, **options):
-        return Working(DRIVERS[self.driver], self._node.url, handler, pool=self._pool(), **options)
-
-    @asynccontextmanager
-    async def _pool(self):
-        # Programs choose their own kinds of rows.
-        dicts = {"kwargs": {"row_factory": psycopg.rows.dict_row}}
-        if self.is_sqlite:
-            yield Sqlite(self.address, setup=lambda it: setattr(it, "row_factory", lambda *_: {}))
-        elif self.driver == "psycopg-pool":
-            with psycopg_pool.ConnectionPool(self.address, **ONE, **dicts) as pool:
-                yield pool
-        elif self.driver == "psycopg-async-pool":
-            async with psycopg_pool.AsyncConnectionPool(self.address, **ONE, **dicts) as pool:
-                yield pool
-        elif self.driver == "asyncpg":
-            # asyncpg does not read the `host` in the query of a URL as libpq does.
-            given = psycopg.conninfo.conninfo_to_dict(self.address)
-            address = {name: given.get(name) for name in ("host", "port", "user", "password")}
-            settings = {"database": given.get("dbname"), "server_settings": {"options": given["options"]}}
-            async with asyncpg.create_pool(**address, **settings, **ONE) as pool:
-                yield pool
-        else:
-            yield self.address
-
-
-@pytest.fixture
-def database(request, evener_node, tmp_path):
-    address = str(tmp_path / "steps.db") if "sqlite" in request.param else request.getfixturevalue("postgres")
-    return Database(request.param, address, evener_node)
-
-
-async def execute(call, sql):
-    await resolved(call.transaction.execute(sql))
-
-
-async def insert(delivery):
-    await execute(delivery, f"INSERT INTO steps VALUES ({delivery.event.position})")
 
 
 @drivers()
@@ -215,7 +136,7 @@ def test_a_save_without_an_answer_is_given_up_without_an_attempt(database, evene
         monkeypatch.setitem(vars(driver.POSTGRES), "statement_timeout", timeout)
         if len(attempts) == 1:
             # It makes the save wait, and is undone with its transaction.
-            slow = "CREATE RULE slow AS ON UPDATE TO evener_checkpoints DO ALSO SELECT pg_sleep(60)"
+            slow = "ALTER TABLE evener_checkpoints ADD CHECK (pg_sleep(60) IS NOT NULL) NOT VALID"
             await execute(delivery, slow)
 
     evener_client.append(Event("t", subject="s"))

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from functools import cache
 from typing import Any
+from uuid import uuid4
 
 from .driver import POSTGRES, STATEMENT_TIMEOUT, Driver, Session
 
@@ -34,9 +36,18 @@ class _Session(Session):
     def __init__(self, pool: Any, connection: Any):
         # In a transaction of asyncpg, a handler's `transaction()` makes a savepoint.
         self._pool, self.connection, self._block = pool, connection, connection.transaction()
+        # The pool's proxy refuses all calls once its connection is lost.
+        self._inner, self._class = connection._con, connection._con.__class__
+        self._inner.add_query_logger(self._observe)
 
-    async def begin(self) -> None:
+    def is_lost(self) -> bool:
+        return bool(self._inner.is_closed())
+
+    async def begin(self, statements: str) -> None:
         await self._block.start()
+        await self.execute(statements)
+        if await self.is_pooled(self._inner, self._inner.get_server_pid()):
+            self._inner.__class__ = _without_cache(self._class)
 
     async def execute(self, sql: str, *parameters: object) -> int:
         count = (await self.connection.execute(sql, *parameters)).rpartition(" ")[2]
@@ -52,6 +63,8 @@ class _Session(Session):
         await self._block.rollback()
 
     async def release(self) -> None:
+        self._inner.remove_query_logger(self._observe)
+        self._inner.__class__ = self._class
         await self._pool.release(self.connection, timeout=STATEMENT_TIMEOUT)
 
     async def abort(self) -> None:
@@ -61,3 +74,23 @@ class _Session(Session):
         with suppress(Exception):
             self.connection.terminate()
         await self.release()
+
+    def _observe(self, query: Any) -> None:
+        self.note(query.exception)
+
+
+@cache
+def _without_cache(base: Any) -> type:
+    """Returns a class of connections whose statements depend on no earlier transaction, and have unique names.
+
+    asyncpg has no public way to turn off the statement cache of a connection that exists.
+    """
+
+    def get_statement(self: Any, *arguments: Any, **options: Any) -> Any:
+        return base._get_statement(self, *arguments, **{**options, "use_cache": False})
+
+    def get_unique_id(_: Any, prefix: str) -> str:
+        return f"evener_{prefix}_{uuid4().hex}"
+
+    members = {"__slots__": (), "_get_statement": get_statement, "_get_unique_id": get_unique_id}
+    return type(base.__name__, (base,), members)

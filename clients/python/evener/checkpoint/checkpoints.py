@@ -10,9 +10,10 @@ from typing import Any
 from ..lease import Lease
 from ..runtime import Runtime
 from ..v1 import evener_pb2 as pb
-from ..work import Cancelled, Retry, SetAside, Unavailable
+from ..work import Cancelled, Retry, SetAside, Skip, Unavailable
 from . import tables
-from .driver import Driver
+from .driver import IDLE_TIMEOUT, Driver
+from .failures import LockConflict, OutcomeUnknown, conflict_in, is_read_only, state_of
 from .transaction import Transaction
 
 log = logging.getLogger("evener")
@@ -29,10 +30,6 @@ RECORDS_MAX = 50_000
 NO_TABLE, NO_SAVEPOINT = "42P01", ("25P01", "3B001")
 
 
-class OutcomeUnknown(Exception):
-    """It is not known whether the database has committed."""
-
-
 class Checkpoints:
     """The database of a worker."""
 
@@ -43,20 +40,27 @@ class Checkpoints:
 
     async def transact(self, processor: str, save: Any, lease: Lease, call: Callable[[Any], Awaitable[None]]) -> None:
         """Calls a handler with a connection, and commits its writes together with the progress."""
-        transaction = await self._begin_patiently(lease)
+        # PostgreSQL shows an odd number in milliseconds, which tells this timeout from one that the program has set.
+        idle_ms = round(max(IDLE_TIMEOUT, (lease.remaining() or 0) + 1) * 1000) | 1
+        transaction = await self._begin_patiently(self._driver.dialect.begin.format(idle_ms=idle_ms), lease)
         try:
             # A handler that hangs must not keep its locks or its place in the pool.
             with lease.on_cancel(lambda: transaction.abort(f"cancelled: {lease.reason}")):
                 if lease.is_cancelled():
                     raise Unavailable(f"cancelled before the handler began: {lease.reason}", after=None)
-                await call(transaction.connection)
-                await _save(transaction, processor, save)
+                try:
+                    await call(transaction.connection)
+                except Exception as error:
+                    if not isinstance(error, (SetAside, Skip, Unavailable)) and not lease.is_cancelled():
+                        await self._check_database(transaction, error)
+                    raise
+                await self._save(transaction, processor, save, idle_ms)
             if lease.is_cancelled():
                 raise Cancelled(lease.reason)
             try:
                 await transaction.commit()
             except BaseException as error:
-                raise OutcomeUnknown(_describe(error)) from error
+                raise (LockConflict if conflict_in(error) else OutcomeUnknown)(_describe(error)) from error
         finally:
             await self._end(transaction)
 
@@ -66,7 +70,7 @@ class Checkpoints:
             try:
                 found = await self._claim(processor, claim, lacks_table=False)
             except Exception as error:
-                if getattr(error, "sqlstate", None) != NO_TABLE:
+                if state_of(error) != NO_TABLE:
                     raise
                 found = await self._claim(processor, claim, lacks_table=True)
         except BaseException as error:
@@ -87,6 +91,37 @@ class Checkpoints:
         """Closes the connections that are not the program's."""
         await self._driver.close()
 
+    async def _save(self, transaction: Transaction, processor: str, save: Any, idle_ms: int) -> None:
+        try:
+            await transaction.execute(transaction.dialect.begin_save.format(idle_ms=idle_ms))
+            is_saved = await tables.save(transaction, processor, save)
+        except ConnectionAbortedError as error:
+            raise Unavailable(str(error), after=None) from error
+        except Exception as error:
+            if state_of(error) in NO_SAVEPOINT or str(error).startswith("no such savepoint"):
+                # Each retry could commit the writes once more.
+                why = "the handler has ended its transaction, so its writes may be committed without the progress"
+                log.error("%s; its sequence is set aside", why)
+                raise SetAside(why) from error
+            if state_of(error) == NO_TABLE or str(error).startswith("no such table"):
+                raise Unavailable(self._report(error), after=None) from error
+            await self._check_database(transaction, error)
+            why = f"the checkpoint database failed to save: {_describe(error)}"
+            log.error("%s", why)
+            raise Retry(why) from error
+        if not is_saved:
+            transaction.is_stale = True
+            raise Unavailable("another node has claimed the segment", after=None)
+
+    async def _check_database(self, transaction: Transaction, error: Exception) -> None:
+        """Raises a verdict that uses no attempt if the database has caused an error, and not the event."""
+        failure = await transaction.failure()
+        if (conflict := conflict_in(error) or conflict_in(failure)) is not None:
+            raise LockConflict(_describe(conflict)) from error
+        if transaction.is_lost() or is_read_only(error) or is_read_only(failure):
+            transaction.is_stale = True
+            raise Unavailable(self._report(error), after=None) from error
+
     async def _claim(self, processor: str, claim: Any, *, lacks_table: bool) -> Any:
         transaction = await self._begin(self._driver.dialect.begin_claim, CLAIM_WAIT)
         try:
@@ -96,11 +131,11 @@ class Checkpoints:
         finally:
             await self._end(transaction)
 
-    async def _begin_patiently(self, lease: Lease) -> Transaction:
+    async def _begin_patiently(self, statements: str, lease: Lease) -> Transaction:
         limit, pause = time.monotonic() + lease.patience(DATABASE_WAIT), PAUSE_MIN
         while True:
             try:
-                return await self._begin(self._driver.dialect.begin, max(limit - time.monotonic(), PAUSE_MIN))
+                return await self._begin(statements, max(limit - time.monotonic(), PAUSE_MIN))
             except Exception as error:
                 if time.monotonic() + pause >= limit or lease.is_cancelled():
                     raise Unavailable(self._report(error), after=None) from error
@@ -111,7 +146,7 @@ class Checkpoints:
         transaction = Transaction(await self._driver.acquire(timeout), self._driver.dialect, self._runtime)
         self._open.add(transaction)
         try:
-            await transaction.begin(statements)
+            await transaction.begin(statements, timeout)
         except BaseException:
             await self._end(transaction)
             raise
@@ -133,25 +168,6 @@ class Checkpoints:
             log.warning("the checkpoint database cannot be used: %s", problem)
         self._problem = problem
         return problem
-
-
-async def _save(transaction: Transaction, processor: str, save: Any) -> None:
-    try:
-        await transaction.execute("RELEASE SAVEPOINT evener")
-        is_saved = await tables.save(transaction, processor, save)
-    except ConnectionAbortedError as error:
-        raise Unavailable(str(error), after=None) from error
-    except Exception as error:
-        if getattr(error, "sqlstate", None) in NO_SAVEPOINT or str(error).startswith("no such savepoint"):
-            # Each retry could commit the writes once more.
-            why = "the handler has ended its transaction, so its writes may be committed without the progress"
-            log.error("%s; its sequence is set aside", why)
-            raise SetAside(why) from error
-        why = f"the checkpoint database failed to save: {_describe(error)}"
-        log.error("%s", why)
-        raise Retry(why) from error
-    if not is_saved:
-        raise Unavailable("another node has claimed the segment", after=None)
 
 
 def _describe(error: BaseException) -> str:

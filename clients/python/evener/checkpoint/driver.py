@@ -6,18 +6,29 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass
 from importlib import import_module
 from typing import Any
+from weakref import WeakSet
+
+from .failures import ALREADY_FAILED, state_of
 
 #: How long one of the worker's own statements may take on PostgreSQL, in seconds. It may wait for the locks of a frozen
 #: worker, which the timeouts of `POSTGRES` release well before.
 STATEMENT_TIMEOUT = 30.0
+#: How long a transaction may be idle on PostgreSQL, in seconds, unless its handler runs and has a later deadline.
+IDLE_TIMEOUT = 10
+
+_IDLE = "'idle_in_transaction_session_timeout'"
+#: The connections that are known to have no pooler in front of their server.
+_direct: WeakSet[Any] = WeakSet()
 
 
 @dataclass(frozen=True)
 class Dialect:
     """The differences between the SQL of the databases."""
 
-    #: The first statements of a handler's transaction, and of a claim's.
+    #: The statements before and after a handler, which may leave its transaction idle for `{idle_ms}`.
     begin: str
+    begin_save: str
+    #: The first statements of a claim.
     begin_claim: str
     for_update: str
     for_key_share: str
@@ -26,8 +37,9 @@ class Dialect:
 
 #: The savepoint shows afterwards whether the transaction is still the same one.
 POSTGRES = Dialect(
-    begin="SELECT set_config('idle_in_transaction_session_timeout', '10s', true) "
-    "WHERE current_setting('idle_in_transaction_session_timeout') = '0'; SAVEPOINT evener",
+    begin=f"SELECT set_config({_IDLE}, '{{idle_ms}}ms', true) WHERE current_setting({_IDLE}) = '0'; SAVEPOINT evener",
+    begin_save=f"RELEASE SAVEPOINT evener; SELECT set_config({_IDLE}, '{IDLE_TIMEOUT}s', true) "
+    f"WHERE current_setting({_IDLE}) = '{{idle_ms}}ms'",
     # Each statement sees what was committed before it. If a frozen worker holds a lock, other segments do not wait for
     # it, and the database soon ends the transaction: all claims of a processor need the same lock.
     begin_claim="SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '1s'; "
@@ -37,7 +49,14 @@ POSTGRES = Dialect(
     for_key_share=" FOR KEY SHARE",
     statement_timeout=STATEMENT_TIMEOUT,
 )
-SQLITE = Dialect(begin="SAVEPOINT evener", begin_claim="", for_update="", for_key_share="", statement_timeout=None)
+SQLITE = Dialect(
+    begin="SAVEPOINT evener",
+    begin_save="RELEASE SAVEPOINT evener",
+    begin_claim="",
+    for_update="",
+    for_key_share="",
+    statement_timeout=None,
+)
 
 
 class Session(ABC):
@@ -45,9 +64,30 @@ class Session(ABC):
 
     #: What the handler gets.
     connection: Any
+    #: The latest error of a statement on PostgreSQL, even if the handler has caught it.
+    error: BaseException | None = None
+
+    def note(self, error: BaseException | None) -> None:
+        """Keeps an error of the server, unless it only follows from an earlier one."""
+        if state_of(error) not in (None, ALREADY_FAILED):
+            self.error = error
+
+    def is_lost(self) -> bool:
+        """Returns whether the connection is known to be broken."""
+        return False
+
+    async def is_pooled(self, connection: object, announced_pid: int) -> bool:
+        """Returns whether a pooler may give each transaction another server, with the prepared statements of others.
+
+        Such a pooler cannot announce the process id of a server when a client connects, so it invents one.
+        """
+        if connection not in _direct and await self.execute(f"SELECT 1 WHERE pg_backend_pid() = {announced_pid:d}"):
+            _direct.add(connection)
+        return connection not in _direct
 
     @abstractmethod
-    async def begin(self) -> None: ...
+    async def begin(self, statements: str) -> None:
+        """Begins the transaction with these statements."""
 
     @abstractmethod
     async def execute(self, sql: str, *parameters: object) -> int:

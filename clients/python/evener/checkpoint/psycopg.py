@@ -26,6 +26,9 @@ class PsycopgDriver(Driver):
             raise ImportError(f"psycopg has version {self.psycopg.__version__}; install 3.2 or later")
         self._pool = None if isinstance(source, str) else source
         self._options = self.psycopg.conninfo.conninfo_to_dict(source) if self._pool is None else {}
+        # After a failover, the first of several hosts may be a standby.
+        if "," in self._options.get("host", "") and "PGTARGETSESSIONATTRS" not in os.environ:
+            self._options.setdefault("target_session_attrs", "read-write")
         self._idle: list[Any] = []
 
     async def acquire(self, timeout: float) -> Session:
@@ -41,10 +44,14 @@ class PsycopgDriver(Driver):
             await resolved(self._pool.putconn(connection))
         elif not connection.closed:
             self._idle.append(connection)
+        else:
+            # After a failover, the others lead to the former primary too.
+            await self.close()
 
     async def close(self) -> None:
-        while self._idle:
-            await resolved(self._idle.pop().close())
+        with suppress(IndexError):
+            while True:
+                await resolved(self._idle.pop().close())
 
 
 class _Session(Session):
@@ -56,9 +63,18 @@ class _Session(Session):
         self._enter = self._block.__aenter__ if is_async else self._block.__enter__
         self._exit = self._block.__aexit__ if is_async else self._block.__exit__
         self._cursor_class = psycopg.AsyncRawCursor if is_async else psycopg.RawCursor
+        self._prepare_threshold = connection.prepare_threshold
+        # Each exchange with the server passes `wait`, and psycopg has no other way to observe errors.
+        self._wait, connection.wait = connection.wait, self._observe_async if is_async else self._observe
 
-    async def begin(self) -> None:
+    def is_lost(self) -> bool:
+        return bool(self.connection.broken)
+
+    async def begin(self, statements: str) -> None:
         await resolved(self._enter())
+        await self.execute(statements)
+        if await self.is_pooled(self.connection, self.connection.info.backend_pid):
+            self.connection.prepare_threshold = None
 
     async def execute(self, sql: str, *parameters: object) -> int:
         return int((await self._run(sql, parameters)).rowcount)
@@ -74,6 +90,8 @@ class _Session(Session):
         await self._end(rollback, rollback())
 
     async def release(self) -> None:
+        del self.connection.wait
+        self.connection.prepare_threshold = self._prepare_threshold
         await self._driver.put_back(self.connection)
 
     async def abort(self) -> None:
@@ -93,10 +111,24 @@ class _Session(Session):
                 connection.lock.release()
             await self.release()
 
+    def _observe(self, *arguments: Any, **options: Any) -> Any:
+        try:
+            return self._wait(*arguments, **options)
+        except Exception as error:
+            self.note(error)
+            raise
+
+    async def _observe_async(self, *arguments: Any, **options: Any) -> Any:
+        try:
+            return await self._wait(*arguments, **options)
+        except Exception as error:
+            self.note(error)
+            raise
+
     async def _run(self, sql: str, parameters: tuple[object, ...]) -> Any:
         # The program may have chosen other factories of cursors and rows.
         cursor = self._cursor_class(self.connection, row_factory=self._driver.psycopg.rows.tuple_row)
-        return await resolved(cursor.execute(sql, parameters or None))
+        return await resolved(cursor.execute(sql, parameters) if parameters else cursor.execute(sql, prepare=False))
 
     async def _end(self, kind: type | None, error: BaseException | None) -> None:
         await resolved(self._exit(kind, error, None))

@@ -64,11 +64,13 @@ class _Session(Session):
     def __init__(self, driver: SqliteDriver, limit: float):
         self._driver, self.connection, self._limit = driver, driver.connection, limit
 
-    async def begin(self) -> None:
+    async def begin(self, statements: str) -> None:
         await self.execute(f"PRAGMA busy_timeout = {max(round((self._limit - time.monotonic()) * 1000), 1)}")
         # A transaction that reads first and writes later would fail if another one writes in between.
         await self.execute("BEGIN IMMEDIATE")
         await self.execute(f"PRAGMA busy_timeout = {BUSY_TIMEOUT_MS}")
+        if statements:
+            await self.execute(statements)
 
     async def execute(self, sql: str, *parameters: object) -> int:
         cursor = await resolved(self.connection.execute(sql, _named(parameters)))

@@ -38,6 +38,7 @@ RECORDS_MAX = 4096
 
 _ROW = "processor = $1 AND segment = $2 AND mask = $3"
 _OWN_ROW = f"{_ROW} AND epoch = $4 AND cluster = $5"
+_INSERT_ROW = "INSERT INTO evener_checkpoints AS c (processor, segment, mask, epoch, next, cluster) VALUES"
 _INSERT_RECORDS = "INSERT INTO evener_letters (processor, position, hash, handled) VALUES"
 
 
@@ -64,8 +65,7 @@ async def save(transaction: Transaction, processor: str, saved: Any) -> bool:
     for part in saved.parts:
         row = processor, part.segment, part.mask, saved.epoch, str(UUID(bytes=saved.cluster))
         if part.HasField("from") and part.HasField("to"):
-            move = f"UPDATE evener_checkpoints SET next = $6 WHERE {_OWN_ROW} AND next = $7"
-            is_own = await transaction.execute(move, *row, part.to, getattr(part, "from")) == 1
+            is_own = await _move(transaction, row, getattr(part, "from"), part.to)
         else:
             find = f"SELECT 1 FROM evener_checkpoints WHERE {_OWN_ROW}{transaction.dialect.for_key_share}"
             is_own = bool(await transaction.fetch(find, *row))
@@ -83,6 +83,19 @@ async def save(transaction: Transaction, processor: str, saved: Any) -> bool:
         if record.handled and await transaction.execute(mark, processor, record.position, record.hash) == 0:
             return False
     return bool(saved.parts)
+
+
+async def _move(transaction: Transaction, row: tuple[object, ...], start: int, end: int) -> bool:
+    if transaction.dialect is not POSTGRES:
+        update = f"UPDATE evener_checkpoints SET next = $6 WHERE {_OWN_ROW} AND next = $7"
+        return await transaction.execute(update, *row, end, start) == 1
+    # Under SERIALIZABLE, an UPDATE takes a predicate lock that covers the other segments' rows, and an upsert takes
+    # none. If the row is missing, the inserted one fences the transaction, and is rolled back with it.
+    upsert = (
+        f"{_INSERT_ROW} ($1, $2, $3, $4, -1, $5) ON CONFLICT (processor, segment, mask) "
+        "DO UPDATE SET next = $6 WHERE c.epoch = $4 AND c.cluster = $5 AND c.next = $7 RETURNING next"
+    )
+    return await transaction.fetch(upsert, *row, end, start) == [(end,)]
 
 
 async def _create(transaction: Transaction, *, lacks_table: bool) -> None:
@@ -115,10 +128,7 @@ async def _read(transaction: Transaction, processor: str, segment: int, mask: in
 async def _change(transaction: Transaction, processor: str, changes: Any) -> None:
     for row in changes.removed:
         await transaction.execute(f"DELETE FROM evener_checkpoints WHERE {_ROW}", processor, row.segment, row.mask)
-    insert = (
-        "INSERT INTO evener_checkpoints (processor, segment, mask, epoch, next, cluster) "
-        "VALUES ($1, $2, $3, $4, $5, $6)"
-    )
+    insert = f"{_INSERT_ROW} ($1, $2, $3, $4, $5, $6)"
     for row in changes.inserted:
         cluster = str(UUID(bytes=row.cluster))
         await transaction.execute(insert, processor, row.segment, row.mask, row.epoch, row.next, cluster)

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 from ..runtime import Runtime
 from .driver import Dialect, Session
+from .failures import ALREADY_FAILED, conflict_in, is_read_only, state_of
 
 T = TypeVar("T")
 
@@ -21,16 +22,17 @@ class Transaction:
         self._session, self._runtime = session, runtime
         self._lock, self._is_held = threading.Lock(), True
         self._deadline: float | None = None
+        self._timeout: float | None = None
         self._is_open = False
         self._is_reusable = False
+        #: Whether the connection may lead to a server that is no longer the primary, so that it is not used again.
+        self.is_stale = False
         #: Why it was aborted, if it was.
         self.aborted: str | None = None
 
-    async def begin(self, statements: str) -> None:
-        await self._run(self._session.begin)
+    async def begin(self, statements: str, timeout: float) -> None:
+        await self._run(self._session.begin, statements, timeout=timeout)
         self._is_open = True
-        if statements:
-            await self.execute(statements)
 
     async def execute(self, sql: str, *parameters: object) -> int:
         return await self._run(self._session.execute, sql, *parameters)
@@ -40,15 +42,32 @@ class Transaction:
 
     async def commit(self) -> None:
         self._is_open = False
-        await self._run(self._session.commit)
+        try:
+            await self._run(self._session.commit)
+        except Exception as error:
+            # After a conflict, PostgreSQL has rolled back, whereas SQLite's transaction is still open.
+            self._is_reusable = state_of(conflict_in(error)) is not None
+            raise
         self._is_reusable = True
+
+    async def failure(self) -> BaseException | None:
+        """Returns the error after which it accepts no statements, even if the handler has caught that error."""
+        try:
+            await self.execute("SELECT 1")
+        except Exception as error:
+            return self._session.error if state_of(error) == ALREADY_FAILED else error
+        return None
+
+    def is_lost(self) -> bool:
+        """Returns whether its connection is broken, or was given up."""
+        return self.aborted is not None or self._session.is_lost()
 
     async def end(self) -> None:
         """Rolls back unless it is committed, and gives up the connection."""
         try:
             if self._is_open:
                 await self._run(self._session.roll_back)
-                self._is_reusable = True
+                self._is_reusable = not self.is_stale and not is_read_only(self._session.error)
         except Exception:
             # Closing the connection undoes the transaction, too.
             pass
@@ -65,7 +84,7 @@ class Transaction:
     def check_deadline(self) -> None:
         """Aborts it if a statement is overdue. After a failover, a connection may neither answer nor close."""
         if (deadline := self._deadline) is not None and time.monotonic() > deadline:
-            self.abort(f"no answer within {self.dialect.statement_timeout:.0f} s")
+            self.abort(f"no answer within {self._timeout:.0f} s")
 
     def _give_up(self) -> bool:
         """Returns whether the caller is the one to dispose of the connection."""
@@ -73,11 +92,12 @@ class Transaction:
             was_held, self._is_held = self._is_held, False
             return was_held
 
-    async def _run(self, step: Callable[..., Awaitable[T]], *arguments: object) -> T:
+    async def _run(self, step: Callable[..., Awaitable[T]], *arguments: object, timeout: float | None = None) -> T:
         if self.aborted is not None:
             raise ConnectionAbortedError(self.aborted)
-        timeout = self.dialect.statement_timeout
-        self._deadline = None if timeout is None else time.monotonic() + timeout
+        if self.dialect.statement_timeout is not None:
+            self._timeout = timeout or self.dialect.statement_timeout
+            self._deadline = time.monotonic() + self._timeout
         try:
             return await step(*arguments)
         except Exception as error:

@@ -12,7 +12,8 @@ from functools import partial
 from typing import Any
 
 from ..calls import timer_change
-from ..checkpoint.checkpoints import Checkpoints, OutcomeUnknown
+from ..checkpoint.checkpoints import Checkpoints
+from ..checkpoint.failures import LockConflict, OutcomeUnknown
 from ..error import EvenerError, too_old
 from ..event import Event
 from ..lease import Lease
@@ -277,6 +278,8 @@ def _handled(stream: Stream, delivery: Delivery | None) -> Any:
 
 def _failed(task: _Task, error: BaseException) -> Any:
     verdicts = pb.Answer
+    if isinstance(error, LockConflict):
+        return pb.Answer(verdict=verdicts.VERDICT_RETRY, conflict=True, cause=cause.cut(str(error)))
     if isinstance(error, OutcomeUnknown):
         verdict = verdicts.VERDICT_UNKNOWN
     elif isinstance(error, Unavailable):

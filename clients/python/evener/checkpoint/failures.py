@@ -1,0 +1,50 @@
+"""The errors of a database for which no event is at fault."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+#: The states of PostgreSQL for a serialization failure, a deadlock and a lock timeout.
+CONFLICTS = ("40001", "40P01", "55P03")
+#: Its states for a write to a standby, and for any statement in a transaction that has failed.
+READ_ONLY, ALREADY_FAILED = "25006", "25P02"
+#: The messages of SQLITE_BUSY and SQLITE_LOCKED. Python 3.10 does not report their codes.
+SQLITE_CONFLICTS = ("database is locked", "database table is locked", "database schema is locked")
+
+
+class OutcomeUnknown(Exception):
+    """It is not known whether the database has committed."""
+
+
+class LockConflict(Exception):
+    """The transaction was rolled back because of another one."""
+
+
+def conflict_in(error: BaseException | None) -> BaseException | None:
+    """Returns the lock conflict that an error is or wraps."""
+    return next(filter(_is_conflict, _causes(error, set())), None)
+
+
+def is_read_only(error: BaseException | None) -> bool:
+    """Returns whether an error is or wraps the refusal of a server that takes no writes."""
+    return any(state_of(cause) == READ_ONLY for cause in _causes(error, set()))
+
+
+def state_of(error: BaseException | None) -> str | None:
+    """Returns the SQLSTATE of an error of psycopg or asyncpg."""
+    return getattr(error, "sqlstate", None)
+
+
+def _is_conflict(error: BaseException) -> bool:
+    is_sqlite = type(error).__module__ == "sqlite3"
+    return str(error).startswith(SQLITE_CONFLICTS) if is_sqlite else state_of(error) in CONFLICTS
+
+
+def _causes(error: object, seen: set[int]) -> Iterator[BaseException]:
+    if isinstance(error, BaseException) and id(error) not in seen:
+        seen.add(id(error))
+        yield error
+        yield from _causes(error.__cause__ if error.__suppress_context__ else error.__context__, seen)
+        if isinstance(members := getattr(error, "exceptions", None), tuple):
+            for member in members:
+                yield from _causes(member, seen)
