@@ -110,9 +110,12 @@ class Basis:
         if not stream or not name or not last or last.erased or self._unsaved < self._aggregate.snapshot_every:
             return None
         try:
-            if self._decoded(self._state) != self._state:
-                raise ValueError("it would be read back with other values; annotate each field with its exact type")
-        except (TypeError, ValueError) as error:
+            # Equality ignores attributes that are not fields.
+            read = self._decoded(self._state)
+            if read != self._state or getattr(read, "__dict__", None) != getattr(self._state, "__dict__", None):
+                hint = "annotate each field with its exact type, and keep the whole state in fields"
+                raise ValueError(f"it would be read back with other values; {hint}")
+        except (TypeError, ValueError, NameError) as error:
             self.not_saved(error)
             return None
         return calls.save_snapshot(stream, name, self._state, last.position or 0, self.context)

@@ -6,18 +6,22 @@ import dataclasses
 import json
 from collections import abc
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
-from functools import cache
+from functools import cache, reduce
 from types import NoneType, UnionType
-from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
+from typing import Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
-from .values import from_json, is_model
+from typing_extensions import is_typeddict
+
+from .values import from_json, is_model, to_json, with_plain_keys
 
 Decoder = Callable[[Any], Any]
 
+_MISFITS = (ValueError, TypeError, ArithmeticError)
 _PARSERS: dict[Any, Decoder] = {
     # Python 3.10 does not know the suffix `Z`.
     datetime: lambda text: datetime.fromisoformat(text.replace("Z", "+00:00")),
@@ -35,21 +39,48 @@ def decode(cls: Any, encoded: bytes) -> Any:
         raise ValueError(str(error)) from error
 
 
-def _instance(cls: Any, value: Any) -> Any:
-    given, fields = _expect(value, dict), {}
-    for name, decoder in _fields(cls):
+@cache
+def hints_of(hint: Any) -> dict[str, Any]:
+    """Returns the annotations of a class, with the arguments of a generic one in place of its parameters."""
+    cls = get_origin(hint) or hint
+    bound = dict(zip(getattr(cls, "__parameters__", ()), get_args(hint), strict=False))
+    return {name: _bind(it, bound) for name, it in get_type_hints(cls, localns={cls.__name__: cls}).items()}
+
+
+def _bind(hint: Any, bound: dict[Any, Any]) -> Any:
+    if isinstance(hint, TypeVar):
+        return bound.get(hint, hint)
+    parameters = getattr(hint, "__parameters__", ()) if bound and get_origin(hint) else ()
+    return hint[tuple(bound.get(it, it) for it in parameters)] if parameters else hint
+
+
+def _instance(hint: Any, value: Any) -> Any:
+    given, fields, (cls, initialized, assigned) = _expect(value, dict), {}, _fields(hint)
+    for name, decoder in initialized:
         if name in given:
             try:
                 fields[name] = decoder(given[name])
-            except (ValueError, TypeError, ArithmeticError) as error:
+            except _MISFITS as error:
                 raise ValueError(f"field `{name}`: {error}") from None
-    return cls(**fields)
+    instance = cls(**fields)
+    # The constructor may have drawn another id or time than the stored one.
+    for name, decoder in assigned:
+        with suppress(*_MISFITS, AttributeError):
+            if name in given and (not hasattr(instance, name) or _as_json(getattr(instance, name)) != given[name]):
+                object.__setattr__(instance, name, decoder(given[name]))
+    return instance
 
 
 @cache
-def _fields(cls: Any) -> list[tuple[str, Decoder]]:
-    hints = get_type_hints(cls, localns={cls.__name__: cls})
-    return [(field.name, _decoder(hints[field.name])) for field in dataclasses.fields(cls) if field.init]
+def _fields(hint: Any) -> tuple[Any, list[tuple[str, Decoder]], list[tuple[str, Decoder]]]:
+    """Returns a data class, the fields that its constructor takes, and the others that are not constants."""
+    cls, hints = get_origin(hint) or hint, hints_of(hint)
+    fields = [(it.init, (it.name, _decoder(hints[it.name]))) for it in dataclasses.fields(cls) if not _is_constant(it)]
+    return cls, [field for init, field in fields if init], [field for init, field in fields if not init]
+
+
+def _is_constant(field: dataclasses.Field[Any]) -> bool:
+    return not field.init and field.default is not dataclasses.MISSING
 
 
 def _decoder(hint: Any) -> Decoder:
@@ -59,7 +90,8 @@ def _decoder(hint: Any) -> Decoder:
     if kind in (Union, UnionType):
         return _union(hint)
     if kind is Literal:
-        return lambda value: value if value in arguments else _refuse(value, hint)
+        stored = [it.value if isinstance(it, Enum) else it for it in arguments]
+        return lambda value: arguments[stored.index(value)] if value in stored else _refuse(value, hint)
     if kind is tuple and arguments and arguments[-1] is not Ellipsis:
         parts = [_decoder(argument) for argument in arguments]
         return lambda value: tuple(part(item) for part, item in zip(parts, _expect(value, list), strict=True))
@@ -69,7 +101,42 @@ def _decoder(hint: Any) -> Decoder:
     if kind in (dict, abc.Mapping) and arguments:
         key, item = _key(_decoder(arguments[0])), _decoder(arguments[1])
         return lambda value: {key(name): item(entry) for name, entry in _expect(value, dict).items()}
+    if (refined := _refined(hint, kind)) is not None:
+        # Earlier releases did not check these annotations, so a stored event may not fit them.
+        return _or_else(refined, _single(kind))
     return _single(kind)
+
+
+def _refined(hint: Any, kind: Any) -> Decoder | None:
+    """Returns the decoder of an alias, a generic data class, a `TypedDict` or a `NamedTuple`. They may be recursive."""
+    if type(hint).__name__ == "TypeAliasType":
+        target = cache(lambda: _if_resolved(lambda: hint.__value__))
+        return lambda value: target()(value)
+    if dataclasses.is_dataclass(kind) and kind is not hint:
+        return lambda value: _instance(hint, value)
+    part = cache(lambda name: _if_resolved(lambda: hints_of(hint).get(name, Any)))
+    if is_typeddict(kind):
+        return lambda value: {name: part(name)(item) for name, item in _expect(value, dict).items()}
+    if hasattr(kind, "_fields") and hasattr(kind, "_make"):
+        return lambda value: kind(*(part(a)(b) for a, b in zip(kind._fields, _expect(value, list), strict=True)))
+    return None
+
+
+def _if_resolved(hint: Callable[[], Any]) -> Decoder:
+    try:
+        return _decoder(hint())
+    except NameError:
+        return _decoder(Any)
+
+
+def _or_else(decoder: Decoder, fallback: Decoder) -> Decoder:
+    def decode_either(value: Any) -> Any:
+        try:
+            return decoder(value)
+        except _MISFITS:
+            return fallback(value)
+
+    return decode_either
 
 
 def _single(kind: Any) -> Decoder:
@@ -90,20 +157,54 @@ def _single(kind: Any) -> Decoder:
 
 
 def _union(hint: Any) -> Decoder:
-    members = [_decoder(member) for member in get_args(hint) if member is not NoneType]
-    is_optional = NoneType in get_args(hint)
+    kinds = [member for member in get_args(hint) if member is not NoneType]
+    if date in kinds and datetime in kinds:
+        # A date also fits `datetime`, as its midnight.
+        kinds.insert(kinds.index(datetime), date)
+    members = [_refined(kind, get_origin(kind) or kind) or _decoder(kind) for kind in kinds]
+    first_fit, is_optional = reduce(_or_else, map(_decoder, kinds)), NoneType in get_args(hint)
 
-    def first_that_fits(value: Any) -> Any:
+    def best_fit(value: Any) -> Any:
         if value is None and is_optional:
             return None
-        for member in members[:-1]:
+        if len(members) == 1:
+            return first_fit(value)
+        fits = []
+        for member in members:
             try:
-                return member(value)
-            except (ValueError, TypeError, ArithmeticError):
+                read = member(value)
+            except _MISFITS:
                 continue
-        return members[-1](value)
+            if not isinstance(value, (dict, list)) or (distance := _distance(value, read)) == 0:
+                return read
+            fits.append((distance, read))
+        return min(fits, key=lambda fit: fit[0])[1] if fits else first_fit(value)
 
-    return first_that_fits
+    return best_fit
+
+
+def _distance(stored: Any, read: Any) -> int:
+    """Returns 0 if a value has exactly the stored fields; otherwise 1, plus the number of those that it has lost."""
+    try:
+        again = _as_json(read)
+    except _MISFITS:
+        return 1
+    lost = _missing(stored, again)
+    if dataclasses.is_dataclass(read):
+        constants = [field.name for field in dataclasses.fields(read) if _is_constant(field)]
+        lost += sum(name in stored and stored[name] != again[name] for name in constants)
+    return lost + 1 if lost or _missing(again, stored) else 0
+
+
+def _missing(one: Any, other: Any) -> int:
+    """Counts the fields of a JSON value, at any depth, that another one lacks."""
+    if isinstance(one, dict) and isinstance(other, dict):
+        return sum(_missing(item, other[name]) if name in other else 1 for name, item in one.items())
+    return sum(map(_missing, one, other)) if isinstance(one, list) and isinstance(other, list) else 0
+
+
+def _as_json(value: object) -> Any:
+    return json.loads(to_json(with_plain_keys(value)))
 
 
 def _key(decoder: Decoder) -> Decoder:

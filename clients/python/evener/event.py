@@ -9,6 +9,7 @@ from typing import Any
 from uuid import UUID, uuid4
 
 from .error import failure
+from .round_trip import check_event
 from .typed import AnyEvent, Classes, EventType, read_as
 from .v1 import evener_pb2 as pb
 from .values import from_json, payload, text, texts, to_json
@@ -53,6 +54,8 @@ class Event:
     def _message(self) -> pb.Event:
         # An older server ignores `erased`. Invalid JSON makes it refuse the stub instead of storing an empty event.
         no_data = {"json": b""} if self.erased else {}
+        data = no_data if self.data is None else payload(self.data)
+        check_event(self.type, self.data, data.get("json"))
         return pb.Event(
             id=text(self.id),
             source=self.source,
@@ -62,7 +65,7 @@ class Event:
             # With these separators, an event that an earlier version has stored has the same content.
             extensions={name: to_json(value, (", ", ": ")) for name, value in self.extensions.items()},
             **{name: text(getattr(self, name)) for name in _TEXTS},
-            **(no_data if self.data is None else payload(self.data)),
+            **data,
         )
 
     def _read_back(self, classes: Classes) -> Event:

@@ -73,13 +73,13 @@ def _plain(value: Any) -> object:
     if is_model(type(value)):
         return value.model_dump(mode="json", by_alias=True, round_trip=True)
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return {field.name: _with_plain_keys(getattr(value, field.name)) for field in dataclasses.fields(value)}
+        return {field.name: with_plain_keys(getattr(value, field.name)) for field in dataclasses.fields(value)}
     raise TypeError(f"a {type(value).__name__} cannot be stored as JSON: convert it to a dict, list, string or number")
 
 
-def _with_plain_keys(value: object) -> object:
+def with_plain_keys(value: object) -> object:
     """Converts the keys of a field's dictionaries, which `json` does not pass to `_plain`."""
     if isinstance(value, dict):
         keys = (_plain(key) if isinstance(key, (date, UUID, Decimal, Enum)) else key for key in value)
-        return dict(zip(keys, map(_with_plain_keys, value.values()), strict=True))
-    return [_with_plain_keys(item) for item in value] if isinstance(value, (list, tuple)) else value
+        return dict(zip(keys, map(with_plain_keys, value.values()), strict=True))
+    return [with_plain_keys(item) for item in value] if isinstance(value, (list, tuple)) else value

@@ -17,6 +17,7 @@ from typing import Any, Generic
 from .aggregates import A, AggregateType
 from .event import Event
 from .lease import Lease
+from .round_trip import check_event
 from .timer import Timer
 from .typed import AnyEvent, Types
 
@@ -133,10 +134,15 @@ class Delivery(Invocation):
         """Appends events and sets or cancels timers, exactly once, if the handler returns. The node assigns the ids."""
         if self.transaction is not None:
             raise SetAside(EMITS_WITH_DATABASE)
-        self.emitted.extend(Event.of(it) for it in events if not isinstance(it, Timer))
-        for timer in (it for it in events if isinstance(it, Timer)):
-            event = timer._event()
-            self.timers.append(timer if event is None else replace(timer, event=_of_processor(event)))
+        for given in events:
+            event = given._event() if isinstance(given, Timer) else Event.of(given)
+            # The answer checks it too, but only a failure here shows the handler's line.
+            if event is not None:
+                check_event(event.type, event.data)
+            if isinstance(given, Timer):
+                self.timers.append(given if event is None else replace(given, event=_of_processor(event)))
+            elif event is not None:
+                self.emitted.append(event)
 
 
 def _of_processor(event: Event) -> Event:
