@@ -10,12 +10,11 @@ import asyncio
 import contextvars
 import inspect
 import logging
-import sys
+import queue
 import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
@@ -85,13 +84,17 @@ class Runtime(ABC):
 
 
 class Threads(Runtime):
-    """A thread for each job. The credits of the connections bound their number."""
+    """A thread for each job. The credits of the connections bound their number.
+
+    A `ThreadPoolExecutor` would refuse all jobs once the main thread has returned, although the program goes on.
+    """
 
     is_async = False
 
     def __init__(self) -> None:
         super().__init__()
-        self._threads = ThreadPoolExecutor(sys.maxsize, "evener-handler")
+        self._jobs: queue.SimpleQueue[Callable[[], Any] | None] = queue.SimpleQueue()
+        self._idle = threading.Semaphore(0)
 
     async def call(self, function: Callable[[Any], Any], argument: Any) -> Any:
         result = function(argument)
@@ -107,14 +110,21 @@ class Threads(Runtime):
         return bool(lock.acquire(timeout=timeout))
 
     def close(self) -> None:
-        self._threads.shutdown()
+        self._jobs.put(None)
 
     def _start(self, run: Callable[[], Any]) -> None:
-        def finish() -> None:
+        if not self._idle.acquire(blocking=False):
+            threading.Thread(target=self._serve, name="evener-handler", daemon=True).start()
+        self._jobs.put(run)
+
+    def _serve(self) -> None:
+        while (run := self._jobs.get()) is not None:
             with suppress(StopIteration):
                 run().send(None)
-
-        self._threads.submit(finish)
+            del run
+            self._idle.release()
+        # The next thread ends, too.
+        self._jobs.put(None)
 
 
 class Loop(Runtime):

@@ -226,3 +226,14 @@ def test_an_event_of_an_unknown_component_waits_without_an_attempt(node):
     with Unlisted("sync", node.url, [Component("x", id)]):
         node.deliver(1, sequence=7, component="y")
         assert node.answer() == (1, VERDICTS.VERDICT_UNABLE)
+
+
+def test_heartbeats_are_answered_while_a_handler_blocks_the_event_loop(node):
+    stuck = Stuck()
+    with Unlisted("asyncio", node.url, stuck):
+        node.deliver(1, sequence=7)
+        until(lambda: stuck.calls)
+        node.responses.put(pb.WorkResponse())
+        until(lambda: node.kinds == [None])
+        stuck.release.set()
+        assert node.answer() == (1, VERDICTS.VERDICT_HANDLED)

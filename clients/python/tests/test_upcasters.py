@@ -93,6 +93,7 @@ def test_a_worker_gets_the_current_form_and_sets_aside_what_fails(evener_node, e
         evener_client.caught_up("p")
     assert forms(seen) == CURRENT
     assert "the upcaster from 'noted' failed: KeyError('text')" in causes(evener_client)["bad"]
+    assert "in from_text" in causes(evener_client)["bad"]
 
 
 def test_a_manager_continues_with_what_an_earlier_release_recorded(evener_node, evener_client, kind):

@@ -36,6 +36,26 @@ def test_a_cause_has_the_message_and_the_innermost_frames(evener_node, evener_cl
     assert frames == ["handle", "descend"]
 
 
+def test_a_cause_keeps_the_programs_frames_if_a_library_fails(evener_node, evener_client, kind):
+    def clone():
+        copy.deepcopy([[[[[[[[[[threading.Lock()]]]]]]]]]])
+
+    def handle(delivery):
+        try:
+            clone()
+        except TypeError as error:
+            if delivery.event.subject == "wrapped":
+                raise RuntimeError("x" * 300) from error
+            raise
+
+    evener_client.append([Event("t", subject="plain"), Event("t", subject="wrapped")])
+    with Working(kind, evener_node.url, handle, create={"retry": {"attempts": 1}}):
+        until(lambda: len(causes(evener_client)) == 2)
+    for cause in causes(evener_client).values():
+        assert "in handle\n" in cause and "in clone\n" in cause and "cannot pickle" in cause
+    assert "in deepcopy\n" in causes(evener_client)["plain"]
+
+
 def test_retry_uses_an_attempt_and_unavailable_does_not(evener_node, evener_client, kind):
     failures, calls = [evener.Unavailable("down", after=0.05)] * 2 + [evener.Retry("busy", after=0.3)], []
 

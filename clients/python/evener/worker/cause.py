@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import os
+import re
 import traceback
+from itertools import dropwhile
+from traceback import FrameSummary
 
 #: The bytes of a cause that a node keeps.
 CAUSE_BYTES_MAX = 1024
@@ -11,32 +14,65 @@ CAUSE_BYTES_MAX = 1024
 MESSAGE_BYTES_MAX = 512
 
 _OWN_FOLDER = os.path.dirname(os.path.dirname(__file__)) + os.sep
+_STANDARD_FOLDER = os.path.dirname(traceback.__file__) + os.sep
+_INSTALLED = re.compile(r".*[/\\](?:site|dist)-packages[/\\][^/\\]+")
 
 
-def with_trace(error: BaseException) -> str:
-    """Describes an exception, with as many of its innermost frames as fit."""
-    message = _describe(error)
-    if error.__cause__ is not None:
-        message += f", caused by {_describe(error.__cause__)}"
-    frames = traceback.extract_tb(error.__traceback__)
-    # The frames before the handler's are those of this package and, for an `async` handler in a thread, of asyncio.
-    own = [index for index, frame in enumerate(frames) if frame.filename.startswith(_OWN_FOLDER)]
-    first = max((index for index in own if frames[index].name in ("call", "resolved")), default=0)
-    theirs = [frame for index, frame in enumerate(frames) if index > first and index not in own]
-    message = cut(message, MESSAGE_BYTES_MAX if theirs else CAUSE_BYTES_MAX)
-    trace = ""
-    for frame in reversed(theirs):
+def with_trace(error: BaseException, message: str | None = None) -> str:
+    """Describes an exception with as many frames as fit. Those of the program have priority over those of libraries."""
+    if message is None:
+        message = _describe(error) + ("" if error.__cause__ is None else f", caused by {_describe(error.__cause__)}")
+    frames = _frames(error)
+    message = cut(message, MESSAGE_BYTES_MAX if frames else CAUSE_BYTES_MAX)
+    # The program may be installed too: its package is that of the handler.
+    handlers = next((package for frame in frames if (package := _package(frame)) != _STANDARD_FOLDER), None)
+    inward = range(len(frames))
+    programs = [index for index in inward if _package(frames[index]) in (None, handlers)]
+    shown: dict[int, str] = {}
+    for index in dict.fromkeys([*programs[-1:], *programs[:1], *reversed(programs), *reversed(inward)]):
+        frame = frames[index]
         source = f"\n    {cut(frame.line, 120)}" if frame.line else ""
-        longer = f'\n  File "{frame.filename}", line {frame.lineno}, in {frame.name}{source}{trace}'
-        if trace and len(_encoded(message + longer)) > CAUSE_BYTES_MAX:
+        text = f'\n  File "{frame.filename}", line {frame.lineno}, in {frame.name}{source}'
+        if shown and len(_encoded("".join([message, text, *shown.values()]))) > CAUSE_BYTES_MAX:
             break
-        trace = longer
-    return cut(message + trace)
+        shown[index] = text
+    return cut(message + "".join(text for _, text in sorted(shown.items())))
 
 
 def cut(text: str, bytes_max: int = CAUSE_BYTES_MAX) -> str:
     """Returns as much of a text as fits."""
     return _encoded(text)[:bytes_max].decode(errors="ignore")
+
+
+def _frames(error: BaseException) -> list[FrameSummary]:
+    """Returns the frames of an exception and then those of its causes, each once, without those of this package."""
+    # The frames before the handler's are those of this package and, for an `async` handler in a thread, of asyncio.
+    frames = list(dropwhile(_is_runner, traceback.extract_tb(error.__traceback__)))
+    seen = {id(error)}
+    while (inner := _inner(error)) is not None and id(inner) not in seen:
+        error = inner
+        seen.add(id(error))
+        frames += traceback.extract_tb(error.__traceback__)
+    return list({(it.filename, it.lineno): it for it in frames if not it.filename.startswith(_OWN_FOLDER)}.values())
+
+
+def _is_runner(frame: FrameSummary) -> bool:
+    return frame.filename.startswith((_OWN_FOLDER, f"{_STANDARD_FOLDER}asyncio{os.sep}"))
+
+
+def _inner(error: BaseException) -> BaseException | None:
+    """Returns the cause of an exception, or the first member of a group."""
+    members = getattr(error, "exceptions", None)
+    first = members[0] if isinstance(members, tuple) and members else None
+    return first if isinstance(first, BaseException) else error.__cause__
+
+
+def _package(frame: FrameSummary) -> str | None:
+    """Returns the folder of the installed package or the standard library that a frame belongs to."""
+    if installed := _INSTALLED.match(frame.filename):
+        return installed[0]
+    is_built_in = frame.filename.startswith((_STANDARD_FOLDER, "<frozen")) or frame.filename.endswith(".pyx")
+    return _STANDARD_FOLDER if is_built_in else None
 
 
 def _encoded(text: str) -> bytes:

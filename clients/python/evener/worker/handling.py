@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
 import threading
@@ -87,9 +88,11 @@ class _Task:
 class Handling:
     """The tasks of a worker, from all its connections."""
 
-    def __init__(self, program: Program, runtime: Runtime, load: Load, checkpoints: Checkpoints | None):
+    def __init__(
+        self, program: Program, runtime: Runtime, load: Load, checkpoints: Checkpoints | None, stop: threading.Event
+    ):
         self._program, self._runtime, self._load, self._checkpoints = program, runtime, load, checkpoints
-        self._lock = threading.Lock()
+        self._lock, self._stop = threading.Lock(), stop
         self._tasks: list[_Task] = []
 
     def deliver(self, stream: Stream, delivery: Any) -> None:
@@ -169,7 +172,8 @@ class Handling:
             answer = _handled(task.stream, await run())
         # Even after `sys.exit` in a handler the node waits for an answer.
         except BaseException as error:
-            answer = _failed(task, error)
+            is_shutdown = await self._is_shutdown(error)
+            answer = _failed(task, Unavailable("the worker's program is ending", after=None) if is_shutdown else error)
             if self._runtime.is_async and isinstance(error, (KeyboardInterrupt, SystemExit)):
                 raise
         finally:
@@ -178,6 +182,14 @@ class Handling:
                 self._tasks.remove(task)
             task.has_ended, answer.delivery = True, task.number
             task.stream.send(pb.WorkRequest(answer=answer))
+
+    async def _is_shutdown(self, error: BaseException) -> bool:
+        """Returns whether the end of the event loop has interrupted a handler, so that its event is not at fault."""
+        if self._runtime.is_async and isinstance(error, asyncio.CancelledError):
+            # `asyncio.run` cancels all tasks at once, and that of `work` may be the next to run.
+            await self._runtime.sleep(POLL_INTERVAL)
+            return self._stop.is_set()
+        return self._runtime.is_async and isinstance(error, KeyboardInterrupt)
 
     async def _wait_for(self, task: _Task, earlier: list[_Task]) -> None:
         limit: float | None = None
@@ -200,7 +212,7 @@ class Handling:
         try:
             events = [Event._of(event, part.classes) for event in stored if part.takes(event.event.type)]
         except EvenerError as undecodable:
-            raise SetAside(str(undecodable)) from None
+            raise SetAside(cause.with_trace(undecodable, str(undecodable))) from None
         fence = delivery.segment, delivery.mask, delivery.epoch, delivery.lent
         rest = *fence, delivery.attempt, delivery.replaying, _context(delivery)
         if part.batch is not None or not events:

@@ -1,16 +1,26 @@
-"""SIGTERM and SIGINT, which stop all workers of the process in order."""
+"""SIGTERM and SIGINT, which stop all workers of the process in order, and then still end the program.
+
+`work` returns after a signal, so that the program can clean up. A program that goes on instead gets the effect that the
+signal would have had: when it calls `work` again, or after `EXIT_WAIT`.
+"""
 
 from __future__ import annotations
 
+import asyncio
+import atexit
 import os
 import signal
+import sys
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
+from weakref import WeakSet
 
+_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 _DEFAULTS = (signal.SIG_DFL, signal.default_int_handler)
-#: How long a program may go on once SIGTERM has ended its workers, in seconds.
+#: How long a program may go on once a signal has ended its workers, and they once the program has ended, in seconds.
 EXIT_WAIT = 5.0
 
 
@@ -18,53 +28,138 @@ class Listener:
     """A worker's interest in signals. It is polled, because a signal handler must not take a lock."""
 
     def __init__(self) -> None:
-        self.is_signalled = self.is_terminated = False
-        self.is_in_main_thread = threading.current_thread() is threading.main_thread()
+        self.thread = threading.current_thread()
+        self.is_in_main_thread = self.thread is threading.main_thread()
+        #: Whether a signal has arrived, and whether the worker has kept a `KeyboardInterrupt` from the program.
+        self.is_signalled = self.is_interrupted = False
+
+    def should_stop(self) -> bool:
+        """Returns whether a signal has arrived, or the program is ending."""
+        return self.is_signalled or _is_ending()
 
 
-_listeners: set[Listener] = set()
-#: The handlers that `_stop` has replaced.
-_replaced: dict[int, Any] = {}
+class _State:
+    def __init__(self) -> None:
+        self.listeners: set[Listener] = set()
+        #: The handlers that are installed.
+        self.handlers: dict[int, _Handler] = {}
+        #: The threads whose latest `work` has returned after a `KeyboardInterrupt`.
+        self.interrupted: WeakSet[threading.Thread] = WeakSet()
+        #: A signal that would have killed the process.
+        self.fatal: int | None = None
+        self.is_exiting = False
+
+
+_state = _State()
 
 
 @contextmanager
-def listening() -> Iterator[Listener]:
+def listening(*, is_async: bool) -> Iterator[Listener]:
     """Handles the signals for which the program has no handler. Python allows that in the main thread only."""
-    listener = Listener()
-    _listeners.add(listener)
+    listener, loop = Listener(), asyncio._get_running_loop()
+    if listener.thread in _state.interrupted:
+        _state.interrupted.remove(listener.thread)
+        raise KeyboardInterrupt if listener.is_in_main_thread else SystemExit
+    if _is_ending():
+        raise SystemExit
+    _state.listeners.add(listener)
     try:
         if listener.is_in_main_thread:
-            for number in (signal.SIGTERM, signal.SIGINT):
-                if number not in _replaced and signal.getsignal(number) in _DEFAULTS:
-                    _replaced[number] = signal.signal(number, _stop)
+            _install(blocks_loop=loop is not None and not is_async)
         yield listener
     finally:
-        _listeners.discard(listener)
-        if listener.is_in_main_thread and not any(other.is_in_main_thread for other in list(_listeners)):
+        _state.listeners.discard(listener)
+        # At a prompt, Ctrl-C ends only one command.
+        if listener.is_interrupted and not hasattr(sys, "ps1"):
+            _state.interrupted.add(listener.thread)
+        if listener.is_in_main_thread and not any(other.is_in_main_thread for other in list(_state.listeners)):
             _restore()
-        if listener.is_terminated and not _listeners:
-            # The program has no handler, so it expects SIGTERM to end it, even if `work` is only a background task.
-            again = threading.Timer(EXIT_WAIT, os.kill, (os.getpid(), signal.SIGTERM))
+            if listener.is_interrupted and loop is not None and not loop.is_closed():
+                loop.call_later(EXIT_WAIT, _interrupt)
+        if _state.fatal is not None and not _state.listeners:
+            again = threading.Timer(EXIT_WAIT, _kill, [_state.fatal])
             again.daemon = True
             again.start()
 
 
-def _stop(received: int, _: object) -> None:
-    for listener in list(_listeners):
-        listener.is_signalled, listener.is_terminated = True, received == signal.SIGTERM
-    # A second signal ends the process, even if a handler hangs.
-    for number in _replaced:
-        if signal.getsignal(number) is _stop:
-            signal.signal(number, signal.SIG_DFL)
+def are_workers_stopping() -> bool:
+    """Returns whether any worker has yet to end after a signal."""
+    return any(listener.is_signalled for listener in list(_state.listeners))
+
+
+class _Handler:
+    def __init__(self, replaced: Any):
+        self.replaced = replaced
+
+    def __call__(self, number: int, frame: object) -> None:
+        is_installed = signal.getsignal(number) is self
+        if is_installed and _state.handlers.get(number) is not self:
+            # A host such as uvicorn has saved this handler, and has put it back after the workers ended.
+            signal.signal(number, self.replaced)
+            signal.raise_signal(number)
+            return
+        for listener in list(_state.listeners):
+            listener.is_signalled, listener.is_interrupted = True, self.replaced != signal.SIG_DFL
+        if is_installed and self.replaced == signal.SIG_DFL:
+            _state.fatal = number
+        # A second signal ends the process, even if a handler hangs.
+        for other, handler in _state.handlers.items():
+            if signal.getsignal(other) is handler:
+                signal.signal(other, signal.SIG_DFL)
+        if self.replaced not in _DEFAULTS:
+            self.replaced(number, frame)
+
+
+def _install(*, blocks_loop: bool) -> None:
+    for number in _SIGNALS:
+        found = signal.getsignal(number)
+        current = found.replaced if isinstance(found, _Handler) else found
+        # The handlers of an event loop have no effect until the worker that blocks it has returned.
+        if number not in _state.handlers and (current in _DEFAULTS or (blocks_loop and callable(current))):
+            _state.handlers[number] = _Handler(current)
+            signal.signal(number, _state.handlers[number])
 
 
 def _restore() -> None:
-    while _replaced:
-        number, handler = _replaced.popitem()
-        if signal.getsignal(number) in (_stop, signal.SIG_DFL):
-            signal.signal(number, handler)
+    while _state.handlers:
+        number, handler = _state.handlers.popitem()
+        if signal.getsignal(number) in (handler, signal.SIG_DFL):
+            signal.signal(number, handler.replaced)
+
+
+def _is_ending() -> bool:
+    # After an uncaught `KeyboardInterrupt`, Python waits for the other threads, and tells them nothing.
+    is_interrupted = isinstance(getattr(sys, "last_value", None), KeyboardInterrupt) and not hasattr(sys, "ps1")
+    return is_interrupted or _state.is_exiting or _state.fatal is not None
+
+
+def _interrupt() -> None:
+    if threading.main_thread() in _state.interrupted and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
+        _state.interrupted.remove(threading.main_thread())
+        raise KeyboardInterrupt
+
+
+def _kill(number: int) -> None:
+    # The first process of a container ignores a signal for which it has no handler.
+    if os.getpid() == 1:
+        os._exit(128 + number)
+    os.kill(os.getpid(), number)
+
+
+@atexit.register
+def _stop_at_exit() -> None:
+    """Lets the workers of daemon threads finish, which Python would abandon in the middle of their handlers."""
+    _state.is_exiting, limit = True, time.monotonic() + EXIT_WAIT
+    while any(not it.is_in_main_thread for it in list(_state.listeners)) and time.monotonic() < limit:
+        time.sleep(0.01)
+
+
+def _forget_parent() -> None:
+    global _state
+    _restore()
+    _state = _State()
 
 
 # Otherwise a process that a handler forks, as `multiprocessing` does, would ignore SIGTERM.
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_restore)
+    os.register_at_fork(after_in_child=_forget_parent)

@@ -18,6 +18,7 @@ from ..lease import Lease
 from ..once import warn_once
 from ..runtime import resolved
 from ..work import Cancelled, Retry, Unavailable
+from .cause import with_trace
 
 #: How long a load waits for a node, in seconds. An election is faster.
 NODE_WAIT = 10.0
@@ -45,12 +46,11 @@ async def load_state(load: Load, aggregate: type, delivery: Any, lease: Lease, a
         if code == "EV0111":
             raise Retry(f"{failed}: it has an erased event (EV0111)") from None
         if code in SEQUENCE_CODES:
-            raise Retry(f"{failed}: {error}") from None
+            raise Retry(with_trace(error, f"{failed}: {error}")) from None
         warn_once(("state", address, code), f"{failed}: {error}")
         raise Unavailable(f"{failed}: {error}") from None
     except Exception as error:
-        # The aggregate's own code has failed, so the cause needs its frames.
-        raise RuntimeError(failed).with_traceback(error.__traceback__) from error
+        raise RuntimeError(failed) from error
     if lease.is_cancelled():
         raise Cancelled(lease.reason)
     return loaded.state

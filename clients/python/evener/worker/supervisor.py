@@ -11,7 +11,6 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
-from contextlib import suppress
 from functools import partial
 
 from ..checkpoint.checkpoints import Checkpoints
@@ -78,17 +77,18 @@ class Worker:
         )
         self._runtime, self._stop = runtime, stop or threading.Event()
         self._checkpoints = None if database is None else Checkpoints(driver_of(database, runtime), runtime)
-        self._handling = Handling(program, runtime, load, self._checkpoints)
+        self._handling = Handling(program, runtime, load, self._checkpoints, self._stop)
         self._connections = [Connection(server, servers, offer, declaration, self._handling) for server in servers.all]
 
     def run(self, running: Running) -> None:
         """Works, and blocks this thread meanwhile."""
-        with signals.listening() as listener:
+        with signals.listening(is_async=False) as listener:
             ended = running.start(partial(self._supervise, listener), self._stop)
             try:
-                # A handler of the program may raise it.
-                with suppress(KeyboardInterrupt):
-                    _wait(ended)
+                _wait(ended)
+            except KeyboardInterrupt:
+                # A signal handler of the program has raised it.
+                listener.is_interrupted = True
             finally:
                 self._stop.set()
                 _wait(ended)
@@ -96,7 +96,10 @@ class Worker:
 
     async def run_async(self, running: Running) -> None:
         """Works until its task is cancelled, or a signal arrives."""
-        with signals.listening() as listener:
+        # After a signal, another `work` ends the event loop, and would cancel the handlers of the other workers.
+        while signals.are_workers_stopping():
+            await asyncio.sleep(POLL_INTERVAL)
+        with signals.listening(is_async=True) as listener:
             ended = asyncio.wrap_future(running.start(partial(self._supervise, listener), self._stop))
             try:
                 while not ended.done():
@@ -110,7 +113,7 @@ class Worker:
         stopping_checks = 0
         while not all(connection.done() for connection in connections):
             # After an error the other connections end, too.
-            if listener.is_signalled or any(connection.done() for connection in connections):
+            if listener.should_stop() or any(connection.done() for connection in connections):
                 self._stop.set()
             is_stopping = self._stop.is_set()
             for connection in self._connections:
