@@ -36,6 +36,11 @@ def drivers(*names):
     return pytest.mark.parametrize("database", names or DRIVERS, indirect=True)
 
 
+class Unreset(asyncpg.Connection):
+    async def reset(self, *, timeout=None):
+        """Leaves out `RESET ALL`, which would undo the search_path that `pooler` sets."""
+
+
 class Database:
     """A database with the table `steps`."""
 
@@ -59,9 +64,6 @@ class Database:
         """Returns a worker. With one connection in its pool, a leak or a hanging handler would stop everything."""
         return Working(DRIVERS[self.driver], self._node.url, handler, pool=self.pool(connections), **options)
 
-    async def _reset(self, connection):
-        """Replaces asyncpg's `RESET ALL`, which would undo the search_path of a pooler."""
-
     @asynccontextmanager
     async def pool(self, connections):
         size = {"min_size": connections, "max_size": connections}
@@ -81,7 +83,8 @@ class Database:
             address = {name: given.get(name) for name in ("host", "port", "user", "password")}
             options = {"options": given["options"]} if "options" in given else {}
             settings = {"database": given.get("dbname"), "server_settings": options}
-            async with asyncpg.create_pool(**address, **settings, **size, reset=self._reset) as pool:
+            kind = asyncpg.Connection if options else Unreset
+            async with asyncpg.create_pool(**address, **settings, **size, connection_class=kind) as pool:
                 yield pool
         else:
             yield self.address

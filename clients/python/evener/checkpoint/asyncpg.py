@@ -73,6 +73,9 @@ class _Session(Session):
             await asyncio.wait_for(self.connection.close(), ABORT_TIMEOUT)
         with suppress(Exception):
             self.connection.terminate()
+        # After a `close` that timed out, asyncpg 0.29 leaves the socket open and its statement waiting.
+        with suppress(Exception):
+            self._inner._transport.abort()
         await self.release()
 
     def _observe(self, query: Any) -> None:

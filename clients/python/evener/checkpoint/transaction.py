@@ -99,10 +99,14 @@ class Transaction:
             self._timeout = timeout or self.dialect.statement_timeout
             self._deadline = time.monotonic() + self._timeout
         try:
-            return await step(*arguments)
+            result = await step(*arguments)
         except Exception as error:
             if self.aborted is None:
                 raise
             raise ConnectionAbortedError(self.aborted) from error
         finally:
             self._deadline = None
+        # A driver may end a statement without an error when its connection is closed.
+        if self.aborted is not None:
+            raise ConnectionAbortedError(self.aborted)
+        return result
