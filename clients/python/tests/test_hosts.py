@@ -56,6 +56,23 @@ def in_background():
     task = loop.create_task(work_async())
     loop.run_forever()
 
+def in_loop(*steps):
+    signals.EXIT_WAIT = 0.1
+    loop = asyncio.new_event_loop()
+    for step in steps:
+        loop.run_until_complete(step)
+
+async def in_order(*steps):
+    for step in steps:
+        await step
+
+async def together(*steps):
+    await asyncio.gather(*steps)
+
+async def tick():
+    while True:
+        await asyncio.sleep(0.01)
+
 async def serve(is_in_lifespan):
     import uvicorn
 
@@ -91,6 +108,10 @@ def is_listed(client):
         ("asyncio.run(forever_async())", TERM, 0),
         ("signals.EXIT_WAIT = 0.1; asyncio.run(blocking())", INT, -INT),
         ("in_background()", INT, -INT),
+        ("in_loop(work_async(), asyncio.sleep(0.5))", INT, 0),
+        ("in_loop(in_order(work_async(), asyncio.sleep(0.5)))", INT, 0),
+        ("in_loop(in_order(together(work_async()), asyncio.sleep(0.5)))", INT, 0),
+        ("in_loop(together(in_order(work_async(), asyncio.sleep(0.5)), tick()))", INT, -INT),
         ("in_thread(forever); idle()", INT, -INT),
         ("in_thread(forever, daemon=True); idle()", INT, -INT),
         ("in_thread(forever); Client(url).work('idle', id)", INT, 0),

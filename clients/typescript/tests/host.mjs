@@ -1,6 +1,7 @@
 // Programs around a worker. Its handler blocks the event loop for the milliseconds in the event's data.
 
-import { createServer } from "node:http";
+import { once } from "node:events";
+import { createServer, get } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
 
@@ -23,6 +24,19 @@ async function work(processor = name) {
 
 const serve = () => createServer().listen(0, "127.0.0.1");
 
+/** This is longer than a program may go on without cleaning up, in milliseconds. */
+const LONG = 6000;
+
+async function cleanup() {
+  await work();
+  await client.head();
+}
+
+async function longCleanup() {
+  await cleanup();
+  console.log(await sleep(LONG, "clean"));
+}
+
 await {
   alone: work,
   server: () => (serve(), work()),
@@ -32,16 +46,28 @@ await {
   async loop() {
     for (;;) await work();
   },
-  async cleanup() {
+  longCleanup,
+  serverAndCleanup: () => (serve(), longCleanup()),
+  callback: () => work().then(() => void setTimeout(console.log, LONG, "clean")),
+  async background() {
+    cleanup().catch(console.error);
+    for (;;) await sleep(20);
+  },
+  async draining() {
+    const server = serve();
+    await once(server, "listening");
+    get({ host: "127.0.0.1", port: server.address().port, agent: false }, (response) => response.resume());
+    const [, response] = await once(server, "request");
+    const timer = setTimeout(() => server.listening || response.end(() => console.log("answered")), LONG);
     await work();
-    console.log(await sleep(500, "clean"));
+    timer.refresh();
+    server.close();
   },
   async listener() {
     const server = serve();
     process.once("SIGTERM", () => console.log("listener"));
     await work();
-    // This is longer than a program without a listener may take.
-    await sleep(6000);
+    await sleep(LONG);
     server.close();
   },
 }[host]();

@@ -11,7 +11,11 @@ describe("a signal ends the program", { concurrency: true, timeout: 90_000 }, ()
     ["loop", "SIGINT", [null, "SIGINT"], ["returned"]],
     ["thread", "SIGTERM", [null, "SIGTERM"], []],
     ["exitHook", "SIGTERM", [143, null], ["returned", "hook"]],
-    ["cleanup", "SIGINT", [0, null], ["returned", "clean"]],
+    ["background", "SIGINT", [null, "SIGINT"], ["returned"]],
+    ["longCleanup", "SIGINT", [0, null], ["returned", "clean"]],
+    ["serverAndCleanup", "SIGTERM", [null, "SIGTERM"], ["returned", "clean"]],
+    ["callback", "SIGTERM", [0, null], ["returned", "clean"]],
+    ["draining", "SIGTERM", [0, null], ["returned", "answered"]],
     ["listener", "SIGTERM", [0, null], ["listener", "returned"]],
     ["many", "SIGTERM", [0, null], Array(12).fill("returned")],
   ]) {

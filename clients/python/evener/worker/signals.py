@@ -1,7 +1,7 @@
 """SIGTERM and SIGINT, which stop all workers of the process in order, and then still end the program.
 
 `work` returns after a signal, so that the program can clean up. A program that goes on instead gets the effect that the
-signal would have had: when it calls `work` again, or after `EXIT_WAIT`.
+signal would have had: when it calls `work` again, or after `EXIT_WAIT`. SIGINT also waits for tasks that clean up.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ def listening(*, is_async: bool) -> Iterator[Listener]:
         if listener.is_in_main_thread and not any(other.is_in_main_thread for other in list(_state.listeners)):
             _restore()
             if listener.is_interrupted and loop is not None and not loop.is_closed():
-                loop.call_later(EXIT_WAIT, _interrupt)
+                loop.call_later(EXIT_WAIT, _interrupt, loop, _waits(loop))
         if _state.fatal is not None and not _state.listeners:
             again = threading.Timer(EXIT_WAIT, _kill, [_state.fatal])
             again.daemon = True
@@ -133,7 +133,22 @@ def _is_ending() -> bool:
     return is_interrupted or _state.is_exiting or _state.fatal is not None
 
 
-def _interrupt() -> None:
+def _waits(loop: asyncio.AbstractEventLoop) -> set[tuple[object, ...]]:
+    """Returns the places in the code at which the tasks of a loop wait."""
+
+    def stack(coroutine: Any) -> Iterator[object]:
+        while (frame := getattr(coroutine, "cr_frame", None)) is not None:
+            yield frame.f_code, frame.f_lasti
+            coroutine = coroutine.cr_await
+
+    return {tuple(stack(task.get_coro())) for task in asyncio.all_tasks(loop)}
+
+
+def _interrupt(loop: asyncio.AbstractEventLoop, earlier: set[tuple[object, ...]]) -> None:
+    # A server or a periodic task still waits where it did when `work` returned. A task that cleans up has moved on.
+    if _waits(loop) - earlier:
+        loop.call_later(EXIT_WAIT, _interrupt, loop, earlier)
+        return
     if threading.main_thread() in _state.interrupted and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         _state.interrupted.remove(threading.main_thread())
         raise KeyboardInterrupt

@@ -1,18 +1,21 @@
 /**
  * Ctrl-C and SIGTERM. A listener keeps a signal from ending the process, so the workers only postpone that end: unless
- * the program listens too, the signal is raised again once they have stopped.
+ * the program listens too, the signal is raised again once they have stopped and the program has cleaned up.
  */
 
 import { constants } from "node:os";
 
+import { Cleanup } from "./cleanup.js";
+
 const SIGNALS = ["SIGINT", "SIGTERM"] as const;
-/** How long a program may clean up after its last worker has returned, in milliseconds. */
-const CLEANUP_WAIT = 5000;
+/** How often a program whose workers have returned is checked for the end of its cleanup, in milliseconds. */
+const CLEANUP_INTERVAL = 5000;
 
 /** The functions that stop the workers that have not returned. */
 const workers = new Set<() => void>();
 /** The signal that would have ended the process. */
 let postponed: NodeJS.Signals | undefined;
+let cleanup: Cleanup | undefined;
 
 /** Calls `stop` at a signal. Returns the function to call when the worker has ended. */
 export function stopAtSignal(stop: () => void): () => void {
@@ -23,9 +26,10 @@ export function stopAtSignal(stop: () => void): () => void {
   else listen();
   return () => {
     workers.delete(stop);
-    if (workers.size > 0) return;
-    unlisten();
-    if (postponed) setTimeout(endCleanup, CLEANUP_WAIT, postponed).unref();
+    if (workers.size === 0) unlisten();
+    if (!postponed) return;
+    if (workers.size === 0) setInterval(raiseAfterCleanup, CLEANUP_INTERVAL, postponed).unref();
+    (cleanup ??= new Cleanup()).follow();
   };
 }
 
@@ -52,9 +56,10 @@ function passiveListeners(): number {
   return (version3?.count ?? 0) + (version4?.count ?? 0);
 }
 
-function endCleanup(signal: NodeJS.Signals): void {
+function raiseAfterCleanup(signal: NodeJS.Signals): void {
+  if (cleanup?.isUnderWay()) return;
   const hint = `to shut down in your own time, listen for ${signal}`;
-  console.warn(`${signal} ends the program, ${CLEANUP_WAIT / 1000} s after its workers have stopped; ${hint}`);
+  console.warn(`${signal} ends the program, whose workers have stopped; ${hint}`);
   raise(signal);
 }
 
