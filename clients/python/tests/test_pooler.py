@@ -2,12 +2,14 @@
 
 import asyncio
 
+import asyncpg
 import psycopg
 import pytest
 from databases import POSTGRES, drivers, pooler
-from support import causes, resolved
+from support import TIMEOUT, causes, resolved
 
 from evener import AsyncClient, Event
+from evener.checkpoint.asyncpg import AsyncpgDriver
 
 ONE_ATTEMPT = {"segments": 4, "retry": {"attempts": 1}}
 
@@ -80,3 +82,27 @@ def test_only_the_workers_transactions_behind_a_pooler_go_unprepared(database, e
         database.address = url if is_pooled else database.address
         asyncio.run(main())
     assert found == [not is_pooled, True]
+
+
+@drivers("asyncpg")
+@pytest.mark.parametrize("member", ["_get_statement", "_get_unique_id"])
+def test_an_asyncpg_whose_cache_stays_on_is_refused_only_behind_a_pooler(database, monkeypatch, member):
+    async def begin():
+        async with database.pool(1) as pool:
+            session = await AsyncpgDriver(pool).acquire(TIMEOUT)
+            try:
+                await session.begin("SELECT 1")
+            finally:
+                await session.abort()
+
+    monkeypatch.delattr(asyncpg.Connection, member)
+    asyncio.run(begin())
+    with pooler(database.address) as database.address, pytest.raises(RuntimeError, match="use psycopg"):
+        asyncio.run(begin())
+
+
+@pytest.mark.parametrize("member", ["pool.PoolConnectionProxy._con", "Connection.add_query_logger"])
+def test_an_unsupported_asyncpg_is_refused_before_it_connects(monkeypatch, member):
+    monkeypatch.delattr(f"asyncpg.{member}")
+    with pytest.raises(ImportError, match="use psycopg"):
+        AsyncpgDriver(None)

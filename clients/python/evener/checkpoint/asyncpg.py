@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 from contextlib import suppress
 from functools import cache
 from typing import Any
 from uuid import uuid4
 
-from .driver import POSTGRES, STATEMENT_TIMEOUT, Driver, Session
+from .driver import POSTGRES, STATEMENT_TIMEOUT, Driver, Session, require
 
 #: How long the server may take to cancel a statement, in seconds.
 ABORT_TIMEOUT = 1.0
+
+_HINT = "install a version from 0.29 to 0.32, or use psycopg"
 
 
 class AsyncpgDriver(Driver):
@@ -20,11 +23,21 @@ class AsyncpgDriver(Driver):
     dialect = POSTGRES
 
     def __init__(self, pool: Any):
+        asyncpg = require("asyncpg")
+        proxy = getattr(asyncpg.pool, "PoolConnectionProxy", None)
+        if not hasattr(proxy, "_con") or not hasattr(asyncpg.Connection, "add_query_logger"):
+            raise ImportError(f"asyncpg {asyncpg.__version__} is not supported; {_HINT}")
         self._pool = pool
+        #: Whether `_without_cache` has its effect. It overrides private methods, which any version may change.
+        self._can_bypass_cache = (
+            hasattr(asyncpg.Connection, "_get_unique_id")
+            and hasattr(asyncpg.Connection, "_get_statement")
+            and "use_cache" in inspect.signature(asyncpg.Connection._get_statement).parameters
+        )
 
     async def acquire(self, timeout: float) -> Session:
         try:
-            return _Session(self._pool, await self._pool.acquire(timeout=timeout))
+            return _Session(self._pool, await self._pool.acquire(timeout=timeout), self._can_bypass_cache)
         except asyncio.TimeoutError:
             raise TimeoutError(f"the pool had no connection within {timeout:.1f} s") from None
 
@@ -33,7 +46,8 @@ class AsyncpgDriver(Driver):
 
 
 class _Session(Session):
-    def __init__(self, pool: Any, connection: Any):
+    def __init__(self, pool: Any, connection: Any, can_bypass_cache: bool):
+        self._can_bypass_cache = can_bypass_cache
         # In a transaction of asyncpg, a handler's `transaction()` makes a savepoint.
         self._pool, self.connection, self._block = pool, connection, connection.transaction()
         # The pool's proxy refuses all calls once its connection is lost.
@@ -47,6 +61,8 @@ class _Session(Session):
         await self._block.start()
         await self.execute(statements)
         if await self.is_pooled(self._inner, self._inner.get_server_pid()):
+            if not self._can_bypass_cache:
+                raise RuntimeError(f"this version of asyncpg could mix up statements behind a pooler; {_HINT}")
             self._inner.__class__ = _without_cache(self._class)
 
     async def execute(self, sql: str, *parameters: object) -> int:
