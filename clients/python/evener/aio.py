@@ -179,7 +179,7 @@ class AsyncClient(Reader[AsyncReading]):
         It also ends when its task is cancelled, and then waits for the handlers that are running.
         """
         program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay)
-        declaration = Declaration(self._blocking.admin, processor, create, program.declared())
+        declaration = Declaration(self._blocking.admin, processor, create, program)
         working = Worker(
             self._servers, declaration, program, Loop(), self._load, database, worker, credits, concurrency
         )

@@ -14,7 +14,7 @@ import grpc
 from .error import too_old
 from .event import Event
 from .timer import Timer
-from .typed import AnyEvent, Classes, EventType, Types, type_names
+from .typed import AnyEvent, Classes, EventType, Types, type_names, widened
 from .v1 import evener_pb2 as pb
 from .values import is_model, optional, payload, text, texts
 
@@ -132,7 +132,7 @@ def items(
     elif any(short.values()):
         raise TypeError("give either `criteria`, or `types` and `tags`")
     found = [item(**given) for given in ([criteria] if isinstance(criteria, Mapping) else criteria)]
-    return found if all(any(each.values()) for each in found) else []
+    return [widened(each, known) for each in found] if all(any(each.values()) for each in found) else []
 
 
 def _add_conditions(message: Any, unless: Criteria | None, marker: int | None, expect: Revisions | None) -> None:

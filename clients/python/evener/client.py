@@ -217,7 +217,7 @@ class Client(Reader[Reading]):
         Each runs at least once, in one of the connected programs, and is retried if it raises an exception.
         """
         program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay)
-        declaration = Declaration(self.admin, processor, create, program.declared())
+        declaration = Declaration(self.admin, processor, create, program)
         working = Worker(
             self._servers, declaration, program, Threads(), self._load, database, worker, credits, concurrency, stop
         )

@@ -131,15 +131,29 @@ def type_names(types: Types, classes: Classes) -> list[str]:
     return [name for kind in types for name in _stored_names(kind, classes)]
 
 
+def widened(item: Mapping[str, Any], classes: Classes) -> dict[str, Any]:
+    """Returns an item of criteria in which the name of each of these classes brings along its earlier forms."""
+    given = item.get("types") or ()
+    names = (name for kind in given if kind in classes for name in _stored_names(kind, classes))
+    earlier = dict.fromkeys(name for name in names if name not in given)
+    return {**item, "types": [*given, *earlier]} if earlier else dict(item)
+
+
 def read_as(cls: type, name: str, encoded: bytes) -> Any:
     """Returns the data of an event with this stored name as an instance. Raises `ValueError` if it does not fit."""
-    earlier, upcaster = EventType.required(cls).forms[name]
+    declared = EventType.required(cls)
+    earlier, upcaster = declared.forms[name]
+
+    def finish(data: bytes) -> Any:
+        # A renamed event also passes the upcaster of its new name.
+        return decode(cls, data) if name == declared.name else read_as(cls, declared.name, data)
+
     if earlier is None and upcaster is None:
-        return decode(cls, encoded)
+        return finish(encoded)
     old = from_json(encoded) if earlier is None else read_as(earlier, name, encoded)
     try:
         new = old if upcaster is None else upcaster(old)
-        return new if type(new) is cls else decode(cls, to_json(new).encode())
+        return new if type(new) is cls else finish(to_json(new).encode())
     except Exception as error:
         source = name if earlier is None else EventType.required(earlier).name
         raise ValueError(f"the upcaster from {source!r} failed: {error!r}") from error

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 import pydantic
 import pytest
-from support import Working, causes
+from support import TIMEOUT, Working, causes
 
 from evener import EvenerError, Event, aggregate, event_type
 
@@ -123,3 +123,31 @@ def test_ambiguous_upcasters_are_refused(evener_client):
     }.items():
         with pytest.raises(TypeError, match=message):
             call()
+
+
+@pytest.mark.parametrize("rename", [None, dict])
+def test_a_renamed_event_also_passes_the_upcaster_of_its_new_name(evener_client, rename):
+    @event_type("new", upcast={"old": rename, "new": lambda data: from_text(data) if "text" in data else data})
+    @dataclass
+    class Noted:
+        cents: int = 0
+
+    evener_client.append([Event("old", {"text": "2"}), Event("new", {"text": "3"}), Noted(4)])
+    assert [event.data.cents for event in evener_client.read(types=[Noted])] == [2, 3, 4]
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_the_name_of_a_listed_class_covers_its_earlier_forms(evener_client, order):
+    evener_client.append(history())
+    criteria = [{"types": ["credited.v2"], "tags": ["a=1"]}, {"types": [Credited], "tags": ["a=2"]}]
+    assert forms(evener_client.read(criteria=criteria[::order])) == CURRENT
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_a_declaration_covers_earlier_forms(evener_node, evener_client, is_nested):
+    seen, item = [], {"types": ["credited.v2"], "tags": ["a=1"]}
+    create = {"criteria": [item]} if is_nested else item
+    evener_client.append(history())
+    with Working("sync", evener_node.url, lambda it: seen.append(it.event), types=[Credited], create=create):
+        evener_client.caught_up("p", timeout=TIMEOUT)
+    assert forms(seen) == CURRENT

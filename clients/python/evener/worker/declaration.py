@@ -11,7 +11,9 @@ from typing import Any
 from ..api import Admin
 from ..error import EvenerError
 from ..servers import Server
+from ..typed import widened
 from ..values import to_json
+from .program import Program
 
 log = logging.getLogger("evener")
 
@@ -23,8 +25,12 @@ REQUEST_OPTIONS = ("dry_run", "operation", "reason", "remote", "timeout")
 class Declaration:
     """Creates a processor that is missing at the start. One that an operator deletes later stays deleted."""
 
-    def __init__(self, admin: Admin, name: str, create: Mapping[str, Any] | bool, implied: dict[str, Any]):
-        options = {} if isinstance(create, bool) else dict(create)
+    def __init__(self, admin: Admin, name: str, create: Mapping[str, Any] | bool, program: Program):
+        options, implied = {} if isinstance(create, bool) else dict(create), program.declared()
+        for part in program.parts.values():
+            options = widened(options, part.classes)
+            if options.get("criteria"):
+                options["criteria"] = [widened(item, part.classes) for item in options["criteria"]]
         # An unknown option is refused even if the processor exists.
         inspect.signature(admin.processor_create).bind(name, **options)
         self._admin, self._is_wanted = admin, create is not False
