@@ -53,12 +53,13 @@ use uuid::Uuid;
 
 use self::origin::valid_next;
 pub use self::{
-    comparison::{Doubt, Repair, Shortfall, compare, lacks_rows},
+    comparison::{Doubt, Shortfall, compare, lacks_rows},
     contention::{CONFLICTS_TIME_MAX, Contention, conflict_wait, is_conflict},
-    expected::{Expected, RETRIED_MAX, Receipts, Retried, SKIPPED_MAX},
+    expected::{Expected, RETRIED_MAX, Retried, SKIPPED_MAX},
     origin::{Origin, Restored, beyond_head},
     survey::survey,
 };
+pub use crate::command::{Receipts, Repair};
 use crate::{
     command::LetterMove,
     id::{ClusterId, Epoch, Position},

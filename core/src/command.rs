@@ -25,12 +25,14 @@ use crate::{
     version::Promote,
 };
 
+mod databases;
 mod emission;
 mod level;
 mod size;
 mod workers;
 
 pub use crate::reason::RefusalReason;
+pub use databases::{Receipts, Repair};
 pub use emission::{Emission, Emit, Handled, Output};
 pub use size::{LETTER_BYTES_MAX, PROGRESS_HEAD_BYTES, TOKEN_BYTES_MAX, commands_of};
 pub use workers::{Announcement, DEADLINES, WorkerChange};

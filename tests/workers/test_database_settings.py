@@ -1,5 +1,7 @@
 """Poolers, isolation levels and lock conflicts."""
 
+import json
+
 import pytest
 from suite.database import TABLES
 from suite.operator import Operator
@@ -64,3 +66,19 @@ def test_a_conflict_on_shared_rows_uses_no_attempt(scenario, conflict, batch):
 
     assert operator.database.execute("SELECT sum(total) FROM totals") == [(2 * len(scenario.events),)]
     assert conflict in operator.database.log.read_text(), "the scenario must cause conflicts"
+
+
+def test_lasting_conflicts_are_a_finding_that_advises_fewer_segments(scenario):
+    operator = Operator(scenario)
+    operator.database.execute(SHARED_ROWS)
+    operator.database.use_serializable()
+    scenario.start_worker()
+    scenario.append(*KEYS * 200)
+
+    def finding():
+        findings = json.loads(operator.run("doctor", "-ojson", check=False).stdout)["findings"]
+        return next((it for it in findings if it["code"] == "lock-contention"), None)
+
+    scenario.wait("doctor reports the conflicts", finding)
+    operator.run(*finding()["remedy"].split()[1:])
+    assert "merge" in finding()["remedy"]

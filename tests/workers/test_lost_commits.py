@@ -85,6 +85,16 @@ def test_a_database_without_checkpoints_stalls_until_a_reset(scenario, loss):
     check_remedy(operator, operator.database.prepare(loss))
 
 
+def test_a_stall_outlasts_the_workers(scenario):
+    operator = running(scenario)
+    operator.database.prepare("empty database")()
+    operator.check_stalled()
+    for worker in scenario._workers:
+        worker.kill()
+    scenario.wait("no worker is connected", lambda: not scenario.connections())
+    operator.check_stalled()
+
+
 def test_an_operator_may_accept_an_empty_database(scenario):
     operator = running(scenario)
     operator.database.prepare("empty database")()

@@ -185,9 +185,9 @@ class Admin:
         """`evener processor pause`: pause a processor."""
         return cast('Operation', self._send("POST", "/processors/{name}/pause", {"name": name, "dry_run": dry_run, "operation": operation, "reason": reason}, timeout))
 
-    def processor_promote(self, name: str, *, dry_run: bool | None = None, force: bool | None = None, leave_letters: bool | None = None, operation: str | UUID | None = None, reason: str | None = None, version: int | None = None, timeout: float | None = None) -> Operation:
+    def processor_promote(self, name: str, *, dry_run: bool | None = None, force: bool | None = None, handle_added: bool | None = None, leave_letters: bool | None = None, operation: str | UUID | None = None, reason: str | None = None, version: int | None = None, timeout: float | None = None) -> Operation:
         """`evener processor promote`: replace a processor with another version."""
-        return cast('Operation', self._send("POST", "/processors/{name}/promote", {"name": name, "dry_run": dry_run, "force": force, "leave_letters": leave_letters, "operation": operation, "reason": reason, "version": version}, timeout))
+        return cast('Operation', self._send("POST", "/processors/{name}/promote", {"name": name, "dry_run": dry_run, "force": force, "handle_added": handle_added, "leave_letters": leave_letters, "operation": operation, "reason": reason, "version": version}, timeout))
 
     def processor_release(self, name: str, *, dry_run: bool | None = None, operation: str | UUID | None = None, reason: str | None = None, segment: int, timeout: float | None = None) -> Operation:
         """`evener processor release`: release a segment from its owner."""
@@ -444,9 +444,9 @@ class AsyncAdmin:
         """`evener processor pause`: pause a processor."""
         return cast('Operation', await self._send("POST", "/processors/{name}/pause", {"name": name, "dry_run": dry_run, "operation": operation, "reason": reason}, timeout))
 
-    async def processor_promote(self, name: str, *, dry_run: bool | None = None, force: bool | None = None, leave_letters: bool | None = None, operation: str | UUID | None = None, reason: str | None = None, version: int | None = None, timeout: float | None = None) -> Operation:
+    async def processor_promote(self, name: str, *, dry_run: bool | None = None, force: bool | None = None, handle_added: bool | None = None, leave_letters: bool | None = None, operation: str | UUID | None = None, reason: str | None = None, version: int | None = None, timeout: float | None = None) -> Operation:
         """`evener processor promote`: replace a processor with another version."""
-        return cast('Operation', await self._send("POST", "/processors/{name}/promote", {"name": name, "dry_run": dry_run, "force": force, "leave_letters": leave_letters, "operation": operation, "reason": reason, "version": version}, timeout))
+        return cast('Operation', await self._send("POST", "/processors/{name}/promote", {"name": name, "dry_run": dry_run, "force": force, "handle_added": handle_added, "leave_letters": leave_letters, "operation": operation, "reason": reason, "version": version}, timeout))
 
     async def processor_release(self, name: str, *, dry_run: bool | None = None, operation: str | UUID | None = None, reason: str | None = None, segment: int, timeout: float | None = None) -> Operation:
         """`evener processor release`: release a segment from its owner."""

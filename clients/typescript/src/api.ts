@@ -218,7 +218,7 @@ export class Admin {
 
   /** `evener processor promote`: replace a processor with another version. */
   processorPromote(name: string, options: ProcessorPromoteOptions = {}): Promise<Operation> {
-    return this.send({ method: "POST", path: "/processors/{name}/promote", known: ["dry_run", "force", "leave_letters", "operation", "reason", "version"] }, {name}, options);
+    return this.send({ method: "POST", path: "/processors/{name}/promote", known: ["dry_run", "force", "handle_added", "leave_letters", "operation", "reason", "version"] }, {name}, options);
   }
 
   /** `evener processor release`: release a segment from its owner. */
@@ -1442,6 +1442,8 @@ export interface ProcessorPromoteOptions {
   dry_run?: boolean;
   /** Whether it replaces the current version at once, without waiting for events that either still handles. Some may then be handled by both. */
   force?: boolean;
+  /** Whether the earlier events that only this version selects are delivered to it as new, once it is in place. */
+  handle_added?: boolean | null;
   /** Whether the current version may keep events that it has set aside. Otherwise the promotion is refused if there are any. */
   leave_letters?: boolean;
   operation?: string | null;

@@ -3,15 +3,12 @@
 //! If it is behind, a [`Repair`] moves the tokens back. The tables then decide, as always, which of the events are
 //! passed to a handler. If that could give a wrong result, there is a [`Doubt`], and an operator decides.
 
-use alloc::{
-    collections::{BTreeMap, BTreeSet},
-    vec::Vec,
-};
+use alloc::{collections::BTreeMap, vec::Vec};
 use core::fmt;
 
-use serde::{Deserialize, Serialize};
-
-use super::{Changes, ClaimError, Expected, Origin, Record, Retried, Row, cut, is_passed, once_unlisted, valid_next};
+use super::{
+    Changes, ClaimError, Expected, Origin, Record, Repair, Retried, Row, cut, is_passed, once_unlisted, valid_next,
+};
 use crate::{
     id::{Epoch, Position},
     processor::Processor,
@@ -27,21 +24,6 @@ pub struct Shortfall {
     pub doubt: Option<Doubt>,
     /// The records of skipped events.
     pub skipped: Vec<Record>,
-}
-
-/// Makes the log agree with a database that is behind.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Repair {
-    /// The [fence](Expected::fence) of the comparison. Any reset or repair since makes it outdated.
-    pub fence: Epoch,
-    /// The rows that are behind.
-    pub rows: Positions,
-    /// The positions and hashes of retried events that the database lacks.
-    pub retried: BTreeSet<(Position, u32)>,
-    /// Where parts of the tokens continue.
-    pub tokens: Positions,
-    /// Whether the log forgets all that it expected, because an operator has accepted a database without any rows.
-    pub forgets: bool,
 }
 
 /// Why a database that is behind is not repaired without an operator.
@@ -183,7 +165,15 @@ impl Shortfall {
         let in_use = rows.iter().filter(|row| row.cluster == log.cluster && row.epoch > processor.created_epoch);
         let affected = in_use.filter(|row| row.epoch < epoch && self.repair.tokens.overlapping(row.part).is_some());
         let (removed, inserted) = affected.map(|row| (row.part, Row { epoch, ..*row })).unzip();
-        Changes { removed, inserted, settled: self.skipped, passed_over: Vec::new() }
+        // A node that has missed later claims does not know what their records mean.
+        let later: Positions = rows
+            .iter()
+            .filter(|row| row.cluster == log.cluster && row.epoch >= epoch)
+            .map(|row| (row.part, row.next))
+            .collect();
+        let settled =
+            self.skipped.into_iter().filter(|it| later.covering(Segment::of_hash(it.hash.into())).is_none()).collect();
+        Changes { removed, inserted, settled, passed_over: Vec::new() }
     }
 }
 

@@ -5,13 +5,13 @@
 //! database that lacks any of it has lost transactions, as after a failover or a restore.
 
 use alloc::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeSet, VecDeque},
     vec::Vec,
 };
 
 use serde::{Deserialize, Serialize};
 
-use super::{Origin, Row, valid_next};
+use super::{Origin, Receipts, Row, valid_next};
 use crate::{
     id::{Epoch, Position},
     processor::Processor,
@@ -25,15 +25,6 @@ pub const RETRIED_MAX: usize = 4_096;
 pub const SKIPPED_MAX: usize = 4_096;
 /// The most resets that the log remembers for a processor.
 const RESETS_MAX: usize = 16;
-
-/// What a database has committed, by the epoch of the claim that learned it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Receipts {
-    /// The first and the latest `next` of rows.
-    pub rows: BTreeMap<(Epoch, Segment), (Position, Position)>,
-    /// The positions and hashes of records that say that their event is handled, each with the known `next` of its row.
-    pub records: BTreeSet<(Epoch, Position, u32, Position)>,
-}
 
 /// See the [module](self).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -193,10 +184,7 @@ impl Expected {
     /// Gives up what an operator's reset supersedes. That cannot wait for its survey, which claims the database.
     pub fn request_reset(&mut self, to: ResetTo) {
         match to {
-            ResetTo::Beginning | ResetTo::At(Position(0)) => {
-                self.truncate(Position(0));
-                self.resets.clear();
-            }
+            ResetTo::Beginning => self.resets.clear(),
             ResetTo::At(position) => self.resets.retain(|(_, from)| *from < position),
             ResetTo::TokensBeyondHead => (self.is_accepted, self.resets) = (true, Vec::new()),
             ResetTo::Head | ResetTo::ReplayEnd => {}
@@ -209,6 +197,9 @@ impl Expected {
             self.truncate(replay.from);
             let replayed = after.token_items().filter(|_| !replay.as_new);
             replayed.for_each(|item| self.replays.raise(item.part, item.replay_until));
+        } else if before.is_preparing() {
+            // The log does not know whether the hook has moved the rows, so the next check takes them as they are.
+            return self.rows = Positions::default();
         }
         let tokens = after.positions();
         for item in before.token_items() {

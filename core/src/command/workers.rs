@@ -6,8 +6,8 @@ use core::{ops::RangeInclusive, time::Duration};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::{Receipts, Repair};
 use crate::{
-    checkpoint::{Receipts, Repair},
     declaration::{Policy, Types},
     id::{FeatureLevel, NodeId, ProcessorId, SessionId},
 };

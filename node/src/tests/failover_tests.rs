@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
+use evener_api::text::describe::time_text;
 use evener_core::{command::Selection, id::ComponentId};
 use sqlx::{AssertSqlSafe, Sqlite, SqlitePool, sqlite::SqlitePoolOptions};
+use tokio::time::{Instant, timeout};
+use uuid::Uuid;
 
 use super::Node;
-use crate::{ResetAt, ResetRequest, engine::Erase, prelude::*};
+use crate::{RawEvent, ResetAt, ResetRequest, engine::Erase, prelude::*};
 
 const TABLES: [&str; 3] = ["entries", "evener_checkpoints", "evener_letters"];
-const POLL: Duration = Duration::from_millis(10);
+const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Event, Serialize, Deserialize)]
 #[event(name = "entered", key = account)]
@@ -61,7 +64,8 @@ impl Projection {
 
     /// Returns the table, in the order of its rows, as soon as the processor has caught up.
     async fn entries(&self) -> Vec<i64> {
-        self.node.caught_up("p").await.unwrap();
+        let waited = timeout(PATIENCE, self.node.caught_up("p")).await;
+        assert!(matches!(waited, Ok(Ok(()))), "{:?}", self.node.processor("p").status().await);
         sqlx::query_scalar("SELECT number FROM entries ORDER BY rowid").fetch_all(&self.pool).await.unwrap()
     }
 
@@ -70,9 +74,10 @@ impl Projection {
     }
 
     async fn assert_stalls(&self, why: &str) {
+        let begun = Instant::now();
         let segment = loop {
             let segment = self.node.processor("p").status().await.unwrap().segments.remove(0);
-            if segment.state != "running" {
+            if segment.state != "running" || begun.elapsed() > PATIENCE {
                 break segment;
             }
         };
@@ -96,7 +101,7 @@ async fn p5_missing_events_take_effect_again_except_for_those_that_were_skipped(
     }
     letters.retry(Selection::All).await.unwrap();
     while !letters.list().await.unwrap().is_empty() {
-        tokio::time::sleep(POLL).await;
+        it.node.caught_up("p").await.unwrap();
     }
     processor.pause().await.unwrap();
     it.reset(ResetAt::Head).await;
@@ -139,14 +144,22 @@ async fn p5_missing_events_that_have_expired_are_named_by_the_status_and_by_a_re
     it.back_up().await;
     it.append(&[1]).await;
     assert_eq!(it.entries().await, [0, 1]);
-    let recorded = it.node.read(crate::Criteria::ANY).await.unwrap().events[1].recorded;
-    tokio::time::sleep(POLL).await;
-    it.node
-        .get(Erase::before(evener_api::text::describe::time_text(recorded.after(POLL / 2))).because("old"))
-        .await
-        .unwrap();
+    let recorded = async || it.node.read(crate::Criteria::ANY).await.unwrap().events.pop().unwrap().recorded;
+    let old = recorded().await;
+    while recorded().await == old {
+        it.node
+            .append_raw([RawEvent {
+                id: Uuid::new_v4(),
+                kind: "tick".into(),
+                source: "/".into(),
+                ..RawEvent::default()
+            }])
+            .await
+            .unwrap();
+    }
     it.append(&[2]).await;
     assert_eq!(it.entries().await, [0, 1, 2]);
+    it.node.get(Erase::before(time_text(old.after(Duration::from_millis(1)))).because("old")).await.unwrap();
     it.restore().await;
     it.assert_stalls("from position 1 on, and some of them have expired").await;
     it.reset(ResetAt::TokensBeyondHead).await;

@@ -105,7 +105,6 @@ class Scenario:
             "WORKER_PROCESSOR": PROCESSOR,
             "WORKER_CREATE": json.dumps(self.declaration),
             "WORKER_DATABASE": self.projection and self.projection.url,
-            "WORKER_POOLER": 1 if isinstance(self.projection, Database) and self.projection.is_pooled else None,
             "WORKER_NO_HOOK": None if self.has_hook else 1,
             "WORKER_BATCH": self.batch,
             "WORKER_CONCURRENCY": self.concurrency,

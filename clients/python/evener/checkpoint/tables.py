@@ -113,7 +113,7 @@ async def _create(transaction: Transaction, *, lacks_table: bool) -> None:
 async def _read(transaction: Transaction, processor: str, segment: int, mask: int) -> Any:
     rows = (
         "SELECT segment, mask, epoch, next, cluster FROM evener_checkpoints "
-        f"WHERE processor = $1 AND segment & $3 = $2 & mask{transaction.dialect.for_update}"
+        f"WHERE processor = $1 AND segment & $3 = $2 & mask ORDER BY segment, mask{transaction.dialect.for_update}"
     )
     records = "SELECT position, hash, handled FROM evener_letters WHERE processor = $1 AND hash & $3 = $2"
     found = pb.CheckpointTables()

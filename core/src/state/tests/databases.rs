@@ -7,7 +7,7 @@ use crate::{
     checkpoint::{Doubt, Origin, RETRIED_MAX, Receipts, Record, Row, SKIPPED_MAX, Shortfall, compare},
     command::{Command, Outcome, RefusalReason, TokenMove, WorkerChange},
     id::{Epoch, Position},
-    replay::Span,
+    replay::{ResetTo, Span},
     segment::Segment,
 };
 
@@ -85,4 +85,30 @@ fn p5_what_the_log_has_forgotten_is_a_doubt() {
         }
         assert_eq!([[4, 8], [5, 8]].map(|nexts| log.compare(nexts, &[]).unwrap().doubt), [doubt, None]);
     }
+}
+
+#[test]
+fn p5_a_node_that_has_missed_a_claim_deletes_none_of_its_records() {
+    let log = Log::with_database([]);
+    let (cluster, shortfall) = (log.state.cluster, log.compare([8, 3], &[(2, 1, false)]).unwrap());
+    let changes = |epoch| {
+        let row = Row { part: Segment { id: 1, mask: 1 }, epoch: Epoch(epoch), next: Position(3), cluster };
+        let changes = shortfall.clone().changes(
+            log.processor(),
+            Origin { cluster, restores: &[], expected: None },
+            &[row],
+            Epoch(5),
+        );
+        (changes.inserted.len(), changes.settled.len())
+    };
+    assert_eq!([4, 5].map(changes), [(1, 1), (0, 0)]);
+}
+
+#[test]
+fn p5_a_reset_that_is_cancelled_before_its_hook_skips_nothing() {
+    let mut log = Log::with_database([]);
+    log.reset(ResetTo::At(Position(1)), None);
+    log.reset(ResetTo::ReplayEnd, None);
+    let expected = &log.state.databases[&log.processor().id];
+    assert!(!expected.has_skipped(0, Position(5)) && expected.rows.0.is_empty(), "{expected:?}");
 }

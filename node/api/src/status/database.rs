@@ -51,6 +51,8 @@ pub enum Found {
     Matches(Epoch),
     /// It has not confirmed that, for this reason.
     Unconfirmed(String),
+    /// It is ahead of the log, which the owners of the affected segments report.
+    Ahead,
     /// It lacks events from this position on, and is being repaired.
     Repairing(Position),
     /// It lacks events from this position on, and needs an operator for this reason.

@@ -131,9 +131,10 @@ impl Checks {
                 self.show(checked, problems);
                 sleep(rest).await;
             } else {
-                self.show(Checked::without_database(requests), Vec::new());
+                let (found, problems) = self.inspection.without_worker().unzip();
+                self.show(Checked { found, ..Checked::without_database(requests) }, problems.unwrap_or_default());
             }
-            let repeats = tables.is_some() && !self.shared.lock().claims.is_empty();
+            let repeats = self.database.checked.borrow().found.is_some() && !self.shared.lock().claims.is_empty();
             tokio::select! {
                 biased;
                 _ = wanted.changed() => {}

@@ -5,6 +5,7 @@ pub(super) mod added;
 mod attached;
 mod change_log;
 mod dead_letters;
+pub(super) mod declarations;
 mod edit;
 mod limit;
 pub(super) mod losses;

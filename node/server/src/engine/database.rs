@@ -8,7 +8,6 @@ use evener_core::{
     checkpoint::ClaimError,
     id::{Epoch, LogIndex, NodeId, ProcessorId},
     processor::Handler,
-    segment::{Positions, Segment},
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -38,16 +37,15 @@ pub(super) fn fence(engine: &Engine, name: &str) -> Epoch {
 pub(super) async fn confirm(engine: &Engine, shown: &mut Processor, fence: Epoch) {
     let asked = engine.cluster().with_state(|state, applied| {
         let processor = state.processor(&shown.name).filter(|it| !it.role.is_released())?;
-        let expected = state.databases.get(&processor.id).filter(|expected| expected.has_progress())?;
+        state.databases.get(&processor.id).filter(|expected| expected.has_progress())?;
         let is_remote = processor.definition.handler == Handler::Remote;
         let able =
             state.sessions.values().filter(|it| state.capable(it, processor) && it.node != engine.cluster().me());
-        let others: Vec<NodeId> =
-            able.filter(|it| !is_remote || it.workers(processor.id) > 0).map(|it| it.node).collect();
+        let others: Vec<NodeId> = able.map(|it| it.node).collect();
         let is_here = is_remote || engine.board().segments_wanted().contains_key(&processor.definition.name);
-        Some((Question { database: processor.id, applied }, expected.rows.clone(), is_here, others))
+        Some((Question { database: processor.id, applied }, is_here, others))
     });
-    let Some((question, rows, is_here, others)) = asked else { return };
+    let Some((question, is_here, others)) = asked else { return };
     let mut found =
         if is_here { engine.board().database(question.database).check(None, CONFIRM_WAIT).await } else { None };
     for member in others {
@@ -59,7 +57,7 @@ pub(super) async fn confirm(engine: &Engine, shown: &mut Processor, fence: Epoch
         // Without a worker, no database is in use.
         None => {}
         Some(Found::Matches(checked)) if checked == fence => {}
-        Some(found) => show(shown, &rows, found),
+        Some(found) => show(shown, found),
     }
 }
 
@@ -78,20 +76,24 @@ async fn ask(engine: &Engine, member: NodeId, question: &Question) -> Option<Fou
     answer.ok().and_then(|answer| serde_json::from_slice(&answer).ok()).unwrap_or_else(|| Some(Found::pending()))
 }
 
-/// Shows each segment before the first missing event, or else before its last one in the database.
-fn show(shown: &mut Processor, rows: &Positions, found: Found) {
-    let (missing, state, reason) = match found {
-        Found::Matches(_) => return show(shown, rows, Found::pending()),
-        Found::Unconfirmed(reason) => (None, "running", reason),
-        Found::Repairing(from) => (Some(from.0), "running", ClaimError::Behind(None).to_string()),
-        Found::Behind(from, reason) => (Some(from.0), "stalled", reason),
+/// Shows each segment before the first event that may be missing.
+fn show(shown: &mut Processor, found: Found) {
+    let (token, state, reason) = match found {
+        Found::Matches(_) => return show(shown, Found::pending()),
+        Found::Unconfirmed(reason) => (0, "running", Some(reason)),
+        Found::Ahead => (0, "running", None),
+        Found::Repairing(from) => (from.0, "running", Some(ClaimError::Behind(None).to_string())),
+        Found::Behind(from, reason) => (from.0, "stalled", Some(reason)),
     };
+    let note = "its tokens show only what its database has confirmed".to_owned();
+    shown.note = shown.note.take().into_iter().chain([note]).reduce(|first, last| format!("{first}; {last}"));
     for segment in &mut shown.segments {
-        let last = || rows.overlapping(Segment { id: segment.id, mask: segment.mask })?.0.checked_sub(1);
-        let Some(token) = missing.or_else(last).filter(|token| *token < segment.token) else { continue };
+        if token >= segment.token {
+            continue;
+        }
         (segment.token, segment.lag_events, shown.lag_is_estimated) = (token, segment.lag_events.max(1), true);
         if segment.state == "caught-up" {
-            (segment.state, segment.reason) = (state.into(), Some(reason.clone()));
+            (segment.state, segment.reason) = (state.into(), reason.clone().or(segment.reason.take()));
             segment.display_state = lag::display_state(state, segment.set_aside.sequences);
         }
     }

@@ -20,7 +20,6 @@ mod caller;
 
 mod change;
 mod database;
-pub(crate) mod declarations;
 mod drop_stubs;
 mod erasures;
 mod facts;
@@ -64,6 +63,7 @@ pub use appends::given_ids;
 #[doc(hidden)]
 pub use applications::{Applications, Host};
 pub(crate) use caller::roles_of;
+pub(crate) use change::declarations::Declarations;
 #[doc(hidden)]
 pub use change::watch_unowned;
 #[doc(hidden)]

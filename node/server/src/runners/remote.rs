@@ -367,13 +367,7 @@ impl Runner for RemoteRunner {
 
     /// An event that only some programs handle is delivered alone.
     fn knows(&self, event: &LogEvent) -> bool {
-        self.remote
-            .pool
-            .programs
-            .borrow()
-            .clone()
-            .iter()
-            .all(|it| it.abilities.takes(event.kind(), &*self.remote.needed))
+        self.remote.pool.usable().iter().all(|it| it.abilities.takes(event.kind(), &*self.remote.needed))
     }
 
     fn tables(&self, segment: SegmentId) -> Option<Arc<dyn Tables>> {

@@ -5,7 +5,7 @@ use std::{env, fs::OpenOptions, io::Write, path::Path, thread, time::Duration};
 use evener::{Deadline, handler::Delivery, prelude::*};
 use evener_tests::test_cluster::now_us;
 use serde_json::{Value, json};
-use sqlx::{AssertSqlSafe, PgPool, Postgres, QueryBuilder, Sqlite, SqlitePool, postgres::PgConnectOptions};
+use sqlx::{AssertSqlSafe, PgPool, Postgres, QueryBuilder, Sqlite, SqlitePool};
 use tokio::{task::block_in_place, time::sleep};
 
 #[derive(Clone, Default, Event, Serialize, Deserialize)]
@@ -238,19 +238,11 @@ fn declared(mut processor: Processor, create: &Value) -> Processor {
     processor.version(number(&create["version"]).unwrap_or(1)).retry(first, max, number(attempts).unwrap_or(10))
 }
 
-async fn postgres(url: &str) -> Result<PgPool> {
-    let mut options: PgConnectOptions = url.parse()?;
-    if env::var_os("WORKER_POOLER").is_some() {
-        options = options.statement_cache_capacity(0);
-    }
-    Ok(PgPool::connect_with(options).await?)
-}
-
 async fn handlers<E: Handled>() -> Result<Processor> {
     let (name, has_batches) = (env::var("WORKER_PROCESSOR")?, number("WORKER_BATCH") > 1);
     Ok(match env::var("WORKER_DATABASE") {
         Ok(url) if url.starts_with("sqlite:") => in_sqlite::<E>(&name, SqlitePool::connect(&url).await?, has_batches),
-        Ok(url) => in_postgres::<E>(&name, postgres(&url).await?, has_batches),
+        Ok(url) => in_postgres::<E>(&name, PgPool::connect(&url).await?, has_batches),
         Err(_) if has_batches => Processor::new(name).on_batch(plain_batch::<E>),
         Err(_) => Processor::new(name).on(plain::<E>),
     })

@@ -3,8 +3,9 @@
 
 use evener_core::{
     checkpoint::{Expected, Origin, Receipts, Restored},
-    id::{ClusterId, Epoch, ProcessorId},
+    id::{ClusterId, Epoch, Position, ProcessorId},
     processor::Processor,
+    replay::ResetTo,
     state::State,
 };
 
@@ -17,6 +18,8 @@ pub struct LogView {
     pub takes_receipts: bool,
     /// Whether a reset may be changing the tables.
     pub is_resetting: bool,
+    /// Whether a pending reset delivers all events again.
+    pub(super) is_rebuilding: bool,
     /// The next epoch that the log issues.
     pub next_epoch: Epoch,
     cluster: ClusterId,
@@ -31,7 +34,9 @@ impl LogView {
         if state.takes_receipts() && !unsent.is_empty() {
             expected.get_or_insert_default().add(&processor, unsent);
         }
+        let reset = state.resets.get(&id).and_then(|pending| pending.resets.last());
         Some(Self {
+            is_rebuilding: reset.is_some_and(|reset| matches!(reset.to, ResetTo::Beginning | ResetTo::At(Position(0)))),
             is_resetting: processor.is_preparing() || state.resets.contains_key(&id),
             processor,
             expected,

@@ -346,7 +346,7 @@ macro_rules! database {
                 check_version(deadline.run(version.fetch_optional(&mut **connection)).await?)?;
                 let rows = concat!(
                     "SELECT segment, mask, epoch, next, cluster FROM evener_checkpoints ",
-                    "WHERE processor = $1 AND segment & $3 = $2 & mask",
+                    "WHERE processor = $1 AND segment & $3 = $2 & mask ORDER BY segment, mask",
                     $for_update
                 );
                 let (id, mask) = (i64::from(segment.id), i64::from(segment.mask));

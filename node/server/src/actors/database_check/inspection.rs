@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use evener_core::{
     checkpoint::{Changes, ClaimError, Doubt, Receipts, Repair, Row, Shortfall, beyond_head, compare},
     command::{Command, Outcome, WorkerChange},
-    id::{Position, ProcessorId},
+    id::{Epoch, Position, ProcessorId},
     segment::{Positions, Segment},
 };
 use parking_lot::Mutex;
@@ -26,7 +26,7 @@ const REPAIR_AGAIN: Duration = Duration::from_secs(10);
 const FAILING_MAX: Duration = Duration::from_secs(10);
 
 /// Why a part of the processor is stalled.
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 pub(super) struct Problem {
     pub part: Segment,
     pub blocker: Blocker,
@@ -41,17 +41,34 @@ pub(super) struct Inspection {
     id: ProcessorId,
     last_repair: Option<(Positions, Instant)>,
     failing_since: Option<Instant>,
+    /// The latest result with its fence, if the database needs an operator.
+    stalled: Option<(Epoch, Inspected)>,
 }
 
 impl Inspection {
     pub(super) const fn new(services: Arc<NodeServices>, id: ProcessorId) -> Self {
-        Self { services, id, last_repair: None, failing_since: None }
+        Self { services, id, last_repair: None, failing_since: None, stalled: None }
     }
 
     pub(super) async fn run(&mut self, tables: &dyn Tables) -> Inspected {
-        let inspected = self.inspect(tables).await;
-        self.failing_since.take_if(|_| inspected.is_ok());
-        inspected.unwrap_or_else(|cause| self.failed(cause))
+        let fence = self.services.look(|state, _| state.databases.get(&self.id).map(|expected| expected.fence));
+        let inspected = match self.inspect(tables).await {
+            Ok(inspected) => inspected,
+            Err(cause) => return self.failed(cause),
+        };
+        self.failing_since = None;
+        self.stalled = fence.zip(matches!(inspected.0, Found::Behind(..)).then(|| inspected.clone()));
+        inspected
+    }
+
+    /// Returns the stall that the last check has found, until another node has a worker or an operator has decided.
+    pub(super) fn without_worker(&self) -> Option<Inspected> {
+        let (me, id) = (self.services.me(), self.id);
+        let open = self.services.look(|state, _| {
+            let is_open = state.workers(id).all(|(node, _)| node == me) && !state.resets.contains_key(&id);
+            state.databases.get(&id).map(|expected| expected.fence).filter(|_| is_open)
+        });
+        self.stalled.clone().filter(|(fence, _)| open == Some(*fence)).map(|(_, inspected)| inspected)
     }
 
     /// Returns the result of a check that has failed. A running handler may be the cause, and reports its own failure.
@@ -88,11 +105,11 @@ impl Inspection {
         tables.claim(&processor.definition.name, Segment::ROOT, rule).await?;
         let (rows, compared) = read.into_inner();
         match compared {
-            Err(error) => {
+            Err(_) => {
                 let (name, blocker) = (self.address(), Blocker::TokenBeyondHead);
                 let problem = |(part, error)| Problem { part, blocker, reason: unusable(&name, &error) };
                 let problems = beyond_head(processor, log, &rows).into_iter().map(problem).collect();
-                Ok((Found::Unconfirmed(unusable(&name, &error)), problems))
+                Ok((Found::Ahead, problems))
             }
             Ok(Some(shortfall)) if !view.is_resetting || shortfall.repair.forgets => {
                 self.repair(tables, &view, shortfall).await
@@ -140,6 +157,9 @@ impl Inspection {
             }
         }
         let rule: ClaimRule<'_> = &|rows, records| {
+            if rows.iter().any(|row| row.cluster == view.origin().cluster && row.epoch > view.next_epoch) {
+                return Err("it has claims that this node does not know yet".into());
+            }
             let now = compare(&view.processor, view.origin(), Segment::ROOT, rows, records)?;
             let now = now.filter(|now| (&now.repair, now.doubt) == (&repair, doubt)).ok_or("it is being repaired")?;
             Ok(now.changes(&view.processor, view.origin(), rows, view.next_epoch))

@@ -11,11 +11,11 @@ use evener_core::{
 };
 use serde_json::value::RawValue;
 
-use super::{Done, added, attached, may_run, perform_with};
+use super::{Done, added, attached, declarations::Declarations, may_run, perform_with};
 use crate::{
     api::Change,
     cloudevent, codes,
-    engine::{declarations::Declarations, local::Engine},
+    engine::local::Engine,
     error::ApiError,
     model::definition::{check_waits, differences},
     settings::Value as _,

@@ -38,7 +38,8 @@ pub(super) async fn promote(
     let Some((version, id)) = meant else { return replace(engine, name, promotion, change).await };
     // Without a number, the latest version would be refused if it is in place.
     promotion.version = promotion.version.or(handle_added.then_some(version));
-    let mut done = replace(engine, name.clone(), promotion, change).await?;
+    let left = left_note(engine, base, id).await;
+    let mut done = replace(engine, name.clone(), promotion, change).await?.noting(left.as_deref());
     let note = added_note(engine, id, handle_added).await;
     if handle_added && !change.dry_run && done.state != OperationState::Refused {
         propose(engine, Command::Workers(WorkerChange::HandleAdded(id))).await?;
@@ -47,6 +48,15 @@ pub(super) async fn promote(
         (done.changed, done.why) = (Some(1), change.dry_run.then(|| "nothing was changed".into()));
     }
     Ok(done.noting(note.as_deref()))
+}
+
+/// Describes the added events that the version in place has not handled as new, if it is not the one to be promoted.
+async fn left_note(engine: &Engine, base: &str, promoted: ProcessorId) -> Option<String> {
+    let present = engine.cluster().state().id_of(base).filter(|present| *present != promoted)?;
+    let events = added::of_version(engine, present, added::READ_EVENTS_MAX).await?.of("added event");
+    Some(format!(
+        "the replaced version got {events} only as replays; after this, only `reset --as-new` delivers them as new"
+    ))
 }
 
 /// Describes the events that a version adds and that no version has handled as new, if there are any.

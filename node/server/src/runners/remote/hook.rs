@@ -13,6 +13,9 @@ impl Remote {
         let program = self.connected(Needed::WithHooks(hook.segment), &[]).await;
         let program = program.map_err(|no_answer| Error::retry(no_answer.into_cause()))?;
         let moves_rows = program.abilities.checkpoint && phase == ReplayPhase::Preparing;
+        if !program.abilities.hooks && moves_rows && self.pool.has_hooks() {
+            return Err(Error::retry("the worker that has the hook is hung"));
+        }
         if !program.abilities.hooks {
             return if moves_rows { reset.checkpoint().rewind(self, hook.from).await } else { Ok(()) };
         }

@@ -231,8 +231,7 @@ impl Pool {
             }
             Needed::WithFunction(..) => 0,
         };
-        // Copied, because `types` locks the state, under which the announcer updates the programs.
-        let programs = self.programs.borrow().clone();
+        let programs = self.usable();
         let takes = |it: &&Arc<Program>| tasks.iter().flat_map(Task::types).all(|kind| it.abilities.takes(kind, types));
         let (before, from) = programs.split_at(turn % programs.len().max(1));
         let mut in_turn = from.iter().chain(before).filter(takes);
@@ -244,6 +243,17 @@ impl Pool {
             }
         };
         found.cloned()
+    }
+
+    /// Returns a copy of the programs that get tasks. The announcer updates them under the lock of the state, so they
+    /// must not be borrowed while [`NeededTypes`] is asked.
+    pub(super) fn usable(&self) -> Vec<Arc<Program>> {
+        self.programs.borrow().clone()
+    }
+
+    /// Returns whether any program has hooks, even if it is hung.
+    pub(super) fn has_hooks(&self) -> bool {
+        self.connected.lock().iter().any(|(program, _)| program.abilities.hooks)
     }
 
     fn is_served_elsewhere(&self) -> bool {
@@ -282,7 +292,7 @@ impl Remote {
 
     /// Checks that one of the programs takes a type, if any are connected.
     pub(super) fn check_handled(&self, kind: &str) -> Result<(), NoAnswer> {
-        let programs = self.pool.programs.borrow().clone();
+        let programs = self.pool.usable();
         if programs.is_empty() || programs.iter().any(|program| program.abilities.takes(kind, &*self.needed)) {
             return Ok(());
         }

@@ -32,7 +32,7 @@ use crate::{
         Verb, ask, mismatch,
     },
     codes,
-    engine::{Engine, declarations::Declarations},
+    engine::{Declarations, Engine},
     error::ApiError,
     metrics::Metrics,
     process::health::Check,

@@ -754,6 +754,8 @@ pub struct Offer {
     /// The program has a process manager, so its deliveries need an `own_stream`.
     #[prost(bool, tag = "15")]
     pub own_streams: bool,
+    /// The stored types that the program handles or has chosen to ignore; empty if it takes every type. Send them in every
+    /// offer. An event of another type that the processor selects goes to another program, or waits.
     #[prost(string, repeated, tag = "16")]
     pub types: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -777,6 +779,8 @@ pub struct Answer {
     /// `VERDICT_HANDLED_WITH_TIMERS`, which also allows `emit`.
     #[prost(message, repeated, tag = "6")]
     pub timers: ::prost::alloc::vec::Vec<TimerChange>,
+    /// With `VERDICT_RETRY`: the transaction with the `save` was rolled back after a deadlock, a serialization failure or a
+    /// lock timeout. The node repeats it in smaller batches, without using an attempt.
     #[prost(bool, tag = "7")]
     pub conflict: bool,
 }

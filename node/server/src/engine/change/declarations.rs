@@ -6,8 +6,8 @@ use evener_core::{
     processor::DefinitionEdit,
 };
 
-use super::{change::propose, lag::unknown, local::Engine};
-use crate::error::ApiError;
+use super::propose;
+use crate::{codes, engine::local::Engine, error::ApiError};
 
 /// What a declared policy means for a processor.
 pub(crate) struct PolicyChange {
@@ -25,7 +25,9 @@ impl Declarations<'_> {
     pub(crate) async fn policy_change(&self, name: &str, policy: Policy) -> Result<PolicyChange, ApiError> {
         self.0.cluster().barrier().await.map_err(|error| self.0.api_error(error))?;
         let state = self.0.cluster().state();
-        let processor = state.processor(name).ok_or_else(|| unknown(name))?;
+        let processor = state
+            .processor(name)
+            .ok_or_else(|| ApiError::new(&codes::UNKNOWN_PROCESSOR, format!("there is no processor {name}")))?;
         let new = state.newly_declared(processor.id, policy);
         let overridden = policy.except(new).except(state.policy(processor.id));
         Ok(PolicyChange { edit: new.edit(processor.definition.backoff), deadline_ms: new.deadline_ms, overridden })
