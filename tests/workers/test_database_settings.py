@@ -76,7 +76,7 @@ def test_lasting_conflicts_are_a_finding_that_advises_fewer_segments(scenario):
     scenario.append(*KEYS * 200)
 
     def finding():
-        findings = json.loads(operator.run("doctor", "-ojson", check=False).stdout)["findings"]
+        findings = json.JSONDecoder().raw_decode(operator.run("doctor", "-ojson", check=False).stdout)[0]["findings"]
         return next((it for it in findings if it["code"] == "lock-contention"), None)
 
     scenario.wait("doctor reports the conflicts", finding)

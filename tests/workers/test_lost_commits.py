@@ -85,6 +85,23 @@ def test_a_database_without_checkpoints_stalls_until_a_reset(scenario, loss):
     check_remedy(operator, operator.database.prepare(loss))
 
 
+def test_workers_with_different_databases_stall(scenario):
+    operator = running(scenario)
+    operator.database.execute("CREATE SCHEMA other; CREATE TABLE other.steps (LIKE steps INCLUDING ALL)")
+    url = operator.database.url
+    scenario.start_worker(WORKER_DATABASE=url + ("&" if "?" in url else "?") + "options=-csearch_path%3Dother")
+    for _ in range(4):
+        operator.check_stalled()
+
+
+def test_a_strict_wait_says_that_it_has_not_checked_without_a_worker(scenario):
+    operator = running(scenario)
+    for worker in scenario._workers:
+        worker.kill()
+    scenario.wait("no worker is connected", lambda: not scenario.connections())
+    assert "was not checked" in operator.run("wait", "caught-up", PROCESSOR, "--strict").stdout
+
+
 def test_a_stall_outlasts_the_workers(scenario):
     operator = running(scenario)
     operator.database.prepare("empty database")()

@@ -250,16 +250,16 @@ pub trait Runner: Send + Sync + 'static {
         None
     }
 
-    /// Returns the tables of checkpoints that the handlers of a segment use now; `None` if there are none.
+    /// Returns the tables of checkpoints as each program has them, beginning with the program of a segment.
     #[doc(hidden)]
-    fn tables(&self, _segment: SegmentId) -> Option<Arc<dyn Tables>> {
-        self.store().map(|store| store as Arc<dyn Tables>)
+    fn tables(&self, _segment: SegmentId) -> Vec<Arc<dyn Tables>> {
+        self.store().map(|store| store as Arc<dyn Tables>).into_iter().collect()
     }
 
     /// Returns these tables after a short wait for a program; an error if it is not known now whether there are any.
     #[doc(hidden)]
     fn present_tables(&self) -> BoxFuture<'static, Result<Option<Arc<dyn Tables>>>> {
-        Box::pin(std::future::ready(Ok(self.tables(SegmentId(0)))))
+        Box::pin(std::future::ready(Ok(self.tables(SegmentId(0)).pop())))
     }
 
     /// Returns a future that completes whenever the runner becomes able to handle events again, or `None` if the runner

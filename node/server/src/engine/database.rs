@@ -55,7 +55,7 @@ pub(super) async fn confirm(engine: &Engine, shown: &mut Processor, fence: Epoch
     }
     match found {
         // Without a worker, no database is in use.
-        None => {}
+        None => add_note(shown, "no worker with a database is connected, so its database was not checked"),
         Some(Found::Matches(checked)) if checked == fence => {}
         Some(found) => show(shown, found),
     }
@@ -85,8 +85,7 @@ fn show(shown: &mut Processor, found: Found) {
         Found::Repairing(from) => (from.0, "running", Some(ClaimError::Behind(None).to_string())),
         Found::Behind(from, reason) => (from.0, "stalled", Some(reason)),
     };
-    let note = "its tokens show only what its database has confirmed".to_owned();
-    shown.note = shown.note.take().into_iter().chain([note]).reduce(|first, last| format!("{first}; {last}"));
+    add_note(shown, "its tokens show only what its database has confirmed, and its lag is a minimum");
     for segment in &mut shown.segments {
         if token >= segment.token {
             continue;
@@ -99,4 +98,8 @@ fn show(shown: &mut Processor, found: Found) {
     }
     shown.state = lag::overall(&shown.segments, shown.state == "paused").into();
     shown.display_state = lag::display_state(&shown.state, shown.set_aside.sequences);
+}
+
+fn add_note(shown: &mut Processor, note: &str) {
+    shown.note = Some(shown.note.take().map_or_else(|| note.into(), |first| format!("{first}; {note}")));
 }

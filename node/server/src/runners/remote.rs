@@ -370,7 +370,7 @@ impl Runner for RemoteRunner {
         self.remote.pool.usable().iter().all(|it| it.abilities.takes(event.kind(), &*self.remote.needed))
     }
 
-    fn tables(&self, segment: SegmentId) -> Option<Arc<dyn Tables>> {
+    fn tables(&self, segment: SegmentId) -> Vec<Arc<dyn Tables>> {
         self.remote.tables(segment)
     }
 

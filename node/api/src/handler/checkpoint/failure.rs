@@ -71,7 +71,10 @@ pub fn unusable(processor: &str, cause: &(dyn StdError + Send + Sync + 'static))
         }
         Some(error @ ClaimError::Behind(Some(doubt))) => {
             let rebuild = |to: &str| {
-                format!(", or rebuild its tables with `{reset} {to}` (clear them first unless a replay hook does)")
+                format!(
+                    ", or rebuild its tables with `{reset} {to}` (without a replay hook, first clear the \
+                     effects from there on)"
+                )
             };
             let (rebuild, accept) = match doubt {
                 Doubt::NoRows => (rebuild("beginning"), "continues without the earlier events"),
@@ -79,7 +82,7 @@ pub fn unusable(processor: &str, cause: &(dyn StdError + Send + Sync + 'static))
                 Doubt::Skips | Doubt::Order(_) => (rebuild("beginning"), "delivers what is missing anyway"),
                 Doubt::Expired(_) => (String::new(), "delivers the events that remain"),
             };
-            format!("{error}; use a later copy of the database{rebuild}; `{reset} head --accept-database` {accept}")
+            format!("{error}; point all workers to a later copy{rebuild}; `{reset} head --accept-database` {accept}")
         }
         Some(error @ ClaimError::Behind(None)) => error.to_string(),
         _ => describe("cannot be used", cause),

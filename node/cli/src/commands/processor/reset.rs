@@ -25,7 +25,7 @@ pub(crate) struct Reset {
     /// Deliver the events as new instead of as replays, and store what handlers emit for them
     #[arg(long)]
     as_new: bool,
-    /// Skip nothing, and only accept a database that is ahead of the log or that cannot be repaired safely
+    /// Only accept a database that is ahead of the log or cannot be repaired safely; what it lacks may stay missing
     #[arg(long, visible_alias = "accept-database")]
     tokens_beyond_head: bool,
     /// Any JSON, passed to the handlers of replayed events and to replay hooks

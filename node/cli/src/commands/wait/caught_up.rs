@@ -1,7 +1,10 @@
 //! `evener wait caught-up`: a token at the head does not mean that every event was handled, so the command reports what
 //! was set aside or skipped, and reports a stalled processor at once.
 
-use std::collections::{BTreeMap, btree_map::Entry};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    time::{Duration, Instant},
+};
 
 use evener_core::id::{ContextId, Position};
 
@@ -10,9 +13,12 @@ use crate::commands::{args::number, block_on, output::some, processor::aside_tex
 use evener::{
     client::Client,
     codes,
-    engine::{Consistency, Processor, Segment, ask},
+    engine::{Consistency, GetCluster, Processor, Segment, ask},
     error::ApiError,
 };
+
+/// How long a strict wait gives a worker to connect. Only through a worker can a node check its database.
+const WORKER_WAIT: Duration = Duration::from_secs(3);
 
 /// The position up to which all events must be handled, for each context.
 type Heads = BTreeMap<ContextId, Position>;
@@ -40,6 +46,7 @@ impl Args {
     pub(crate) fn run(self) -> Result<(), ApiError> {
         let Self { names, position, strict, wait_args } = self;
         let (mut now, mut processors) = (None, Vec::new());
+        let (begun, mut unserved) = (Instant::now(), Vec::new());
         block_on(async {
             let client = wait_args.client()?;
             let check = async || {
@@ -48,7 +55,19 @@ impl Args {
                 {
                     return Ok(condition);
                 }
+                // The token need not allow this.
+                let workers =
+                    if strict { client.get(GetCluster::default()).await.ok().map(|it| it.workers) } else { None };
                 processors = ask(&client, &names).await?;
+                let lacks_worker = |it: &&Processor| {
+                    it.definition["remote"] == true
+                        && workers.as_ref().is_some_and(|all| all.iter().all(|worker| worker.processor != it.name))
+                };
+                unserved = processors
+                    .iter()
+                    .filter(lacks_worker)
+                    .filter_map(|it| Some(format!("{}: {}", it.name, it.note.as_ref()?)))
+                    .collect();
                 let heads = match &now {
                     Some(heads) => heads,
                     None => now.insert(match position.map(Position) {
@@ -57,13 +76,18 @@ impl Args {
                     }),
                 };
                 Ok(match condition(&processors, heads) {
+                    Condition::Met
+                        if !unserved.is_empty() && begun.elapsed() < WORKER_WAIT.min(wait_args.timeout / 2) =>
+                    {
+                        Condition::Unmet(unserved.join("; "))
+                    }
                     Condition::Met if strict => processors.iter().find_map(retrying).unwrap_or(Condition::Met),
                     condition => condition,
                 })
             };
             wait_args.wait(&client, "caught up", check).await
         })?;
-        for note in processors.iter().filter_map(note) {
+        for note in processors.iter().filter_map(note).chain(unserved) {
             eprintln!("{}", evener::printable::printable(&note));
         }
         processors.iter().filter(|_| strict).find_map(not_all_handled).map_or(Ok(()), Err)
@@ -125,7 +149,10 @@ fn condition_of(processor: &Processor, head: Position) -> Condition {
         return Condition::Blocked(format!("{name} is paused (resume with: evener processor resume {name})"));
     }
     match behind().find(|segment| is_stalled(segment)) {
-        None => Condition::Unmet(format!("{name} has a lag of {}", some(lag, "event"))),
+        None => {
+            let why = behind().find_map(|segment| segment.reason.as_ref()).map(|why| format!(": {why}"));
+            Condition::Unmet(format!("{name} has a lag of {}{}", some(lag, "event"), why.unwrap_or_default()))
+        }
         Some(Segment { id, state, reason, retry_at, .. }) => {
             let why = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
             let again = retry_at.as_ref().map(|at| format!("; retry at {at}")).unwrap_or_default();

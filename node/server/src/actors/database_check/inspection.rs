@@ -6,7 +6,7 @@ use evener_core::{
     checkpoint::{Changes, ClaimError, Doubt, Receipts, Repair, Row, Shortfall, beyond_head, compare},
     command::{Command, Outcome, WorkerChange},
     id::{Epoch, Position, ProcessorId},
-    segment::{Positions, Segment},
+    segment::Segment,
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -20,10 +20,12 @@ use crate::{
     status::{Blocker, Found},
 };
 
-/// The wait before the same repair is made again. Workers with different databases would repeat it without end.
-const REPAIR_AGAIN: Duration = Duration::from_secs(10);
+/// The most repairs within this time. Workers with different databases would cause them without end.
+const REPAIRS_MAX: (usize, Duration) = (3, Duration::from_secs(15));
 /// How long the checks of an idle processor may fail before it shows as stalled.
 const FAILING_MAX: Duration = Duration::from_secs(10);
+/// How long the log may still have a worker that has left.
+const ANNOUNCEMENT_WAIT: Duration = Duration::from_secs(2);
 
 /// Why a part of the processor is stalled.
 #[derive(Clone, PartialEq)]
@@ -39,36 +41,46 @@ type Inspected = (Found, Vec<Problem>);
 pub(super) struct Inspection {
     services: Arc<NodeServices>,
     id: ProcessorId,
-    last_repair: Option<(Positions, Instant)>,
+    repairs: Vec<Instant>,
     failing_since: Option<Instant>,
     /// The latest result with its fence, if the database needs an operator.
     stalled: Option<(Epoch, Inspected)>,
+    /// Since when the log has workers although this node has none.
+    elsewhere_since: Option<Instant>,
 }
 
 impl Inspection {
     pub(super) const fn new(services: Arc<NodeServices>, id: ProcessorId) -> Self {
-        Self { services, id, last_repair: None, failing_since: None, stalled: None }
+        Self { services, id, repairs: Vec::new(), failing_since: None, stalled: None, elsewhere_since: None }
     }
 
-    pub(super) async fn run(&mut self, tables: &dyn Tables) -> Inspected {
+    pub(super) async fn run(&mut self, all: &[Arc<dyn Tables>]) -> Inspected {
         let fence = self.services.look(|state, _| state.databases.get(&self.id).map(|expected| expected.fence));
-        let inspected = match self.inspect(tables).await {
-            Ok(inspected) => inspected,
-            Err(cause) => return self.failed(cause),
-        };
-        self.failing_since = None;
+        let mut inspected = (Found::pending(), Vec::new());
+        for tables in all {
+            inspected = match self.inspect(&**tables).await {
+                Ok(inspected) => inspected,
+                Err(cause) => return self.failed(cause),
+            };
+            if !matches!(inspected.0, Found::Matches(_)) {
+                break;
+            }
+        }
+        (self.failing_since, self.elsewhere_since) = (None, None);
         self.stalled = fence.zip(matches!(inspected.0, Found::Behind(..)).then(|| inspected.clone()));
         inspected
     }
 
     /// Returns the stall that the last check has found, until another node has a worker or an operator has decided.
-    pub(super) fn without_worker(&self) -> Option<Inspected> {
-        let (me, id) = (self.services.me(), self.id);
-        let open = self.services.look(|state, _| {
-            let is_open = state.workers(id).all(|(node, _)| node == me) && !state.resets.contains_key(&id);
-            state.databases.get(&id).map(|expected| expected.fence).filter(|_| is_open)
+    pub(super) fn without_worker(&mut self) -> Option<Inspected> {
+        let (open, has_workers) = self.services.look(|state, _| {
+            let expected = state.databases.get(&self.id).filter(|_| !state.resets.contains_key(&self.id));
+            (expected.map(|expected| expected.fence), state.workers(self.id).next().is_some())
         });
-        self.stalled.clone().filter(|(fence, _)| open == Some(*fence)).map(|(_, inspected)| inspected)
+        self.elsewhere_since = has_workers.then(|| self.elsewhere_since.unwrap_or_else(Instant::now));
+        let is_checked_elsewhere = self.elsewhere_since.is_some_and(|since| since.elapsed() > ANNOUNCEMENT_WAIT);
+        self.stalled.take_if(|(fence, _)| open != Some(*fence) || is_checked_elsewhere);
+        self.stalled.clone().map(|(_, inspected)| inspected)
     }
 
     /// Returns the result of a check that has failed. A running handler may be the cause, and reports its own failure.
@@ -146,13 +158,9 @@ impl Inspection {
                 let from = if let Some(Doubt::Reset(reset)) = doubt { reset.min(from) } else { from };
                 return stalled(from, unusable(&processor, &ClaimError::Behind(doubt)));
             }
-            if self
-                .last_repair
-                .as_ref()
-                .is_some_and(|(tokens, at)| *tokens == repair.tokens && at.elapsed() < REPAIR_AGAIN)
-            {
-                let why =
-                    "the database is behind the log again after a repair; check that all workers use the same one";
+            self.repairs.retain(|at| at.elapsed() < REPAIRS_MAX.1);
+            if self.repairs.len() >= REPAIRS_MAX.0 {
+                let why = "the database keeps falling behind the log; check that all workers use the same one";
                 return stalled(from, why.into());
             }
         }
@@ -167,7 +175,7 @@ impl Inspection {
         tables.claim(&view.processor.definition.name, Segment::ROOT, rule).await?;
         if self.propose(WorkerChange::Repair(self.id, repair.clone())).await && repair.first().is_some() {
             crate::log::warn!(processor, %from, "the database is behind the log; delivering the missing events again");
-            self.last_repair = Some((repair.tokens, Instant::now()));
+            self.repairs.push(Instant::now());
         }
         Ok((Found::Repairing(from), Vec::new()))
     }

@@ -35,13 +35,18 @@ pub(super) struct Count {
 pub(super) async fn by_edit(engine: &Engine, name: &str, edit: &DefinitionEdit) -> Vec<String> {
     let known = engine.cluster().with_state(|state, _| {
         let it = state.processor(name)?;
-        Some((it.definition.clone(), Position(0)..it.high()?, it.low()?..state.head(it.definition.context)))
+        // Owners pass events that are not selected long before their tokens say so.
+        let head = state.head(it.definition.context);
+        Some((it.definition.clone(), Position(0)..head, it.low()?..head))
     });
     let Some(((known, passed, waiting), new)) = known.zip(edit.criteria.as_ref()) else { return Vec::new() };
     let added = count(engine, known.context, (new, &known.criteria), passed, READ_EVENTS_MAX).await;
     let removed = count(engine, known.context, (&known.criteria, new), waiting, READ_EVENTS_MAX).await;
     let added = added.map(|it| {
-        format!("it has already passed {}, which only a reset or a new version delivers", it.of("added event"))
+        format!(
+            "the log already has {}; only a reset or a new version delivers those that it has passed",
+            it.of("added event")
+        )
     });
     added
         .into_iter()
@@ -53,7 +58,11 @@ pub(super) async fn by_edit(engine: &Engine, name: &str, edit: &DefinitionEdit) 
 pub(super) async fn of_version(engine: &Engine, id: ProcessorId, read_max: usize) -> Option<Count> {
     let of = |state: &State, _| Some((state.unhandled_added(id)?, state.processors.get(&id)?.definition.clone()));
     let (added, own) = engine.cluster().with_state(of)?;
-    count(engine, own.context, (&own.criteria, &added.others), added.range(), read_max).await
+    let head = engine.cluster().with_state(|state, _| {
+        state.processors.get(&id).filter(|it| !it.role.is_in_place()).map(|_| state.head(own.context))
+    });
+    let Range { start, end } = added.range();
+    count(engine, own.context, (&own.criteria, &added.others), start..head.unwrap_or(end), read_max).await
 }
 
 /// Returns the exact names of the promoted versions whose added events wait for an operator.

@@ -53,10 +53,12 @@ impl Remote {
         }
     }
 
-    /// Returns the tables of the program that has a segment, for a check.
-    pub(super) fn tables(&self, segment: SegmentId) -> Option<Arc<dyn Tables>> {
-        let program = self.pool.find(Needed::OfSegment(segment), &[], &*self.needed)?;
-        program.abilities.checkpoint.then(|| Arc::new(OfProgram(program)) as Arc<dyn Tables>)
+    /// Returns the tables of each program for a check: first of the one that has a segment, and then of the newest.
+    pub(super) fn tables(&self, segment: SegmentId) -> Vec<Arc<dyn Tables>> {
+        let (own, mut all) = (self.pool.find(Needed::OfSegment(segment), &[], &*self.needed), self.pool.usable());
+        all.retain(|program| program.abilities.checkpoint);
+        all.sort_by_key(|program| own.as_ref().is_some_and(|own| Arc::ptr_eq(own, program)));
+        all.into_iter().rev().map(|program| Arc::new(OfProgram(program)) as Arc<dyn Tables>).collect()
     }
 
     /// Waits briefly until any program is connected, and returns its tables if it has a database.
