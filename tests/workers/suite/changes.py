@@ -92,8 +92,8 @@ class Changes:
         operator.wait_caught_up()
         copy.restore()
         is_obsolete = (copy.processor, copy.resets) != (operator.name, operator.resets)
-        # Later events may overtake a lost retry of the copy's dead letter.
-        operator.may_stall = loss in TOTAL_LOSSES or is_obsolete or copy.has_letter
+        # Later events may overtake a lost retry, and a retry that is in flight may overtake lost events.
+        operator.may_stall = loss in TOTAL_LOSSES or is_obsolete or copy.has_letter or bool(self.letter)
 
     def kill(self):
         self.workers.pop(self.draws.randrange(len(self.workers))).kill()

@@ -14,8 +14,9 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// A check rests this many times as long as it takes, because it locks the rows of all segments.
-const REST_FACTOR: u32 = 4;
+/// A check rests this many times as long as it takes, because it locks the rows of all segments; but at most this
+/// time, unless it takes longer itself.
+const REST: (u32, Duration) = (4, Duration::from_millis(250));
 
 /// See the [module](self).
 #[derive(Debug)]
@@ -35,8 +36,6 @@ pub struct SharedDatabase {
 pub struct Checked {
     /// The number of requests that preceded it.
     pub requests: u64,
-    /// When it ended.
-    pub ended: Instant,
     /// The least time that recent checks took.
     pub cost: Duration,
     /// Its result; `None` if no program with a database was at hand.
@@ -71,13 +70,13 @@ impl Checked {
     /// Returns the answer to so many requests if there is no database.
     #[must_use]
     pub fn without_database(requests: u64) -> Self {
-        Self { requests, ended: Instant::now(), cost: Duration::ZERO, found: None }
+        Self { requests, cost: Duration::ZERO, found: None }
     }
 
     /// Returns the least time until the next check.
     #[must_use]
     pub fn rest(&self) -> Duration {
-        self.cost * REST_FACTOR
+        (self.cost * REST.0).min(REST.1).max(self.cost)
     }
 }
 
@@ -90,19 +89,19 @@ impl Default for SharedDatabase {
 }
 
 impl SharedDatabase {
-    /// Requests a check, and waits so long for it. Returns `None` if this node has no access to a database.
+    /// Requests a check, and waits so long beyond its usual time. Returns `None` if this node has no database.
     pub async fn check(&self, through: Option<SegmentId>, wait: Duration) -> Option<Found> {
         let (mut checked, mut number) = (self.checked.subscribe(), 0);
         self.requests.send_modify(|(requests, segment)| {
             number = *requests + 1;
             (*requests, *segment) = (number, through.or(*segment));
         });
+        // For the running check, the rest after it, and the requested one.
+        let wait = wait + 3 * checked.borrow().cost;
         let _ = timeout(wait, checked.wait_for(|it| it.requests >= number)).await;
         let latest = checked.borrow().clone();
-        // A database that never answers within the wait could otherwise never be caught up.
-        let is_recent = latest.requests >= number || latest.ended.elapsed() < latest.rest() + 2 * latest.cost;
         match latest.found {
-            None | Some(Found::Matches(_)) if !is_recent => Some(Found::pending()),
+            None | Some(Found::Matches(_)) if latest.requests < number => Some(Found::pending()),
             found => found,
         }
     }
@@ -110,5 +109,24 @@ impl SharedDatabase {
     /// Passes the lock conflicts and the time of their clock to a function.
     pub fn with_contention<R>(&self, call: impl FnOnce(&mut Contention, Moment) -> R) -> R {
         call(&mut self.contention.lock(), Moment(0).after(self.created.elapsed()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn p5_only_a_check_that_began_after_the_request_confirms_however_slow_it_is() {
+        let (database, cost, found) =
+            (SharedDatabase::default(), Duration::from_secs(1), Some(Found::Matches(Epoch(1))));
+        database.checked.send_replace(Checked { requests: 0, cost, found: found.clone() });
+        let check = || database.check(None, Duration::from_millis(500));
+        assert_eq!(check().await, Some(Found::pending()));
+        let slow = async {
+            tokio::time::sleep(3 * cost).await;
+            database.checked.send_modify(|checked| checked.requests = 2);
+        };
+        assert_eq!(tokio::join!(check(), slow).0, found);
     }
 }

@@ -129,7 +129,7 @@ impl Checks {
                     costs.push_back(begun.elapsed());
                 }
                 let cost = costs.iter().min().copied().unwrap_or_default();
-                let checked = Checked { requests, ended: Instant::now(), cost, found: Some(found) };
+                let checked = Checked { requests, cost, found: Some(found) };
                 let rest = if has_failed { FAILED_REST } else { checked.rest() };
                 self.show(checked, problems);
                 sleep(rest).await;

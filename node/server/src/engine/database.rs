@@ -15,10 +15,10 @@ use tokio::time::timeout;
 use super::{lag, local::Engine};
 use crate::{api::Processor, status::Found};
 
-/// How long a request waits for the database. Clients give the whole request a second at least.
+/// How long a request waits for the database, beyond the usual time of a check.
 const CONFIRM_WAIT: Duration = Duration::from_millis(500);
-/// The time that another member gets beside that.
-const MEMBER_WAIT: Duration = Duration::from_millis(200);
+/// How long it waits for another member that checks the database.
+const MEMBER_WAIT: Duration = Duration::from_secs(4);
 
 /// Asks a member to check the database of a processor, once it has applied an entry.
 #[derive(Serialize, Deserialize)]
@@ -65,14 +65,14 @@ pub(super) async fn confirm(engine: &Engine, shown: &mut Processor, fence: Epoch
 pub(super) async fn answer(engine: &Engine, question: &[u8]) -> Option<Bytes> {
     let Question { database, applied } = serde_json::from_slice(question).ok()?;
     let mut own = engine.cluster().applied();
-    timeout(MEMBER_WAIT, own.wait_for(|own| own.index >= applied)).await.ok()?.ok()?;
+    timeout(CONFIRM_WAIT, own.wait_for(|own| own.index >= applied)).await.ok()?.ok()?;
     let found = engine.board().database(database).check(None, CONFIRM_WAIT).await;
     serde_json::to_vec(&found).ok().map(Bytes::from)
 }
 
 async fn ask(engine: &Engine, member: NodeId, question: &Question) -> Option<Found> {
     let question = serde_json::to_vec(question).expect("a question is plain values");
-    let answer = engine.cluster().ask_member(member, question.into(), CONFIRM_WAIT + MEMBER_WAIT).await;
+    let answer = engine.cluster().ask_member(member, question.into(), MEMBER_WAIT).await;
     answer.ok().and_then(|answer| serde_json::from_slice(&answer).ok()).unwrap_or_else(|| Some(Found::pending()))
 }
 
