@@ -25,7 +25,7 @@
 //!
 //! ```text
 //! version 0           [body]
-//! version 1 to 13     [len v][len bytes of fields][body]
+//! version 1 to 14     [len v][len bytes of fields][body]
 //! ```
 //!
 //! A command has the lowest version that can represent it, so commands without new fields are written as before, at no
@@ -45,8 +45,8 @@
 //! - *The meaning of a field or the order changes*: a new kind.
 //! - *A feature level changes what existing commands do*: the commands that set it get the next version, and so do
 //!   checkpoints, so that an older build stops before it applies them in its own way. (Level 12 came in version 8,
-//!   level 13 in version 9, level 17 in version 10, level 18 in version 11, level 19 in version 12, and level 20 in
-//!   version 13.)
+//!   level 13 in version 9, level 17 in version 10, level 18 in version 11, level 19 in version 12, level 20 in
+//!   version 13, and level 21 in version 14.)
 
 use evener_core::{
     append::Append,
@@ -77,7 +77,7 @@ const EMIT_HEAD: &str = "the head of emitted events";
 /// The version from which on a body has fields.
 const VERSION_FIELDS: u16 = 1;
 /// The latest version of every kind.
-pub(super) const VERSION: u16 = 13;
+pub(super) const VERSION: u16 = 14;
 
 /// Writes the body of a command and returns its row: kind and version.
 pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) -> u16 {
@@ -146,6 +146,7 @@ fn version_needed(command: &Command) -> u16 {
         Command::HandOver(hand_over) => newest(&hand_over.letters),
         Command::Bootstrap(bootstrap) => version_of_level(bootstrap.first.level),
         Command::RaiseLevel(level) => version_of_level(*level),
+        Command::Storage(change) if change.level() >= FeatureLevel::PROCESSES => 14,
         Command::Storage(change) if change.level() >= FeatureLevel::SAFEGUARDS => 10,
         Command::Access(change) if change.level() >= FeatureLevel::SAFEGUARDS => 10,
         Command::Workers(change) if change.level() >= FeatureLevel::RECEIPTS => 13,
@@ -156,7 +157,8 @@ fn version_needed(command: &Command) -> u16 {
 
 fn version_of_level(level: FeatureLevel) -> u16 {
     match level {
-        _ if level >= FeatureLevel::RECEIPTS => 13,
+        _ if level >= FeatureLevel::PROCESSES => 14,
+        FeatureLevel::RECEIPTS => 13,
         FeatureLevel::TIMERS => 12,
         FeatureLevel::DEADLINES => 11,
         FeatureLevel::SAFEGUARDS => 10,
